@@ -192,6 +192,14 @@ pub enum AppendError {
     /// No memory for the batch.
     #[error("not written: no memory for {0} bytes of staging")]
     Memory(u64),
+    /// The append names an offset, and the record would get another one. For a single writer this means that an earlier append failed.
+    #[error("not written: the record is for offset {expected}, and the next offset is {next}")]
+    WrongOffset {
+        /// The offset that was named.
+        expected: Offset,
+        /// The offset that the record would get.
+        next: Offset,
+    },
 }
 
 /// Why an append that was staged is not confirmed.

@@ -1,6 +1,7 @@
 //! A log: stage, commit, read, truncate, heal.
 
 mod ahead;
+mod at;
 mod buffer;
 mod checkpoint;
 mod commit;
@@ -47,6 +48,7 @@ use crate::signal::Signal;
 use crate::types::{Offset, SizeClass, WriteClass};
 use place::Ladder;
 use recent::Recent;
+use stage::Terms;
 use state::{State, Status};
 use std::fmt::Debug;
 use std::future::Future;
@@ -265,7 +267,7 @@ impl Log {
     /// # Errors
     /// [`AppendError`]: nothing was written.
     pub fn append(&self, permit: Permit, records: &[NewRecord<'_>]) -> Result<Ticket, AppendError> {
-        self.counted(self.shared.append(permit, records))
+        self.counted(self.shared.append(permit, records, Terms::default()))
     }
 
     /// Refusals are admission's to count, also those of files.
@@ -286,7 +288,7 @@ impl Log {
         permit: &Permit,
         records: &[NewRecord<'_>],
     ) -> Result<Ticket, AppendError> {
-        self.counted(self.shared.try_append(permit, records, None))
+        self.counted(self.shared.try_append(permit, records, None, None))
     }
 
     /// As [`Log::append`], for a task that must not block: ready when the batch is staged. Await the ticket for the
@@ -296,7 +298,7 @@ impl Log {
         permit: Permit,
         records: &'a [NewRecord<'a>],
     ) -> AppendFuture<'a> {
-        AppendFuture { log: self.clone(), permit, records, seen: None }
+        AppendFuture { log: self.clone(), permit, records, first: None, seen: None }
     }
 
     /// Does it all: admission, its delay (50 ms at most by default), [`Log::append`], and the wait for the disk. Blocks.
@@ -410,6 +412,13 @@ impl Log {
         &self.report
     }
 
+    /// Whether the log is neither stopped nor healing. Otherwise records with an unknown outcome may appear behind its durable end when
+    /// it is next opened.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        matches!(self.shared.lock().status, Status::Open)
+    }
+
     /// Why the log takes no appends; `None` while it does.
     #[must_use]
     pub fn stopped(&self) -> Option<Stopped> {
@@ -428,6 +437,7 @@ pub struct AppendFuture<'a> {
     log: Log,
     permit: Permit,
     records: &'a [NewRecord<'a>],
+    first: Option<Offset>,
     /// How often the node had prepared when this last had to wait.
     seen: Option<u64>,
 }
@@ -448,7 +458,7 @@ impl Future for AppendFuture<'_> {
             }
             state.prepares
         };
-        match shared.try_append(&self.permit, self.records, Some(context.waker())) {
+        match shared.try_append(&self.permit, self.records, self.first, Some(context.waker())) {
             Err(AppendError::Busy) => {
                 self.seen = Some(prepares);
                 Poll::Pending

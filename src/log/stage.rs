@@ -36,9 +36,19 @@ pub(super) enum Need {
     Heal,
 }
 
+/// What a caller may decide of a batch in the log's place.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Terms<'a> {
+    /// The offset that the first record must get.
+    pub(super) first: Option<Offset>,
+    /// The time of each record; the clock's if there is none.
+    pub(super) millis: &'a [u64],
+}
+
 /// A batch that has been checked against what does not change.
 #[derive(Debug)]
 pub(super) struct Batch<'a> {
+    terms: Terms<'a>,
     pub(super) records: &'a [NewRecord<'a>],
     /// Bytes of all but the last: where the last one starts.
     before_last: u64,
@@ -46,7 +56,11 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn check(records: &'a [NewRecord<'a>], max: u64) -> Result<Self, AppendError> {
+    fn check(
+        records: &'a [NewRecord<'a>],
+        terms: Terms<'a>,
+        max: u64,
+    ) -> Result<Self, AppendError> {
         let (mut total, mut last) = (0, 0);
         for (index, record) in records.iter().enumerate() {
             let headers = record.headers.len();
@@ -66,7 +80,7 @@ impl<'a> Batch<'a> {
         if before_last > WINDOW {
             return Err(AppendError::BatchTooLarge { len: before_last, max: WINDOW });
         }
-        Ok(Self { records, before_last, total })
+        Ok(Self { terms, records, before_last, total })
     }
 
     /// Length of each record with header and padding.
@@ -106,8 +120,9 @@ impl Shared {
         self: &Arc<Self>,
         permit: Permit,
         records: &[NewRecord<'_>],
+        terms: Terms<'_>,
     ) -> Result<Ticket, AppendError> {
-        self.append_locked(permit, records).map(|(ticket, _)| ticket)
+        self.append_locked(permit, records, terms).map(|(ticket, _)| ticket)
     }
 
     /// The same, and waits until the batch is durable. Takes the lock once where appending and waiting take it twice.
@@ -116,7 +131,7 @@ impl Shared {
         permit: Permit,
         records: &[NewRecord<'_>],
     ) -> Result<Appended, PublishError> {
-        let (ticket, state) = self.append_locked(permit, records)?;
+        let (ticket, state) = self.append_locked(permit, records, Terms::default())?;
         Ok(ticket.wait_locked(self, state)?)
     }
 
@@ -124,8 +139,9 @@ impl Shared {
         self: &Arc<Self>,
         permit: Permit,
         records: &[NewRecord<'_>],
+        terms: Terms<'_>,
     ) -> Result<(Ticket, MutexGuard<'_, State>), AppendError> {
-        let batch = self.admit(&permit, records)?;
+        let batch = self.admit(&permit, records, terms)?;
         let mut waited = false;
         let mut state = self.lock();
         {
@@ -180,9 +196,10 @@ impl Shared {
         self: &Arc<Self>,
         permit: &Permit,
         records: &[NewRecord<'_>],
+        first: Option<Offset>,
         waker: Option<&std::task::Waker>,
     ) -> Result<Ticket, AppendError> {
-        let batch = self.admit(permit, records)?;
+        let batch = self.admit(permit, records, Terms { first, millis: &[] })?;
         let mut state = self.lock();
         let need = self.need(&state, &batch, permit.class())?;
         if let Need::Nothing = need {
@@ -213,10 +230,11 @@ impl Shared {
         &self,
         permit: &Permit,
         records: &'a [NewRecord<'a>],
+        terms: Terms<'a>,
     ) -> Result<Batch<'a>, AppendError> {
         let bytes = |record: &NewRecord<'_>| (record.headers.len() + record.payload.len()) as u64;
         permit.check(self.clock.elapsed(), records.iter().map(bytes).sum(), self.device)?;
-        Batch::check(records, self.record_max)
+        Batch::check(records, terms, self.record_max)
     }
 
     fn need(
@@ -233,6 +251,9 @@ impl Shared {
             Status::Healing => return Ok(Need::Healing),
             Status::Unhealed => return Ok(Need::Heal),
             Status::Stopped(stopped) => return Err(stopped.clone().into()),
+        }
+        if let Some(expected) = batch.terms.first.filter(|first| *first != state.next) {
+            return Err(AppendError::WrongOffset { expected, next: state.next });
         }
         // No record starts further than the window past the durable end, or recovery would not find what a crash
         // leaves of it.
@@ -290,8 +311,10 @@ impl Shared {
         let first = state.next;
         let mut buffers = self.reserve_buffers(state, batch)?;
         permit.use_up()?;
+        let mut times = batch.terms.millis.iter();
         for (new, len) in batch.records.iter().zip(batch.lens()) {
-            self.stage_one(state, &mut buffers, new, len, (now, permit.class()));
+            let millis = times.next().map_or(now, |own| record::MILLIS_MAX.min(*own));
+            self.stage_one(state, &mut buffers, new, len, (millis, permit.class()));
         }
         state.last_append = self.clock.elapsed();
         self.reserve_ahead(state);
