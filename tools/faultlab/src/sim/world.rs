@@ -18,7 +18,9 @@ use plimsoll::{
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 pub const DATA: &str = "/data";
@@ -223,7 +225,10 @@ impl World {
             None => builder,
         };
         match builder.open() {
-            Ok(node) => self.node = Some(node),
+            Ok(node) => {
+                node.offer_commits(plimsoll::Commit::run);
+                self.node = Some(node);
+            }
             Err(error) => self.expect_error("the node starts", &error),
         }
     }
@@ -389,8 +394,14 @@ impl World {
 
     /// Waits for a staged batch. Says whether it was confirmed.
     pub fn settle(&mut self, staged: Staged) -> bool {
-        let Staged { batch, ticket } = staged;
-        let answer: Result<_, CommitError> = ticket.wait();
+        let Staged { batch, mut ticket } = staged;
+        // Every second one is polled first, and so committed as an event loop does it.
+        let polled = (batch % 2 == 1)
+            .then(|| Pin::new(&mut ticket).poll(&mut Context::from_waker(Waker::noop())));
+        let answer: Result<_, CommitError> = match polled {
+            Some(Poll::Ready(answer)) => answer,
+            _ => ticket.wait(),
+        };
         match answer {
             Ok(appended) => {
                 self.say(format_args!("confirmed {batch} at {}", appended.first));
