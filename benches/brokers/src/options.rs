@@ -67,11 +67,12 @@ impl Options {
         self.seconds.unwrap_or(Duration::from_millis(if self.quick { 200 } else { 500 }))
     }
 
-    /// The chosen rows, each with the chosen ways to use clients.
+    /// The chosen rows, each with the chosen ways to use clients. Rows with a thousand queues have a shared client only.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (Row, Clients)> {
         ROWS.into_iter()
             .filter(|row| self.only.is_empty() || self.only.iter().any(|id| id == row.id))
             .flat_map(|row| [(row, Clients::Shared), (row, Clients::Each)])
+            .filter(|(row, clients)| *clients == Clients::Shared || row.queues <= row.publishers)
             .filter(|(_, clients)| self.clients.is_none_or(|only| only == *clients))
     }
 }
@@ -86,7 +87,7 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 16);
+        assert_eq!(parse("").unwrap().parts().count(), 18);
         assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 2);
     }
 

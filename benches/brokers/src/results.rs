@@ -25,6 +25,8 @@ pub(crate) struct Turn {
     pub(crate) client: f64,
     /// Context switches of the server a message.
     pub(crate) switches: f64,
+    /// Bytes that the server writes to the disk a message.
+    pub(crate) written: f64,
     /// p50 and p99 from a publish to its confirm, and to its consumer.
     pub(crate) confirm: [f64; 2],
     pub(crate) way: [f64; 2],

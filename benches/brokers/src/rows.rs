@@ -67,13 +67,22 @@ const ONE: Row = Row {
 };
 const FLOW: Row = Row { id: "flow-16", kind: Kind::Flow, publishers: 16, consumers: 16, ..ONE };
 
-pub(crate) const ROWS: [Row; 8] = [
+pub(crate) const ROWS: [Row; 10] = [
     ONE,
     Row { id: "publish-16", publishers: 16, target: 1.2, ..ONE },
     Row { id: "publish-64", publishers: 64, target: 1.2, ..ONE },
-    Row { id: "publish-64-queues", publishers: 64, queues: 64, target: 0.5, ..ONE },
+    Row { id: "publish-64-queues", publishers: 64, queues: 64, target: 0.8, ..ONE },
+    Row { id: "publish-1000-queues", publishers: 64, queues: 1_000, target: 0.56, ..ONE },
     FLOW,
-    Row { id: "flow-64-queues", publishers: 64, consumers: 64, queues: 64, target: 0.5, ..FLOW },
+    Row { id: "flow-64-queues", publishers: 64, consumers: 64, queues: 64, target: 0.8, ..FLOW },
+    Row {
+        id: "flow-1000-queues",
+        publishers: 64,
+        consumers: 1_000,
+        queues: 1_000,
+        target: 0.56,
+        ..FLOW
+    },
     Row { id: "batches", publishers: 4, batch: 100, target: 1.2, ..ONE },
     Row { id: "drain", kind: Kind::Drain, publishers: 4, consumers: 16, batch: 100, ..ONE },
 ];

@@ -9,10 +9,11 @@ use crate::stats::Rounds;
 type Line = Vec<String>;
 
 /// Heading, measure and decimal places.
-const COSTS: [(&str, Measure, usize); 7] = [
+const COSTS: [(&str, Measure, usize); 8] = [
     ("server", |turn| turn.server, 1),
     ("client", |turn| turn.client, 1),
     ("switches", |turn| turn.switches, 2),
+    ("bytes written", |turn| turn.written, 0),
     ("confirm p50", |turn| turn.confirm[0], 0),
     ("p99", |turn| turn.confirm[1], 0),
     ("to consumer p50", |turn| turn.way[0], 0),
@@ -35,7 +36,7 @@ fn spread(rounds: &Rounds) -> String {
 }
 
 fn verdict(target: f64, met: bool) -> String {
-    format!("{target:.1}: {}", if met { "met" } else { "MISSED" })
+    format!("{target:?}: {}", if met { "met" } else { "MISSED" })
 }
 
 /// A table whose columns line up in a terminal too; nothing if it has no lines.

@@ -51,17 +51,17 @@ async fn consume(mut consumer: Box<dyn Consumer>, shared: Arc<Shared>) -> Result
     }
 }
 
-/// Publishes at least once. Returns the microseconds of each confirm.
+/// Publishes to its queues in turn, at least once to each. Returns the microseconds of each confirm.
 async fn publish(
-    publisher: Arc<dyn Publisher>,
+    queues: Vec<Arc<dyn Publisher>>,
     shared: Arc<Shared>,
     batch: usize,
     end: Instant,
 ) -> Result<Vec<u32>> {
     let (mut confirms, mut now) = (Vec::new(), Instant::now());
-    while confirms.is_empty() || now < end {
+    while confirms.len() < queues.len() || now < end {
         let begun = now;
-        publisher.publish(shared.ledger.make(batch, begun)).await?;
+        queues[confirms.len() % queues.len()].publish(shared.ledger.make(batch, begun)).await?;
         now = Instant::now();
         confirms.push(micros(begun, now));
     }
@@ -86,7 +86,8 @@ impl Load {
     ) -> Result<Self> {
         let client = |at: usize| &clients[at % clients.len()];
         let queue = |at: usize| &queues[at % queues.len()];
-        let publishers = (0..row.publishers).map(|at| client(at).publisher(queue(at)));
+        let publishers = (0..row.publishers.max(row.queues))
+            .map(|at| client(at % row.publishers).publisher(queue(at)));
         let consumers =
             (0..row.consumers).map(|at| client(row.publishers + at).consumer(queue(at)));
         let ledger = Ledger::new(fastrand::u64(..));
@@ -107,8 +108,9 @@ impl Load {
 
     async fn publish_for(&self, length: Duration) -> Result<Vec<u32>> {
         let (end, mut tasks, mut confirms) = (Instant::now() + length, JoinSet::new(), Vec::new());
-        for publisher in &self.publishers {
-            tasks.spawn(publish(publisher.clone(), self.shared.clone(), self.row.batch, end));
+        for at in 0..self.row.publishers {
+            let queues = self.publishers.iter().skip(at).step_by(self.row.publishers).cloned();
+            tasks.spawn(publish(queues.collect(), self.shared.clone(), self.row.batch, end));
         }
         while let Some(some) = tasks.join_next().await {
             confirms.extend(some??);
@@ -155,7 +157,7 @@ impl Load {
         let early = self.prepare(length).await?;
 
         let (theirs, ours) = (server.processes(), [Pid::this()]);
-        let switches = usage::switches(&theirs);
+        let (switches, written) = (usage::switches(&theirs), usage::written(&theirs));
         let (server_time, client_time) = (usage::processor(&theirs), usage::processor(&ours));
         let begun = Instant::now();
         let mut confirms = Vec::new();
@@ -169,6 +171,7 @@ impl Load {
         let theirs = server.processes();
         let server_time = usage::processor(&theirs).since(&server_time);
         let switches = usage::switches(&theirs).since(&switches);
+        let written = usage::written(&theirs).since(&written);
 
         if let Some(ended) = self.consuming.try_join_next() {
             let Err(error) = ended?;
@@ -183,6 +186,7 @@ impl Load {
             server: server_time / messages,
             client: client_time / messages,
             switches: switches / messages,
+            written: written / messages,
             confirm: [0.5, 0.99].map(|share| percentile(&mut confirms, share)),
             way: [0.5, 0.99].map(|share| percentile(ways, share)),
         };

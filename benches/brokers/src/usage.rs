@@ -57,6 +57,15 @@ pub(crate) fn processor(pids: &[Pid]) -> Counters {
     Counters(pids.iter().filter_map(read).collect())
 }
 
+/// Bytes sent to the storage layer: `write_bytes` of `proc_pid_io(5)`.
+pub(crate) fn written(pids: &[Pid]) -> Counters {
+    let read = |&pid: &Pid| {
+        let io = read_to_string(format!("/proc/{pid}/io")).ok()?;
+        Some((pid, io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()?))
+    };
+    Counters(pids.iter().filter_map(read).collect())
+}
+
 fn switches_in(status: &str) -> u64 {
     let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
     counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum()
