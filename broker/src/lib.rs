@@ -27,6 +27,8 @@ mod owner;
 pub mod receipt;
 pub mod state;
 mod wire;
+#[doc(hidden)]
+pub mod young;
 
 /// The former names of [`dedup`] and its items.
 #[doc(hidden)]

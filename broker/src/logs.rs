@@ -5,7 +5,7 @@ pub mod ends;
 mod open;
 
 pub use directory::Directory;
-pub(crate) use open::{NotWhole, open_whole, read_from};
+pub(crate) use open::{NotWhole, open_whole};
 
 use crate::api::{Band, QueueId};
 

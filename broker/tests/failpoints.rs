@@ -14,12 +14,16 @@ mod checks;
 #[allow(dead_code, reason = "the checks use a part of it")]
 #[path = "http/client.rs"]
 mod client;
+#[path = "steps/clock.rs"]
+mod clock;
 mod common;
+#[path = "steps/sharing/checks.rs"]
+mod sharing;
 
-use common::{declare, disk, message, name, publish, receive, text};
+use common::{declare, disk, message, name, publish, receive, text, way};
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll_broker::api::{QueueSettings, Settled, Verb};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
 use plimsoll_broker::failpoints::{STEPS, fail};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -144,7 +148,11 @@ async fn q1_a_crash_at_a_step_loses_nothing_and_doubles_nothing() {
     let _alone = fail::FailScenario::setup();
     for (seed, (step, _)) in STEPS.into_iter().enumerate() {
         let fs = disk(seed as u64);
-        let broker = Broker::start(options(&fs.process())).await.unwrap();
+        let mut first = options(&fs.process());
+        if step.starts_with("move_") {
+            first.shard_log = ShardLog::Always;
+        }
+        let broker = Broker::start(first).await.unwrap();
         let kept = prepare(&broker).await;
         let of_start = step.starts_with("start_");
         if of_start {
@@ -225,6 +233,9 @@ async fn each_planted_fault_is_found_by_its_check() {
     finds("answer_before_sync", checks::what_is_answered_survives_a_power_cut(), "life 1").await;
     finds("neighbours_result", checks::each_ack_gets_its_own_result(), "foreign").await;
     finds("credit_not_taken", checks::a_stream_gets_its_credit_and_no_more(), "before the").await;
+    finds("move_unconfirmed", sharing::a_refused_publish_reaches_no_log(), "refused").await;
+    finds("free_before_move", sharing::a_backlog_survives_moves_that_fail(), "the backlog").await;
+    finds("stub_before_ack", sharing::a_lost_ack_leaves_its_message_whole(), "not durable").await;
 }
 
 /// What was read ahead is forgotten when nobody receives for two seconds. A read that ended after that took its place, and the next

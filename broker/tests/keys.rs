@@ -53,7 +53,7 @@ async fn case_f7_a_refused_publish_leaves_no_mark() {
     let fs = SimFileSystem::new(7);
     fs.prepare_dir("/").unwrap();
     let sim = |fs: &SimFileSystem| {
-        let mut options = BrokerOptions::new(vec!["/data".into()]);
+        let mut options = common::way::options(vec!["/data".into()]);
         options.node.segment_size = 64 << 10;
         options.fs = Some(Arc::new(fs.process()));
         options

@@ -334,7 +334,7 @@ async fn of_a_batch_whose_one_log_fails_each_line_is_answered_for_itself() {
     broker.stop().await;
     drop(broker);
     // Its files are open under the names that faults go by.
-    let broker = Broker::start(on_disk(&fs)).await.unwrap();
+    let broker = Broker::start(common::in_own_logs(&fs)).await.unwrap();
     for kind in [OpKind::Write, OpKind::Sync] {
         fs.inject(Bad::nth(kind, 0, What::Errno(5)).on("/5/").forever());
     }

@@ -422,7 +422,8 @@ async fn q4_a_publish_is_confirmed_only_when_the_oldest_are_gone_for_good() {
         broker.stop().await;
         drop(broker);
         // Its files are open under the names that faults go by, and nothing is in memory.
-        broker = Broker::start(on_disk(&fs)).await.unwrap();
+        let options = if part == "events/" { common::in_own_logs(&fs) } else { on_disk(&fs) };
+        broker = Broker::start(options).await.unwrap();
         for &kind in kinds {
             fs.inject(Bad::nth(kind, 0, What::Errno(5)).on(part).forever());
         }

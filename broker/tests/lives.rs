@@ -81,7 +81,7 @@ fn hold(known: &Shared) -> std::sync::MutexGuard<'_, Known> {
 }
 
 fn options(fs: &SimFileSystem) -> BrokerOptions {
-    let mut options = BrokerOptions::new(vec!["/data".into()]);
+    let mut options = common::way::options(vec!["/data".into()]);
     options.node.segment_size = 64 << 10;
     options.node.committers = 2;
     // Many snapshots, also in short lives.
@@ -110,7 +110,9 @@ async fn publisher(
             Some(text) => vec![text],
             None => (0..=chance.below(3))
                 .map(|part| {
-                    let pad = "x".repeat(usize::try_from(chance.below(3_000)).unwrap());
+                    // A shard's log takes no large one, so the queue changes its way.
+                    let len = if chance.below(40) == 0 { 33_000 } else { chance.below(3_000) };
+                    let pad = "x".repeat(usize::try_from(len).unwrap());
                     let kind = match chance.below(8) {
                         _ if keyed => "key-",
                         0 => "ttl-",

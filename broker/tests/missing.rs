@@ -255,10 +255,12 @@ async fn q1_an_older_copy_of_a_queue_is_missed_without_an_orderly_stop() {
     let broker = Broker::start(options).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
-    publish(&broker, &jobs, "first").await;
+    // Too large for the shard's log.
+    let large = "x".repeat(33_000);
+    publish(&broker, &jobs, &large).await;
     let restored = dir.path().join("restored");
     copy(&dir.path().join(QUEUE), &restored.join(QUEUE));
-    publish(&broker, &jobs, "second").await;
+    publish(&broker, &jobs, &large).await;
     clock.advance(Duration::from_secs(60));
     let ends = dir.path().join("data/logs/broker/ends/01");
     let noted = || {
@@ -360,7 +362,9 @@ async fn q1_a_directory_with_nothing_noted_in_its_lock_is_covered_from_its_next_
 #[tokio::test(flavor = "multi_thread")]
 async fn without_events_that_are_given_up_all_messages_are_delivered_again() {
     let dir = tempfile::tempdir().unwrap();
-    let broker = five(dir.path()).await;
+    // After a stop all are whole in their queue's log.
+    stop(five(dir.path()).await).await;
+    let broker = start(dir.path()).await;
     for one in take(&broker, 2).await {
         common::ack(&broker, &name("jobs"), &one.receipt).await;
     }

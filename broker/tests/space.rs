@@ -131,6 +131,8 @@ async fn marks_that_find_no_space_are_tried_again_with_pauses() {
         let keyed = NewMessage { key: Some(at.to_string()), ..message(&"x".repeat(4_000)) };
         broker.publish(&jobs, vec![keyed]).await.unwrap();
     }
+    // Too large for the shard's log, so that all are in the queue's.
+    publish(&broker, &jobs, &"x".repeat(33_000)).await;
     fs.inject(Bad::nth(OpKind::Create, 0, What::Errno(28)).forever());
     fs.record(true);
     loop {

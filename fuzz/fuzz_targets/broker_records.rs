@@ -247,13 +247,19 @@ fn check_events(log: &[&[u8]]) {
     let queues = (0..4).map(|id| (QueueId(id), settings.clone())).collect();
     let frame = Frame { boot: 1, now_ms: 1 << 40, wall_ms: 1 << 41 };
     let mut replay = Replay::new(queues, frame);
-    for bytes in log {
+    let mut young = plimsoll_broker::young::YoungReplay::default();
+    for (bytes, at) in log.iter().zip(0..) {
         check_entry(bytes);
-        if let Ok(entry) = Entry::decode(bytes)
-            && replay.take(entry).is_err()
-        {
+        // What is passed over looks like a gap that a repair declared.
+        let Ok(entry) = Entry::decode(bytes) else { continue };
+        young.take(Offset(at), &entry);
+        if replay.take(entry).is_err() {
             return;
         }
+    }
+    for id in 0..4 {
+        let found = young.finish(QueueId(id), band(0), Some(Offset(id)), Offset(3));
+        assert!(found.first().is_none_or(|first| first >= Offset(id)), "it was moved");
     }
     check_shard(&replay.finish(), &frame);
 }

@@ -105,6 +105,7 @@ pub(super) const BROKER: House = House {
         ("catalogue", &["api", "logs", "name"]),
         ("state", &["api", "boot", "event", "name"]),
         ("dedup", &["api", "boot", "event", "message", "wire"]),
+        ("young", &["api", "event", "message"]),
         ("audit", &["api", "boot", "logs"]),
         (
             "owner",
@@ -120,6 +121,7 @@ pub(super) const BROKER: House = House {
                 "name",
                 "receipt",
                 "state",
+                "young",
             ],
         ),
         (

@@ -12,7 +12,7 @@ mod stuck;
 mod transfer;
 
 pub(crate) use crate::owner::Credit;
-pub use crate::owner::{Handoff, Received};
+pub use crate::owner::{Handoff, Received, ShardLog};
 
 use crate::api::{
     Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PUBLISH_MAX, Paused,
@@ -50,6 +50,8 @@ pub struct BrokerOptions {
     pub in_flight_max: u64,
     /// Bytes of events after which a shard writes a snapshot, so that older events can be freed; 4 MiB by default.
     pub snapshot_bytes: u64,
+    /// When the queues of a shard share its log, and so their syncs.
+    pub shard_log: ShardLog,
     /// How long an owner may take to answer, beside what a receive waits; 30 s by default. A disk that hangs, or has no
     /// space for an event, answers nobody.
     pub answer_max: Duration,
@@ -68,6 +70,7 @@ impl BrokerOptions {
             node: NodeOptions::default(),
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,
+            shard_log: ShardLog::default(),
             answer_max: Duration::from_secs(30),
             fs: None,
             clock: None,
@@ -124,6 +127,12 @@ pub struct BrokerStats {
     pub marks_dropped: u64,
     /// How often a shard was loaded again because its event log failed.
     pub reloads: u64,
+    /// Messages that were published to a shard's log.
+    pub shard_log_published: u64,
+    /// Messages that were moved from there to their queue's log, and so written twice.
+    pub shard_log_moved: u64,
+    /// Messages that were finished there, so that only a stub was moved.
+    pub shard_log_finished: u64,
 }
 
 #[derive(Debug)]
@@ -249,6 +258,9 @@ impl Broker {
         for owner in &self.inner.owners {
             let tally = *owner.tally.lock().unwrap_or_else(PoisonError::into_inner);
             sum.published += tally.all.published;
+            sum.shard_log_published += tally.shared;
+            sum.shard_log_moved += tally.moved;
+            sum.shard_log_finished += tally.stubs;
             sum.duplicates += tally.duplicates;
             sum.queue_full += tally.queue_full;
             sum.delivered += tally.all.delivered;

@@ -22,6 +22,11 @@ use tokio::sync::Semaphore;
 
 /// Threads that may block on one device at a time.
 const BLOCKING: usize = 24;
+/// Shards of one device that move many messages at a time.
+const MOVERS: usize = 2;
+/// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
+/// get a limit of that size.
+const YOUNG_MAX: u64 = 64 << 20;
 
 fn data(error: impl std::fmt::Display) -> StartError {
     StartError::Data(error.to_string().into())
@@ -392,6 +397,11 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
             in_flight: Arc::clone(&in_flight),
             in_flight_max: options.in_flight_max,
             snapshot_bytes: options.snapshot_bytes,
+            shard_log: options.shard_log,
+            young_bytes: AtomicU64::new(0),
+            young_max: options.node.segment_size.clamp(256 << 10, YOUNG_MAX),
+            movers: Arc::new(Semaphore::new(MOVERS)),
+            rewriter: Arc::new(Semaphore::new(1)),
             dedup_bytes: AtomicU64::new(0),
             registry: Arc::clone(&registry),
             audit: audit.clone(),

@@ -1,8 +1,9 @@
-//! What one record of an event log is: an event, or a piece of a snapshot.
+//! What one record of an event log is: an event, a piece of a snapshot, or a young message.
 
 use super::Event;
 use super::codec::{self, MORE, SNAPSHOT_BEGIN, SNAPSHOT_END, SNAPSHOT_PART};
 use super::wire::{self, BadEvent, Reader};
+use super::young::{self, YoungEntry};
 use crate::api::QueueId;
 
 /// The most bytes of one part of a snapshot. It must fit into the storage's smallest file, which has 64 KiB: while nothing
@@ -29,6 +30,8 @@ pub enum Entry {
         /// How many parts it has.
         parts: u32,
     },
+    /// A message that is not in its queue's log yet, or a note about such messages.
+    Young(YoungEntry),
     /// An event of a kind that only a later version knows. What it did to its queue is not known, so nothing may be done there.
     Newer {
         /// Its kind.
@@ -68,6 +71,7 @@ impl Entry {
                 out.push(SNAPSHOT_END);
                 wire::put_number(out, u64::from(*parts));
             }
+            Self::Young(entry) => entry.encode(out),
             Self::Newer { kind, queue, rest } => {
                 out.push(MORE);
                 wire::put_number(out, *kind);
@@ -91,6 +95,9 @@ impl Entry {
                     return Err(from.bad("a part is too long"));
                 }
                 Self::SnapshotPart(from.take(from.left())?.to_vec())
+            }
+            kind @ young::OLDEST..=young::STUBS => {
+                Self::Young(YoungEntry::decode(kind, &mut from)?)
             }
             MORE => match from.number()? {
                 kind if codec::is_known(kind) => return codec::decode(bytes).map(Self::Event),

@@ -3,6 +3,7 @@
 pub(crate) mod codec;
 mod entry;
 pub(crate) mod wire;
+mod young;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -11,6 +12,8 @@ pub use crate::api::DeadReason;
 pub use codec::{decode, encode};
 pub use entry::{Entry, PART_MAX};
 pub use wire::BadEvent;
+pub(crate) use young::put_publish;
+pub use young::{STUBS_MAX, YoungEntry};
 
 use crate::api::{Band, QueueId, Seq};
 use crate::name::ConsumerName;

@@ -201,8 +201,7 @@ fn an_event_with_something_behind_it_is_bad() {
 
 #[test]
 fn a_kind_that_is_not_known_is_bad() {
-    let known =
-        [0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18, 0x19, 0x1a, 0x1b, 0x1c, 0x1d, 0x1e, 0x1f];
+    let known = 0x11..=0x22;
     for kind in (0..=u8::MAX).filter(|kind| !known.contains(kind)) {
         let want = BadEvent { at: 0, reason: "a kind that is not known" };
         assert_eq!(Entry::decode(&[kind, 1, 0]), Err(want), "{kind:#x}");

@@ -119,6 +119,21 @@ pub fn no_events(name: &str, shard: u8) -> String {
     )
 }
 
+/// What is wrong with the shard's log `name` in the folder `logs`, whose first record is behind `needed`, its oldest young message.
+/// Nothing if a repair has declared the rest lost. Blocks.
+#[must_use]
+pub fn no_young(fs: &dyn FileSystem, logs: &Path, name: &str, needed: Offset) -> Option<String> {
+    match begin(fs, &logs.join(name)) {
+        Ok(from) => {
+            let from = from.filter(|from| *from > needed)?;
+            Some(format!(
+                "{name} begins at {from}, and held messages from {needed}: bring its files back"
+            ))
+        }
+        Err(error) => Some(error.to_string()),
+    }
+}
+
 /// The shards, of so many, whose events somebody has given up: their known ends were deleted, and others are there. Where there are
 /// none at all an older version wrote the directory, or more is missing.
 #[must_use]

@@ -1,7 +1,7 @@
-//! Opening the broker's logs, and reading on in them.
+//! Opening the broker's logs.
 
-use plimsoll::error::{OpenError, ReadError, Stopped};
-use plimsoll::{Log, LogName, LogOptions, Node, Offset, Reader};
+use plimsoll::error::{OpenError, Stopped};
+use plimsoll::{Log, LogName, LogOptions, Node};
 
 /// Why a log that must be whole cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -27,16 +27,5 @@ pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, No
     match log.stopped() {
         Some(why) => Err(NotWhole::Stopped { log: name, why }),
         None => Ok(log),
-    }
-}
-
-/// Reads a log from an offset on, or from behind the gap there that a repair has declared. The reader itself passes over later gaps.
-///
-/// # Errors
-/// As [`Log::read_from`].
-pub(crate) fn read_from(log: &Log, from: Offset) -> Result<Reader, ReadError> {
-    match log.read_from(from) {
-        Err(ReadError::Gone { next, .. }) if next > from => log.read_from(next),
-        other => other,
     }
 }

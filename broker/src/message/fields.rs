@@ -19,6 +19,8 @@ pub(super) mod tag {
     pub(crate) const DELAY: u8 = 0x06;
     /// Where a dead letter died.
     pub(crate) const DEAD_LETTER: u8 = 0x08;
+    /// The record holds no message, see [`stub`](crate::message::stub).
+    pub(crate) const STUB: u8 = 0x09;
     /// Whose turn it is.
     pub(crate) const FAIRNESS_KEY: u8 = 0x80;
     /// When it was published, as that must be stored to measure time from then.
@@ -112,6 +114,7 @@ impl<'a> Fields<'a> {
                     let (queue, seq) = from.ok_or(BadMessage::Field(tag))?;
                     Field::MovedFrom(queue, seq)
                 }
+                tag::STUB => return Err(BadMessage::Stub),
                 tag::SKIPPED.. => continue,
                 _ => return Err(BadMessage::Unknown(tag)),
             }));

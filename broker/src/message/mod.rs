@@ -60,6 +60,19 @@ pub enum BadMessage {
     /// A field's text is not UTF-8, or the field does not hold what it should.
     #[error("field {0:#04x} cannot be read")]
     Field(u8),
+    /// See [`stub`].
+    #[error("it is the stub of a finished message")]
+    Stub,
+}
+
+/// The headers of a *stub*: a record without a payload that keeps the offset of a message that was finished before it reached its
+/// queue's log. Only [`decode_head`] takes it.
+#[must_use]
+pub fn stub(head: &MessageHead) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_headers(head, &NewMessage::default(), &mut out);
+    fields::put(&mut out, tag::STUB, &[]);
+    out
 }
 
 /// Appends the headers of this message's record to `out`; the payload is the record's payload as it is. What

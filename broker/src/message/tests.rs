@@ -172,7 +172,7 @@ fn a_message_without_anything_has_the_front_alone() {
 fn a_field_that_may_be_skipped_is_and_one_that_must_not_is_an_error() {
     let plain = read(&with(&[b"\x01\x01k"])).unwrap();
     assert_eq!(read(&with(&[b"\x01\x01k", b"\x83\x02zz", b"\x83\x00", b"\xff\x00"])), Ok(plain));
-    for tag in (7..0x80).filter(|tag| *tag != tag::DEAD_LETTER) {
+    for tag in (7..0x80).filter(|tag| ![tag::DEAD_LETTER, tag::STUB].contains(tag)) {
         let bytes = with(&[b"\x01\x01k", &[tag, 0]]);
         assert_eq!(read(&bytes), Err(BadMessage::Unknown(tag)));
         // What is needed to go past it can still be read.
@@ -342,4 +342,11 @@ proptest! {
         bytes[at] ^= change;
         look(&bytes);
     }
+}
+
+#[test]
+fn a_stub_has_a_head_and_is_no_message() {
+    let bytes = super::stub(&head());
+    assert_eq!(bytes, with(&[b"\x09\x00"]));
+    assert_eq!((decode_head(&bytes), read(&bytes)), (Ok(head()), Err(BadMessage::Stub)));
 }

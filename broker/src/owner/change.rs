@@ -95,6 +95,7 @@ impl Owner {
         self.forget_transfer(queue);
         let messages = self.state.remove(queue).unwrap_or(NOTHING);
         self.idempotency.index.remove_queue(queue);
+        self.mover.remove_queue(queue);
         self.next_seq.remove(&queue);
         self.watched.remove(&queue);
         self.touched.remove(&queue);

@@ -20,7 +20,7 @@ const OLD_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Idempotency {
     pub(super) index: DedupIndex,
     /// The dedup log.
-    log: Log,
+    pub(super) log: Log,
     /// Publishes whose key another one has that is under way.
     waiting: BTreeMap<(QueueId, String), Vec<Job>>,
     /// When old dedup entries are looked for.

@@ -106,6 +106,8 @@ pub(super) struct Chunk {
     pub(super) parts: Vec<Part>,
     /// When it was published, as its records say.
     pub(super) at: Stamp,
+    /// It goes to the shard's log.
+    pub(super) is_shared: bool,
 }
 
 /// What of a chunk is one append.
@@ -143,11 +145,13 @@ impl Part {
     }
 
     pub(super) fn records<'a>(&'a self, messages: &'a [NewMessage]) -> Vec<NewRecord<'a>> {
-        let records = self.picks.iter().map(|pick| NewRecord {
-            headers: &pick.headers,
-            payload: &messages[pick.index].payload,
-        });
-        records.collect()
+        self.picks.iter().map(|pick| pick.record(messages)).collect()
+    }
+}
+
+impl Pick {
+    pub(super) fn record<'a>(&'a self, messages: &'a [NewMessage]) -> NewRecord<'a> {
+        NewRecord { headers: &self.headers, payload: &messages[self.index].payload }
     }
 }
 
@@ -243,6 +247,11 @@ impl<T> Flights<T> {
         let bands = bands.fold(0, |all, band| all | 1 << band.get());
         self.all.push_back(Flight { number: self.last, bands, back: None });
         self.last
+    }
+
+    /// How many are not back.
+    pub(super) fn away(&self) -> usize {
+        self.all.len() - self.back
     }
 
     /// It is back.

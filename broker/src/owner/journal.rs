@@ -1,4 +1,6 @@
 //! A shard's event log as its owner writes it: entries in the order in which they were applied, answered when durable.
+//!
+//! Many batches may be in flight. Each names the offset behind the one before it, so one that fails takes all later ones along.
 
 use crate::api::Fault;
 use crate::event::Entry;
@@ -42,8 +44,8 @@ impl fmt::Debug for Pending {
 pub(super) enum JournalDone {
     /// An append that had to wait is staged, or not.
     Staged(Result<Ticket, AppendError>, Vec<Pending>),
-    /// A batch is durable, or not.
-    Settled(Result<Appended, CommitError>, Vec<Pending>),
+    /// The batch that was staged at this offset is durable, or not.
+    Settled(Result<Appended, CommitError>, Offset),
 }
 
 /// A batch's future.
@@ -66,11 +68,14 @@ pub(super) struct Journal {
     pending_bytes: usize,
     /// An append waits for the log; nothing may pass it.
     busy: bool,
-    /// Batches that are staged and not settled.
-    flying: usize,
+    /// Batches that are staged and not settled, in order, each with its offset.
+    flying: VecDeque<(Offset, Vec<Pending>)>,
+    /// The offset behind all that is staged.
+    next: Offset,
     pushed: u64,
     durable: u64,
     written_bytes: u64,
+    event_bytes: u64,
     /// Why events wait, since they do.
     waits: Option<Arc<str>>,
     /// Answers that wait until so many entries are durable.
@@ -90,14 +95,16 @@ pub(super) fn not_written(why: &dyn fmt::Display) -> Fault {
 impl Journal {
     pub(super) fn new(log: Log) -> Self {
         Self {
+            next: log.tail(),
             log,
             pending: VecDeque::new(),
             pending_bytes: 0,
             busy: false,
-            flying: 0,
+            flying: VecDeque::new(),
             pushed: 0,
             durable: 0,
             written_bytes: 0,
+            event_bytes: 0,
             waits: None,
             answers: VecDeque::new(),
         }
@@ -107,12 +114,36 @@ impl Journal {
         &self.log
     }
 
+    /// The offset that the next append must name.
+    pub(super) const fn next(&self) -> Offset {
+        self.next
+    }
+
+    pub(super) const fn is_busy(&self) -> bool {
+        self.busy
+    }
+
+    /// An append of messages waits for the log, or has ended to.
+    pub(super) const fn set_busy(&mut self, busy: bool) {
+        self.busy = busy;
+    }
+
+    /// So many messages were staged at [`Journal::next`]. They do not queue behind events, as nothing depends on them before they are
+    /// durable, and they may be refused.
+    pub(super) fn staged_beside(&mut self, count: u64, bytes: u64) {
+        self.next = self.next.plus(count);
+        self.written_bytes += bytes;
+    }
+
     /// Queues an entry; what it says must be applied to memory in the same step.
     pub(super) fn push(&mut self, entry: &Entry, then: Option<Then>) {
         let mut bytes = Vec::new();
         entry.encode(&mut bytes);
         self.pending_bytes += bytes.len();
         self.written_bytes += bytes.len() as u64;
+        if matches!(entry, Entry::Event(_)) {
+            self.event_bytes += plimsoll::format::record::record_len(0, bytes.len());
+        }
         self.pushed += 1;
         self.pending.push_back(Pending { bytes, then, index: self.pushed });
     }
@@ -145,6 +176,11 @@ impl Journal {
         self.written_bytes
     }
 
+    /// What the events that were queued so far take in the log.
+    pub(super) const fn event_bytes(&self) -> u64 {
+        self.event_bytes
+    }
+
     pub(super) fn reset_written(&mut self) {
         self.written_bytes = 0;
     }
@@ -154,16 +190,14 @@ impl Journal {
         self.pending_bytes > PENDING_MAX
     }
 
-    /// Nothing is on its way.
+    /// All entries that were queued are durable.
     pub(super) fn is_idle(&self) -> bool {
-        self.pending.is_empty() && !self.busy && self.flying == 0
+        self.durable == self.pushed
     }
 
     /// Stages what is pending, as far as the log takes it, and gives the futures to wait for.
     pub(super) fn drive(&mut self, mut fly: impl FnMut(Flight)) -> After {
-        // One batch at a time. A log goes on in another file after a failed commit: a batch that was staged behind the failed
-        // one could be durable without it, and what they say together would have a hole.
-        if !self.busy && self.flying == 0 && !self.pending.is_empty() {
+        while !self.busy && !self.pending.is_empty() {
             let batch = self.next_batch();
             let len = batch.iter().map(|entry| entry.bytes.len() as u64).sum();
             let permit = match self.log.admit(WriteClass::Acknowledge, len) {
@@ -175,20 +209,17 @@ impl Journal {
                 }
             };
             let records: Vec<_> = batch.iter().map(|entry| NewRecord::new(&entry.bytes)).collect();
-            let staged = self.log.try_append(&permit, &records);
+            let staged = self.log.try_append_at(self.next, &permit, &records);
             drop(records);
             match staged {
-                Ok(ticket) => {
-                    self.flying += 1;
-                    fly(Box::pin(async move { JournalDone::Settled(ticket.await, batch) }));
-                }
+                Ok(ticket) => fly(self.staged(ticket, batch)),
                 Err(AppendError::Busy) => {
                     self.busy = true;
-                    let log = self.log.clone();
+                    let (log, next) = (self.log.clone(), self.next);
                     fly(Box::pin(async move {
                         let records: Vec<_> =
                             batch.iter().map(|entry| NewRecord::new(&entry.bytes)).collect();
-                        let staged = log.append_async(permit, &records).await;
+                        let staged = log.append_at_async(next, permit, &records).await;
                         drop(records);
                         JournalDone::Staged(staged, batch)
                     }));
@@ -206,21 +237,22 @@ impl Journal {
                 self.busy = false;
                 match staged {
                     Ok(ticket) => {
-                        self.flying += 1;
-                        fly(Box::pin(async move { JournalDone::Settled(ticket.await, batch) }));
+                        fly(self.staged(ticket, batch));
                         After::Nothing
                     }
                     Err(error) => self.refused(error, batch),
                 }
             }
-            JournalDone::Settled(Ok(done), batch) => {
-                self.flying -= 1;
+            JournalDone::Settled(Ok(_), at) => {
                 self.waits = None;
-                let last = batch.last().map_or(0, |entry| entry.index);
-                self.durable = self.durable.max(last);
-                for (at, entry) in batch.into_iter().enumerate() {
-                    if let Some(then) = entry.then {
-                        then(Ok(done.first.plus(at as u64)));
+                // All before it are durable too, whichever is heard of first.
+                while let Some((first, batch)) = self.flying.pop_front_if(|(first, _)| *first <= at)
+                {
+                    for (entry, offset) in batch.into_iter().zip(first.0..) {
+                        self.durable = entry.index;
+                        if let Some(then) = entry.then {
+                            then(Ok(Offset(offset)));
+                        }
                     }
                 }
                 while self.answers.front().is_some_and(|(at, _)| *at <= self.durable) {
@@ -229,8 +261,9 @@ impl Journal {
                 }
                 After::Nothing
             }
-            JournalDone::Settled(Err(error), batch) => {
-                self.flying -= 1;
+            JournalDone::Settled(Err(error), at) => {
+                let nth = self.flying.iter().position(|(first, _)| *first == at);
+                let batch = nth.and_then(|nth| self.flying.remove(nth)).unwrap_or_default().1;
                 let fault = match error.outcome {
                     Outcome::NotWritten => not_written(&error),
                     Outcome::Unknown => Fault::Unknown(error.to_string().into()),
@@ -239,6 +272,13 @@ impl Journal {
                 After::Lost(error.to_string())
             }
         }
+    }
+
+    fn staged(&mut self, ticket: Ticket, batch: Vec<Pending>) -> Flight {
+        let at = self.next;
+        self.next = at.plus(batch.len() as u64);
+        self.flying.push_back((at, batch));
+        Box::pin(async move { JournalDone::Settled(ticket.await, at) })
     }
 
     /// Answers all that is not staged: not written.

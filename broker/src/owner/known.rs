@@ -196,9 +196,9 @@ impl Known {
         own: [&Log; 2],
     ) {
         let open = queues.iter().flat_map(|(id, runtime)| {
-            runtime.open_logs().into_iter().map(|(band, log)| (self.of(*id, band), log))
+            runtime.own_logs().map(|(band, log)| (self.of(*id, band), log))
         });
-        let mut ends: Ends = open.filter_map(|(noted, log)| more(noted, &log)).collect();
+        let mut ends: Ends = open.filter_map(|(noted, log)| more(noted, log)).collect();
         if !self.queues.is_empty() || !ends.is_empty() {
             let own = own.into_iter();
             ends.extend(
@@ -350,10 +350,10 @@ impl Owner {
         let gone = std::mem::take(&mut self.known.gone);
         let mut ends: Ends = gone.into_iter().map(|name| (name, None)).collect();
         for queue in std::mem::take(&mut self.known.touched) {
-            let logs = self.queues.get(&queue).map(Runtime::open_logs);
-            for (band, log) in logs.unwrap_or_default() {
+            let logs = self.queues.get(&queue).map(Runtime::own_logs);
+            for (band, log) in logs.into_iter().flatten() {
                 let noted = self.known.of(queue, band);
-                if let Some(end) = due(noted, &log, all) {
+                if let Some(end) = due(noted, log, all) {
                     ends.insert(log.name().as_str().to_owned(), Some(end));
                 } else if noted.is_none_or(|noted| noted.to < log.durable()) {
                     self.known.behind.insert(queue);
@@ -381,8 +381,8 @@ impl Owner {
         self.known.ended = true;
         let mut ends = Ends::new();
         for (queue, runtime) in &self.queues {
-            let logs = runtime.open_logs().into_iter();
-            ends.extend(logs.filter_map(|(band, log)| more(self.known.of(*queue, band), &log)));
+            let logs = runtime.own_logs();
+            ends.extend(logs.filter_map(|(band, log)| more(self.known.of(*queue, band), log)));
         }
         let noted = |log: &Log| self.known.own.get(log.name().as_str()).copied();
         ends.extend(self.own_logs().filter_map(|log| more(noted(log), log)));

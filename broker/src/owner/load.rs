@@ -1,18 +1,21 @@
 //! Loading a shard: its events since the last snapshot, the ends of its queues' logs, the live idempotency keys. Reads little,
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
+use super::band_log::{BandLog, SharedYoung};
 use super::known::Known;
-use super::queue::{BandLog, Lane, Runtime};
+use super::mover::Mover;
+use super::queue::{Lane, LaneLog, Runtime};
 use super::side_log;
 use crate::api::{Band, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests};
-use crate::event::{Entry, Place};
+use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::ends::{self, Extent};
-use crate::logs::{NotWhole, open_whole, read_from};
+use crate::logs::{NotWhole, open_whole};
 use crate::message::{self, Life};
 use crate::state::{self, Frame, Replay, Waiting};
+use crate::young::YoungReplay;
 use plimsoll::error::{OpenError, PublishError, ReadError};
 use plimsoll::fs::FileSystem;
 use plimsoll::{Log, LogName, NewRecord, Node, Offset, WriteClass};
@@ -76,6 +79,7 @@ pub(crate) struct LoadedShard {
     pub(super) dedup_log: Log,
     pub(super) side_log: Log,
     pub(super) known: Known,
+    pub(super) mover: Mover,
 }
 
 /// A queue of the catalogue; and why it is not to be served, if a later version gave it settings that are not known.
@@ -126,11 +130,17 @@ pub(crate) fn load(
             })?;
         }
     }
-    let frame = Frame::from(time.stamp());
-    let mut state = replay(&events, &listed, &frame)?;
+    let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, DEDUP_WINDOW_MS);
+    let (mut state, mut young) = replay(&events, &listed, time, &mut dedup)?;
+    let (Files { fs, dir, .. }, name) = (&known.files, events.name().as_str());
+    if let Some(why) =
+        young.missing_from().and_then(|from| ends::no_young(&**fs, &dir.join("logs"), name, from))
+    {
+        return Err(LoadError::Said(why));
+    }
+    let mut mover = Mover::new(young.is_used());
     let dedup_log = open_whole(node, &crate::logs::dedup(layout.shard), true)?;
     let side_log = open_whole(node, &crate::logs::side(layout.shard), true)?;
-    let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, DEDUP_WINDOW_MS);
     restore_carried(&mut dedup, &dedup_log, time)?;
     let mut queues = BTreeMap::new();
     let mut next_seq = BTreeMap::new();
@@ -145,28 +155,40 @@ pub(crate) fn load(
             state.still(id);
             runtime.newer.clone_from(&newer);
         }
-        let missing =
-            || missing(&state, &known, id, present).or(lost_relocated(&state, id, &side_log));
+        let missing = || {
+            missing(&state, &known, &young, id, present).or(lost_relocated(&state, id, &side_log))
+        };
         if let Some(why) = newer.or_else(missing) {
             runtime.refuse(why, there());
         }
         for band in there().filter(|_| !runtime.is_refused()).collect::<Vec<_>>() {
             let from = state.queue(id).map_or(Offset(0), |queue| queue.cursor(band));
-            let (log, found) = match open_band(node, id, band, from, time) {
+            let taken_to = state.queue(id).map_or(Offset(0), |queue| queue.taken_to(band));
+            let own = open_band(node, id, band);
+            let young = SharedYoung::new(young.finish(
+                id,
+                band,
+                own.as_ref().ok().map(Log::durable),
+                taken_to,
+            ));
+            mover.add((id, band), &young);
+            let log = own.map(|own| BandLog::new(band, own, young.clone(), events.clone()));
+            let (found, log) = match log.and_then(|log| Ok((waiting(&log, band, from, time)?, log)))
+            {
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::error!(queue = %runtime.meta.name, %error, "a queue's log cannot be opened");
                     runtime.unreadable = Some((error.to_string(), Duration::ZERO));
                     let total =
                         state.queue(id).map_or(0, |queue| super::publish::total(queue, band));
-                    let mut lane = Lane::new(BandLog::Opening, total);
-                    (lane.exists, lane.unseen) = (true, true);
+                    let mut lane = Lane::new(LaneLog::Opening, total);
+                    (lane.exists, lane.unseen, lane.young) = (true, true, young);
                     runtime.lanes.insert(band, lane);
                     continue;
                 }
             };
             if let Some(why) = shrunk(&state, id, band, &log, known.of(id, band))
-                .or_else(|| known.files.beheaded(&state, id, band, &log, known.of(id, band)))
+                .or_else(|| known.files.beheaded(&state, id, band, &log.own, known.of(id, band)))
             {
                 runtime.refuse(why, there());
                 break;
@@ -174,50 +196,52 @@ pub(crate) fn load(
             next = next.max(confirm(&mut state, id, band, &log, last_head(&log), &side_log));
             restore_waiting(&mut state, id, band, found);
             let now = time.stamp();
-            published(&log, band, dedup.digests(), since(&log, time), |key, entry, millis| {
+            published(&log, band, dedup.digests(), since(&log.own, time), |key, entry, millis| {
                 dedup.restore_message(id, key, entry, millis, &now);
             });
             let total = state.queue(id).map_or(0, |queue| super::publish::total(queue, band));
-            runtime.lanes.insert(band, Lane::new(BandLog::Open(log), total));
+            runtime.lanes.insert(band, Lane::new(LaneLog::Open(log), total));
+        }
+        // Those of a queue that is refused are kept for when its files are back.
+        for band in young.bands(id) {
+            mover.add((id, band), &SharedYoung::new(young.finish(id, band, None, Offset(0))));
         }
         next_seq.insert(id, next);
         queues.insert(id, runtime);
     }
     known.note_at_start(node, layout, &queues, [&events, &side_log]);
-    Ok(LoadedShard { state, queues, next_seq, events, dedup, dedup_log, side_log, known })
+    Ok(LoadedShard { state, queues, next_seq, events, dedup, dedup_log, side_log, known, mover })
 }
 
-/// Opens a queue's log, and finds what waits there for its time, and until when in boot time. Blocks.
+/// Opens a queue's log. Blocks.
+pub(super) fn open_band(node: &Node, id: QueueId, band: Band) -> Result<Log, LoadError> {
+    Ok(open_whole(node, &crate::logs::queue(id, band), false)?)
+}
+
+/// Finds what waits in a band for its time, and until when in boot time. Blocks.
 ///
 /// # Errors
-/// Of opening it, and of reading on from `from` in a band that is delivered by time: what is not known to wait there would never
-/// be delivered.
-pub(super) fn open_band(
-    node: &Node,
-    id: QueueId,
+/// Of reading on from `from` in a band that is delivered by time: what is not known to wait there would never be delivered.
+pub(super) fn waiting(
+    log: &BandLog,
     band: Band,
     from: Offset,
     time: &Time,
-) -> Result<(Log, Vec<Waiting>), LoadError> {
-    let log = open_whole(node, &crate::logs::queue(id, band), false)?;
-    let found = if band.turn() == Turn::Due { waiting(&log, from, time) } else { Ok(Vec::new()) };
-    let found = found.map_err(|error| LoadError::Read { log: log.name().clone(), error })?;
-    Ok((log, found))
-}
-
-fn waiting(log: &Log, from: Offset, time: &Time) -> Result<Vec<Waiting>, ReadError> {
+) -> Result<Vec<Waiting>, LoadError> {
     let (mut found, now) = (Vec::new(), time.stamp());
-    let wait = |offset, headers: &[u8], payload: &[u8], millis| {
+    if band.turn() != Turn::Due {
+        return Ok(found);
+    }
+    let wait = |offset, millis, NewRecord { headers, payload }: NewRecord<'_>| {
         // What is no message is passed over when it is read.
         let left_ms = Life::delay(headers, millis).map_or(0, |delay| delay.left_ms(&now));
         let bytes = message::decode_size(headers, payload.len()).unwrap_or(0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         Waiting::new(offset, now.boot_ms.saturating_add(left_ms), bytes)
     };
-    let mut reader = read_from(log, from.max(log.head()))?;
-    while let Some(one) = reader.next_with(|record| {
-        wait(record.offset, record.headers, record.payload, record.header.millis)
-    })? {
+    let read = |error| LoadError::Read { log: log.name().clone(), error };
+    let mut reader = log.read_past_gap(from.max(log.head())).map_err(read)?;
+    while let Some(one) = reader.next_with(wait).map_err(read)? {
         found.push(one);
     }
     Ok(found)
@@ -242,6 +266,7 @@ pub(super) fn restore_waiting(
 fn missing(
     state: &state::Shard,
     known: &Known,
+    young: &YoungReplay,
     id: QueueId,
     present: &HashSet<(QueueId, Band)>,
 ) -> Option<String> {
@@ -249,7 +274,7 @@ fn missing(
     let delivered = queue.bands().map(|(band, _)| band);
     let delivered = delivered.filter(|band| queue.taken_to(*band) > Offset(0));
     let gone = |band: &Band| !present.contains(&(id, *band));
-    let band = delivered.chain(known.bands(id)).find(gone)?;
+    let band = delivered.chain(known.bands(id)).chain(young.bands(id)).find(gone)?;
     Some(format!("{} is missing: bring it back, or delete the queue", crate::logs::queue(id, band)))
 }
 
@@ -271,12 +296,16 @@ pub(super) fn shrunk(
     state: &state::Shard,
     id: QueueId,
     band: Band,
-    log: &Log,
+    log: &BandLog,
     known: Option<Extent>,
 ) -> Option<String> {
-    let (end, cursor) = (log.durable(), state.queue(id)?.taken_to(band));
-    let why = if end < cursor {
+    let (end, cursor) = (log.own.durable(), state.queue(id)?.taken_to(band));
+    let first_young = log.young.lock().first();
+    let hole = first_young.filter(|first| *first > end);
+    let why = if hole.map_or(log.durable(), |_| end) < cursor {
         format!("{} ends at {end}, and messages up to {cursor} were delivered", log.name())
+    } else if let Some(first) = hole {
+        format!("{} ends at {end}, and held messages up to {first}", log.name())
     } else {
         let known = known?;
         ends::missing(log.name().as_str(), known, Some(Extent { from: known.from, to: end }))?
@@ -321,14 +350,31 @@ impl Files {
     }
 }
 
-/// The state after the last whole snapshot and all events since it began.
-fn replay(events: &Log, listed: &[Catalogued], frame: &Frame) -> Result<state::Shard, LoadError> {
+/// The state after the last whole snapshot and all events since it began, and the young messages. Their keys go to `dedup`.
+fn replay(
+    events: &Log,
+    listed: &[Catalogued],
+    time: &Time,
+    dedup: &mut DedupIndex,
+) -> Result<(state::Shard, YoungReplay), LoadError> {
     let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect();
-    let mut replay = Replay::new(catalogue, *frame);
+    let now = time.stamp();
+    let (mut replay, mut young) =
+        (Replay::new(catalogue, Frame::from(now)), YoungReplay::default());
     let read = |error| LoadError::Read { log: events.name().clone(), error };
     let mut reader = events.read_from(events.head()).map_err(read)?;
     while let Some(record) = reader.next().map_err(read)? {
-        let taken = Entry::decode(&record.payload).and_then(|entry| replay.take(entry));
+        let taken = Entry::decode(&record.payload).and_then(|entry| {
+            young.take(record.offset, &entry);
+            if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
+                let place = Place { band: *band, offset: record.offset };
+                let new = NewRecord { headers: &record.headers, payload: &record.payload };
+                if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
+                    dedup.restore_message(*queue, key, entry, record.millis, &now);
+                }
+            }
+            replay.take(entry)
+        });
         taken.map_err(|error| LoadError::Record {
             log: events.name().clone(),
             offset: record.offset,
@@ -343,14 +389,14 @@ fn replay(events: &Log, listed: &[Catalogued], frame: &Frame) -> Result<state::S
             events.head()
         )));
     }
-    Ok(replay.finish())
+    Ok((replay.finish(), young))
 }
 
 /// The head of a log's last message; none if its last segment holds none, or it cannot be read.
-pub(super) fn last_head(log: &Log) -> Option<message::MessageHead> {
+pub(super) fn last_head(log: &BandLog) -> Option<message::MessageHead> {
     let last = Offset(log.durable().0.checked_sub(1)?);
     let mut reader = log.read_from(last).ok()?;
-    let head = reader.next_with(|found| message::decode_head(found.headers).ok()).ok()??;
+    let head = reader.next_with(|_, _, found| message::decode_head(found.headers).ok()).ok()??;
     if head.is_none() {
         tracing::error!(log = %log.name(), offset = last.0, "the last record is not a message");
     }
@@ -380,14 +426,14 @@ pub(super) fn confirm(
     state: &mut state::Shard,
     id: QueueId,
     band: Band,
-    log: &Log,
+    log: &BandLog,
     last: Option<message::MessageHead>,
     side: &Log,
 ) -> Seq {
     let next = last.map_or(Seq(1), |head| Seq(head.seq.0 + 1));
     let Some(mut queue) = state.queue_mut(id) else { return next };
     queue.confirmed(band, log.durable(), last.map_or(0, |head| head.total), next);
-    side_log::restore(&mut queue, id, band, log, side);
+    side_log::restore(&mut queue, id, band, &log.own, side);
     let (from, to) = (queue.floor(band), log.head());
     if from < to {
         tracing::error!(log = %log.name(), %from, %to, "messages that were not finished are missing");
@@ -412,32 +458,31 @@ pub(super) fn since(log: &Log, time: &Time) -> Offset {
     from.max(Offset(log.durable().0.saturating_sub(DEDUP_READ)))
 }
 
-/// Finds the messages with keys in a log: key, dedup entry, and when it was written. Blocks.
+/// The idempotency key of a message, if it has one, and its dedup entry.
+fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str, DedupEntry)> {
+    let key = message::decode_key(record.headers).ok()??;
+    let (_, message) =
+        message::decode(record.headers, bytes::Bytes::copy_from_slice(record.payload), 0).ok()?;
+    Some((key, DedupEntry::of(digests, &message, place)))
+}
+
+/// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. Blocks.
 pub(super) fn published(
-    log: &Log,
+    log: &BandLog,
     band: Band,
     digests: Digests,
     from: Offset,
     mut each: impl FnMut(&str, DedupEntry, u64),
 ) {
     let result = (|| -> Result<(), ReadError> {
-        let mut reader = read_from(log, from)?;
-        loop {
-            let read = reader.next_with(|found| {
-                let Ok(Some(key)) = message::decode_key(found.headers) else { return };
-                let payload = bytes::Bytes::copy_from_slice(found.payload);
-                let millis = found.header.millis;
-                let Ok((_, message)) = message::decode(found.headers, payload, millis) else {
-                    return;
-                };
-                let place = Place { band, offset: found.offset };
-                let entry = DedupEntry::of(digests, &message, place);
+        let (mut reader, end) = (log.read_past_gap(from)?, log.own.durable());
+        let mut take = |offset, millis, record: NewRecord<'_>| {
+            if let Some((key, entry)) = key_of(digests, Place { band, offset }, record) {
                 each(key, entry, millis);
-            })?;
-            if read.is_none() {
-                return Ok(());
             }
-        }
+        };
+        while reader.position() < end && reader.next_with(&mut take)?.is_some() {}
+        Ok(())
     })();
     if let Err(error) = result {
         tracing::error!(log = %log.name(), %error, "idempotency keys of this log are lost");

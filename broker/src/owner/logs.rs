@@ -1,18 +1,19 @@
 //! Opening a queue's logs: at its first publish, or again after one has failed.
 
+use super::band_log::BandLog;
 use super::load::{
-    LoadError, confirm, last_head, open_band, published, restore_waiting, shrunk, since,
+    LoadError, confirm, last_head, open_band, published, restore_waiting, shrunk, since, waiting,
 };
 use super::publish::{no_space, total};
-use super::queue::{BandLog, Failed, Lane};
+use super::queue::{Failed, Lane, LaneLog};
 use super::{Done, Mode, OPEN_AGAIN, Owner};
 use crate::api::{Band, Fault, QueueId};
 use crate::dedup::DedupEntry;
 use crate::logs::ends::Extent;
 use crate::message::MessageHead;
 use crate::state::Waiting;
+use plimsoll::Offset;
 use plimsoll::error::Stopped;
-use plimsoll::{Log, Offset};
 use std::time::Duration;
 
 /// How long a log that has failed is told of if nobody tries it again.
@@ -22,7 +23,7 @@ pub(super) const FAILED_KEPT: Duration = Duration::from_secs(60);
 /// there. Without this it would be delivered, and its key be free.
 #[derive(Debug)]
 pub(super) struct OpenedLog {
-    log: Log,
+    log: BandLog,
     /// What is noted of it.
     noted: Option<Extent>,
     last: Option<MessageHead>,
@@ -79,11 +80,15 @@ impl Owner {
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
         let digests = self.idempotency.index.digests();
         let notes = self.notes(queue, band);
+        let lane = self.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
+        let young = lane.map(|lane| lane.young.clone()).unwrap_or_default();
+        let shard = self.journal.log().clone();
         let work = self.block(move || {
-            let (log, waiting) = open_band(&node, queue, band, cursor, &time)?;
-            let noted = notes.note(&log);
+            let log = BandLog::new(band, open_band(&node, queue, band)?, young, shard);
+            let waiting = waiting(&log, band, cursor, &time)?;
+            let noted = notes.note(&log.own);
             let mut keys = Vec::new();
-            let from = since(&log, &time).max(known);
+            let from = since(&log.own, &time).max(known);
             published(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.to_owned(), entry, millis));
             });
@@ -114,6 +119,7 @@ impl Owner {
                 if let Some(why) = shrunk(&self.state, queue, band, &log, known) {
                     return self.is_shrunk(queue, band, why);
                 }
+                self.mover.forget_if_moved((queue, band));
                 if let Some(extent) = noted {
                     self.known.add(queue, band, extent);
                 }
@@ -128,10 +134,11 @@ impl Owner {
                 let total = self.state.queue(queue).map_or(0, |state| total(state, band));
                 if let Some(runtime) = self.queues.get_mut(&queue) {
                     let lane = runtime.lanes.entry(band);
-                    let lane = lane.or_insert_with(|| Lane::new(BandLog::Opening, total));
+                    let lane = lane.or_insert_with(|| Lane::new(LaneLog::Opening, total));
                     // That a new one could be made says nothing of one that cannot be read.
                     let was_there = lane.exists;
-                    (lane.log, lane.exists, lane.unseen) = (BandLog::Open(log), true, false);
+                    lane.young = log.young.clone();
+                    (lane.log, lane.exists, lane.unseen) = (LaneLog::Open(log), true, false);
                     if lane.flying == 0 {
                         lane.total = total;
                     }
@@ -198,7 +205,7 @@ impl Owner {
         self.log_failed(queue, band, why.to_string());
         if let Some(lane) = self.lane(queue, band) {
             // What it had confirmed is on the disk; its offsets go on. What is under way is still to be heard of.
-            lane.log = BandLog::Opening;
+            lane.log = LaneLog::Opening;
             lane.ahead.clear();
             self.open(queue, band);
         }
@@ -211,7 +218,7 @@ impl Owner {
         let confirmed = confirmed.map_or(Offset(0), |range| range.end());
         if let Some(runtime) = self.queues.get_mut(&queue) {
             let log = runtime.lanes.get(&band).and_then(Lane::open);
-            let end = log.map_or(confirmed, Log::durable);
+            let end = log.map_or(confirmed, BandLog::durable);
             runtime.failed = Some(Failed { why, band, end, until });
         }
         self.touched(queue);

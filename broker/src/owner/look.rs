@@ -30,7 +30,7 @@ impl Owner {
             },
             settings: meta.settings.clone(),
             bytes: state.bytes(),
-            bytes_on_disk: logs.map(|log| log.bytes().on_disk).sum(),
+            bytes_on_disk: logs.map(|log| log.own.bytes().on_disk + log.young.lock().bytes()).sum(),
             next_seq: self.next_seq.get(&queue).copied().unwrap_or(Seq(1)).0,
             waiting: runtime.receivers.waiting() as u64,
             published: runtime.totals.published,
@@ -66,7 +66,7 @@ impl Owner {
     fn explained(&self, queue: QueueId) -> Option<Explained> {
         let (state, runtime) = (self.state.queue(queue)?, self.queues.get(&queue)?);
         let mut explained = Explained::default();
-        let lane = runtime.lanes.values().find_map(|lane| lane.open());
+        let lane = runtime.lanes.values().find_map(|lane| lane.own());
         match lane.unwrap_or(self.journal.log()).admit(WriteClass::Publish, 1) {
             Decision::Admit(_) => {}
             Decision::Delay { wait, .. } => explained.publish.push(Waits {

@@ -5,6 +5,7 @@
 //! If the event log fails, memory is ahead of the disk for good: then the shard is loaded again, as at a start.
 
 mod back;
+mod band_log;
 mod change;
 mod choose;
 mod command;
@@ -23,6 +24,7 @@ mod lease;
 mod load;
 mod logs;
 mod look;
+mod mover;
 mod one;
 mod overflow;
 mod promote;
@@ -36,11 +38,14 @@ mod reload;
 mod retry;
 mod room;
 mod settle;
+mod sharing;
 mod side_log;
+mod snapshot;
 mod stored;
 mod sweep;
 mod transfer;
 mod upkeep;
+mod way;
 
 pub(crate) use back::{Movable, Which};
 pub(crate) use command::{Change, Command, Held, ReplyTo};
@@ -51,6 +56,7 @@ pub(crate) use load::{Files, Layout, LoadError, LoadedShard, load};
 pub(crate) use one::Deed;
 pub(crate) use registry::{Listed, Registry};
 pub(crate) use transfer::{Step, Taken, expect_again};
+pub use way::ShardLog;
 
 use crate::api::{Fault, QueueId, QueueTotals, Seq};
 use crate::audit::{Action, Audit};
@@ -105,6 +111,14 @@ pub(crate) struct Shared {
     pub(crate) in_flight: Arc<AtomicU64>,
     pub(crate) in_flight_max: u64,
     pub(crate) snapshot_bytes: u64,
+    pub(crate) shard_log: ShardLog,
+    /// Bytes of the files that young messages keep in all shards of this node, and above how many they are moved.
+    pub(crate) young_bytes: AtomicU64,
+    pub(crate) young_max: u64,
+    /// Large rounds of moving take turns, as each holds its messages in memory.
+    pub(crate) movers: Arc<Semaphore>,
+    /// One shard at a time writes entries again, as that may take most of the files that are kept back.
+    pub(crate) rewriter: Arc<Semaphore>,
     /// Bytes of idempotency keys of all shards of this node.
     pub(crate) dedup_bytes: AtomicU64,
     pub(crate) registry: Arc<Registry>,
@@ -122,6 +136,9 @@ pub(crate) struct Tally {
     pub(crate) marks: u64,
     pub(crate) marks_dropped: u64,
     pub(crate) reloads: u64,
+    pub(crate) shared: u64,
+    pub(crate) moved: u64,
+    pub(crate) stubs: u64,
 }
 
 /// What an owner's work gives when it is done.
@@ -143,6 +160,7 @@ enum Done {
     Unmovable(QueueId, Vec<read::Wanted>),
     Loaded(Box<Result<LoadedShard, LoadError>>),
     Noted(Box<known::Noted>),
+    Moved(Box<mover::Outcome>),
     Nothing,
 }
 
@@ -169,6 +187,8 @@ pub(crate) struct Owner {
     idempotency: Idempotency,
     side: side_log::SideLog,
     known: known::Known,
+    sharing: sharing::Sharing,
+    mover: mover::Mover,
     /// Publishes that go on with the next turn.
     woken: Vec<Job>,
     work: FuturesUnordered<Work>,
@@ -201,6 +221,8 @@ struct Told {
     in_flight: u64,
     /// Bytes of idempotency keys.
     dedup: u64,
+    /// Bytes of the files that young messages keep.
+    young: u64,
     tally: Arc<std::sync::Mutex<Tally>>,
 }
 
@@ -215,8 +237,17 @@ impl Owner {
         let told = Told::default();
         let (handle, inbox) = inbox::open(Arc::clone(&told.tally));
         let time = shared.time.clone();
-        let LoadedShard { state, queues, next_seq, events, dedup, dedup_log, side_log, known } =
-            loaded;
+        let LoadedShard {
+            state,
+            queues,
+            next_seq,
+            events,
+            dedup,
+            dedup_log,
+            side_log,
+            known,
+            mover,
+        } = loaded;
         let mut owner = Self {
             time,
             shared,
@@ -231,6 +262,8 @@ impl Owner {
             idempotency: Idempotency::new(dedup, dedup_log),
             side: side_log::SideLog::new(side_log),
             known,
+            sharing: sharing::Sharing::default(),
+            mover,
             woken: Vec::new(),
             work: FuturesUnordered::new(),
             mode: Mode::Running,
@@ -287,6 +320,8 @@ impl Owner {
             self.wake_jobs();
             self.tick();
             self.trim_dead();
+            self.advance_sharing();
+            self.move_young();
             self.drive();
             self.tell();
             if !self.is_idle() {
@@ -303,6 +338,7 @@ impl Owner {
         self.mode == Mode::Running
             && self.watched.is_empty()
             && self.upkeep.dirty.is_empty()
+            && !self.upkeep.snapshot.is_under_way()
             && self.stopping.is_none()
             && !self.trouble.waits()
     }
@@ -344,6 +380,7 @@ impl Owner {
     fn begin_stop(&mut self, answer: oneshot::Sender<()>) {
         self.stopping = Some(Stopping { answer, until: self.time.elapsed() + STOP_MAX });
         self.inbox.commands.close();
+        self.mover.look_again();
         while let Ok(command) = self.inbox.commands.try_recv() {
             match self.mode {
                 Mode::Running => self.command(command),
@@ -399,7 +436,7 @@ impl Owner {
                     self.work.push(Box::pin(async move { Done::Journal(flight.await) }));
                 });
                 if self.journal.durable() > durable {
-                    self.trouble.is_over();
+                    self.wrote_entries();
                 }
                 self.after(after);
             }
@@ -418,6 +455,7 @@ impl Owner {
             Done::Unmovable(queue, lost) => self.unread(queue, &lost),
             Done::Loaded(result) => self.loaded(*result),
             Done::Noted(noted) => self.noted(*noted),
+            Done::Moved(outcome) => self.moved(*outcome),
             Done::Nothing => {}
         }
     }

@@ -3,6 +3,7 @@
 //! Of a message that was never delivered nothing is kept in memory, so it is looked for in the logs. Numbers rise within a log:
 //! a few records are read for that.
 
+use super::band_log::BandLog;
 use super::command::ReplyTo;
 use super::queue::{Ahead, Loaded};
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
@@ -12,8 +13,8 @@ use crate::event::{DeliveredItem, Event, Place};
 use crate::message::{self, Life};
 use crate::state::{Queue, Stays};
 use bytes::Bytes;
+use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset};
 
 /// What is to be done with a message.
 #[derive(Debug)]
@@ -227,7 +228,7 @@ pub(super) fn search(
 
 /// Halves the range until the number is found. Where records are damaged, it goes on with the next file.
 fn search_log(
-    log: &Log,
+    log: &BandLog,
     band: Band,
     range: std::ops::Range<Offset>,
     seq: Seq,
@@ -247,14 +248,14 @@ fn search_log(
 
 /// The first message at an offset or behind it that can be read: where it is, and its number.
 fn first_from(
-    log: &Log,
+    log: &BandLog,
     mut from: Offset,
     to: Offset,
     unread: &mut Option<ReadError>,
 ) -> Result<Option<(Offset, Seq)>, ReadError> {
     while from < to {
         let read = log.read_from(from).and_then(|mut reader| {
-            reader.next_with(|found| (found.offset, message::decode_head(found.headers).ok()))
+            reader.next_with(|offset, _, found| (offset, message::decode_head(found.headers).ok()))
         });
         from = match read {
             Ok(Some((offset, Some(head)))) => {
@@ -266,7 +267,7 @@ fn first_from(
             Err(ReadError::Gone { next, .. }) if next > from => next,
             Err(error @ ReadError::Damaged(_)) => {
                 *unread = Some(error);
-                let segments = log.segments();
+                let segments = log.own.segments();
                 let next = segments.iter().map(|view| view.base).find(|base| *base > from);
                 let Some(next) = next else { return Ok(None) };
                 next
@@ -277,7 +278,7 @@ fn first_from(
     Ok(None)
 }
 
-fn message_at(log: &Log, band: Band, offset: Offset) -> Result<Option<Loaded>, ReadError> {
+fn message_at(log: &BandLog, band: Band, offset: Offset) -> Result<Option<Loaded>, ReadError> {
     let Some(record) = log.read_from(offset)?.next()? else { return Ok(None) };
     let place = Place { band, offset: record.offset };
     let payload = Bytes::from(record.payload);

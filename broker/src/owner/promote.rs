@@ -1,6 +1,7 @@
 //! Messages whose turn has come: those whose delay is over, and those that take turns by key. Their records are read a little
 //! before somebody wants them; from then on they are as messages that are ready again.
 
+use super::band_log::BandLog;
 use super::keys::Keys;
 use super::queue::{AHEAD_BYTES, AHEAD_MESSAGES};
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
@@ -8,11 +9,10 @@ use super::sweep::until_ms;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId, Seq, Turn};
 use crate::event::Place;
-use crate::logs::read_from;
 use crate::message;
 use crate::state::BandState;
+use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// More are read when fewer than these are ready.
@@ -178,7 +178,7 @@ fn read_up_to(sources: &Sources, places: &[Wanted]) -> ReadDone {
 }
 
 /// Looks a log through for the keys of its messages. Blocks.
-fn find_keys(band: Band, log: &Log, from: Offset) -> Looked {
+fn find_keys(band: Band, log: &BandLog, from: Offset) -> Looked {
     let mut looked = Looked { band, found: Vec::new(), next: from, error: None };
     let mut bytes = 0;
     let hash = |headers: &[u8]| {
@@ -187,12 +187,12 @@ fn find_keys(band: Band, log: &Log, from: Offset) -> Looked {
         hasher.finish()
     };
     let result = (|| -> Result<(), ReadError> {
-        let mut reader = read_from(log, from)?;
+        let mut reader = log.read_past_gap(from)?;
         while looked.found.len() < KEYS_MAX / 2 && bytes < LOOK_BYTES {
-            let Some(offset) = reader.next_with(|record| {
+            let Some(offset) = reader.next_with(|offset, _, record| {
                 bytes += record.headers.len() + record.payload.len();
-                looked.found.push((record.offset, hash(record.headers)));
-                record.offset
+                looked.found.push((offset, hash(record.headers)));
+                offset
             })?
             else {
                 break;

@@ -1,9 +1,11 @@
 //! Publishes: replay, admission, limits, claim, append, confirm, in this order, for a chunk of a publish at a time.
 
 use super::job::{Chunk, Job, Part, Pick};
-use super::queue::{BandLog, Lane};
+use super::journal::After;
+use super::queue::{Lane, LaneLog};
 use super::room::{Amount, Stop};
 use super::stored::Append;
+use super::way::Way;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, Fault, Full, NewMessage, Published, QueueId, Seq};
 use crate::dedup::Look;
@@ -75,14 +77,16 @@ impl Owner {
 
     /// Lets publishes go on that waited for their queue's log.
     pub(super) fn advance_waiting(&mut self, queue: QueueId) {
-        if self.mode != Mode::Running {
-            return;
-        }
-        loop {
+        let mut before = usize::MAX;
+        while self.mode == Mode::Running {
             let Some(runtime) = self.queues.get_mut(&queue) else { return };
+            // The first one waits again.
+            if std::mem::replace(&mut before, runtime.publishing.waiting()) <= before {
+                return;
+            }
             let Some(band) = runtime.publishing.waits_for() else { return };
             let lane = runtime.lanes.get(&band);
-            let stands = lane.is_some_and(|lane| lane.busy || matches!(lane.log, BandLog::Opening));
+            let stands = lane.is_some_and(|lane| lane.busy || matches!(lane.log, LaneLog::Opening));
             if stands || runtime.sweeping {
                 return;
             }
@@ -128,7 +132,7 @@ impl Owner {
                 }
                 // What has expired makes room first, and what is being acknowledged.
                 if self.sweep(queue) {
-                    return self.wait_for_sweep(job);
+                    return self.wait_first(job);
                 }
                 if self.is_freeing(queue) {
                     return self.go_on_when_durable(job);
@@ -140,7 +144,12 @@ impl Owner {
             if let Some(fault) = self.cannot_make_room(queue, more) {
                 return job.refuse(&fault);
             }
-            match self.stage(job, lanes, &picks) {
+            let is_shared = match self.way(&job, &picks, &lanes) {
+                Way::Own => false,
+                Way::Shard => true,
+                way => return self.wait_for_way(job, way, &lanes),
+            };
+            match self.stage(job, lanes, &picks, is_shared) {
                 Some(back) => job = back,
                 None => return,
             }
@@ -208,15 +217,15 @@ impl Owner {
         };
         match runtime.lanes.get(&band) {
             Some(lane) if lane.busy => None,
-            Some(Lane { log: BandLog::Open(log), .. }) => match log.stopped() {
+            Some(Lane { log: LaneLog::Open(log), .. }) => match log.own.stopped() {
                 Some(why) => {
                     // What has failed can be opened again; damage cannot.
                     self.reopen(queue, band, &why);
                     Some(Err(Fault::Unavailable(why.to_string().into())))
                 }
-                None => Some(Ok(log.clone())),
+                None => Some(Ok(log.own.clone())),
             },
-            Some(Lane { log: BandLog::Opening, .. }) => None,
+            Some(Lane { log: LaneLog::Opening, .. }) => None,
             None if runtime
                 .unreadable
                 .as_ref()
@@ -236,7 +245,8 @@ impl Owner {
         }
     }
 
-    fn wait_for_sweep(&mut self, job: Job) {
+    /// Lets a publish wait before all others of its queue.
+    pub(super) fn wait_first(&mut self, job: Job) {
         if let Some(runtime) = self.queues.get_mut(&job.queue) {
             runtime.publishing.wait(job);
         }
@@ -247,7 +257,7 @@ impl Owner {
         let Some(runtime) = self.queues.get_mut(&queue) else { return };
         runtime.publishing.wait(job);
         if let Entry::Vacant(vacant) = runtime.lanes.entry(band) {
-            vacant.insert(Lane::new(BandLog::Opening, 0));
+            vacant.insert(Lane::new(LaneLog::Opening, 0));
             self.open(queue, band);
         }
     }
@@ -360,6 +370,7 @@ impl Owner {
         mut job: Job,
         lanes: Vec<(Band, Log, Permit)>,
         picks: &[(usize, u64)],
+        is_shared: bool,
     ) -> Option<Job> {
         let queue = job.queue;
         let mut next = self.next_seq.get(&queue).copied().unwrap_or(Seq(1));
@@ -388,11 +399,15 @@ impl Owner {
             part.picks.push(Pick { index, seq: next, headers, content_hash });
             next = Seq(next.0 + 1);
         }
-        let mut chunk = Chunk { job, parts: Vec::with_capacity(parts.len()), at };
+        let mut chunk = Chunk { job, parts: Vec::with_capacity(parts.len()), at, is_shared };
         let mut appends = Vec::with_capacity(parts.len());
         let parts = parts.into_iter().zip(lanes).filter(|(part, _)| !part.picks.is_empty());
-        for (part, (band, log, permit)) in parts {
-            match log.try_append(&permit, &part.records(&chunk.job.messages)) {
+        for (mut part, (band, log, permit)) in parts {
+            let staged = match is_shared {
+                true => self.stage_shared(&chunk, &mut part, &log, &permit, &appends),
+                false => log.try_append(&permit, &part.records(&chunk.job.messages)),
+            };
+            match staged {
                 Ok(ticket) => appends.push(Append::Staged(ticket)),
                 Err(AppendError::Busy) => appends.push(Append::Waits(log, permit)),
                 // What has no append yet is looked at again when the others are over.
@@ -404,6 +419,14 @@ impl Owner {
                 Err(AppendError::Permit(PermitError::TooEarly { wait })) => {
                     chunk.job.permits.insert(band, permit);
                     self.delay(chunk.job, wait);
+                    return None;
+                }
+                // An earlier append has failed. This one waits until the shard is loaded again.
+                Err(error @ (AppendError::WrongOffset { .. } | AppendError::Stopped(_)))
+                    if is_shared =>
+                {
+                    self.after(After::Lost(error.to_string()));
+                    self.wait_first(chunk.job);
                     return None;
                 }
                 Err(error) => {
@@ -485,7 +508,7 @@ pub(super) fn no_space(why: &str) -> Fault {
 /// The most bytes that a message takes beside those of its size.
 fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
-    128 + 8 * message.headers.len() as u64 + letter
+    160 + 8 * message.headers.len() as u64 + letter
 }
 
 /// All bytes that were ever published to a band and confirmed.

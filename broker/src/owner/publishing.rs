@@ -22,6 +22,8 @@ pub(super) struct Publishing {
     owed: Vec<Job>,
     /// The first of `landed` has no room, whatever is dropped: until there is, others are refused and do not wait behind it.
     pub(super) stuck: bool,
+    /// Until then it counts as a queue with large publishes, which gain nothing by the shard's log.
+    pub(super) bulk_until: std::time::Duration,
     /// The limit that refused a publish, until there is room again.
     pub(super) full: Option<&'static str>,
     /// What events have freed, and how many journal entries there were then: after a crash it may be there again.
@@ -59,6 +61,15 @@ impl Publishing {
     /// Which band's log the first one waits for.
     pub(super) fn waits_for(&self) -> Option<Band> {
         self.waiting.front().map(|job| job.band)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// How many chunks are waiting for the disk.
+    pub(super) fn in_flight(&self) -> usize {
+        self.flights.away()
     }
 
     pub(super) fn next_waiting(&mut self) -> Option<Job> {

@@ -1,5 +1,6 @@
 //! What an owner keeps of a queue besides its state: its logs, what is read ahead of them, and what is wrong with them.
 
+use super::band_log::{BandLog, SharedYoung};
 use super::keys::Keys;
 use super::publishing::Publishing;
 use super::receivers::Receivers;
@@ -90,16 +91,18 @@ impl Ahead {
 
 /// The log of one band.
 #[derive(Debug)]
-pub(super) enum BandLog {
+pub(super) enum LaneLog {
     /// It is being opened, or is to be opened in a moment; publishes wait.
     Opening,
-    Open(Log),
+    Open(BandLog),
 }
 
 /// One band as its owner works with it.
 #[derive(Debug)]
 pub(super) struct Lane {
-    pub(super) log: BandLog,
+    pub(super) log: LaneLog,
+    /// Its messages in the shard's log. They stay known while its own log is opened again.
+    pub(super) young: SharedYoung,
     /// The log is on the disk, open or not.
     pub(super) exists: bool,
     /// It was not open since the shard was loaded: what it holds is not known.
@@ -121,9 +124,13 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn new(log: BandLog, total: u64) -> Self {
+    pub(super) fn new(log: LaneLog, total: u64) -> Self {
         Self {
-            exists: matches!(log, BandLog::Open(_)),
+            exists: matches!(log, LaneLog::Open(_)),
+            young: match &log {
+                LaneLog::Open(log) => log.young.clone(),
+                LaneLog::Opening => SharedYoung::default(),
+            },
             unseen: false,
             log,
             busy: false,
@@ -137,10 +144,15 @@ impl Lane {
         }
     }
 
-    pub(super) fn open(&self) -> Option<&Log> {
+    /// Its own log, without the young messages.
+    pub(super) fn own(&self) -> Option<&Log> {
+        self.open().map(|log| &log.own)
+    }
+
+    pub(super) fn open(&self) -> Option<&BandLog> {
         match &self.log {
-            BandLog::Open(log) => Some(log),
-            BandLog::Opening => None,
+            LaneLog::Open(log) => Some(log),
+            LaneLog::Opening => None,
         }
     }
 
@@ -277,7 +289,7 @@ impl Runtime {
     pub(super) fn unwritable(&self) -> Option<String> {
         let closed = self.unreadable.as_ref().filter(|_| self.lacks_a_log());
         let stopped = || {
-            let logs = self.lanes.values().filter_map(Lane::open);
+            let logs = self.lanes.values().filter_map(Lane::own);
             logs.filter_map(Log::stopped).map(|why| why.to_string()).next()
         };
         let failed = || self.failed.as_ref().map(|failed| failed.why.clone());
@@ -309,8 +321,13 @@ impl Runtime {
         self.expected.values().map(end).min().unwrap_or(Offset(u64::MAX))
     }
 
-    /// The logs that can be read.
-    pub(super) fn open_logs(&self) -> Vec<(Band, Log)> {
+    /// Its own logs that are open.
+    pub(super) fn own_logs(&self) -> impl Iterator<Item = (Band, &Log)> {
+        self.lanes.iter().filter_map(|(band, lane)| Some((*band, lane.own()?)))
+    }
+
+    /// The bands that can be read.
+    pub(super) fn open_logs(&self) -> Vec<(Band, BandLog)> {
         let open = |(band, lane): (&Band, &Lane)| Some((*band, lane.open()?.clone()));
         self.lanes.iter().filter_map(open).collect()
     }

@@ -1,12 +1,12 @@
 //! What is read for deliveries and looks: ahead in a band, and single messages wherever they are.
 
+use super::band_log::BandLog;
 use super::command::ReplyTo;
 use super::queue::{AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Loaded, Runtime};
 use super::side_log;
 use super::{Done, Owner};
 use crate::api::{Band, Fault, QueueId, RECEIVE_BYTES_MAX, Seq};
 use crate::event::{DeadReason, DeliveryId, End, Event, Note, Place};
-use crate::logs::read_from;
 use crate::message::{self, Life};
 use crate::state::{Next, Queue};
 use bytes::Bytes;
@@ -52,13 +52,13 @@ impl Wanted {
 #[derive(Debug)]
 pub(super) struct Sources {
     pub(super) queue: QueueId,
-    bands: Vec<(Band, Log)>,
+    bands: Vec<(Band, BandLog)>,
     side: Log,
 }
 
 impl Sources {
     /// The log of a band, if it is open.
-    pub(super) fn log(&self, band: Band) -> Option<&Log> {
+    pub(super) fn log(&self, band: Band) -> Option<&BandLog> {
         self.bands.iter().find(|(of, _)| *of == band).map(|(_, log)| log)
     }
 
@@ -235,7 +235,7 @@ pub(super) fn message_of(
 }
 
 /// Reads on from an offset, up to the bounds of the look-ahead. Blocks.
-fn read_range(queue: QueueId, log: &Log, band: Band, from: Offset, most: usize) -> ReadDone {
+fn read_range(queue: QueueId, log: &BandLog, band: Band, from: Offset, most: usize) -> ReadDone {
     let mut done = ReadDone {
         queue,
         what: Read::Ahead { band, from, next: from },
@@ -246,7 +246,7 @@ fn read_range(queue: QueueId, log: &Log, band: Band, from: Offset, most: usize) 
     let mut next = from;
     let mut bytes = 0;
     let result = (|| -> Result<(), ReadError> {
-        let mut reader = read_from(log, from)?;
+        let mut reader = log.read_past_gap(from)?;
         next = reader.position();
         while done.found.len() < most && bytes < AHEAD_BYTES {
             let Some(record) = reader.next()? else { break };
@@ -256,6 +256,7 @@ fn read_range(queue: QueueId, log: &Log, band: Band, from: Offset, most: usize) 
                     bytes += loaded.bytes();
                     done.found.push(loaded);
                 }
+                Err((_, message::BadMessage::Stub)) => {}
                 Err((place, error)) => {
                     tracing::error!(log = %log.name(), offset = place.offset.0, %error, "a record is not a message; skipped");
                 }
@@ -279,13 +280,12 @@ pub(super) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
     let mut failed = None;
     for &one in &places {
         let Wanted { place, relocated, .. } = one;
-        let band = sources.log(place.band);
-        let Some(log) = band.filter(|_| relocated.is_none()).or(relocated.map(|_| &sources.side))
-        else {
-            continue;
-        };
         let at = relocated.unwrap_or(place.offset);
-        let record = log.read_from(at).and_then(|mut reader| reader.next());
+        let record = match (relocated, sources.log(place.band)) {
+            (Some(_), _) => sources.side.read_from(at).and_then(|mut reader| reader.next()),
+            (None, Some(log)) => log.read_from(at).and_then(|mut reader| reader.next()),
+            (None, None) => continue,
+        };
         match record {
             Ok(Some(record)) if record.offset == at => {
                 let record = match relocated {

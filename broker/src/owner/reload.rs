@@ -30,14 +30,16 @@ impl Trouble {
     pub(super) const fn waits(&self) -> bool {
         self.retry_at.is_some()
     }
-
-    /// Events are durable again: the next failure is met without a pause.
-    pub(super) const fn is_over(&mut self) {
-        self.pause = Duration::ZERO;
-    }
 }
 
 impl Owner {
+    /// Entries are durable again: the last failure is over, and the next is met without a pause.
+    pub(super) fn wrote_entries(&mut self) {
+        if self.mode == Mode::Running {
+            (self.trouble.pause, self.trouble.failed) = (Duration::ZERO, None);
+        }
+    }
+
     /// Writes what events are staged, unless there was no space a moment ago.
     pub(super) fn drive(&mut self) {
         let waits = self.trouble.retry_at.is_some_and(|at| self.time.elapsed() < at);
@@ -60,6 +62,7 @@ impl Owner {
                 if self.mode == Mode::Running {
                     tracing::error!(shard = %self.layout, why, "the event log failed; loading the shard again");
                     self.mode = Mode::Draining;
+                    self.mover.give_up_turn();
                     self.stats.reloads += 1;
                     let until = self.time.elapsed() + logs::FAILED_KEPT;
                     self.trouble.failed = Some((why.clone(), until));
@@ -73,7 +76,7 @@ impl Owner {
     /// until one is durable, or nobody has tried for long.
     pub(super) fn events_trouble(&self, now: Duration) -> Option<String> {
         let failed = self.trouble.failed.as_ref();
-        let failed = failed.filter(|(_, until)| now < *until && self.journal.durable() == 0);
+        let failed = failed.filter(|(_, until)| now < *until);
         let failed = failed.map(|(why, _)| why.as_str());
         let why = self.journal.waits().map(|why| &**why).or(failed)?;
         Some(format!("the event log cannot be written: {why}"))
@@ -144,8 +147,17 @@ impl Owner {
                 return;
             }
         };
-        let LoadedShard { state, mut queues, next_seq, events, dedup, dedup_log, side_log, known } =
-            loaded;
+        let LoadedShard {
+            state,
+            mut queues,
+            next_seq,
+            events,
+            dedup,
+            dedup_log,
+            side_log,
+            known,
+            mover,
+        } = loaded;
         // Those who wait still do.
         for (id, old) in std::mem::take(&mut self.queues) {
             let Some(new) = queues.get_mut(&id) else { continue };
@@ -162,7 +174,12 @@ impl Owner {
             let known = self.next_seq.entry(id).or_insert(next);
             *known = next.max(*known);
         }
+        self.journal.drop_pending("the shard was loaded again");
         self.journal = Journal::new(events);
+        // An append heals the log. Until then it may hold messages that it does not show.
+        if std::mem::replace(&mut self.mover, mover).is_used() && !self.journal.log().is_healthy() {
+            self.note_oldest();
+        }
         self.idempotency.restart(dedup, dedup_log);
         self.side = side_log::SideLog::new(side_log);
         self.known = known;

@@ -145,7 +145,7 @@ impl Owner {
             let Some(((queue, band), seen)) = self.side.stuck.pop_first() else { break };
             let (Some(state), Some(log)) = (
                 self.state.queue(queue),
-                self.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band)?.open()),
+                self.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band)?.own()),
             ) else {
                 continue;
             };

@@ -1,9 +1,10 @@
 //! What became of messages that were appended: counted, marked and answered, or released.
 
 use super::job::{Chunk, Job, Part};
+use super::journal::After;
 use super::publish::total;
 use super::queue::Loaded;
-use super::{Done, Owner};
+use super::{Done, Owner, sharing};
 use crate::api::{Fault, Published, Seq, StoredMessage, Turn};
 use crate::dedup::DedupEntry;
 use crate::event::Place;
@@ -43,25 +44,32 @@ impl Owner {
     /// Waits for the appends of a chunk, one for each of its parts.
     pub(super) fn append(&mut self, chunk: Chunk, appends: Vec<Append>) {
         let queue = chunk.queue();
+        self.observe(&chunk);
         let Some(runtime) = self.queues.get_mut(&queue) else { return };
         let number = runtime.publishing.depart(&chunk);
-        let mut waits = false;
-        for (part, append) in chunk.parts.iter().zip(&appends) {
-            if let (Append::Waits(..), Some(lane)) = (append, runtime.lanes.get_mut(&part.band)) {
-                lane.busy = true;
-                waits = true;
-            }
+        let waits = appends.iter().any(|append| matches!(append, Append::Waits(..)));
+        let mut at = self.journal.next();
+        let shard = (waits && chunk.is_shared).then(|| self.journal.log().clone());
+        if waits {
+            self.set_busy(&chunk, true);
+        } else if chunk.is_shared {
+            chunk.parts.iter().for_each(|part| self.staged_shared(&chunk, part));
         }
         self.fly(async move {
             let mut staged = Vec::with_capacity(appends.len());
             for (part, append) in chunk.parts.iter().zip(appends) {
-                staged.push(match append {
-                    Append::Staged(ticket) => Ok(ticket),
-                    Append::Waits(log, permit) => {
+                staged.push(match (append, &shard) {
+                    (Append::Staged(ticket), _) => Ok(ticket),
+                    (Append::Waits(_, permit), Some(shard)) => {
+                        let entries = sharing::entries(&chunk, part);
+                        shard.append_at_async(at, permit, &sharing::records(&entries)).await
+                    }
+                    (Append::Waits(log, permit), None) => {
                         let records = part.records(&chunk.job.messages);
                         log.append_async(permit, &records).await
                     }
                 });
+                at = at.plus(part.picks.len() as u64);
             }
             if waits {
                 // Others may go on behind them.
@@ -71,29 +79,51 @@ impl Owner {
         });
     }
 
+    /// While a chunk waits to be staged, nothing may pass it in its logs.
+    fn set_busy(&mut self, chunk: &Chunk, busy: bool) {
+        for part in &chunk.parts {
+            if let Some(lane) = self.lane(chunk.queue(), part.band) {
+                lane.busy = busy;
+            }
+        }
+        if chunk.is_shared {
+            self.journal.set_busy(busy);
+        }
+    }
+
     /// Takes note of what became of a chunk.
     pub(super) fn publish_done(&mut self, done: PublishDone) {
         match done {
             PublishDone::Staged(number, staged, chunk) => {
                 let queue = chunk.queue();
-                for part in &chunk.parts {
-                    if let Some(lane) = self.lane(queue, part.band) {
-                        lane.busy = false;
-                    }
+                self.set_busy(&chunk, false);
+                if chunk.is_shared {
+                    let parts =
+                        chunk.parts.iter().zip(&staged).filter(|(_, staged)| staged.is_ok());
+                    parts.for_each(|(part, _)| self.staged_shared(&chunk, part));
+                    // Events have waited too, and go first.
+                    self.drive();
                 }
                 self.fly(settle(number, staged, chunk));
                 self.advance_waiting(queue);
             }
             PublishDone::Settled(number, results, chunk) => {
                 let queue = chunk.queue();
+                self.sharing.in_flight -= 1;
                 let Some(runtime) = self.queues.get_mut(&queue) else {
                     return self.settled(results, chunk);
                 };
                 runtime.publishing.arrive(number, results, chunk);
+                // The next may have waited for this, to take the other way.
+                let is_awaited =
+                    runtime.publishing.in_flight() == 0 && runtime.publishing.waiting() > 0;
                 while let Some((results, chunk)) =
                     self.queues.get_mut(&queue).and_then(|of| of.publishing.next_arrived())
                 {
                     self.settled(results, chunk);
+                }
+                if is_awaited {
+                    self.advance_waiting(queue);
                 }
             }
         }
@@ -103,14 +133,28 @@ impl Owner {
     pub(super) fn settled(&mut self, results: Results, mut chunk: Chunk) {
         let parts = std::mem::take(&mut chunk.parts);
         for (mut part, result) in parts.into_iter().zip(results) {
+            if let (true, Err(NotStored::Commit(error))) = (chunk.is_shared, &result) {
+                self.after(After::Lost(error.to_string()));
+            }
             let fault = match result {
+                Ok(done) if chunk.is_shared => {
+                    if let Some(lane) = self.lane(chunk.job.queue, part.band) {
+                        lane.young.lock().confirm(part.first.plus(done.count));
+                    }
+                    self.stats.shared += done.count;
+                    self.wrote_entries();
+                    chunk.parts.push(part);
+                    continue;
+                }
                 Ok(done) => {
                     part.first = done.first;
                     chunk.parts.push(part);
                     continue;
                 }
-                // It waited too long for its turn: its messages are looked at again.
-                Err(NotStored::Append(AppendError::Permit(_))) => None,
+                // It waited too long for its turn, or behind an append that failed: its messages are looked at again.
+                Err(NotStored::Append(
+                    AppendError::Permit(_) | AppendError::WrongOffset { .. },
+                )) => None,
                 Err(NotStored::Append(error)) => Some(self.refusal(error)),
                 Err(NotStored::Commit(error)) => Some(match error.outcome {
                     Outcome::NotWritten => Fault::Unavailable(error.to_string().into()),
@@ -158,7 +202,7 @@ impl Owner {
 
     /// Counts a durable chunk, and gives its job back to go on.
     pub(super) fn stored(&mut self, chunk: Chunk) -> Job {
-        let Chunk { mut job, parts, at } = chunk;
+        let Chunk { mut job, parts, at, .. } = chunk;
         let queue = job.queue;
         let (wall, boot) = (self.time.wall_ms(), self.time.boot_ms());
         let next = self.next_seq.get(&queue).copied().unwrap_or(Seq(1));

@@ -1,17 +1,17 @@
 //! Messages whose time to live is over. None is delivered; those that stand first, or were delivered before, are removed when
 //! it is over, and before a publisher is told that the queue is full.
 
+use super::band_log::BandLog;
 use super::queue::Loaded;
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
 use super::{Done, Mode, Owner};
 use crate::api::{QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeadReason, Event, Place};
-use crate::logs::read_from;
 use crate::message::{self, Life};
 use crate::state::NEVER;
+use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset};
 
 /// The most messages that are looked at, and removed, at once.
 const SWEEP_MAX: usize = 1_000;
@@ -166,8 +166,8 @@ fn look_at(
     Ok(())
 }
 
-fn look_from(log: &Log, first: Place, time: &Time, swept: &mut Swept) -> Result<(), ReadError> {
-    let mut reader = read_from(log, first.offset)?;
+fn look_from(log: &BandLog, first: Place, time: &Time, swept: &mut Swept) -> Result<(), ReadError> {
+    let mut reader = log.read_past_gap(first.offset)?;
     for at in 0..SWEEP_MAX as u64 {
         let place = Place { offset: Offset(first.offset.0 + at), ..first };
         // Behind the end nothing is known: what is published there meanwhile may expire.

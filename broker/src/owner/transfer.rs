@@ -2,16 +2,16 @@
 //! for another: `broker::transfer` asks both, step by step.
 
 use super::back::{Page, Which};
+use super::band_log::BandLog;
 use super::command::{Command, ReplyTo};
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
 use super::{Done, LoadedShard, Owner};
 use crate::api::{Band, DeadLetter, Fault, NewMessage, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event};
-use crate::logs::read_from;
 use crate::message;
 use crate::state::Transfer;
+use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset};
 use std::collections::HashSet;
 
 /// The most messages and bytes that are moved at once.
@@ -219,9 +219,10 @@ impl Owner {
     ) {
         let Some(runtime) = self.queues.get(&queue) else { return };
         let stopped =
-            runtime.lanes.iter().find_map(|(band, lane)| Some((*band, lane.open()?.stopped()?)));
+            runtime.lanes.iter().find_map(|(band, lane)| Some((*band, lane.own()?.stopped()?)));
         // A log that has failed may hold more than it shows, until it is open again.
-        if runtime.ends().is_err() || stopped.is_some() {
+        let in_doubt = self.mover.is_used() && !self.journal.log().is_healthy();
+        if runtime.ends().is_err() || in_doubt || stopped.is_some() {
             if let Some((band, why)) = stopped {
                 self.reopen(queue, band, &why);
             }
@@ -284,13 +285,15 @@ fn copies(
 
 /// Finds the copies of a queue's dead letters from an offset on. Blocks.
 fn moved_behind(
-    log: &Log,
+    log: &BandLog,
     end: Offset,
     queue: QueueId,
     found: &mut HashSet<Seq>,
 ) -> Result<(), ReadError> {
-    let mut reader = read_from(log, end.max(log.head()))?;
-    while let Some(origin) = reader.next_with(|record| message::decode_origin(record.headers))? {
+    let mut reader = log.read_past_gap(end.max(log.head()))?;
+    while let Some(origin) =
+        reader.next_with(|_, _, record| message::decode_origin(record.headers))?
+    {
         found.extend(origin.filter(|(from, _)| *from == queue).map(|(_, seq)| seq));
     }
     Ok(())

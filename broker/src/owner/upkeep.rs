@@ -6,25 +6,18 @@
 use super::queue::Lane;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId};
-use crate::event::Entry;
 use crate::logs::ends::Extent;
 use plimsoll::error::AppendError;
 use plimsoll::permit::Decision;
 use plimsoll::types::SizeClass;
 use plimsoll::{Level, NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Leases of one queue that are ended in one turn.
 const EXPIRE_A_TURN: usize = 1_000;
 /// Truncations under way at once.
 const TRUNCATIONS_MAX: usize = 4;
-/// A snapshot is written when there are so many times its size of events since the last one.
-const SNAPSHOT_TIMES: u64 = 4;
-/// Segments of the event log that call for a snapshot, so that small disks get their files back.
-const SNAPSHOT_SEGMENTS: usize = 4;
 
 /// How long a log without a message must be quiet before its last file is given up as well. Then no idempotency key is in it.
 const QUIET: Duration = Duration::from_secs(10 * 60);
@@ -56,16 +49,7 @@ pub(super) struct Upkeep {
     /// When these are looked at.
     emptied_at: Duration,
     truncations: usize,
-    snapshot: Snapshot,
-}
-
-/// How far a snapshot is.
-#[derive(Debug, Default)]
-struct Snapshot {
-    running: bool,
-    /// Its first entry's offset and one more, when its last one is durable; 0 before.
-    done: Arc<AtomicU64>,
-    last_bytes: u64,
+    pub(super) snapshot: super::snapshot::Snapshot,
 }
 
 impl Owner {
@@ -96,6 +80,7 @@ impl Owner {
         self.free();
         self.free_emptied(now);
         self.snapshot();
+        self.mover.look_again();
         self.expire_dedup(now);
         self.relocate(now);
         // A delay of days must not wake its owner forty times a second until then.
@@ -146,7 +131,7 @@ impl Owner {
                     again.insert(queue);
                     continue;
                 }
-                let Some(log) = lane.open() else { continue };
+                let Some(log) = lane.own() else { continue };
                 let (segments, end) = (log.segments(), log.durable());
                 let large = segments.last().is_some_and(|view| view.class > SizeClass::Tiny);
                 if floor >= end && large {
@@ -203,7 +188,7 @@ impl Owner {
                 return;
             }
             let lane = self.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
-            let stays = lane.and_then(Lane::open).is_some_and(|log| log.durable() == end);
+            let stays = lane.and_then(Lane::own).is_some_and(|log| log.durable() == end);
             if !stays {
                 self.upkeep.emptied.remove(&(queue, band));
             } else if lane.is_some_and(|lane| !lane.truncating && now >= lane.carry_at)
@@ -218,7 +203,7 @@ impl Owner {
     /// `false` if idempotency keys must be carried out of the way first.
     fn truncate(&mut self, queue: QueueId, band: Band, to: Offset) -> bool {
         let Some(lane) = self.lane(queue, band) else { return true };
-        let Some(log) = lane.open().cloned() else { return true };
+        let Some(log) = lane.own().cloned() else { return true };
         lane.truncating = true;
         lane.floor = None;
         self.upkeep.truncations += 1;
@@ -250,74 +235,9 @@ impl Owner {
         self.upkeep.dirty.insert(queue);
     }
 
-    /// Writes a snapshot when what it lets go is worth it, and frees what is before it when its end is durable.
-    fn snapshot(&mut self) {
-        let done = self.upkeep.snapshot.done.swap(0, Ordering::Relaxed);
-        if done > 0 {
-            self.upkeep.snapshot.running = false;
-            let log = self.journal.log().clone();
-            let work = self.block(move || {
-                blocking_step!("snapshot_free", |_| log.truncate_before(log.head()));
-                log.truncate_before(Offset(done - 1))
-            });
-            self.fly(async move {
-                if let Some(Err(error)) = work.await {
-                    tracing::warn!(%error, "old events cannot be deleted");
-                }
-                Done::Nothing
-            });
-            return;
-        }
-        if self.upkeep.snapshot.running || self.state.has_newer() {
-            return;
-        }
-        let worth =
-            self.shared.snapshot_bytes.max(self.upkeep.snapshot.last_bytes * SNAPSHOT_TIMES);
-        let long = self.journal.written_bytes() >= worth;
-        let many = self.journal.log().segments().len() >= SNAPSHOT_SEGMENTS
-            && self.journal.written_bytes() > self.upkeep.snapshot.last_bytes;
-        if long || many {
-            self.write_snapshot();
-        }
-    }
-
-    fn write_snapshot(&mut self) {
-        self.upkeep.snapshot.running = true;
-        let now = self.time.boot_ms();
-        self.state.forget_buried(now, |queue| {
-            // The keys of a log that is not open are unknown.
-            self.idempotency.index.has_recent_keys(queue, now)
-                || self.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
-        });
-        let parts = self.state.snapshot();
-        self.upkeep.snapshot.last_bytes = parts.iter().map(|part| part.len() as u64).sum();
-        let begin = Arc::new(AtomicU64::new(0));
-        for entry in Entry::snapshot(parts) {
-            let begin = Arc::clone(&begin);
-            let done = Arc::clone(&self.upkeep.snapshot.done);
-            let then: Option<super::journal::Then> = match entry {
-                Entry::SnapshotBegin { .. } => Some(Box::new(move |durable| {
-                    if let Ok(offset) = durable {
-                        begin.store(offset.0 + 1, Ordering::Relaxed);
-                    }
-                })),
-                // In order: its begin is durable when this is.
-                Entry::SnapshotEnd { .. } => Some(Box::new(move |durable| {
-                    if durable.is_ok() {
-                        done.store(begin.load(Ordering::Relaxed), Ordering::Relaxed);
-                    }
-                })),
-                _ => None,
-            };
-            self.journal.push(&entry, then);
-        }
-        self.journal.reset_written();
-    }
-
     /// After a reload nothing of an earlier snapshot counts.
     pub(super) fn reset_upkeep(&mut self) {
-        let last_bytes = self.upkeep.snapshot.last_bytes;
-        self.upkeep.snapshot = Snapshot { last_bytes, ..Snapshot::default() };
+        self.upkeep.snapshot.reset();
         self.upkeep.truncations = 0;
         self.upkeep.emptied.clear();
     }

@@ -181,6 +181,11 @@ impl Queue {
         self.kept(band).next().map_or(cursor, |first| first.at.min(cursor))
     }
 
+    /// The message at this place was taken, and is gone.
+    pub(crate) fn is_finished(&self, place: Place) -> bool {
+        self.was_taken(place) && !self.tracked.contains_key(&place)
+    }
+
     /// How many messages it holds.
     #[must_use]
     pub fn counts(&self) -> Counts {

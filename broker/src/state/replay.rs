@@ -56,6 +56,7 @@ impl Replay {
                 let (parts, since, newer) = (Vec::new(), Vec::new(), Vec::new());
                 self.snapshot = Some(Unfinished { want, parts, since, newer });
             }
+            Entry::Young(_) => {}
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);
                 if let Some(snapshot) = &mut self.snapshot {

@@ -1,17 +1,19 @@
 //! A broker in this process, over a directory of its own.
 #![allow(dead_code, reason = "each test uses a part of it")]
 
+pub(crate) mod way;
+
 use bytes::Bytes;
 use plimsoll::fs::sim::SimFileSystem;
 use plimsoll_broker::api::{Delivered, NewMessage, QueueSettings, Receive, Settled, Verb};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
 use plimsoll_broker::name::QueueName;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) fn options(dir: &Path) -> BrokerOptions {
-    let mut options = BrokerOptions::new(vec![dir.join("data")]);
+    let mut options = way::options(vec![dir.join("data")]);
     options.node.segment_size = 1 << 20;
     options
 }
@@ -25,10 +27,15 @@ pub(crate) fn disk(seed: u64) -> SimFileSystem {
 
 /// A broker on it, with small files.
 pub(crate) fn on_disk(fs: &SimFileSystem) -> BrokerOptions {
-    let mut options = BrokerOptions::new(vec!["/data".into()]);
+    let mut options = way::options(vec!["/data".into()]);
     options.node.segment_size = 64 << 10;
     options.fs = Some(Arc::new(fs.clone()));
     options
+}
+
+/// The same for a test in which one log fails and the others go on.
+pub(crate) fn in_own_logs(fs: &SimFileSystem) -> BrokerOptions {
+    BrokerOptions { shard_log: ShardLog::Never, ..on_disk(fs) }
 }
 
 pub(crate) async fn start(dir: &Path) -> Broker {

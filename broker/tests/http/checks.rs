@@ -2,7 +2,7 @@
 
 use crate::client::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::Broker;
 use plimsoll_broker::event_loop::EventLoop;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub(crate) async fn a_stream_gets_its_credit_and_no_more() {
 
 /// A broker whose owners and commits run in an event loop, until the sender is dropped.
 async fn in_event_loop(fs: &SimFileSystem) -> (Served, oneshot::Sender<()>) {
-    let mut options = BrokerOptions::new(vec!["/data".into()]);
+    let mut options = crate::way::options(vec!["/data".into()]);
     options.node.segment_size = 64 << 10;
     options.fs = Some(Arc::new(fs.process()));
     let ((tell, started), (end, ended)) = (oneshot::channel(), oneshot::channel());

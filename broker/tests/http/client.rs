@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::Broker;
 use plimsoll_broker::http::{HttpOptions, Listener, Server};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ impl Served {
 
     pub(crate) async fn with(change: impl FnOnce(&mut HttpOptions)) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let mut options = BrokerOptions::new(vec![directory.path().join("data")]);
+        let mut options = crate::way::options(vec![directory.path().join("data")]);
         options.node.segment_size = 1 << 20;
         let broker = Broker::start(options).await.unwrap();
         Self::over(broker, directory, change)
@@ -75,7 +75,7 @@ impl Served {
         let directory = place.again();
         let data = directory.path().join("data");
         change(&data);
-        let mut options = BrokerOptions::new(vec![data]);
+        let mut options = crate::way::options(vec![data]);
         options.node.segment_size = 1 << 20;
         Self::over(Broker::start(options).await.unwrap(), directory, |_| {})
     }

@@ -2,7 +2,7 @@
 
 use crate::client::{Served, request, until};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::Broker;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ const PUBLISH: &str = "/api/v1/queue/jobs/messages";
 const BUDGET: u64 = 1 << 20;
 
 async fn start(fs: &SimFileSystem) -> Broker {
-    let mut options = BrokerOptions::new(vec!["/data".into()]);
+    let mut options = crate::way::options(vec!["/data".into()]);
     options.node.segment_size = 1 << 20;
     options.answer_max = Duration::from_millis(500);
     options.fs = Some(Arc::new(fs.clone()));

@@ -28,4 +28,6 @@ mod stream;
 mod time;
 mod trouble;
 mod vanish;
+#[path = "../common/way.rs"]
+mod way;
 mod words;

@@ -1,7 +1,7 @@
 //! What load balancers and supervisors ask, and what they are told while the broker starts.
 
 use crate::client::{Conn, Served, request};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::Broker;
 use plimsoll_broker::http::{HttpOptions, Listener};
 use tokio::net::TcpStream;
 
@@ -50,7 +50,7 @@ async fn a_server_answers_before_its_broker_has_started() {
     let mut early = Conn::new(TcpStream::connect(starting.address()).await.unwrap());
     early.send(request("PUT", "/api/v1/queue/jobs", "", b"{}")).await;
     let directory = tempfile::tempdir().unwrap();
-    let mut options = BrokerOptions::new(vec![directory.path().join("data")]);
+    let mut options = crate::way::options(vec![directory.path().join("data")]);
     options.node.segment_size = 1 << 20;
     let broker = Broker::start(options).await.unwrap();
     assert_eq!(conn.ask("GET", "/readyz", "").await.status, 503);

@@ -1,4 +1,5 @@
 //! The machine's clock, which a test moves forward.
+#![allow(dead_code, reason = "each test uses a part of it")]
 
 use plimsoll::clock::{Clock as Time, SystemClock};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,15 +8,21 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
     ahead_ms: AtomicU64,
+    wall_ahead_ms: AtomicU64,
 }
 
 impl Clock {
     pub(crate) fn new(ahead_ms: u64) -> Self {
-        Self { ahead_ms: AtomicU64::new(ahead_ms) }
+        Self { ahead_ms: AtomicU64::new(ahead_ms), ..Self::default() }
     }
 
     pub(crate) fn ahead_ms(&self) -> u64 {
         self.ahead_ms.load(Ordering::Relaxed)
+    }
+
+    /// Moves only the wall clock.
+    pub(crate) fn step_wall(&self, by: Duration) {
+        self.wall_ahead_ms.fetch_add(u64::try_from(by.as_millis()).unwrap(), Ordering::Relaxed);
     }
 
     pub(crate) fn advance(&self, by: Duration) {
@@ -29,7 +36,7 @@ impl Time for Clock {
     }
 
     fn unix_millis(&self) -> u64 {
-        SystemClock.unix_millis() + self.ahead_ms()
+        SystemClock.unix_millis() + self.ahead_ms() + self.wall_ahead_ms.load(Ordering::Relaxed)
     }
 
     fn sleep(&self, time: Duration) {

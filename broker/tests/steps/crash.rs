@@ -22,6 +22,9 @@ const STUCK: Duration = Duration::from_secs(3);
 
 /// A rule of several steps.
 pub(crate) trait Rule {
+    /// The power goes again while the broker goes on after the crash, at one of so many calls.
+    const SECOND_CRASH: u64 = 0;
+
     /// What the broker is started with.
     fn set(&self, _: &mut BrokerOptions) {}
 
@@ -74,6 +77,12 @@ async fn prepare(rule: &impl Rule) -> Before {
     Before { fs, ahead_ms: clock.ahead_ms(), book: life.book.into_inner() }
 }
 
+async fn died(process: &SimFileSystem) {
+    while !process.is_dead() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
 /// One life, struck at that call. Says how many calls there were, and what is wrong after it.
 async fn live(rule: &impl Rule, before: &Before, at: u64, strike: Strike) -> (u64, Vec<String>) {
     let fs = before.fs.fork();
@@ -89,15 +98,10 @@ async fn live(rule: &impl Rule, before: &Before, at: u64, strike: Strike) -> (u6
         }
         _ => process.crash_at(begun + at),
     }
-    let died = async {
-        while !process.is_dead() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
     let patience = if at == NEVER { 20 * STUCK } else { STUCK };
     let ended = tokio::select! {
         ended = rule.steps(&life) => ended,
-        () = died => Ok(()),
+        () = died(&process) => Ok(()),
         () = tokio::time::sleep(patience) => Err(Fault::Invalid("they are stuck".into())),
     };
     let calls = fs.ops() - begun;
@@ -119,11 +123,11 @@ async fn live(rule: &impl Rule, before: &Before, at: u64, strike: Strike) -> (u6
 }
 
 /// Starts the broker twice on what is left, and looks for all messages. Says what is wrong.
-async fn check(
-    rule: &impl Rule,
+async fn check<R: Rule>(
+    rule: &R,
     left: &SimFileSystem,
     clock: &Arc<Clock>,
-    book: Book,
+    mut book: Book,
     at: u64,
 ) -> Result<Vec<String>, String> {
     let start = async |book: Book| {
@@ -131,6 +135,16 @@ async fn check(
         life.map_err(|error| format!("it does not start: {error}"))
     };
     let said = |what: &'static str| move |fault| format!("{what}: {fault}");
+    if let Some(calls) = (at * 7).checked_rem(R::SECOND_CRASH) {
+        let short = start(book).await?;
+        short.fs.crash_at(left.ops() + calls);
+        tokio::select! {
+            _ = rule.go_on(&short) => {}
+            () = died(&short.fs) => {}
+        }
+        left.power_cut(&mut Seeded::new(at));
+        book = short.leave();
+    }
     let first = start(book).await?;
     let over = first.over_limits(true).await.map_err(said("limits"))?;
     rule.go_on(&first).await.map_err(said("it does not go on"))?;

@@ -19,7 +19,7 @@ impl Rule for Emptied {
 
     async fn prepare(&self, life: &Life) -> Done {
         life.declare("jobs", QueueSettings::default()).await?;
-        life.publish("jobs", &names("many", 6), &sized(25_000)).await?;
+        life.publish("jobs", &names("many", 6), &sized(33_000)).await?;
         life.receive("jobs", 6, LONG).await?;
         life.settle("jobs", Verb::Ack, &names("many", 5)).await
     }

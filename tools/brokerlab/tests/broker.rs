@@ -8,7 +8,7 @@ mod skip;
 
 use brokerlab::report::{Report, Verdict};
 use brokerlab::scenario::{
-    backlog, cgroup, fill, hang, latency, million, queues, small, stuck, vanish,
+    backlog, beside, cgroup, fill, hang, latency, million, queues, small, stuck, vanish,
 };
 use std::sync::{Mutex, PoisonError};
 
@@ -127,4 +127,9 @@ fn case_K1_the_wall_clock_moves() {
 #[test]
 fn sigterm_answers_what_is_under_way_and_ends_with_0() {
     lab("stop", async |report| small::stop(report).await);
+}
+
+#[test]
+fn q1_a_backlog_beside_busy_queues_outlives_a_kill() {
+    lab("beside", async |report| beside::run(&beside::Args::short(), report).await);
 }

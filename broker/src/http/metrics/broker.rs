@@ -56,6 +56,25 @@ pub(super) fn write(text: &mut Text, backend: &impl Backend) {
     ] {
         text.renamed(old, new, "counter", help, value);
     }
+    for (name, help, value) in [
+        (
+            "shard_log_published_total",
+            "Messages published to a shard's log, where queues share a sync.",
+            stats.shard_log_published,
+        ),
+        (
+            "shard_log_moved_total",
+            "Messages moved from a shard's log to their queue's, and so written twice.",
+            stats.shard_log_moved,
+        ),
+        (
+            "shard_log_finished_total",
+            "Messages that were finished in a shard's log, and so written once.",
+            stats.shard_log_finished,
+        ),
+    ] {
+        text.single(name, "counter", help, value);
+    }
     let help = "Failed attempts: deliveries that were given back with a nack.";
     text.single("deliveries_nacked_total", "counter", help, stats.nacked);
     let help = "Deprecated: use plimsoll_publishes_refused_total{reason=\"queue_full\"}. \

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-fn open(data: &Path) -> (Node, Log) {
+fn open(data: &Path) -> (Node, plimsoll::Log) {
     let mut options = NodeOptions::default();
     options.segment_size = 64 << 10;
     let node = Node::builder(data).options(options).open().unwrap();
@@ -41,6 +41,7 @@ fn a_gap_that_a_repair_declared_is_left_to_delivery() {
     let is_gone = |at: &Offset| matches!(log.read_from(*at), Err(ReadError::Gone { .. }));
     let place = Place { band: Band::DEFAULT, offset: (0..50).map(Offset).find(is_gone).unwrap() };
     let mut swept = Swept::default();
+    let log = BandLog::new(place.band, log.clone(), Default::default(), log);
     look_from(&log, place, &Time::in_boot(Arc::new(SystemClock), 1), &mut swept).unwrap();
     assert!(swept.over.is_empty());
     assert_eq!(swept.alive, [(place, NEVER)]);

@@ -1,6 +1,7 @@
 //! What is done to the broker, one scenario a file.
 
 pub mod backlog;
+pub mod beside;
 pub mod cgroup;
 pub mod consumer;
 pub mod fill;

@@ -11,6 +11,7 @@ use plimsoll_broker::event::Entry;
 use plimsoll_broker::logs::ends::{self, lock};
 use plimsoll_broker::logs::{self, CATALOGUE, DIRECTORY, Directory, EVENTS};
 use plimsoll_broker::state::{Frame, Replay};
+use plimsoll_broker::young::YoungReplay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -110,10 +111,13 @@ fn read_catalogue(dir: &Path) -> Result<Catalogue, Unused> {
 fn unplayed(dir: &Path, name: &str) -> Unused {
     // Which queues there are and what time it is makes no record wrong.
     let mut replay = Replay::new(BTreeMap::new(), Frame { boot: 0, now_ms: 0, wall_ms: 0 });
-    let mut first = None;
+    let (mut first, mut young) = (None, YoungReplay::default());
     let taken = take_all(dir, name, |record| {
         first.get_or_insert(record.offset);
-        let taken = Entry::decode(record.payload).and_then(|entry| replay.take(entry));
+        let taken = Entry::decode(record.payload).and_then(|entry| {
+            young.take(record.offset, &entry);
+            replay.take(entry)
+        });
         taken.map_err(|error| error.to_string())
     });
     let is_cut = first.is_some_and(|first| first > Offset(0)) && !replay.restored();
@@ -121,7 +125,13 @@ fn unplayed(dir: &Path, name: &str) -> Unused {
         let detail = "the broker does not start: the log begins without a whole snapshot";
         damaged(dir.join(name), format!("{detail}; bring back the segments before it"))
     };
-    taken.map_or_else(|wrong| wrong, |()| is_cut.then(cut))
+    let lost = || {
+        Some(damaged(
+            dir.join(name),
+            ends::no_young(&OsFileSystem, dir, name, young.missing_from()?)?,
+        ))
+    };
+    taken.map_or_else(|wrong| wrong, |()| is_cut.then(cut).or_else(lost))
 }
 
 /// Hands all records of a log to `take`, until it refuses one.

@@ -1,0 +1,196 @@
+//! A band as its readers see it: its own log, continued by its young messages in the shard's log.
+
+use crate::api::Band;
+use crate::event::{Entry, Place, YoungEntry};
+use crate::message::{self, MessageHead};
+use crate::young::{Slot, Young};
+use plimsoll::error::ReadError;
+use plimsoll::{Log, LogName, NewRecord, Offset, Reader, Record};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Up to so many entries are passed over by reading on. A new reader costs about as much.
+const SKIP_MAX: u64 = 256;
+
+/// The owner changes it, and threads that read look into it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SharedYoung(Arc<Mutex<Young>>);
+
+impl SharedYoung {
+    pub(super) fn new(young: Young) -> Self {
+        Self(Arc::new(Mutex::new(young)))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Young> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See the top of the module. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(super) struct BandLog {
+    pub(super) own: Log,
+    pub(super) young: SharedYoung,
+    band: Band,
+    shard: Log,
+}
+
+impl BandLog {
+    pub(super) fn new(band: Band, own: Log, young: SharedYoung, shard: Log) -> Self {
+        young.lock().forget_before(own.durable());
+        Self { own, young, band, shard }
+    }
+
+    pub(super) fn name(&self) -> &LogName {
+        self.own.name()
+    }
+
+    pub(super) fn head(&self) -> Offset {
+        self.own.head()
+    }
+
+    /// All before this offset is durable, in one log or the other.
+    pub(super) fn durable(&self) -> Offset {
+        let young = self.young.lock().confirmed_end();
+        young.max(self.own.durable())
+    }
+
+    /// As [`Log::read_from`].
+    pub(super) fn read_from(&self, from: Offset) -> Result<BandReader<'_>, ReadError> {
+        let is_young = (self.own.durable()..=self.durable()).contains(&from);
+        let own = if is_young { None } else { Some(self.own.read_from(from)?) };
+        Ok(BandReader { log: self, position: from, own, shard: EntryReader::new(&self.shard) })
+    }
+
+    /// Reads from an offset on, or from behind the gap there that a repair has declared. The reader itself passes over later gaps.
+    pub(super) fn read_past_gap(&self, from: Offset) -> Result<BandReader<'_>, ReadError> {
+        match self.read_from(from) {
+            Err(ReadError::Gone { next, .. }) if next > from => self.read_from(next),
+            other => other,
+        }
+    }
+}
+
+/// Reads a band in order, also while its messages are moved.
+#[derive(Debug)]
+pub(super) struct BandReader<'a> {
+    log: &'a BandLog,
+    position: Offset,
+    own: Option<Reader>,
+    shard: EntryReader<'a>,
+}
+
+impl BandReader<'_> {
+    /// The offset of the next record.
+    pub(super) const fn position(&self) -> Offset {
+        self.position
+    }
+
+    /// As [`Reader::next`].
+    pub(super) fn next(&mut self) -> Result<Option<Record>, ReadError> {
+        self.next_with(|offset, millis, NewRecord { headers, payload }| Record {
+            offset,
+            millis,
+            headers: headers.to_vec(),
+            payload: payload.to_vec(),
+        })
+    }
+
+    /// The same without a copy: `take` gets offset, time and content.
+    pub(super) fn next_with<T>(
+        &mut self,
+        mut take: impl FnMut(Offset, u64, NewRecord<'_>) -> T,
+    ) -> Result<Option<T>, ReadError> {
+        loop {
+            if let Some(own) = &mut self.own {
+                let taken = own.next_with(|found| {
+                    let record = NewRecord { headers: found.headers, payload: found.payload };
+                    take(found.offset, found.header.millis, record)
+                })?;
+                self.position = own.position();
+                if taken.is_some() || self.position >= self.log.young.lock().confirmed_end() {
+                    return Ok(taken);
+                }
+            }
+            let place = Place { band: self.log.band, offset: self.position };
+            let slot = || self.log.young.lock().get(place.offset);
+            let Some(found) = slot() else {
+                // It was moved, or this is the end.
+                if self.own.is_some() && place.offset >= self.log.own.durable() {
+                    return Ok(None);
+                }
+                match self.log.own.read_from(place.offset) {
+                    Err(ReadError::Beyond { .. }) => return Ok(None),
+                    own => self.own = Some(own?),
+                }
+                continue;
+            };
+            self.own = None;
+            match self.shard.read(place, &found) {
+                Ok(Record { offset, millis, headers, payload }) => {
+                    self.position = offset.plus(1);
+                    return Ok(Some(take(
+                        offset,
+                        millis,
+                        NewRecord { headers: &headers, payload: &payload },
+                    )));
+                }
+                // It was moved meanwhile, and its entry was freed.
+                Err(_) if slot() != Some(found) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// Reads young messages from a shard's log. It is quickest in the order of their entries.
+#[derive(Debug)]
+pub(super) struct EntryReader<'a> {
+    log: &'a Log,
+    reader: Option<Reader>,
+}
+
+impl<'a> EntryReader<'a> {
+    pub(super) const fn new(log: &'a Log) -> Self {
+        Self { log, reader: None }
+    }
+
+    /// The message's record, as its band's log will have it. Blocks.
+    pub(super) fn read(&mut self, place: Place, slot: &Slot) -> Result<Record, ReadError> {
+        if slot.is_stub() {
+            return Ok(stub(place, slot));
+        }
+        // Callers know only the band's offsets.
+        let gone = || ReadError::Gone { wanted: place.offset, next: place.offset.plus(1) };
+        match self.entry(slot.at) {
+            Ok(Some(Entry::Young(YoungEntry::Publish { record, .. })))
+                if record.offset == place.offset =>
+            {
+                Ok(record)
+            }
+            Ok(_) | Err(ReadError::Gone { .. }) => Err(gone()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn entry(&mut self, at: Offset) -> Result<Option<Entry>, ReadError> {
+        let is_near =
+            |reader: &Reader| (reader.position()..reader.position().plus(SKIP_MAX)).contains(&at);
+        let mut reader = match self.reader.take().filter(is_near) {
+            Some(reader) => reader,
+            None => self.log.read_from(at)?,
+        };
+        let entry = reader.scan(|found| match found.offset < at {
+            true => std::ops::ControlFlow::Continue(()),
+            false => std::ops::ControlFlow::Break(Entry::decode(found.payload).ok()),
+        })?;
+        self.reader = Some(reader);
+        Ok(entry.flatten())
+    }
+}
+
+/// The stub of a young message.
+pub(super) fn stub(place: Place, slot: &Slot) -> Record {
+    let headers =
+        message::stub(&MessageHead { seq: slot.seq(), band: place.band, total: slot.total });
+    Record { offset: place.offset, millis: slot.millis, headers, payload: Vec::new() }
+}

@@ -1,0 +1,190 @@
+//! What the next round of moving takes.
+
+use super::copy::{Item, Round, Task};
+use super::{BandId, RETRY, Source};
+use crate::event::Place;
+use crate::owner::{Owner, STOP_MAX};
+use crate::young::Slot;
+use plimsoll::{Level, Log, Offset, SegmentView};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a message stays in the shard's log at most.
+const AGE_MAX_MS: u64 = 5 * 60 * 1_000;
+/// The most bytes and bands of one round. Its messages are in memory together.
+const ROUND_BYTES: u64 = 8 << 20;
+/// See [`ROUND_BYTES`].
+const ROUND_BANDS: usize = 256;
+/// The most bytes that are tried of a band whose last move failed.
+const PROBE_BYTES: u64 = 16 << 10;
+/// How long a broker that is stopping begins new rounds.
+const STOP_MOVING: Duration = Duration::from_secs(3);
+/// On a full disk so many bytes may be written again for each byte of events. So the events take a small part of the log, and nothing is
+/// written while nothing happens.
+const REWRITE_TIMES: u64 = 32;
+
+/// Whether entries that cannot be moved are worth writing again, so that the first of `files` can go. They take `first` bytes in that
+/// file and `all` bytes in all. On a full disk they may take `allowance` of the files that are kept back for acks.
+fn is_worth_rewriting(files: &[SegmentView], first: u64, all: u64, allowance: Option<u64>) -> bool {
+    let [sealed @ .., _] = files else { return false };
+    let Some(file) = sealed.first() else { return false };
+    let halves = || all * 2 <= sealed.iter().map(|file| file.capacity).sum();
+    first * 16 <= file.capacity || allowance.map_or_else(halves, |most| first <= most)
+}
+
+impl Owner {
+    /// `files` are those that young messages keep. If the directory has `too_many` such files, the oldest is to go.
+    pub(super) fn plan_round(
+        &mut self,
+        files: &[SegmentView],
+        too_many: bool,
+        now: Duration,
+    ) -> Option<Round> {
+        if self.stopping.as_ref().is_some_and(|stop| now + STOP_MAX > stop.until + STOP_MOVING) {
+            return None;
+        }
+        let is_pressed = self.mover.level > Level::Ok;
+        let before = files.get(1).map(|file| file.base).filter(|_| too_many || is_pressed);
+        let mut tasks = self.due(is_pressed || self.stopping.is_some(), before, now);
+        let is_stuck = |task: &Task| self.mover.bands[&task.id].retry_at.is_some();
+        if let Some(before) = before
+            && tasks.iter().all(is_stuck)
+            && now >= self.mover.rewrite_at
+            && self.stopping.is_none()
+            && !self.state.has_newer()
+            && let Ok(turn) = Arc::clone(&self.shared.rewriter).try_acquire_owned()
+        {
+            self.mover.rewrite_at = now + RETRY;
+            if let Some((rewrite, bytes)) = self.to_rewrite(files, before) {
+                (tasks, self.mover.rewriting) = (rewrite, Some(turn));
+                self.mover.events_spent += bytes / REWRITE_TIMES;
+            }
+        }
+        let at = self.time.stamp();
+        // A stub has no idempotency key.
+        let keys = tasks.iter().filter_map(|task| {
+            let last = task.items.iter().rfind(|item| item.is_finished)?;
+            Some(self.idempotency.index.carry(
+                task.id.0,
+                task.id.1,
+                last.offset.plus(1),
+                at.boot_ms,
+            ))
+        });
+        let keys = keys.flatten().collect();
+        let (shard, dedup) = (self.journal.log().clone(), self.idempotency.log.clone());
+        (!tasks.is_empty()).then_some(Round { shard, dedup, at, keys, tasks })
+    }
+
+    fn own_log(&self, (queue, band): BandId) -> Option<&Log> {
+        self.queues.get(&queue)?.lanes.get(&band)?.own()
+    }
+
+    /// What is to be moved: `all`, or what a publish waits for, what is old, and the entries `before` an offset.
+    fn due(&self, all: bool, before: Option<Offset>, now: Duration) -> Vec<Task> {
+        let (mut tasks, mut left, wall) = (Vec::new(), ROUND_BYTES, self.time.wall_ms());
+        let bands = |wanted| self.mover.bands.iter().filter(move |(_, of)| of.is_wanted == wanted);
+        for (id, Source { young, is_wanted, retry_at }) in bands(true).chain(bands(false)) {
+            if left == 0 || tasks.len() == ROUND_BANDS {
+                break;
+            }
+            if !is_wanted && retry_at.is_some_and(|at| now < at) {
+                continue;
+            }
+            let mut young = young.lock();
+            let Some((_, first)) = young.confirmed().next() else { continue };
+            let end = if all
+                || *is_wanted
+                || retry_at.is_some()
+                || wall.abs_diff(first.millis) >= AGE_MAX_MS
+            {
+                young.confirmed_end()
+            } else if young.oldest() < before {
+                let last = young.confirmed().rfind(|(_, slot)| Some(slot.at) < before);
+                last.map_or(Offset(0), |(offset, _)| offset.plus(1))
+            } else {
+                continue;
+            };
+            let Some(to) = self.own_log(*id).cloned() else { continue };
+            let (mut bytes, most) = (0, if retry_at.is_some() { PROBE_BYTES } else { left });
+            let items = self.items(*id, young.confirmed()).take_while(|item| {
+                let fits = item.offset < end && bytes < most;
+                bytes += if fits { item.bytes() } else { 0 };
+                fits
+            });
+            let items: Vec<_> = items.collect();
+            left = left.saturating_sub(bytes);
+            if !items.is_empty() {
+                tasks.push(Task { id: *id, to: Some(to), items });
+            }
+        }
+        tasks
+    }
+
+    /// The entries `before` an offset and their bytes, if they are worth writing again. One queue that takes nothing must not keep the log of all.
+    fn to_rewrite(&self, files: &[SegmentView], before: Offset) -> Option<(Vec<Task>, u64)> {
+        let (mut tasks, mut first, mut all) = (Vec::new(), 0, 0);
+        for (id, band) in &self.mover.bands {
+            let mut items = Vec::new();
+            for item in self.items(*id, band.young.lock().confirmed()) {
+                let bytes = if item.is_finished { 0 } else { u64::from(item.slot.bytes) };
+                all += bytes;
+                if item.slot.at < before {
+                    first += bytes;
+                    items.push(item);
+                }
+            }
+            if !items.is_empty() {
+                tasks.push(Task { id: *id, to: None, items });
+            }
+        }
+        let allowance = (self.mover.level == Level::Reserve).then(|| self.allowance());
+        is_worth_rewriting(files, first, all, allowance).then_some((tasks, first))
+    }
+
+    /// How many bytes may be written again on a full disk. Without that, events would pile up behind the young messages until no ack
+    /// finds a file. Nothing is risked before they have begun to take the files that are kept back.
+    fn allowance(&self) -> u64 {
+        let pools =
+            self.shared.node.stats().pools.into_iter().filter(|pool| pool.kept_back_missing > 0);
+        let kept_back: u64 = pools.map(|pool| pool.kept_back_bytes).sum();
+        let earned = self.journal.event_bytes().saturating_sub(self.mover.events_spent);
+        (earned * REWRITE_TIMES).min(kept_back / 4 * 3)
+    }
+
+    fn items(
+        &self,
+        (queue, band): BandId,
+        slots: impl Iterator<Item = (Offset, Slot)>,
+    ) -> impl Iterator<Item = Item> {
+        let runtime = self.queues.get(&queue).filter(|runtime| runtime.newer.is_none());
+        // Dead letters may have to be looked for, even if they were consumed.
+        let whole_from = runtime.map_or(Offset(0), |runtime| runtime.expected_from(band));
+        let state = self.state.queue(queue);
+        slots.map(move |(offset, slot)| {
+            let is_finished = offset < whole_from
+                && state.is_some_and(|of| of.is_finished(Place { band, offset }));
+            Item { offset, slot, is_finished }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewriting_frees_more_than_it_takes_and_takes_little_of_a_full_disk() {
+        let file = SegmentView {
+            base: Offset(0),
+            class: plimsoll::types::SizeClass::Small,
+            capacity: 1_600,
+        };
+        assert!(!is_worth_rewriting(&[file], 0, 0, None), "the last file stays");
+        assert!(is_worth_rewriting(&[file; 2], 100, 5_000, Some(0)));
+        assert!(!is_worth_rewriting(&[file; 2], 1_500, 1_500, None));
+        assert!(is_worth_rewriting(&[file; 3], 1_500, 1_500, None));
+        assert!(!is_worth_rewriting(&[file; 3], 1_500, 1_500, Some(1_499)));
+        assert!(is_worth_rewriting(&[file; 2], 1_500, 1_500, Some(1_500)));
+    }
+}

@@ -1,0 +1,159 @@
+//! Publishes through the shard's log. A message gets its offset in its band at once, and `mover` takes it there later.
+
+use super::Owner;
+use super::job::{Chunk, Job, Part};
+use super::journal::not_written;
+use super::stored::Append;
+use super::way::{self, Facts, Overlaps, ShardLog, Way};
+use crate::api::{Band, QueueId};
+use crate::event::{self, Place};
+use crate::young::Slot;
+use plimsoll::error::AppendError;
+use plimsoll::permit::Permit;
+use plimsoll::{Log, NewRecord, Offset, Ticket};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default)]
+pub(super) struct Sharing {
+    overlaps: Overlaps,
+    /// Chunks of all queues that are waiting for the disk.
+    pub(super) in_flight: usize,
+    /// Queues whose publishes wait until the shard's log takes appends.
+    waiting: BTreeSet<QueueId>,
+}
+
+impl Owner {
+    /// Whether the shard's publishes are to share its log, as far as each of them can.
+    pub(super) fn may_share(&self, now: std::time::Duration) -> bool {
+        match self.shared.shard_log {
+            ShardLog::Always => true,
+            ShardLog::Never => false,
+            ShardLog::Auto => self.sharing.overlaps.are_frequent(now),
+        }
+    }
+
+    /// Which way the picked messages of a job take.
+    pub(super) fn way(
+        &self,
+        job: &Job,
+        picks: &[(usize, u64)],
+        bands: &[(Band, Log, Permit)],
+    ) -> Way {
+        let Some(runtime) = self.queues.get(&job.queue) else { return Way::Own };
+        let mut sizes = picks.iter().map(|(index, _)| {
+            let message = &job.messages[*index];
+            message.size() + 8 * message.headers.len() as u64
+        });
+        let now = self.time.elapsed();
+        let is_bulk =
+            || now < runtime.publishing.bulk_until || sizes.clone().sum::<u64>() >= way::BULK;
+        let gains =
+            self.may_share(now) && (self.shared.shard_log == ShardLog::Always || !is_bulk());
+        if !gains && !self.mover.is_used() {
+            return Way::Own;
+        }
+        let mut facts = Facts {
+            // Nothing of the log is freed while it has events of a later version.
+            wants_shard: gains
+                && sizes.all(|size| size <= way::MESSAGE_MAX)
+                && !self.state.has_newer(),
+            shard_in_doubt: self.mover.is_used() && !self.journal.log().is_healthy(),
+            in_flight: runtime.publishing.in_flight() > 0,
+            shard_is_busy: self.journal.is_busy(),
+            ..Facts::default()
+        };
+        for (band, own, _) in bands {
+            let has_young = self.mover.has_young((job.queue, *band));
+            facts.wants_shard &= self.mover.keeps_up_with((job.queue, *band));
+            facts.has_young |= has_young;
+            // In this order: a commit that fails in between takes the tail back.
+            facts.own_in_doubt |= !has_young && (own.tail() != own.durable() || !own.is_healthy());
+        }
+        way::choose(facts)
+    }
+
+    /// Lets a publish wait for what its way needs, or refuses it.
+    pub(super) fn wait_for_way(&mut self, job: Job, way: Way, bands: &[(Band, Log, Permit)]) {
+        match way {
+            Way::Refuse => return job.refuse(&not_written(&"it has failed and is not healed yet")),
+            Way::WaitForShard => drop(self.sharing.waiting.insert(job.queue)),
+            Way::WaitForMove => {
+                bands.iter().for_each(|(band, ..)| self.mover.want((job.queue, *band)))
+            }
+            Way::WaitForPublishes | Way::Own | Way::Shard => {}
+        }
+        self.wait_first(job);
+    }
+
+    /// Lets publishes go on that waited for the shard's log.
+    pub(super) fn advance_sharing(&mut self) {
+        if !self.journal.is_busy() {
+            for queue in std::mem::take(&mut self.sharing.waiting) {
+                self.advance_waiting(queue);
+            }
+        }
+    }
+
+    /// Takes a chunk that is about to wait for the disk as evidence for the way of later ones.
+    pub(super) fn observe(&mut self, chunk: &Chunk) {
+        let Some(runtime) = self.queues.get_mut(&chunk.queue()) else { return };
+        let now = self.time.elapsed();
+        self.sharing.overlaps.count(self.sharing.in_flight > runtime.publishing.in_flight(), now);
+        self.sharing.in_flight += 1;
+        // Such a queue is likely to get more of them.
+        if !chunk.is_shared && chunk.amount().bytes > way::MESSAGE_MAX {
+            runtime.publishing.bulk_until = now + way::WINDOW;
+        }
+    }
+
+    /// Gives the next part of a chunk its offsets, and stages it behind `before`, the appends of the parts so far.
+    pub(super) fn stage_shared(
+        &mut self,
+        chunk: &Chunk,
+        part: &mut Part,
+        own: &Log,
+        permit: &Permit,
+        before: &[Append],
+    ) -> Result<Ticket, AppendError> {
+        self.begin_sharing();
+        let end = self.lane(chunk.queue(), part.band).and_then(|lane| lane.young.lock().end());
+        part.first = end.unwrap_or_else(|| own.durable());
+        if before.iter().any(|append| matches!(append, Append::Waits(..))) {
+            return Err(AppendError::Busy);
+        }
+        if planted!("move_unconfirmed") {
+            let _ = super::upkeep::append(own, &part.records(&chunk.job.messages));
+        }
+        let count: usize = chunk.parts.iter().map(|part| part.picks.len()).sum();
+        let at = self.journal.next().plus(count as u64);
+        self.journal.log().try_append_at(at, permit, &records(&entries(chunk, part)))
+    }
+
+    /// Notes that the entries of a part are the next that are staged in the shard's log.
+    pub(super) fn staged_shared(&mut self, chunk: &Chunk, part: &Part) {
+        let (messages, at) = (&chunk.job.messages, self.journal.next());
+        self.journal.staged_beside(part.picks.len() as u64, part.amount(messages).bytes);
+        let lane = self.queues.get(&chunk.queue()).and_then(|of| of.lanes.get(&part.band));
+        let Some(lane) = lane else { return };
+        let slots = part.picks.iter().zip(at.0..);
+        let slots =
+            slots.map(|(pick, at)| Slot::new(Offset(at), chunk.at.wall_ms, pick.record(messages)));
+        lane.young.lock().stage(part.first, slots);
+        self.mover.add((chunk.queue(), part.band), &lane.young);
+    }
+}
+
+/// The entries of a part, as the shard's log holds them.
+pub(super) fn entries(chunk: &Chunk, part: &Part) -> Vec<Vec<u8>> {
+    let entries = part.picks.iter().zip(part.first.0..).map(|(pick, offset)| {
+        let (mut entry, place) = (Vec::new(), Place { band: part.band, offset: Offset(offset) });
+        let record = pick.record(&chunk.job.messages);
+        event::put_publish(&mut entry, chunk.queue(), place, chunk.at.wall_ms, record);
+        entry
+    });
+    entries.collect()
+}
+
+pub(super) fn records(entries: &[Vec<u8>]) -> Vec<NewRecord<'_>> {
+    entries.iter().map(|entry| NewRecord::new(entry)).collect()
+}

@@ -1,0 +1,150 @@
+//! Which log a publish goes to: its queue's own, or its shard's. Pure.
+
+use std::time::Duration;
+
+/// The largest message that a shard's log takes. Its entry must fit into the smallest file.
+pub(super) const MESSAGE_MAX: u64 = 32 << 10;
+/// A publish of so many bytes is worth a sync of its own.
+pub(super) const BULK: u64 = 64 << 10;
+/// How long evidence counts. A change of the way costs each queue a sync, so it must be rare.
+pub(super) const WINDOW: Duration = Duration::from_secs(1);
+/// So many publishes of a window, and a quarter of all, must meet one to another queue.
+const OVERLAPS_MIN: u64 = 16;
+
+/// When publishes go to the log of their queue's shard, where many queues share a sync.
+///
+/// Versions that do not know this setting refuse a data directory in which that has happened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ShardLog {
+    /// While several queues of the shard get small publishes at the same time.
+    #[default]
+    Auto,
+    /// Whenever that is possible: not for messages above 32 KiB, and not while space or memory is short.
+    Always,
+    /// Never: each queue syncs its own log.
+    Never,
+}
+
+impl std::str::FromStr for ShardLog {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "always" => Ok(Self::Always),
+            "never" => Ok(Self::Never),
+            _ => Err("expected auto, always or never"),
+        }
+    }
+}
+
+/// Tells whether the queues of a shard would gain by sharing syncs.
+#[derive(Debug, Default)]
+pub(super) struct Overlaps {
+    window_ends: Duration,
+    publishes: u64,
+    overlaps: u64,
+    frequent_until: Duration,
+}
+
+impl Overlaps {
+    /// Counts a publish. It `overlaps` if one to another queue is waiting for the disk.
+    pub(super) fn count(&mut self, overlaps: bool, now: Duration) {
+        if now >= self.window_ends {
+            (self.window_ends, self.publishes, self.overlaps) = (now + WINDOW, 0, 0);
+        }
+        self.publishes += 1;
+        self.overlaps += u64::from(overlaps);
+        if self.overlaps >= OVERLAPS_MIN.max(self.publishes / 4) {
+            self.frequent_until = self.window_ends + WINDOW;
+        }
+    }
+
+    pub(super) fn are_frequent(&self, now: Duration) -> bool {
+        now < self.frequent_until
+    }
+}
+
+/// What is known of a publish and the bands that it goes to.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Facts {
+    pub(super) wants_shard: bool,
+    /// A band has messages in the shard's log.
+    pub(super) has_young: bool,
+    /// A band without such messages has records in its own log that may or may not become durable.
+    pub(super) own_in_doubt: bool,
+    /// The shard's log has failed, and may hold messages that it does not show.
+    pub(super) shard_in_doubt: bool,
+    /// Publishes to the queue are waiting for the disk.
+    pub(super) in_flight: bool,
+    /// An append is waiting for the shard's log, and none may pass it.
+    pub(super) shard_is_busy: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    Own,
+    Shard,
+    WaitForShard,
+    WaitForPublishes,
+    /// Its bands' young messages must be moved first.
+    WaitForMove,
+    Refuse,
+}
+
+/// A band changes its way only when the other log can give none of its offsets to a message any more.
+pub(super) const fn choose(facts: Facts) -> Way {
+    match facts {
+        Facts { wants_shard: true, own_in_doubt: false, shard_is_busy: false, .. } => Way::Shard,
+        Facts { wants_shard: true, own_in_doubt: false, .. } => Way::WaitForShard,
+        Facts { wants_shard: true, in_flight: true, .. } => Way::WaitForPublishes,
+        Facts { has_young: true, .. } => Way::WaitForMove,
+        Facts { shard_in_doubt: true, .. } => Way::Refuse,
+        Facts { .. } => Way::Own,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_offset_is_given_out_by_both_logs() {
+        for bits in 0..64 {
+            let [wants_shard, has_young, own_in_doubt, shard_in_doubt, in_flight, shard_is_busy] =
+                std::array::from_fn(|bit| bits >> bit & 1 == 1);
+            let facts = Facts {
+                wants_shard,
+                has_young,
+                own_in_doubt,
+                shard_in_doubt,
+                in_flight,
+                shard_is_busy,
+            };
+            let is_right = match choose(facts) {
+                Way::Own => !has_young && !shard_in_doubt,
+                Way::Shard => wants_shard && !own_in_doubt && !shard_is_busy,
+                // Something must end the wait.
+                Way::WaitForShard => shard_is_busy,
+                Way::WaitForPublishes => in_flight,
+                Way::WaitForMove => has_young,
+                Way::Refuse => shard_in_doubt,
+            };
+            assert!(is_right, "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn a_hot_queue_beside_quiet_ones_does_not_share() {
+        let after = |publishes: u64, every: u64| {
+            let mut seen = Overlaps::default();
+            (0..publishes).for_each(|nth| seen.count(nth % every == 0, Duration::ZERO));
+            seen
+        };
+        assert!(!after(10_000, 10).are_frequent(Duration::ZERO));
+        assert!(!after(15, 1).are_frequent(Duration::ZERO));
+        assert!(after(100, 2).are_frequent(WINDOW));
+        assert!(!after(100, 2).are_frequent(2 * WINDOW));
+    }
+}
