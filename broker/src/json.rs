@@ -5,6 +5,7 @@ mod patch;
 mod wrong;
 
 pub(crate) use near::{hint, nearest};
+pub use patch::leaves;
 pub(crate) use patch::merge;
 pub use wrong::plain;
 pub(crate) use wrong::told;

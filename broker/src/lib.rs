@@ -7,6 +7,7 @@
 #[macro_use]
 pub mod failpoints;
 
+pub mod access;
 pub mod api;
 mod audit;
 pub mod boot;
@@ -26,6 +27,7 @@ pub mod name;
 mod owner;
 pub mod receipt;
 pub mod state;
+pub mod tls;
 mod wire;
 
 /// The former names of [`dedup`] and its items.

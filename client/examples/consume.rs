@@ -27,7 +27,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (Some(url), Some(queue)) = (args.next(), args.next()) else {
         return Err("expected the broker's URL and a queue".into());
     };
-    let mut messages = Client::new(url)?.queue(queue).subscribe().credit(8).start();
+    let client = Client::builder(url).env().build()?;
+    let mut messages = client.queue(queue).subscribe().credit(8).start();
     let mut working = JoinSet::new();
     while let Ok(Some(delivery)) = timeout(Duration::from_secs(2), messages.next()).await {
         working.spawn(work(delivery?));

@@ -16,7 +16,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (Some(url), Some(queue)) = (args.next(), args.next()) else {
         return Err("expected the broker's URL and a queue".into());
     };
-    let client = Client::builder(url).publish_timeout(Duration::from_secs(60)).build()?;
+    let client = Client::builder(url).env().publish_timeout(Duration::from_secs(60)).build()?;
     let queue = client.queue(queue);
     queue.declare(&QueueSettings::default()).await?;
     let (mut count, mut slowest) = (0, Duration::ZERO);

@@ -2,12 +2,13 @@
 
 use crate::error::{Advice, Error};
 use crate::gather::Gather;
-use crate::message::Line;
+use crate::message::{Line, PAYLOAD_MAX};
 use crate::queue::{Audit, Queue, QueueSummary, behind};
 use crate::receive::Receipt;
-use crate::transport::{Ask, Lane, Reply, Transport, Wire, segment};
-use http::Method;
+use crate::transport::{Ask, Lane, Reply, TlsFiles, Transport, Wire, segment};
+use http::{HeaderValue, Method};
 use std::fmt::{self, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,6 +29,7 @@ struct Shared {
     publishes: Gather<Line>,
     acks: Gather<Receipt>,
     publish_timeout: Duration,
+    payload_max: usize,
     /// The prefix of this client's idempotency keys. No other client has it.
     id: String,
     keys: AtomicU64,
@@ -45,10 +47,62 @@ pub struct ClientBuilder {
     url: String,
     wire: Wire,
     is_transparent: bool,
+    token: Option<Result<HeaderValue, Error>>,
+    tls: TlsFiles,
+    payload_max: usize,
     publish_timeout: Duration,
 }
 
 impl ClientBuilder {
+    /// Sends this token with each request. Space around it does not count.
+    #[must_use]
+    pub fn token(mut self, token: impl AsRef<str>) -> Self {
+        let token = token.as_ref().trim();
+        self.token = Some(match HeaderValue::try_from(format!("Bearer {token}")) {
+            Ok(mut value) if !token.is_empty() && token.is_ascii() => {
+                // `Debug` does not show it then.
+                value.set_sensitive(true);
+                Ok(value)
+            }
+            _ => Err(Error::invalid(&"the token is empty, or is not one line of ASCII")),
+        });
+        self
+    }
+
+    /// Trusts the certificates in this PEM file, instead of the system's.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.ca = Some(path.into());
+        self
+    }
+
+    /// Shows the certificate in these PEM files to a broker that asks for one.
+    #[must_use]
+    pub fn client_certificate(mut self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.tls.identity = Some((cert.into(), key.into()));
+        self
+    }
+
+    /// Takes the token from `PLIMSOLL_TOKEN` and the CA file from `PLIMSOLL_CA_FILE`, if they are set and not empty.
+    #[must_use]
+    pub fn env(mut self) -> Self {
+        #[allow(clippy::disallowed_methods, reason = "not the engine: the caller asks for it")]
+        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        if let Some(token) = variable("PLIMSOLL_TOKEN") {
+            self = self.token(token.to_string_lossy());
+        }
+        self.tls.ca = variable("PLIMSOLL_CA_FILE").map(PathBuf::from).or(self.tls.ca);
+        self
+    }
+
+    /// The broker's setting `broker.payload_max`, if it is not [`PAYLOAD_MAX`]. The client does not send a larger payload, because the
+    /// broker would refuse its whole batch.
+    #[must_use]
+    pub fn payload_max(mut self, bytes: usize) -> Self {
+        self.payload_max = bytes;
+        self
+    }
+
     /// Speaks HTTP/1.1 instead of HTTP/2, for a proxy or forwarder that does not know HTTP/2. Each waiting request then
     /// takes a connection of its own; publishes take at most 64. Subscriptions use no streams, which such a proxy may hold back.
     #[must_use]
@@ -76,9 +130,11 @@ impl ClientBuilder {
     /// The client. It does not connect yet.
     ///
     /// # Errors
-    /// The URL is not `http://host:port`, with a path if a proxy needs one.
+    /// The URL is not `http://host:port` or `https://host:port`, with a path if a proxy needs one. The token or a file cannot be read.
     pub fn build(self) -> Result<Client, Error> {
-        let transport = Transport::new(&self.url, self.wire, self.is_transparent)?;
+        let token = self.token.clone().transpose()?;
+        let transport =
+            Transport::new(&self.url, self.wire, self.is_transparent, token, &self.tls)?;
         self.build_over(transport)
     }
 
@@ -96,7 +152,8 @@ impl ClientBuilder {
         let (publish_timeout, keys) = (self.publish_timeout, AtomicU64::new(0));
         let transport = Arc::new(transport);
         let (publishes, acks) = (Gather::new(transport.clone()), Gather::new(transport.clone()));
-        let shared = Shared { transport, publishes, acks, publish_timeout, id, keys };
+        let payload_max = self.payload_max;
+        let shared = Shared { transport, publishes, acks, publish_timeout, payload_max, id, keys };
         Ok(Client { shared: Arc::new(shared) })
     }
 }
@@ -105,7 +162,15 @@ impl Client {
     /// Settings of a client of the broker at this URL, such as `http://127.0.0.1:7272`.
     pub fn builder(url: impl Into<String>) -> ClientBuilder {
         let publish_timeout = Duration::from_secs(30);
-        ClientBuilder { url: url.into(), wire: Wire::H2, is_transparent: false, publish_timeout }
+        ClientBuilder {
+            url: url.into(),
+            wire: Wire::H2,
+            is_transparent: false,
+            token: None,
+            tls: TlsFiles::default(),
+            payload_max: PAYLOAD_MAX,
+            publish_timeout,
+        }
     }
 
     /// A client with the defaults.
@@ -168,6 +233,10 @@ impl Client {
 
     pub(crate) fn acks(&self) -> &Gather<Receipt> {
         &self.shared.acks
+    }
+
+    pub(crate) fn payload_max(&self) -> usize {
+        self.shared.payload_max
     }
 
     pub(crate) fn publish_timeout(&self) -> Duration {

@@ -55,6 +55,8 @@ const NOT_SERVED: &str = "QUEUE_NOT_SERVED";
 fn advice(status: u16, code: Option<&str>) -> Advice {
     match (status, code.is_some()) {
         _ if code == Some(NOT_SERVED) => Advice::Fix,
+        // Waiting does not make the token valid.
+        _ if code == Some("TOO_MANY_FAILED_LOGINS") => Advice::Fix,
         (429, true) => Advice::Wait,
         (408 | 503, true) => Advice::Retry,
         // Refused for what the request is: method, version of HTTP, access to the network.

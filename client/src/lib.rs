@@ -51,11 +51,17 @@
 //! first, because the outcome is [unknown](Advice::Unknown). The error of a publish begins with *not stored* or with *unknown
 //! whether it was stored*.
 //!
+//! # Tokens and TLS
+//!
+//! [`ClientBuilder::token`] sets the token. A URL with `https://` trusts the system's certificates, or those of
+//! [`ClientBuilder::ca_file`]. [`ClientBuilder::env`] takes both from the environment.
+//!
 //! # Runtime
 //!
-//! Everything runs in the tokio runtime of the caller, with timers and I/O enabled. There is no TLS. For a proxy that knows
+//! Everything runs in the tokio runtime of the caller, with timers and I/O enabled. For a proxy that knows
 //! only HTTP/1.1 there is [`ClientBuilder::http1`].
 
+mod admin;
 mod client;
 mod error;
 mod gather;
@@ -68,6 +74,7 @@ mod retry;
 mod tests;
 mod transport;
 
+pub use admin::{CreatedToken, Grant, Setting, Token};
 pub use client::{Client, ClientBuilder};
 pub use error::{Advice, Error, Refusal};
 pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};

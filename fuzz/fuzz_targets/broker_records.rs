@@ -8,6 +8,7 @@ use arbitrary::Arbitrary;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use plimsoll::Offset;
+use plimsoll_broker::access::Proxies;
 use plimsoll_broker::api::{Band, NewMessage, QueueId, QueueSettings, Seq, Turn};
 use plimsoll_broker::catalogue::{BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record};
 use plimsoll_broker::event::{DeliveryId, Entry, Place};
@@ -160,6 +161,17 @@ fn check_text(text: &str) {
     }
 }
 
+/// Nothing that a client writes into `X-Forwarded-For` hides the address that a proxy has added.
+fn check_forwarded(claimed: &[u8]) {
+    let (proxy, client) = ([10, 0, 0, 1].into(), [192, 0, 2, 1].into());
+    let proxies = Proxies(vec!["10.0.0.0/8".parse().unwrap()]);
+    assert_eq!(proxies.client(client, [claimed].into_iter()), client);
+    let appended = [claimed, b", 192.0.2.1"].concat();
+    assert_eq!(proxies.client(proxy, [&appended[..]].into_iter()), client);
+    let found = proxies.client(proxy, [claimed].into_iter());
+    assert_eq!(proxies.client(proxy, claimed.split(|byte| *byte == b',')), found);
+}
+
 fn check_receipt(key: [u8; 16], queue: QueueId, id: DeliveryId, change: Change) {
     let receipts = Receipts::new(key);
     let text = receipts.issue(queue, &id);
@@ -275,6 +287,7 @@ fuzz_target!(|input: Input<'_>| match input {
             let lengths = [frame.json, frame.payload].map(|of| (of.len() as u32).to_le_bytes());
             assert_eq!([lengths.as_flattened(), frame.json, frame.payload, rest].concat(), bytes);
         }
+        check_forwarded(bytes);
         check_entry(bytes);
         assert!(Record::decode(bytes).is_err() || std::str::from_utf8(bytes).is_ok());
     }

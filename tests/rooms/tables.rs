@@ -102,7 +102,9 @@ pub(super) const BROKER: House = House {
         ("receipt", &["api", "event", "wire"]),
         ("message", &["api", "boot", "event", "name", "wire"]),
         ("logs", &["api"]),
-        ("catalogue", &["api", "logs", "name"]),
+        ("access", &["api", "boot"]),
+        ("tls", &["api"]),
+        ("catalogue", &["access", "api", "logs", "name"]),
         ("state", &["api", "boot", "event", "name"]),
         ("dedup", &["api", "boot", "event", "message", "wire"]),
         ("audit", &["api", "boot", "logs"]),
@@ -125,6 +127,7 @@ pub(super) const BROKER: House = House {
         (
             "broker",
             &[
+                "access",
                 "api",
                 "audit",
                 "boot",
@@ -141,7 +144,13 @@ pub(super) const BROKER: House = House {
         ),
         ("event_loop", &[]),
         ("machine", &[]),
-        ("http", &["api", "broker", "door", "frames", "json", "machine", "message", "name"]),
+        (
+            "http",
+            &[
+                "access", "api", "broker", "door", "frames", "json", "machine", "message", "name",
+                "tls",
+            ],
+        ),
         // What it names, others only reach by a macro.
         ("failpoints", &["api", "broker"]),
     ],
@@ -150,7 +159,7 @@ pub(super) const BROKER: House = House {
         ("OsFileSystem", &["broker"], "the real disk is handed in; only the start names it"),
         (
             "SystemClock",
-            &["broker", "http", "machine"],
+            &["broker", "http", "machine", "tls"],
             "the real clock is handed in; only the start names it, and what no message depends on",
         ),
         ("Instant", &["broker", "http"], "elapsed time comes from boot::Time"),

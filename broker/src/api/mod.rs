@@ -8,6 +8,7 @@ mod dead;
 mod fault;
 mod message;
 mod queue;
+mod setting;
 mod totals;
 
 pub use attention::AttentionItem;
@@ -22,6 +23,7 @@ pub use queue::{
     Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, Overflow, Paused, Purged,
     QueueSettings, QueueSummary, QueueView, SettingsError, Waits,
 };
+pub use setting::Setting;
 pub use totals::QueueTotals;
 // An import, not a type: programs that import its variants need that.
 #[doc(hidden)]
@@ -33,8 +35,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The most bytes of one payload.
+/// The most bytes of one payload, unless the broker's settings say otherwise.
 pub const PAYLOAD_MAX: usize = 262_144;
+/// No setting allows more. With its headers a message stays below 1 MiB, as the index of delayed messages needs.
+pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
 /// The most bytes of an idempotency key.
@@ -94,7 +98,7 @@ impl FromStr for Seq {
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMessage {
-    /// At most [`PAYLOAD_MAX`] bytes.
+    /// At most [`PAYLOAD_MAX`] bytes by default.
     pub payload: Bytes,
     /// The publisher's own names and values, in its order.
     pub headers: Vec<(String, String)>,

@@ -41,6 +41,7 @@ pub(crate) enum Action {
     Redrive,
     Cancel,
     Limits,
+    Token,
     DeadTrimmed,
     Pressure,
 }
@@ -55,6 +56,7 @@ impl Action {
             Self::Purge => "purge",
             Self::Redrive => "redrive",
             Self::Cancel => "cancel",
+            Self::Token => "token",
             Self::Limits => "limits",
             Self::DeadTrimmed => "dead_trimmed",
             Self::Pressure => "pressure",

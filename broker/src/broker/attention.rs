@@ -36,7 +36,12 @@ impl Broker {
         let letters = self.waiting_letters().into_iter().map(of_letters);
         let trimmed = self.inner.audit.trimmed().into_iter().map(of_trimmed);
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
-        storage.chain(full).chain(letters).chain(trimmed).collect()
+        storage
+            .chain(full)
+            .chain(letters)
+            .chain(trimmed)
+            .chain(self.inner.kept.attention())
+            .collect()
     }
 
     fn of_catalogue(&self, (since_ms, why): (u64, String)) -> AttentionItem {

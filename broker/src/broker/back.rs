@@ -19,6 +19,8 @@ pub(super) struct Redrive {
     pub(super) name: QueueName,
     pub(super) ids: Option<Vec<Seq>>,
     pub(super) to: Option<QueueName>,
+    /// Messages move only to queues whose names begin with it.
+    pub(super) prefix: String,
     /// After so long no other messages begin to move.
     pub(super) time: Duration,
 }
@@ -31,7 +33,7 @@ impl Redrive {
         source: Arc<Listed>,
         audit: Audit,
     ) -> Result<Moved, Fault> {
-        let Self { name, ids, to, time } = self;
+        let Self { name, ids, to, prefix, time } = self;
         // To itself nothing moves.
         let to = to.filter(|to| *to != name);
         let named = to.is_some() || is_named(&registry, &name);
@@ -42,7 +44,7 @@ impl Redrive {
         };
         let way = Mover::new(registry, Arc::clone(&source));
         let (moved, refuse) = (BTreeMap::new(), BTreeMap::new());
-        let mut back = Back { way, name, to, moved, stay: Vec::new(), refuse };
+        let mut back = Back { way, name, to, prefix, moved, stay: Vec::new(), refuse };
         let until = Instant::now() + time;
         let ended = back.all(which, named, until).await;
         for (to, count) in &back.moved {
@@ -90,6 +92,7 @@ struct Back {
     /// Of the queue that they leave.
     name: QueueName,
     to: Option<QueueName>,
+    prefix: String,
     moved: BTreeMap<QueueName, u64>,
     stay: Vec<Stay>,
     /// Queues that take nothing, and why.
@@ -123,7 +126,9 @@ impl Back {
             let Some(target) = target.filter(|target| **target != self.name).cloned() else {
                 continue;
             };
-            if one.in_flight {
+            if !target.as_str().starts_with(&self.prefix) {
+                self.stays(1, "the token does not cover the queue in which they died");
+            } else if one.in_flight {
                 self.stays(1, "they are in flight: consumers have them");
             } else {
                 targets.entry(target).or_default().push(one);

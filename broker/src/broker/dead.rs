@@ -74,6 +74,17 @@ impl Broker {
         ids: Option<Vec<Seq>>,
         to: Option<QueueName>,
     ) -> Result<Moved, Fault> {
+        self.redrive_within(name, ids, to, "").await
+    }
+
+    /// The same, but messages move only to queues whose names begin with `prefix`.
+    pub(crate) async fn redrive_within(
+        &self,
+        name: &QueueName,
+        ids: Option<Vec<Seq>>,
+        to: Option<QueueName>,
+        prefix: &str,
+    ) -> Result<Moved, Fault> {
         if ids.as_ref().is_some_and(|ids| !(1..=REDRIVE_MAX).contains(&ids.len())) {
             return Err(Fault::Invalid("ids: 1 to 1000 are allowed".into()));
         }
@@ -83,7 +94,8 @@ impl Broker {
             self.inner.registry.find(to)?;
         }
         let id = source.id;
-        let ask = Redrive { name: name.clone(), ids, to, time: self.inner.answer_max / 2 };
+        let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
+        let ask = Redrive { name: name.clone(), ids, to, prefix, time };
         let (registry, audit) = (Arc::clone(&self.inner.registry), self.inner.audit.clone());
         let work = detached(ask.run(registry, source, audit));
         let answer = in_time(self.inner.answer_max, work).await;

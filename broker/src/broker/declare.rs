@@ -118,6 +118,11 @@ impl Inner {
         let now = self.time.wall_ms();
         let (declared, record) = keeper.catalogue.plan_declare(&name, &settings, if_match, now)?;
         let Some(record) = record else { return Ok(declared) };
+        if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
+            let why =
+                format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
+            return Err(Fault::Invalid(why.into()));
+        }
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let meta = keeper.catalogue.get(&name).cloned();
         let meta = meta.ok_or_else(|| Fault::NoQueue(name.clone()))?;

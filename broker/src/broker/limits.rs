@@ -20,6 +20,12 @@ impl Broker {
     /// # Errors
     /// [`Fault::Invalid`], which names the field.
     pub fn change_limits(&self, patch: &Value) -> Result<Limits, Fault> {
+        self.apply_limits(patch)?;
+        self.inner.audit.note(Action::Limits, None, &patch.to_string());
+        Ok(self.limits())
+    }
+
+    pub(super) fn apply_limits(&self, patch: &Value) -> Result<(), Fault> {
         for node in self.nodes() {
             patched(&node.limits(), patch)?;
         }
@@ -27,8 +33,7 @@ impl Broker {
             let new = patched(&node.limits(), patch)?;
             node.set_limits(new).map_err(|error| invalid(error.to_string()))?;
         }
-        self.inner.audit.note(Action::Limits, None, &patch.to_string());
-        Ok(self.limits())
+        Ok(())
     }
 }
 
@@ -45,7 +50,7 @@ fn array_in(patch: &Value) -> Option<String> {
     })
 }
 
-fn patched(now: &Limits, patch: &Value) -> Result<Limits, Fault> {
+pub(super) fn patched(now: &Limits, patch: &Value) -> Result<Limits, Fault> {
     if !patch.is_object() {
         return Err(invalid("the body must be a JSON object of limits"));
     }
@@ -55,12 +60,16 @@ fn patched(now: &Limits, patch: &Value) -> Result<Limits, Fault> {
     let mut value = serde_json::to_value(now)
         .map_err(|error| invalid(format!("the limits cannot be shown: {error}")))?;
     json::merge(&mut value, patch);
-    let new: Limits = serde_json::from_value(value).map_err(|error| {
+    let mut new: Limits = serde_json::from_value(value).map_err(|error| {
         let said = error.to_string();
         // They begin with the name of the field.
         let (field, why) = said.split_once(": ").unwrap_or(("limits", &said));
         invalid(format!("{field}: {}", json::plain(why)))
     })?;
+    // It describes the machine, so the defaults of its section leave it alone.
+    if patch.pointer("/memory/limit").is_none() {
+        new.memory.limit = now.memory.limit;
+    }
     now.changed_live(&new).map_err(|error| invalid(error.to_string()))?;
     Ok(new)
 }
@@ -80,6 +89,9 @@ mod tests {
         assert_eq!((new.disk.soft.floor, new.disk.hard), (now.disk.soft.floor, now.disk.hard));
         let back = patched(&new, &json!({ "disk": null, "slow": { "max_delay": null } })).unwrap();
         assert_eq!(back, now);
+        let bounded: Limits =
+            serde_json::from_value(json!({ "memory": { "limit": "1GiB" } })).unwrap();
+        assert_eq!(patched(&bounded, &json!({ "memory": null })).unwrap(), bounded);
     }
 
     #[test]

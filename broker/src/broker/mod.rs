@@ -5,23 +5,26 @@ mod audit;
 mod back;
 mod dead;
 mod declare;
+mod kept;
 mod limits;
 mod message;
 mod start;
 mod stuck;
+mod tokens;
 mod transfer;
 
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received};
 
+use crate::access::Keyring;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PUBLISH_MAX, Paused,
-    PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive,
-    SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX, PUBLISH_MAX,
+    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
+    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;
-use crate::catalogue::QueueMeta;
+use crate::catalogue::{QUEUES_MAX, QueueMeta};
 use crate::name::QueueName;
 use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
 use plimsoll::clock::Clock;
@@ -46,6 +49,10 @@ pub struct BrokerOptions {
     pub data: Vec<PathBuf>,
     /// Settings of the storage, the same for each.
     pub node: NodeOptions,
+    /// The most bytes of a payload: 256 KiB by default, and never more than [`PAYLOAD_CEILING`](crate::api::PAYLOAD_CEILING).
+    pub payload_max: usize,
+    /// The most queues: 100,000 by default, and never more.
+    pub queues_max: usize,
     /// The most messages in flight in all queues together; 1,000,000 by default.
     pub in_flight_max: u64,
     /// Bytes of events after which a shard writes a snapshot, so that older events can be freed; 4 MiB by default.
@@ -66,6 +73,8 @@ impl BrokerOptions {
         Self {
             data,
             node: NodeOptions::default(),
+            payload_max: PAYLOAD_MAX,
+            queues_max: QUEUES_MAX,
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,
             answer_max: Duration::from_secs(30),
@@ -128,6 +137,10 @@ pub struct BrokerStats {
 
 #[derive(Debug)]
 struct Inner {
+    keyring: Arc<Keyring>,
+    kept: kept::Kept,
+    payload_max: usize,
+    queues_max: usize,
     nodes: Vec<Node>,
     registry: Arc<Registry>,
     /// By directory, then shard.
@@ -181,7 +194,13 @@ impl Broker {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
-        Ok(Self { inner: Arc::new(start::start(options).await?) })
+        let broker = Self { inner: Arc::new(start::start(options).await?) };
+        broker.apply_kept_limits().await;
+        Ok(broker)
+    }
+
+    pub(crate) fn payload_max(&self) -> usize {
+        self.inner.payload_max
     }
 
     /// Takes no new work, answers what is under way, closes the storage clean. Calls made from now on are answered with
@@ -380,7 +399,7 @@ impl Broker {
             let said = format!("{} messages, 1 to {PUBLISH_MAX} are allowed", messages.len());
             return Err(Fault::Invalid(said.into()));
         }
-        messages.iter().try_for_each(crate::message::check)?;
+        messages.iter().try_for_each(|of| crate::message::check_within(of, self.payload_max()))?;
         let id = self.inner.registry.find(name)?.id;
         let answers =
             self.ask(name, |queue, answer| Command::Publish(queue, messages, held, answer)).await?;

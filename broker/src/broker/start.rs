@@ -444,6 +444,10 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     }
     let transfers = Transfers::start(Arc::clone(&registry), time.clone());
     Ok(Inner {
+        keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
+        kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time),
+        payload_max: options.payload_max.min(crate::api::PAYLOAD_CEILING),
+        queues_max: options.queues_max,
         nodes,
         registry,
         owners,

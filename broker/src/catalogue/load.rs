@@ -77,7 +77,7 @@ impl Loader {
                 Ok(())
             }
             Record::Format(_) => Err(Misfit("there is a second format record".to_owned())),
-            Record::Declare { .. } | Record::Delete { .. } => {
+            Record::Declare { .. } | Record::Delete { .. } | Record::Admin(_) => {
                 // What began before this was never ended, and is nothing.
                 self.pending = None;
                 self.state.as_mut().map_or(Ok(()), |state| state.apply(&record))
@@ -91,6 +91,10 @@ impl Loader {
                     let record = declared.with(Some(newer));
                     self.state.as_mut().map_or(Ok(()), |state| state.apply(&record))
                 }
+            },
+            Record::Carried(change) => match &mut self.pending {
+                Some(pending) => pending.catalogue.admin.apply(&change),
+                None => self.loose("a carried record outside of a compaction"),
             },
             Record::End { queues } => match self.pending.take() {
                 Some(pending) => self.end(pending, queues),

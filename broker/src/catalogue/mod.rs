@@ -1,4 +1,4 @@
-//! The catalogue: which queues there are. Pure: it says what to write, and applies what was written.
+//! The catalogue: which queues and tokens there are. Pure: it says what to write, and applies what was written.
 //!
 //! Its log is the truth, and it is read strictly. A record that cannot be read, or that does not fit the ones before it, is
 //! an error with its offset: to skip a deletion would bring a queue back, to skip a declaration would free its messages.
@@ -7,12 +7,15 @@
 //! with an accent behind it), or that differ in case, are two queues; their directories are named by their numbers and have
 //! nothing of the names.
 
+mod admin;
 mod load;
 mod plan;
 mod record;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use admin::Admin;
+pub use admin::AdminChange;
 pub use load::{BadCatalogue, Loader};
 pub use record::{Format, Id, Newer, QueueMeta, Record, VERSION};
 
@@ -46,6 +49,7 @@ pub struct Catalogue {
     /// Of the queues that a later version gave settings which are not known here: these, as they were written.
     newer: BTreeMap<QueueId, Newer>,
     next_id: QueueId,
+    admin: Admin,
 }
 
 impl Catalogue {
@@ -67,7 +71,7 @@ impl Catalogue {
             return Err(Misfit(format!("directory {} comes twice", twice.1)));
         }
         let (by_name, names, newer) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Ok(Self { format, by_name, names, newer, next_id: QueueId(1) })
+        Ok(Self { format, by_name, names, newer, next_id: QueueId(1), admin: Admin::default() })
     }
 
     /// Reads a catalogue's log from its first record on.
@@ -88,6 +92,10 @@ impl Catalogue {
     #[must_use]
     pub const fn format(&self) -> &Format {
         &self.format
+    }
+
+    pub(crate) const fn admin(&self) -> &Admin {
+        &self.admin
     }
 
     /// A queue by its name.
@@ -143,7 +151,7 @@ impl Catalogue {
         logs::shard(queue, self.format.shards)
     }
 
-    /// Applies a declaration or a deletion that was planned on this state and is written now.
+    /// Applies a change that was planned on this state and is written now.
     ///
     /// # Errors
     /// A record that does not fit, or of another kind. Nothing is changed then.
@@ -175,7 +183,12 @@ impl Catalogue {
                 let gone = name.and_then(|name| self.by_name.remove(&name));
                 gone.map(|_| ()).ok_or_else(|| Misfit(format!("there is no queue {id} to delete")))
             }
-            Record::Format(_) | Record::Begin { .. } | Record::Queue(_) | Record::End { .. } => {
+            Record::Admin(change) => self.admin.apply(change),
+            Record::Format(_)
+            | Record::Carried(_)
+            | Record::Begin { .. }
+            | Record::Queue(_)
+            | Record::End { .. } => {
                 Err(Misfit("a record that declares and deletes nothing".to_owned()))
             }
         }
@@ -242,13 +255,15 @@ impl Catalogue {
             Record::Queue(queue).with(newer)
         });
         let end = Record::End { queues: self.len() as u64 };
-        std::iter::once(begin).chain(queues).chain([end]).collect()
+        let admin = self.admin.changes().map(Record::Carried);
+        std::iter::once(begin).chain(queues).chain(admin).chain([end]).collect()
     }
 
     /// It is worth it, with so many records since the last one (or since the first record).
     #[must_use]
     pub fn wants_compaction(&self, records_since: u64) -> bool {
         // Four times what it writes: the log stays in proportion, and so does the work.
-        records_since >= COMPACT_AFTER && records_since / 4 >= self.len() as u64
+        records_since >= COMPACT_AFTER
+            && records_since / 4 >= (self.len() + self.admin.tokens.len()) as u64
     }
 }

@@ -1,5 +1,6 @@
 //! The catalogue's records: one JSON object each, on one line, so that `plimsoll read` shows them as they are.
 
+use super::AdminChange;
 use crate::api::{QueueId, QueueSettings};
 use crate::name::QueueName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -146,6 +147,10 @@ pub enum Record {
     },
     /// A [`Record::Declare`] or [`Record::Queue`] with the settings that this version knows, and all settings as they were written.
     Newer(Box<Record>, Newer),
+    /// Tokens or kept limits change.
+    Admin(AdminChange),
+    /// A part of them, as it was when the compaction began.
+    Carried(AdminChange),
 }
 
 /// The settings that are not the defaults. So a new setting changes no record of a queue that does not use it, and a version that does
@@ -223,6 +228,14 @@ enum Line {
         v: Version,
         queues: u64,
     },
+    Admin {
+        v: Version,
+        change: AdminChange,
+    },
+    Carried {
+        v: Version,
+        change: AdminChange,
+    },
 }
 
 /// A [`QueueMeta`].
@@ -288,6 +301,8 @@ impl Record {
                 let queue = QueueLine { id, name, settings, revision, created_ms, changed_ms };
                 Line::Queue { v, queue }
             }
+            Self::Admin(change) => Line::Admin { v, change },
+            Self::Carried(change) => Line::Carried { v, change },
             Self::End { queues } => Line::End { v, queues },
             Self::Newer(record, newer) => {
                 let mut line = record.line();
@@ -327,6 +342,8 @@ impl Record {
                 let queue = QueueMeta { id, name, settings, revision, created_ms, changed_ms };
                 Self::Queue(queue).with(newer)
             }
+            Line::Admin { change, .. } => Self::Admin(change),
+            Line::Carried { change, .. } => Self::Carried(change),
             Line::End { queues, .. } => Self::End { queues },
         })
     }

@@ -1,10 +1,11 @@
 //! What the front asks for: the broker, and in tests what answers as one is to be seen answering.
 
 use super::answer::PendingHandoff;
+use crate::access::{Grant, Keyring, Secret, Token};
 use crate::api::{
     AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declared, Deleted,
     Delivered, Explained, Fault, MessageView, Moved, NewMessage, NoMessages, Paused, PublishAnswer,
-    Purged, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive, Seq, Settled,
+    Purged, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive, Seq, Setting, Settled,
     StoredMessage, Verb,
 };
 use crate::broker::{Broker, BrokerStats, Credit, Received};
@@ -35,6 +36,15 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
     fn totals(&self) -> Vec<(QueueName, QueueTotals)>;
     fn limits(&self) -> Limits;
     fn change_limits(&self, patch: &Value) -> Result<Limits, Fault>;
+    fn keyring(&self) -> Arc<Keyring>;
+    fn payload_max(&self) -> usize;
+    fn changed_limits(&self) -> Vec<Setting>;
+    fn keep_limits(&self, patch: Value) -> impl Future<Output = Result<Limits, Fault>> + Send;
+    fn create_token(
+        &self,
+        grant: Grant,
+    ) -> impl Future<Output = Result<(Token, Secret), Fault>> + Send;
+    fn revoke_token(&self, id: &str) -> impl Future<Output = Result<Option<Token>, Fault>> + Send;
     fn declare(
         &self,
         name: &QueueName,
@@ -94,6 +104,7 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
         name: &QueueName,
         ids: Option<Vec<Seq>>,
         to: Option<QueueName>,
+        prefix: &str,
     ) -> impl Future<Output = Result<Moved, Fault>> + Send;
     fn message(
         &self,
@@ -158,6 +169,30 @@ impl Backend for Broker {
 
     fn change_limits(&self, patch: &Value) -> Result<Limits, Fault> {
         Self::change_limits(self, patch)
+    }
+
+    fn keyring(&self) -> Arc<Keyring> {
+        Self::keyring(self)
+    }
+
+    fn payload_max(&self) -> usize {
+        Self::payload_max(self)
+    }
+
+    fn changed_limits(&self) -> Vec<Setting> {
+        Self::changed_limits(self)
+    }
+
+    async fn keep_limits(&self, patch: Value) -> Result<Limits, Fault> {
+        Self::keep_limits(self, patch).await
+    }
+
+    async fn create_token(&self, grant: Grant) -> Result<(Token, Secret), Fault> {
+        Self::create_token(self, grant).await
+    }
+
+    async fn revoke_token(&self, id: &str) -> Result<Option<Token>, Fault> {
+        Self::revoke_token(self, id).await
     }
 
     async fn declare(
@@ -243,8 +278,9 @@ impl Backend for Broker {
         name: &QueueName,
         ids: Option<Vec<Seq>>,
         to: Option<QueueName>,
+        prefix: &str,
     ) -> Result<Moved, Fault> {
-        self.redrive_to(name, ids, to).await
+        self.redrive_within(name, ids, to, prefix).await
     }
 
     async fn message(&self, name: &QueueName, seq: Seq) -> Result<MessageView, Fault> {

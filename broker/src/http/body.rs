@@ -2,7 +2,7 @@
 
 use super::error::{Code, Problem};
 use super::options::Timers;
-use crate::api::{Fault, PAYLOAD_MAX};
+use crate::api::Fault;
 use crate::door::{Budget, BudgetPart, Hold};
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
@@ -32,8 +32,8 @@ const STEP: usize = 64 << 10;
 /// What a route takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Takes {
-    /// One payload.
-    Payload,
+    /// One payload of at most so many bytes.
+    Payload(usize),
     /// Lines of JSON, each with a payload.
     Lines,
     /// Anything else.
@@ -43,7 +43,7 @@ pub(super) enum Takes {
 impl Takes {
     const fn max(self) -> usize {
         match self {
-            Self::Payload => PAYLOAD_MAX,
+            Self::Payload(max) => max,
             Self::Lines => LINES_MAX,
             Self::Json => JSON_MAX,
         }
@@ -51,7 +51,7 @@ impl Takes {
 
     const fn part(self) -> BudgetPart {
         match self {
-            Self::Payload | Self::Lines => BudgetPart::Publish,
+            Self::Payload(_) | Self::Lines => BudgetPart::Publish,
             Self::Json => BudgetPart::Others,
         }
     }
@@ -60,7 +60,7 @@ impl Takes {
     const fn weight(self, bytes: usize) -> u64 {
         match self {
             Self::Lines => bytes as u64 * 2,
-            Self::Payload | Self::Json => bytes as u64,
+            Self::Payload(_) | Self::Json => bytes as u64,
         }
     }
 
@@ -70,8 +70,8 @@ impl Takes {
         let or_more = if or_more { " or more" } else { "" };
         let message = format!("the body has {len} bytes{or_more}, at most {max} are allowed");
         match self {
-            Self::Payload if or_more.is_empty() => Fault::PayloadTooLarge { len, max }.into(),
-            Self::Payload => {
+            Self::Payload(_) if or_more.is_empty() => Fault::PayloadTooLarge { len, max }.into(),
+            Self::Payload(_) => {
                 Problem { message: message.into(), ..Fault::PayloadTooLarge { len, max }.into() }
             }
             Self::Lines | Self::Json => Problem::new(Code::BodyTooLarge, message),
@@ -226,6 +226,7 @@ pub(super) async fn drain(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::PAYLOAD_MAX;
     use http_body_util::{Full, StreamBody};
     use std::convert::Infallible;
 
@@ -252,9 +253,11 @@ mod tests {
     #[tokio::test]
     async fn a_body_is_bounded_with_and_without_a_length() {
         let budget = Budget::new(Some(16 << 20), 0);
-        for (takes, max) in
-            [(Takes::Payload, PAYLOAD_MAX), (Takes::Json, JSON_MAX), (Takes::Lines, LINES_MAX)]
-        {
+        for (takes, max) in [
+            (Takes::Payload(PAYLOAD_MAX), PAYLOAD_MAX),
+            (Takes::Json, JSON_MAX),
+            (Takes::Lines, LINES_MAX),
+        ] {
             let known = |len| Full::new(Bytes::from(vec![0; len]));
             assert_eq!(read_with(known(max), takes, &budget).await, Ok(max));
             assert_eq!(read_with(known(max + 1), takes, &budget).await, Err(413));
@@ -270,17 +273,20 @@ mod tests {
     async fn memory_is_taken_before_a_byte_is_read() {
         let budget = Budget::new(Some(100 << 10), 0);
         let mut long = Full::new(Bytes::from(vec![0; 101 << 10]));
-        let refused = read(&mut long, Takes::Payload, &budget, &Timers::default()).await;
+        let refused =
+            read(&mut long, Takes::Payload(PAYLOAD_MAX), &budget, &Timers::default()).await;
         // The budget is as large as there is: one body may take all of it, two may not.
         assert!(refused.is_ok());
         let (_, hold) = refused.unwrap();
         let mut next = Full::new(Bytes::from(vec![0; 1]));
-        let refused = read(&mut next, Takes::Payload, &budget, &Timers::default()).await;
+        let refused =
+            read(&mut next, Takes::Payload(PAYLOAD_MAX), &budget, &Timers::default()).await;
         assert_eq!(refused.map(drop).map_err(|problem| problem.code.status()), Err(429));
         assert_eq!(next.size_hint().exact(), Some(1), "nothing was read");
         drop(hold);
         assert_eq!(
-            read_with(pieces(4, 30 << 10, Duration::ZERO), Takes::Payload, &budget).await,
+            read_with(pieces(4, 30 << 10, Duration::ZERO), Takes::Payload(PAYLOAD_MAX), &budget)
+                .await,
             Ok(120 << 10)
         );
     }

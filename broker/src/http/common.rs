@@ -1,8 +1,11 @@
 //! What all connections share, whether or not there is a broker yet.
 
 use super::host::Hosts;
-use super::options::{HttpOptions, Timers};
+use super::options::{AccessOptions, HttpOptions, Timers};
+use crate::api::Setting;
+use crate::tls::Certificate;
 use plimsoll::clock::{Clock, SystemClock};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,6 +17,9 @@ pub(super) struct Common {
     pub(super) timers: Timers,
     pub(super) connections_max: usize,
     pub(super) hosts: Hosts,
+    pub(super) access: AccessOptions,
+    /// As they were at the start.
+    pub(super) settings: Vec<Setting>,
     /// With more connections than these, those beyond take no publishes.
     publishers_max: usize,
     connections: AtomicUsize,
@@ -36,6 +42,8 @@ impl Drop for Counted {
 impl Common {
     pub(super) fn new(
         options: &HttpOptions,
+        access: AccessOptions,
+        settings: Vec<Setting>,
         hosts: Hosts,
         stopping: watch::Receiver<bool>,
     ) -> Self {
@@ -43,12 +51,21 @@ impl Common {
             timers: options.timers,
             connections_max: options.connections,
             hosts,
+            access,
+            settings,
             publishers_max: options.connections.saturating_sub(options.connections_kept),
             connections: AtomicUsize::new(0),
             stopping,
             started: SystemClock.unix_millis(),
             requests: AtomicU64::new(0),
         }
+    }
+
+    /// Each once, though addresses may share one.
+    pub(super) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        let mut seen = BTreeSet::new();
+        let all = self.access.listen.iter().filter_map(|listen| listen.tls.as_deref());
+        all.filter(move |certificate| seen.insert(certificate.name()))
     }
 
     pub(super) fn is_stopping(&self) -> bool {

@@ -24,6 +24,14 @@ pub(super) enum Code {
     Misdirected,
     /// A page of somebody else asked a browser to change something.
     ForeignOrigin,
+    /// No valid token or session.
+    Unauthorized,
+    /// The token lacks the right, or does not cover the name.
+    Forbidden,
+    /// No valid token, too often.
+    FailedLogins,
+    /// No token has this id.
+    NoToken,
     /// A body over its limit, no payload.
     BodyTooLarge,
     /// A body that came too slowly.
@@ -42,7 +50,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 25] = [
+    pub(super) const ALL: [Self; 29] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -61,6 +69,10 @@ impl Code {
         Self::BadHost,
         Self::Misdirected,
         Self::ForeignOrigin,
+        Self::Unauthorized,
+        Self::Forbidden,
+        Self::FailedLogins,
+        Self::NoToken,
         Self::BodyTooLarge,
         Self::BodyTooSlow,
         Self::Encoding,
@@ -79,6 +91,10 @@ impl Code {
             Self::BadHost => "BAD_HOST",
             Self::Misdirected => "MISDIRECTED",
             Self::ForeignOrigin => "FOREIGN_ORIGIN",
+            Self::Unauthorized => "UNAUTHORIZED",
+            Self::Forbidden => "FORBIDDEN",
+            Self::FailedLogins => "TOO_MANY_FAILED_LOGINS",
+            Self::NoToken => "TOKEN_NOT_FOUND",
             Self::BodyTooLarge => "BODY_TOO_LARGE",
             Self::BodyTooSlow => "BODY_TOO_SLOW",
             Self::Encoding => "UNSUPPORTED_ENCODING",
@@ -94,14 +110,16 @@ impl Code {
         match self {
             Self::Fault(kind) => status(kind),
             Self::BadHost => 400,
-            Self::ForeignOrigin => 403,
-            Self::NotFound | Self::ReceiptForeign => 404,
+            Self::Unauthorized => 401,
+            Self::ForeignOrigin | Self::Forbidden => 403,
+            Self::NotFound | Self::NoToken | Self::ReceiptForeign => 404,
             Self::MethodNotAllowed => 405,
             Self::BodyTooSlow => 408,
             Self::Gone => 410,
             Self::BodyTooLarge => 413,
             Self::Encoding => 415,
             Self::Misdirected => 421,
+            Self::FailedLogins => 429,
             Self::Internal => 500,
             Self::Connections => 503,
         }
@@ -132,7 +150,7 @@ impl Code {
                     "The idempotency key was used for other content within its window."
                 }
                 FaultKind::PayloadTooLarge => {
-                    "A payload has more than 262,144 bytes, or a message more than the queue's `max_bytes`. Nothing was stored."
+                    "A payload has more than `broker.payload_max`, 262,144 bytes by default, or a message more than the queue's `max_bytes`. Nothing was stored."
                 }
                 FaultKind::HeadersTooLarge => {
                     "A message's headers, content type, correlation id and key have more than 4,096 bytes together. Nothing was stored."
@@ -156,6 +174,16 @@ impl Code {
             Self::BadHost => "`Host` is missing, comes twice or cannot be read.",
             Self::Misdirected => "This server does not answer to the name in `Host`.",
             Self::ForeignOrigin => "A page of another origin may change nothing.",
+            Self::Unauthorized => {
+                "The token is missing, unknown, revoked or expired. Nothing was done."
+            }
+            Self::Forbidden => {
+                "The token lacks the right, or does not cover the name. Nothing was done."
+            }
+            Self::FailedLogins => {
+                "As `UNAUTHORIZED`, too often from this address. A valid token passes at once."
+            }
+            Self::NoToken => "No token has this id.",
             Self::BodyTooLarge => "The body is longer than this route takes. Nothing was done.",
             Self::BodyTooSlow => {
                 "The body came too slowly, and the connection is closed. Nothing was done."
@@ -201,6 +229,8 @@ pub(super) struct Problem {
     pub(super) message: Box<str>,
     pub(super) refusal: Option<Refusal>,
     pub(super) details: Option<Box<Value>>,
+    /// Seconds for `Retry-After`, of what is no refusal.
+    pub(super) retry_after: Option<u64>,
     /// The methods that there are, for 405.
     pub(super) allow: Option<Box<str>>,
     /// The broker starts or stops, and nothing is wrong.
@@ -252,7 +282,15 @@ impl Refusal {
 impl Problem {
     pub(super) fn new(code: Code, message: impl Into<Box<str>>) -> Self {
         let message = message.into();
-        Self { code, message, refusal: None, details: None, allow: None, orderly: false }
+        Self {
+            code,
+            message,
+            refusal: None,
+            details: None,
+            retry_after: None,
+            allow: None,
+            orderly: false,
+        }
     }
 
     /// A request that makes no sense.
@@ -268,6 +306,19 @@ impl Problem {
     /// The broker is on its way out.
     pub(super) fn stopping() -> Self {
         Self::of_life("the broker is stopping")
+    }
+
+    /// The pass of a request has ended while it was open.
+    pub(super) fn pass_ended() -> Self {
+        Self::new(
+            Code::Unauthorized,
+            "the token was revoked or has expired, or a token is needed now",
+        )
+    }
+
+    pub(super) fn failed_logins(message: String, retry_after: Duration) -> Self {
+        let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
+        Self { retry_after: Some(seconds), ..Self::new(Code::FailedLogins, message) }
     }
 
     fn of_life(message: &str) -> Self {

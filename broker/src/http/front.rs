@@ -5,19 +5,27 @@ use super::backend::Backend;
 use super::body::{self, Sent};
 use super::common::Common;
 use super::error::{Code, Problem, Refusal};
-use super::handlers;
+use super::gate::Gate;
+use super::handlers::{self, Call};
 use super::host;
+use super::link::Link;
 use super::path;
 use super::refused::Refused;
+use super::rights;
 use super::route::{self, Found};
+use super::scope::Scope;
 use super::streams::Streams;
 use super::watch::{Peer, Running};
+use crate::access::Pass;
 use crate::api::FaultKind;
 use crate::door::Budget;
 use crate::machine::Meter;
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::header::{ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, RETRY_AFTER};
+use http::header::{
+    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_SECURITY_POLICY, RETRY_AFTER,
+    WWW_AUTHENTICATE,
+};
 use http::{HeaderName, HeaderValue, Method, Request, Response, Version, request::Parts};
 use hyper::body::Incoming;
 use std::panic::AssertUnwindSafe;
@@ -33,6 +41,10 @@ const DIRECT: HeaderName = HeaderName::from_static("plimsoll-direct");
 /// See `proxy_buffering` in the manual of nginx.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
+/// A page of this server loads nothing from elsewhere, runs no inline script, and is shown in no frame.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                      img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+
 /// How long a request waits for the broker to start: less than forwarders and clients wait for an answer.
 const START: Duration = Duration::from_secs(10);
 
@@ -42,12 +54,19 @@ pub(super) struct Front<B> {
     pub(super) backend: B,
     pub(super) budget: Budget,
     pub(super) common: Arc<Common>,
+    pub(super) gate: Gate,
     pub(super) refused: Refused,
     pub(super) streams: Streams,
     /// What the machine and this process use.
     pub(super) meter: Arc<Meter>,
     /// Held while limits are changed, so that no change undoes another.
     pub(super) limits: tokio::sync::Mutex<()>,
+}
+
+impl<B> Front<B> {
+    pub(super) fn scope<'a>(&'a self, pass: &'a Pass) -> Scope<'a, B> {
+        Scope { backend: &self.backend, grant: &pass.grant }
+    }
 }
 
 /// Where every request arrives, before there is a broker too.
@@ -76,6 +95,7 @@ impl<B: Backend> Entry<B> {
         meter.read();
         let front = Front {
             budget: Budget::new(self.body_budget, memory),
+            gate: Gate::new(backend.keyring(), &self.common.access),
             backend,
             common: Arc::clone(&self.common),
             refused: Refused::default(),
@@ -107,6 +127,7 @@ impl<B: Backend> Entry<B> {
     pub(super) async fn respond(
         self: Arc<Self>,
         peer: Arc<Peer>,
+        link: Arc<Link>,
         request: Request<Incoming>,
     ) -> Response<AnswerBody> {
         let multiplexed = request.version() >= Version::HTTP_2;
@@ -114,7 +135,7 @@ impl<B: Backend> Entry<B> {
         let id = self.common.request_id();
         let (parts, body) = request.into_parts();
         let mut body = Sent::new(body);
-        let work = AssertUnwindSafe(self.work(&peer, &parts, &mut body, &id)).catch_unwind();
+        let work = AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind();
         let result = work.await.unwrap_or_else(|_| {
             // Its message was told by the hook.
             let message = "internal error; the request may have taken effect";
@@ -141,12 +162,17 @@ impl<B: Backend> Entry<B> {
         if !multiplexed && parts.uri.path() == "/healthz" {
             answer = answer.with(DIRECT, "  yes");
         }
+        // Only these can be pages. Publishes and acks do without the bytes.
+        if parts.method.is_safe() {
+            answer.headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        }
         finished(answer, &id, parts.method == Method::HEAD, &peer, running)
     }
 
     async fn work(
         &self,
         peer: &Arc<Peer>,
+        link: &Link,
         parts: &Parts,
         body: &mut Sent<Incoming>,
         id: &str,
@@ -155,7 +181,9 @@ impl<B: Backend> Entry<B> {
         let found = route::find(&parts.method, path);
         let asked = host::asked(parts)?;
         // Health checks come by any name, and by none.
-        if !matches!(&found, Found::Route(route, _) if route.endpoint.is_probed()) {
+        if !matches!(&found, Found::Route(route, _) if route.endpoint.is_probed())
+            && !asked.as_ref().is_some_and(|asked| link.answers_to(asked.host()))
+        {
             self.common.hosts.check(asked.as_ref())?;
         }
         let (route, named) = match found {
@@ -177,15 +205,18 @@ impl<B: Backend> Entry<B> {
         let queue = named.queue.map(path::queue_name).transpose()?;
         let message = named.id.map(path::message).transpose()?;
         // Health checks tell how it is now.
-        if route.endpoint.is_probed() && self.front.get().is_none() {
-            return handlers::before_start(route);
+        if route.endpoint.is_probed() {
+            return handlers::probe(route, &self.common, self.front.get().is_some());
         }
         let front = match self.front.get() {
             Some(front) => front,
             None => Box::pin(self.started()).await?,
         };
-        handlers::handle(handlers::Call { front, peer, parts, body, route, queue, message, id })
-            .await
+        let (pass, token) = (&front.gate.admit(link, parts)?, named.token);
+        rights::check_route(&pass.grant, route.endpoint)?;
+        queue.iter().try_for_each(|queue| rights::check_queue(&pass.grant, queue.as_str()))?;
+        let call = Call { front, peer, link, pass, parts, body, route, queue, message, token, id };
+        handlers::handle(call).await
     }
 }
 
@@ -200,9 +231,12 @@ pub(super) fn with_hints(mut answer: Answer, problem: &Problem) -> Answer {
     if let Some(allow) = &problem.allow {
         answer = answer.with(ALLOW, allow);
     }
+    if problem.code == Code::Unauthorized {
+        answer = answer.with(WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"");
+    }
     let not_served = Code::Fault(FaultKind::NotServed);
     let unavailable = (problem.code.status() == 503 && problem.code != not_served).then_some(1);
-    match problem.refusal.map(Refusal::seconds).or(unavailable) {
+    match problem.refusal.map(Refusal::seconds).or(problem.retry_after).or(unavailable) {
         Some(seconds) => answer.with(RETRY_AFTER, &seconds.to_string()),
         None => answer,
     }

@@ -13,7 +13,7 @@ pub(super) struct Hosts {
     names: Vec<String>,
 }
 
-fn ip(host: &str) -> Option<IpAddr> {
+pub(super) fn ip(host: &str) -> Option<IpAddr> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     bare.parse().ok().map(|ip: IpAddr| ip.to_canonical())
 }
@@ -80,7 +80,7 @@ impl Hosts {
             Some(host) => format!("this server does not answer to the host name {host:?}"),
             None => "Host is missing".to_owned(),
         };
-        let known = "it answers to localhost, and to the names and addresses in its setting hosts";
+        let known = "it answers to localhost, its address, the names in its certificate, and those in its setting hosts";
         Err(Problem::new(Code::Misdirected, format!("{what}; {known}")))
     }
 }

@@ -7,14 +7,13 @@ use super::error::{Code, Problem};
 use crate::api::FaultKind;
 use http::header::ETAG;
 use plimsoll::Limits;
-use serde_json::Value;
 use siphasher::sip::SipHasher13;
 
 pub(super) fn show(backend: &impl Backend) -> Answer {
     answer(&backend.limits())
 }
 
-fn answer(limits: &Limits) -> Answer {
+pub(super) fn answer(limits: &Limits) -> Answer {
     Answer::json(200, limits).with(ETAG, &format!("\"{}\"", tag(limits)))
 }
 
@@ -24,15 +23,10 @@ fn tag(limits: &Limits) -> String {
     format!("{:016x}", SipHasher13::new().hash(&text))
 }
 
-/// Changes them. Blocks.
-pub(super) fn change(
-    backend: &impl Backend,
-    patch: &Value,
-    wanted: Option<&IfMatch>,
-) -> Result<Answer, Problem> {
+pub(super) fn check_match(backend: &impl Backend, wanted: Option<&IfMatch>) -> Result<(), Problem> {
     if wanted.is_some_and(|wanted| !wanted.holds(&tag(&backend.limits()))) {
         let code = Code::Fault(FaultKind::OtherRevision);
         return Err(Problem::new(code, "If-Match does not name the current ETag of the limits"));
     }
-    Ok(answer(&backend.change_limits(patch)?))
+    Ok(())
 }

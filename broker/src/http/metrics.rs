@@ -8,6 +8,7 @@ mod storage;
 
 use super::backend::Backend;
 use super::front::Front;
+use crate::access::Grant;
 use std::fmt::{Display, Write};
 
 #[derive(Debug, Default)]
@@ -45,11 +46,15 @@ impl Text {
 
 /// All of it, with the queues whose names begin with `prefix` if one is given. Reads memory, under locks that others hold for a
 /// moment.
-pub(super) fn text<B: Backend>(front: &Front<B>, prefix: Option<&str>) -> String {
+pub(super) fn text<B: Backend>(front: &Front<B>, grant: &Grant, prefix: Option<&str>) -> String {
     let mut text = Text::default();
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     text.family("build_info", "gauge", "1, with the version.");
     text.sample("build_info", &version, 1);
+    if !grant.covers_all() {
+        queues::write_covered(&mut text, &front.backend, grant, prefix.unwrap_or_default());
+        return text.0;
+    }
     storage::write(&mut text, &front.backend, &front.refused);
     broker::write(&mut text, &front.backend);
     queues::write(&mut text, &front.backend, prefix);
@@ -63,6 +68,13 @@ pub(super) fn text<B: Backend>(front: &Front<B>, prefix: Option<&str>) -> String
         "Memory for the bodies of publishes.",
         front.budget.max(),
     );
+    let help = "Requests with a token or session that is not valid.";
+    text.single("failed_logins_total", "counter", help, front.gate.failed_logins());
+    let name = "tls_certificate_expiry_timestamp_seconds";
+    text.family(name, "gauge", "When the certificate in use expires.");
+    for certificate in front.common.certificates() {
+        text.sample(name, &[("cert", certificate.name())], certificate.expires_ms() / 1_000);
+    }
     text.0
 }
 

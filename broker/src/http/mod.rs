@@ -14,9 +14,11 @@ mod condition;
 )]
 mod error;
 mod front;
+mod gate;
 mod handlers;
 mod host;
 mod limits;
+mod link;
 mod metrics;
 mod node_view;
 #[cfg(all(test, feature = "schema"))]
@@ -24,11 +26,13 @@ mod openapi;
 mod options;
 mod path;
 mod refused;
+mod rights;
 #[cfg_attr(
     not(all(test, feature = "schema")),
     allow(dead_code, reason = "read for the document alone")
 )]
 mod route;
+mod scope;
 mod server;
 mod settings;
 mod socket;
@@ -38,5 +42,5 @@ mod tests;
 mod watch;
 mod wire;
 
-pub use options::{HttpOptions, Timers};
+pub use options::{AccessOptions, HttpOptions, Listen, Timers};
 pub use server::{ListenError, Listener, Server, Starting};

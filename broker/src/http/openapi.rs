@@ -71,7 +71,10 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let id = Field { name: "id", meaning: "The number of a message.", number: false };
     let queue = route.has_queue().then_some(&queue);
     let id = route.has_id().then_some(&id);
-    let path = queue.into_iter().chain(id).map(|field| parameter(field, "path"));
+    let token =
+        Field { name: "token_id", meaning: "The id of a token, not its text.", number: false };
+    let token = route.has_token().then_some(&token);
+    let path = queue.into_iter().chain(id).chain(token).map(|field| parameter(field, "path"));
     let query = route.query.iter().map(|field| parameter(field, "query"));
     let condition = route.changes().then_some(&IF_MATCH);
     let sent = route.headers.iter().chain(condition).map(|field| parameter(field, "header"));
@@ -93,6 +96,10 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         "parameters": parameters,
         "responses": answers,
     });
+    if !route.endpoint.is_probed() {
+        // The empty one stands for a broker without tokens.
+        operation["security"] = json!([{ "token": [] }, {}]);
+    }
     if !route.body.is_empty() {
         let mut body: Map<String, Value> =
             route.body.iter().map(|of| content(of, schemas)).collect();
@@ -178,7 +185,10 @@ pub(super) fn document() -> Value {
                             that is not here 405 `METHOD_NOT_ALLOWED`.",
         },
         "paths": paths,
-        "components": { "schemas": schemas.take_definitions(true) },
+        "components": {
+            "schemas": schemas.take_definitions(true),
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
+        },
         "x-codes": codes,
     })
 }

@@ -1,12 +1,15 @@
 //! How the front listens, and its bounds.
 
+use crate::access::Proxies;
+use crate::tls::Certificate;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Settings of the front. The defaults are what `plimsoll serve` runs with.
 #[derive(Clone, Debug)]
 pub struct HttpOptions {
-    /// The address; only loopback ones are allowed. Port 0 takes any that is free.
+    /// A loopback address, unless [`AccessOptions::listen`] names others. Port 0 takes any that is free.
     pub listen: SocketAddr,
     /// Names under which it is reached beside loopback ones and the address itself; compared without regard to case.
     pub hosts: Vec<String>,
@@ -22,6 +25,66 @@ pub struct HttpOptions {
     pub body_budget: Option<u64>,
     /// How long things may take.
     pub timers: Timers,
+}
+
+/// An address to listen on.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Listen {
+    /// Port 0 takes any that is free.
+    pub address: SocketAddr,
+    /// With a certificate it speaks TLS only.
+    pub tls: Option<Arc<Certificate>>,
+    /// Allows an address beyond loopback without TLS.
+    pub plain: bool,
+}
+
+impl Listen {
+    /// This address, without TLS.
+    #[must_use]
+    pub const fn new(address: SocketAddr) -> Self {
+        Self { address, tls: None, plain: false }
+    }
+
+    /// Whether only this machine can reach it.
+    #[must_use]
+    pub const fn is_loopback(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// Its URL.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.address)
+    }
+}
+
+/// How other machines reach the front.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AccessOptions {
+    /// The addresses; [`HttpOptions::listen`] if there is none. Beyond loopback requests need a token, even if there is none yet.
+    pub listen: Vec<Listen>,
+    /// Whose `X-Forwarded-For` and `X-Forwarded-Proto` count.
+    pub trusted_proxies: Proxies,
+    /// How long a browser's session lasts.
+    pub session: Duration,
+    /// How many logins of an address may fail at once.
+    pub failed_logins: u32,
+    /// After so long one more may fail.
+    pub failed_login_every: Duration,
+}
+
+impl Default for AccessOptions {
+    fn default() -> Self {
+        Self {
+            listen: Vec::new(),
+            trusted_proxies: Proxies::default(),
+            session: Duration::from_secs(12 * 60 * 60),
+            failed_logins: 10,
+            failed_login_every: Duration::from_secs(6),
+        }
+    }
 }
 
 /// How long things may take on a connection.

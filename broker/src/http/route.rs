@@ -74,6 +74,13 @@ pub(super) enum Endpoint {
     SetLimits,
     Attention,
     Audit,
+    Settings,
+    Tokens,
+    CreateToken,
+    RevokeToken,
+    Session,
+    LogIn,
+    LogOut,
 }
 
 impl Endpoint {
@@ -137,6 +144,7 @@ pub(super) struct Route {
 pub(super) struct Named<'a> {
     pub(super) queue: Option<&'a str>,
     pub(super) id: Option<&'a str>,
+    pub(super) token: Option<&'a str>,
 }
 
 /// What the table has for a request.
@@ -152,6 +160,7 @@ pub(super) enum Found<'a> {
 
 const QUEUE: &str = "{queue}";
 const ID: &str = "{id}";
+const TOKEN: &str = "{token_id}";
 
 impl Route {
     /// What the path names; `None` if it is not this path.
@@ -166,6 +175,7 @@ impl Route {
             match pattern.next()? {
                 QUEUE => named.queue = Some(*segment),
                 ID => named.id = Some(*segment),
+                TOKEN => named.token = Some(*segment),
                 exact if exact == *segment => {}
                 _ => return None,
             }
@@ -179,6 +189,10 @@ impl Route {
 
     pub(super) fn has_id(&self) -> bool {
         self.path.contains(ID)
+    }
+
+    pub(super) fn has_token(&self) -> bool {
+        self.path.contains(TOKEN)
     }
 
     pub(super) fn changes(&self) -> bool {
@@ -209,6 +223,7 @@ impl Route {
         // One that takes no body reads it all the same, to refuse what it asks for.
         if !self.endpoint.is_probed() {
             codes.push(Code::BodyTooSlow);
+            codes.extend([Code::Unauthorized, Code::Forbidden, Code::FailedLogins]);
         }
         if !self.body.is_empty() {
             codes.extend([Code::BodyTooLarge, Code::Encoding]);

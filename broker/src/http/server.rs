@@ -5,9 +5,11 @@ use super::backend::Backend;
 use super::common::Common;
 use super::front::Entry;
 use super::host::Hosts;
-use super::options::{HttpOptions, Timers};
-use super::socket::{self, Socket};
+use super::link::{self, Link};
+use super::options::{AccessOptions, HttpOptions, Listen, Timers};
+use super::socket;
 use super::watch::{Peer, Verdict};
+use crate::api::Setting;
 use crate::broker::Broker;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -28,11 +30,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListenError {
-    /// The address is not a loopback one.
-    #[error(
-        "{0} can be reached from other machines, and there are no access tokens yet: listen on a loopback address such as \
-         127.0.0.1:7272"
-    )]
+    /// The address is not a loopback one, and has neither TLS nor [`Listen::plain`].
+    #[error("{0} is not a loopback address, so it needs TLS and a token")]
     NotLoopback(SocketAddr),
     /// The address cannot be had.
     #[error("cannot listen on {address}: {error}")]
@@ -44,11 +43,13 @@ pub enum ListenError {
     },
 }
 
-/// An address that is taken; connections wait until they are served.
+/// Addresses that are taken; connections wait until they are served.
 #[derive(Debug)]
 pub struct Listener {
-    listener: TcpListener,
-    address: SocketAddr,
+    /// In the order of the addresses.
+    sockets: Vec<TcpListener>,
+    access: AccessOptions,
+    settings: Vec<Setting>,
     options: HttpOptions,
 }
 
@@ -66,7 +67,7 @@ pub struct Starting {
 pub struct Server {
     address: SocketAddr,
     stopping: watch::Sender<bool>,
-    accepting: JoinHandle<()>,
+    accepting: Vec<JoinHandle<()>>,
 }
 
 impl Listener {
@@ -78,20 +79,55 @@ impl Listener {
     /// # Panics
     /// Outside of a runtime of tokio with I/O.
     pub fn bind(options: HttpOptions) -> Result<Self, ListenError> {
-        let address = options.listen;
-        if !address.ip().to_canonical().is_loopback() {
-            return Err(ListenError::NotLoopback(address));
-        }
-        let fail = |error| ListenError::Io { address, error };
-        let listener = listen(address).map_err(fail)?;
-        let address = listener.local_addr().map_err(fail)?;
-        Ok(Self { listener, address, options })
+        Self::bind_with(options, AccessOptions::default())
     }
 
-    /// Where it listens, with the port that it got.
+    /// Takes all addresses of `access`.
+    ///
+    /// # Errors
+    /// An address beyond loopback without TLS or [`Listen::plain`], and what the system refuses.
+    ///
+    /// # Panics
+    /// As [`Listener::bind`].
+    pub fn bind_with(options: HttpOptions, mut access: AccessOptions) -> Result<Self, ListenError> {
+        if access.listen.is_empty() {
+            access.listen.push(Listen::new(options.listen));
+        }
+        if let Some(open) =
+            access.listen.iter().find(|of| !of.is_loopback() && of.tls.is_none() && !of.plain)
+        {
+            return Err(ListenError::NotLoopback(open.address));
+        }
+        let of_ipv4: Vec<_> =
+            access.listen.iter().map(|of| of.address).filter(SocketAddr::is_ipv4).collect();
+        let mut sockets = Vec::new();
+        for one in &mut access.listen {
+            let address = one.address;
+            let fail = |error| ListenError::Io { address, error };
+            let only_v6 = address.is_ipv6() && of_ipv4.iter().any(|of| of.port() == address.port());
+            let socket = listen(address, only_v6).map_err(fail)?;
+            one.address = socket.local_addr().map_err(fail)?;
+            sockets.push(socket);
+        }
+        Ok(Self { sockets, options, access, settings: Vec::new() })
+    }
+
+    /// Sets what `GET /api/v1/settings` shows beside the limits that are changed later.
+    #[must_use]
+    pub fn showing(self, settings: Vec<Setting>) -> Self {
+        Self { settings, ..self }
+    }
+
+    /// Its first address, with the port that it got.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.addresses()[0].address
+    }
+
+    /// All its addresses; at least one.
+    #[must_use]
+    pub fn addresses(&self) -> &[Listen] {
+        &self.access.listen
     }
 
     /// Serves a broker that runs already, until it is stopped.
@@ -127,13 +163,19 @@ impl Listener {
 
     fn accept<B: Backend>(self, backend: Option<B>) -> (Server, Arc<Entry<B>>) {
         let (stopping, stopped) = watch::channel(false);
-        let Self { listener, address, options } = self;
-        let common = Common::new(&options, Hosts::new(address, &options.hosts), stopped);
+        let address = self.address();
+        let Self { sockets, options, access, settings } = self;
+        let hosts = Hosts::new(address, &options.hosts);
+        let common = Common::new(&options, access, settings, hosts, stopped);
         let entry = Arc::new(Entry::new(common, options.body_budget));
         if let Some(backend) = backend {
             entry.open(backend);
         }
-        let accepting = tokio::spawn(accept(listener, Arc::clone(&entry), options));
+        let spawn = |(socket, listen)| {
+            tokio::spawn(accept(socket, listen, Arc::clone(&entry), options.clone()))
+        };
+        let accepting =
+            sockets.into_iter().zip(entry.common.access.listen.clone()).map(spawn).collect();
         (Server { address, stopping, accepting }, entry)
     }
 }
@@ -169,16 +211,22 @@ impl Server {
     /// [`Timers::stop`](super::Timers::stop), and cuts the rest.
     pub async fn stop(self) {
         let _ = self.stopping.send(true);
-        // It does not panic, and nobody aborts it.
-        let _ = self.accepting.await;
+        for accepting in self.accepting {
+            // It does not panic, and nobody aborts it.
+            let _ = accepting.await;
+        }
     }
 }
 
 /// Connections inherit the sizes of the buffers. Left to the kernel, each could hold several megabytes that nobody reads,
 /// and an answer would count as taken while all of it is still here.
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+fn listen(address: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
     const BUFFER: u32 = 128 << 10;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if only_v6 {
+        // Or `[::]` would take the port from the address of IPv4: ipv6(7).
+        socket2::SockRef::from(&socket).set_only_v6(true)?;
+    }
     // Connections of a server before this one may still be ending.
     socket.set_reuseaddr(true)?;
     socket.set_recv_buffer_size(BUFFER)?;
@@ -219,16 +267,16 @@ fn is_of_connection(error: &io::Error) -> bool {
 
 /// What a connection is told that finds no place.
 fn full() -> String {
-    let body =
-        "{\"code\":\"CONNECTIONS_FULL\",\"message\":\"too many connections; try again later\"}\n";
-    let len = body.len();
-    format!(
-        "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nRetry-After: 1\r\n\
-         Content-Type: application/json\r\nContent-Length: {len}\r\n\r\n{body}"
-    )
+    let status = "503 Service Unavailable\r\nRetry-After: 1";
+    link::last_word(status, "CONNECTIONS_FULL", "too many connections; try again later")
 }
 
-async fn accept<B: Backend>(listener: TcpListener, entry: Arc<Entry<B>>, options: HttpOptions) {
+async fn accept<B: Backend>(
+    listener: TcpListener,
+    listen: Listen,
+    entry: Arc<Entry<B>>,
+    options: HttpOptions,
+) {
     let builder = Arc::new(builder(&options));
     let mut connections = JoinSet::new();
     let mut failing = false;
@@ -239,8 +287,8 @@ async fn accept<B: Backend>(listener: TcpListener, entry: Arc<Entry<B>>, options
             accepted = listener.accept() => accepted,
         };
         while connections.try_join_next().is_some() {}
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, remote) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) if is_of_connection(&error) => continue,
             Err(error) => {
                 // No descriptor or no memory: those that are open go on, and free some. To try again at once would only
@@ -256,13 +304,17 @@ async fn accept<B: Backend>(listener: TcpListener, entry: Arc<Entry<B>>, options
         let (counted, count) = entry.common.count();
         if count > options.connections {
             // Best effort: a fresh connection takes so little.
-            let _ = stream.try_write(full().as_bytes());
+            if listen.tls.is_none() {
+                let _ = stream.try_write(full().as_bytes());
+            }
             continue;
         }
+        let local = stream.local_addr().unwrap_or(listen.address).ip();
+        let link = Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local });
         let kept = entry.common.are_many();
         let (entry, builder) = (Arc::clone(&entry), Arc::clone(&builder));
         connections.spawn(async move {
-            connection(stream, entry, &builder, kept).await;
+            connection(stream, link, entry, &builder, kept).await;
             drop(counted);
         });
     }
@@ -279,6 +331,7 @@ async fn accept<B: Backend>(listener: TcpListener, entry: Arc<Entry<B>>, options
 
 async fn connection<B: Backend>(
     stream: TcpStream,
+    link: Arc<Link>,
     entry: Arc<Entry<B>>,
     builder: &Builder<TokioExecutor>,
     kept: bool,
@@ -287,7 +340,7 @@ async fn connection<B: Backend>(
     let _ = stream.set_nodelay(true);
     let (stream, peer) = (Arc::new(stream), Arc::new(Peer::new(kept)));
     let timers = entry.common.timers;
-    serve(&stream, &peer, entry, builder, &timers).await;
+    serve(&stream, &peer, &link, entry, builder, &timers).await;
     if peer.lingers() {
         socket::linger(&stream, Instant::now() + timers.linger).await;
     }
@@ -297,13 +350,25 @@ async fn connection<B: Backend>(
 async fn serve<B: Backend>(
     stream: &Arc<TcpStream>,
     peer: &Arc<Peer>,
+    link: &Arc<Link>,
     entry: Arc<Entry<B>>,
     builder: &Builder<TokioExecutor>,
     timers: &Timers,
 ) {
-    let socket = TokioIo::new(Socket::new(Arc::clone(stream), Arc::clone(peer)));
+    let opened = tokio::select! {
+        biased;
+        opened = timeout(timers.header, link.open(stream, peer)) => opened,
+        () = entry.common.stopped() => return,
+    };
+    let socket = match opened.unwrap_or_else(|late| Err(late.into())) {
+        Ok(socket) => TokioIo::new(socket),
+        Err(error) => {
+            tracing::debug!(%error, client = %link.remote, "a TLS handshake failed");
+            return;
+        }
+    };
     let service = service_fn(|request: Request<Incoming>| {
-        let answer = Arc::clone(&entry).respond(Arc::clone(peer), request);
+        let answer = Arc::clone(&entry).respond(Arc::clone(peer), Arc::clone(link), request);
         let stream = Arc::clone(stream);
         async move {
             let mut answer: Response<AnswerBody> = answer.await;

@@ -215,9 +215,14 @@ fn split(headers: &[u8]) -> Result<(MessageHead, Fields<'_>), BadMessage> {
 /// [`Fault::PayloadTooLarge`], [`Fault::HeadersTooLarge`], or [`Fault::Invalid`] for a key that is empty or longer than
 /// [`KEY_MAX`] bytes, the same of a fairness key, for a time to live or a delay out of its bounds and for a header without a name.
 pub fn check(message: &NewMessage) -> Result<(), Fault> {
+    check_within(message, PAYLOAD_MAX)
+}
+
+/// The same with another bound of the payload.
+pub(crate) fn check_within(message: &NewMessage, payload_max: usize) -> Result<(), Fault> {
     let len = message.payload.len();
-    if len > PAYLOAD_MAX {
-        return Err(Fault::PayloadTooLarge { len: len as u64, max: PAYLOAD_MAX as u64 });
+    if len > payload_max {
+        return Err(Fault::PayloadTooLarge { len: len as u64, max: payload_max as u64 });
     }
     let len = message.headers_size();
     if len > HEADERS_MAX {

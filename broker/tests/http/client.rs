@@ -109,6 +109,24 @@ impl Served {
         self.connect().await.ask(method, path, body).await
     }
 
+    /// The same with header lines, for a path below `/api/v1`.
+    pub(crate) async fn ask_as(&self, headers: &str, line: &str, body: &str) -> Reply {
+        let (method, path) = line.split_once(' ').unwrap();
+        self.connect().await.ask_with(method, &format!("/api/v1{path}"), headers, body).await
+    }
+
+    /// The header line and the id of a new token.
+    pub(crate) async fn token(&self, admin: &str, grant: Value) -> (String, String) {
+        let made = self.ask_as(admin, "POST /tokens", &grant.to_string()).await.is(201, "").json();
+        let [token, id] = ["token", "id"].map(|field| made[field].as_str().unwrap());
+        (format!("Authorization: Bearer {token}\r\n"), id.to_owned())
+    }
+
+    /// The header line of the first token.
+    pub(crate) async fn admin(&self) -> String {
+        self.token("", serde_json::json!({ "rights": ["admin"] })).await.0
+    }
+
     pub(crate) async fn declare(&self, queue: &str) {
         let reply = self.ask("PUT", &format!("/api/v1/queue/{queue}"), "").await;
         assert_eq!(reply.status, 201, "{reply:?}");
@@ -319,6 +337,13 @@ impl Conn {
 
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.read).into_owned()
+    }
+
+    /// A reply that ends with its connection.
+    pub(crate) async fn reply_to_end(&mut self) -> Reply {
+        let reply = self.head().await;
+        while self.more().await {}
+        Reply { body: std::mem::take(&mut self.read).into(), ..reply }
     }
 
     pub(crate) async fn reply(&mut self) -> Reply {

@@ -50,12 +50,12 @@ async fn the_last_connections_are_kept_for_all_but_publishes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_loopback_addresses_are_listened_at() {
+async fn without_tls_only_loopback_addresses_are_listened_at() {
     for address in ["0.0.0.0:0", "[::]:0", "192.0.2.1:0", "[::ffff:0.0.0.0]:0"] {
         let address: SocketAddr = address.parse().unwrap();
         let refused = Listener::bind(HttpOptions::new(address)).unwrap_err();
         assert!(matches!(refused, ListenError::NotLoopback(_)), "{refused}");
-        assert!(refused.to_string().contains("127.0.0.1:7272"));
+        assert!(refused.to_string().contains("needs TLS and a token"));
     }
     let taken = Listener::bind(HttpOptions::new("127.0.0.1:0".parse().unwrap())).unwrap();
     let again = Listener::bind(HttpOptions::new(taken.address()));

@@ -7,6 +7,7 @@
     reason = "not the engine: a test looks at files, waits, and panics when it fails"
 )]
 
+mod access;
 mod bodies;
 mod changes;
 mod checks;
@@ -23,6 +24,7 @@ mod node;
 mod one;
 mod pressure;
 mod probes;
+mod rights;
 mod routes;
 mod stream;
 mod time;

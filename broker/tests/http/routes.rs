@@ -4,7 +4,7 @@ use crate::client::Served;
 use serde_json::{Value, json};
 
 /// A body with which a route succeeds, or is refused for what it names.
-fn body(method: &str, path: &str) -> &'static str {
+pub(crate) fn body(method: &str, path: &str) -> &'static str {
     match path.rsplit('/').next().unwrap() {
         _ if path == "/api/v1/ack" => r#"{"queues":[{"queue":"x","receipts":["x"]}]}"#,
         _ if path == "/api/v1/messages" => r#"{"queue":"x","payload":"x"}"#,
@@ -18,7 +18,7 @@ fn body(method: &str, path: &str) -> &'static str {
     }
 }
 
-async fn operations(served: &Served) -> Vec<(String, String, Value)> {
+pub(crate) async fn operations(served: &Served) -> Vec<(String, String, Value)> {
     let document = served.ask("GET", "/openapi.json", "").await.json();
     let paths = document["paths"].as_object().unwrap().clone();
     let mut all = Vec::new();
@@ -41,6 +41,10 @@ async fn every_route_answers_as_it_is_documented() {
     let served = Served::new().await;
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
+            // They would lock this test out; `access` has them.
+            if path.contains("/tokens") && method != "GET" {
+                continue;
+            }
             let mut path = path.replace("{queue}", queue);
             if path.contains("{id}") {
                 let id = served.publish(queue, "one").await.json()["id"].clone();
@@ -79,7 +83,7 @@ async fn case_j4_no_other_spelling_and_no_other_method_reaches_a_route() {
     let operations = operations(&served).await;
     let mut conn = served.connect().await;
     for (method, path, _) in &operations {
-        let path = path.replace("{queue}", "jobs").replace("{id}", "1");
+        let path = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
         let variants = [
             format!("{path}/"),
             format!("{path}//"),
@@ -106,7 +110,7 @@ async fn case_j4_no_other_spelling_and_no_other_method_reaches_a_route() {
         let has = |wanted: &str| {
             operations.iter().any(|(method, other, _)| (method.as_str(), other) == (wanted, path))
         };
-        let at = path.replace("{queue}", "jobs").replace("{id}", "1");
+        let at = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
         for method in ["GET", "PUT", "POST", "PATCH", "DELETE", "OPTIONS", "TRACE", "X-NEW"] {
             let probed = method == "OPTIONS" && matches!(at.as_str(), "/" | "/healthz" | "/readyz");
             if has(method) || probed {
@@ -250,7 +254,7 @@ async fn no_route_passes_over_a_field_that_it_does_not_know() {
     served.declare("jobs").await;
     served.publish("jobs", "one").await;
     for (method, path, _) in operations(&served).await {
-        let path = path.replace("{queue}", "jobs").replace("{id}", "1");
+        let path = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
         // A publish takes any bytes, and health checks look at nothing.
         if path.ends_with("/messages") && method == "POST"
             || matches!(path.as_str(), "/" | "/healthz" | "/readyz")

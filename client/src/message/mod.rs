@@ -43,7 +43,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// With a payload of at most [`PAYLOAD_MAX`] bytes, and nothing else.
+    /// With a payload of at most [`PAYLOAD_MAX`] bytes by default, and nothing else.
     #[must_use]
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { payload: payload.into(), ..Self::default() }
@@ -111,12 +111,16 @@ impl Message {
     ///
     /// # Errors
     /// The broker would refuse it, and with it all that is sent in the same request.
-    pub(crate) fn line(&self, spare: impl FnOnce() -> String) -> Result<Line, Error> {
+    pub(crate) fn line(
+        &self,
+        payload_max: usize,
+        spare: impl FnOnce() -> String,
+    ) -> Result<Line, Error> {
         let wrong = |why: String| Err(Error::new(Advice::Fix, format!("not stored: {why}")));
-        if self.payload.len() > PAYLOAD_MAX {
+        if self.payload.len() > payload_max {
             let len = self.payload.len();
             return wrong(format!(
-                "the payload has {len} bytes, at most {PAYLOAD_MAX} are allowed"
+                "the payload has {len} bytes, at most {payload_max} are allowed"
             ));
         }
         let key = self.key.clone().unwrap_or_else(spare);
@@ -247,7 +251,7 @@ mod tests {
 
     fn line(message: &Message) -> String {
         let mut line = Vec::new();
-        message.line(|| "spare".into()).unwrap().put_json(&mut line).unwrap();
+        message.line(PAYLOAD_MAX, || "spare".into()).unwrap().put_json(&mut line).unwrap();
         String::from_utf8(line).unwrap()
     }
 
@@ -278,7 +282,7 @@ mod tests {
     /// One message that the broker refuses would take a whole batch along.
     #[test]
     fn what_cannot_be_taken_is_told_before_it_is_sent() {
-        let refused = |message: Message| message.line(String::new).unwrap_err();
+        let refused = |message: Message| message.line(PAYLOAD_MAX, String::new).unwrap_err();
         let error = refused(vec![b'a'; PAYLOAD_MAX + 1].into());
         assert_eq!(error.advice(), Advice::Fix);
         assert!(error.to_string().contains("262145 bytes"), "{error}");
@@ -288,6 +292,6 @@ mod tests {
         assert_eq!(refused(twice).to_string(), "not stored: the header \"a\" comes twice");
         let nameless = Message::new("").header("", "1");
         assert_eq!(refused(nameless).to_string(), "not stored: a header has no name");
-        assert!(Message::new(vec![1; PAYLOAD_MAX]).line(String::new).is_ok());
+        assert!(Message::new(vec![1; PAYLOAD_MAX]).line(PAYLOAD_MAX, String::new).is_ok());
     }
 }

@@ -188,7 +188,7 @@ impl Publisher {
 
     /// The message with its line and the room that it needs; none if it is already dropped.
     fn line(&self, message: Message) -> Option<(Message, Line, u32)> {
-        match message.line(|| self.queue.client.key()) {
+        match message.line(self.queue.client.payload_max(), || self.queue.client.key()) {
             Ok(line) => {
                 // The largest one must fit the smallest buffer, if only alone.
                 let cost = u32::try_from(line.len() + OVERHEAD).unwrap_or(u32::MAX);

@@ -63,7 +63,7 @@ impl Queue {
         let mut backlog = Backlog::new(self.clone(), Duration::ZERO);
         let mut results = Vec::new();
         for (at, message) in messages.into_iter().enumerate() {
-            results.push(match message.line(|| self.client.key()) {
+            results.push(match message.line(self.client.payload_max(), || self.client.key()) {
                 Ok(line) => {
                     backlog.push(at, line, begun, timeout);
                     undecided()

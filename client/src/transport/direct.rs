@@ -9,15 +9,15 @@
 use super::Ask;
 use super::answer::Head;
 use super::http1::{Left, take_head};
+use super::tls::{Connector, Stream};
 use crate::lock;
 use bytes::{Buf, BytesMut};
-use http::{Method, Uri};
+use http::{HeaderValue, Method, Uri};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -45,6 +45,8 @@ pub(super) const BODY_MAX: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Pool {
     base: Uri,
+    connector: Connector,
+    token: Option<HeaderValue>,
     is_clear: AtomicBool,
     /// Held while a connection is made.
     connecting: tokio::sync::Mutex<()>,
@@ -62,7 +64,7 @@ struct State {
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
     read: BytesMut,
     left: Left,
     is_reusable: bool,
@@ -74,10 +76,17 @@ pub(super) struct Connection {
 }
 
 impl Pool {
-    pub(super) fn new(base: Uri, is_clear: bool) -> Arc<Self> {
+    pub(super) fn new(
+        base: Uri,
+        connector: Connector,
+        token: Option<HeaderValue>,
+        is_clear: bool,
+    ) -> Arc<Self> {
         let state = State { idle: Vec::new(), missed: (0, Instant::now()), paused_until: None };
         Arc::new(Self {
             base,
+            connector,
+            token,
             is_clear: is_clear.into(),
             connecting: ().into(),
             places: Arc::new(Semaphore::new(CONNECTIONS)),
@@ -135,9 +144,8 @@ impl Pool {
         };
         // Until this one is known to work.
         self.pause(PAUSE);
-        let host = self.base.host().unwrap_or_default().trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, self.base.port_u16().unwrap_or(80))).await?;
-        stream.set_nodelay(true)?;
+        let stream =
+            self.connector.clone().connect(self.base.clone()).await.map_err(io::Error::other)?;
         let mut new = Connection {
             stream,
             read: BytesMut::new(),
@@ -169,6 +177,7 @@ impl Pool {
 
     /// Sends a request, and reads the head of its response.
     pub(super) async fn send(&self, over: &mut Connection, ask: &Ask) -> io::Result<Head> {
+        let token = self.token.as_ref().and_then(|token| token.to_str().ok());
         let head = [
             ask.method.as_str(),
             " ",
@@ -176,6 +185,8 @@ impl Pool {
             &ask.path,
             " HTTP/1.1\r\nhost: ",
             self.base.authority().map_or("", |authority| authority.as_str()),
+            token.map_or("", |_| "\r\nauthorization: "),
+            token.unwrap_or_default(),
             "\r\ncontent-type: ",
             ask.kind,
             "\r\ncontent-length: ",
@@ -205,11 +216,13 @@ impl State {
 impl Connection {
     /// The other side has neither closed it nor sent anything.
     fn is_quiet(&self) -> bool {
-        self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        let read = self.stream.socket().try_read(&mut [0]);
+        read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     async fn exchange(&mut self, mut request: impl Buf) -> io::Result<Head> {
         self.stream.write_all_buf(&mut request).await?;
+        self.stream.flush().await?;
         loop {
             self.read_more().await?;
             self.has_mark = self.has_mark || memchr::memmem::find(&self.read, MARK).is_some();

@@ -10,10 +10,12 @@ mod direct;
 pub(crate) mod frames;
 mod http1;
 mod open;
+mod tls;
 mod url;
 
 pub(crate) use answer::{Problem, Reply};
 pub(crate) use open::Open;
+pub(crate) use tls::TlsFiles;
 pub(crate) use url::{check_name, queue_path, segment};
 
 use crate::error::{Advice, Error};
@@ -21,7 +23,7 @@ use answer::Head;
 use body::Watched;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Uri, header};
-use hyper_util::client::legacy::connect::{Connect, HttpConnector};
+use hyper_util::client::legacy::connect::Connect;
 use hyper_util::client::legacy::{self, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use open::Source;
@@ -29,6 +31,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tls::Connector;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
@@ -43,6 +46,7 @@ const PING: Duration = Duration::from_secs(10);
 const H1_PUBLISHES: usize = 64;
 /// Streams of deliveries at once. They never make room for others, and a connection takes 128 requests, through some proxies 100.
 const STREAMS: usize = 100;
+const USE_HTTP1: &str = "for a proxy that knows only HTTP/1.1 use the option http1";
 /// The media type of lines of JSON.
 pub(crate) const LINES: &str = "application/x-ndjson";
 
@@ -89,6 +93,8 @@ type Pool = Arc<dyn Fn(Request<Watched>) -> ResponseFuture + Send + Sync>;
 pub(crate) struct Transport {
     /// Scheme, authority and what stands before `/api`, without a slash at the end.
     base: Arc<str>,
+    /// The value of `Authorization`.
+    token: Option<HeaderValue>,
     publish: Pool,
     receive: Pool,
     stream: Pool,
@@ -109,13 +115,19 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    pub(crate) fn new(url: &str, wire: Wire, is_transparent: bool) -> Result<Self, Error> {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT));
-        let pooled = Self::over(url, wire, connector)?;
-        let base = pooled.base.parse().map_err(|error| Error::invalid(&error))?;
-        Ok(Self { direct: Some(direct::Pool::new(base, is_transparent)), ..pooled })
+    pub(crate) fn new(
+        url: &str,
+        wire: Wire,
+        is_transparent: bool,
+        token: Option<HeaderValue>,
+        files: &TlsFiles,
+    ) -> Result<Self, Error> {
+        let base: Uri = url::base(url)?.parse().map_err(|error| Error::invalid(&error))?;
+        let tls = (base.scheme_str() == Some("https")).then(|| files.load()).transpose()?;
+        let pooled = Self::over(url, wire, Connector::new(tls.clone(), wire))?;
+        let direct =
+            direct::Pool::new(base, Connector::new(tls, Wire::H1), token.clone(), is_transparent);
+        Ok(Self { direct: Some(direct), token, ..pooled })
     }
 
     /// Over connections that are made in another way.
@@ -146,6 +158,7 @@ impl Transport {
             other,
             places,
             streams,
+            token: None,
             direct: None,
             is_understood,
         })
@@ -203,7 +216,11 @@ impl Transport {
             Ok(Err(Failed::Lost(mut why))) => {
                 // A server that knows only HTTP/1.1 closes the connection, or responds with something else than HTTP/2.
                 if self.places.is_none() && !self.is_understood.load(Ordering::Relaxed) {
-                    why += "; for a proxy that knows only HTTP/1.1 use the option http1";
+                    let or = match self.base.starts_with("https:") {
+                        true => "or the server wants a client certificate",
+                        false => "and for a port with TLS https://",
+                    };
+                    why = format!("{why}; {USE_HTTP1}, {or}");
                 }
                 Err(failed(why, true))
             }
@@ -240,6 +257,9 @@ impl Transport {
         if ask.lane == Lane::Stream {
             request = request.header(header::ACCEPT, HeaderValue::from_static(frames::MEDIA_TYPE));
         }
+        if let Some(token) = &self.token {
+            request = request.header(header::AUTHORIZATION, token);
+        }
         if let Some(revision) = ask.if_match {
             request = request.header(header::IF_MATCH, format!("\"{revision}\""));
         }
@@ -251,9 +271,15 @@ impl Transport {
             Lane::Settle => &self.settle,
             Lane::Other => &self.other,
         };
-        let response = pool(request).await.map_err(|error| match error.is_connect() {
-            true => Failed::Connect(cause(&error)),
-            false => Failed::Lost(cause(&error)),
+        let response = pool(request).await.map_err(|error| {
+            match (error.is_connect(), tls::remedy(&error)) {
+                (true, Some(remedy)) => {
+                    let why = format!("no TLS with {}: {}; {remedy}", self.base, cause(&error));
+                    Failed::Wrong(Error::new(Advice::Fix, why))
+                }
+                (true, None) => Failed::Connect(cause(&error)),
+                (false, _) => Failed::Lost(cause(&error)),
+            }
         })?;
         let header = |name: &str| response.headers().get(name)?.to_str().ok();
         let head = Head::new(response.status().as_u16(), header);

@@ -14,11 +14,9 @@ fn wrong(url: &str, why: &str) -> Error {
 /// What stands before `/api`, without a slash at the end.
 pub(super) fn base(url: &str) -> Result<String, Error> {
     let uri: Uri = url.parse().map_err(|error| wrong(url, &format!("{error}")))?;
-    match uri.scheme_str() {
-        Some("http") => {}
-        Some("https") => return Err(wrong(url, "this client does not support TLS")),
-        _ => return Err(wrong(url, "expected one such as http://127.0.0.1:7272")),
-    }
+    let Some(scheme @ ("http" | "https")) = uri.scheme_str() else {
+        return Err(wrong(url, "expected one such as http://127.0.0.1:7272"));
+    };
     let authority = uri.authority().filter(|authority| !authority.host().is_empty());
     let authority = authority.ok_or_else(|| wrong(url, "it has no host"))?;
     if authority.as_str().contains('@') || uri.query().is_some() {
@@ -28,7 +26,7 @@ pub(super) fn base(url: &str) -> Result<String, Error> {
     if authority.as_str() != authority.host() && authority.port_u16().is_none() {
         return Err(wrong(url, "its port is not a number from 1 to 65535"));
     }
-    Ok(format!("http://{authority}{}", uri.path().trim_end_matches('/')))
+    Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
 }
 
 /// A name as one segment of a path or a value of a query.
@@ -59,6 +57,7 @@ mod tests {
         for (url, expected) in [
             ("http://127.0.0.1:7272", "http://127.0.0.1:7272"),
             ("http://localhost:7272/", "http://localhost:7272"),
+            ("https://a/", "https://a"),
             ("http://[::1]:7272", "http://[::1]:7272"),
             ("http://gate/plimsoll/", "http://gate/plimsoll"),
         ] {
@@ -68,7 +67,6 @@ mod tests {
             "",
             "127.0.0.1:7272",
             "localhost",
-            "https://a",
             "ftp://a",
             "http://a?b",
             "http://u@a",

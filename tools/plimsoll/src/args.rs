@@ -3,10 +3,10 @@
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::{
-    append, bench, delete, inspect, logs, pool, pressure, queue, read, repair, serve, truncate,
-    verify,
+    append, bench, delete, inspect, logs, manual, pool, pressure, queue, read, ready, repair,
+    serve, settings, token, truncate, verify,
 };
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -44,6 +44,9 @@ pub(crate) struct Cli {
 enum Command {
     Serve(serve::Serve),
     Queue(queue::Queue),
+    Token(token::Token),
+    Settings(settings::ShowSettings),
+    Ready(ready::Ready),
     Append(append::Append),
     Read(read::Read),
     Logs(logs::Logs),
@@ -55,6 +58,8 @@ enum Command {
     Verify(verify::Verify),
     Repair(repair::Repair),
     Bench(bench::Bench),
+    Completions(manual::Completions),
+    Man(manual::Man),
 }
 
 impl Cli {
@@ -63,6 +68,9 @@ impl Cli {
         match &self.command {
             Command::Serve(serve) => serve.run(self.json),
             Command::Queue(queue) => queue.run(self.json),
+            Command::Token(token) => token.run(self.json),
+            Command::Settings(settings) => settings.run(self.json),
+            Command::Ready(ready) => ready.run(self.json),
             Command::Append(append) => append.run(self.json),
             Command::Read(read) => read.run(self.json),
             Command::Logs(logs) => logs.run(self.json),
@@ -74,6 +82,8 @@ impl Cli {
             Command::Verify(verify) => verify.run(self.json),
             Command::Repair(repair) => repair.run(self.json),
             Command::Bench(bench) => bench.run(self.json),
+            Command::Completions(completions) => completions.run(Self::command()),
+            Command::Man(_) => manual::print(Self::command()),
         }
     }
 }

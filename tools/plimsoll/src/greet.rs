@@ -4,21 +4,20 @@ use crate::numbers::size;
 use crate::output::{BOLD, styled};
 use plimsoll::pressure::DiskReading;
 use serde_json::{Value, json};
-use std::net::SocketAddr;
 
 /// For programs.
-pub(crate) fn as_json(address: SocketAddr, disks: &[DiskReading]) -> String {
+pub(crate) fn as_json(urls: &[String], disks: &[DiskReading]) -> String {
     let disks: Vec<Value> = disks.iter().map(disk_json).collect();
-    json!({ "url": format!("http://{address}"), "data": disks }).to_string()
+    json!({ "url": urls.first(), "urls": urls, "data": disks }).to_string()
 }
 
 /// For people; `examples` adds the lines to try.
-pub(crate) fn as_text(address: SocketAddr, disks: &[DiskReading], examples: bool) -> String {
+pub(crate) fn as_text(urls: &[String], disks: &[DiskReading], examples: bool) -> String {
     let version = env!("CARGO_PKG_VERSION");
-    let mut lines = vec![styled(BOLD, format_args!("Plimsoll {version} at http://{address}"))];
+    let mut lines = vec![styled(BOLD, format_args!("Plimsoll {version} at {}", urls.join(", ")))];
     lines.extend(disks.iter().flat_map(disk_text));
     if examples {
-        lines.push(try_it(address));
+        lines.extend(urls.first().map(|url| try_it(url)));
     }
     lines.join("\n")
 }
@@ -47,8 +46,8 @@ fn disk_text(disk: &DiskReading) -> Vec<String> {
 }
 
 /// Four lines that can be pasted into a shell: declare, publish, receive, acknowledge.
-fn try_it(address: SocketAddr) -> String {
-    let queue = format!("http://{address}/api/v1/queue/jobs");
+fn try_it(url: &str) -> String {
+    let queue = format!("{url}/api/v1/queue/jobs");
     let receipt = r#"$(echo "$got" | sed 's/.*"receipt":"\([^"]*\)".*/\1/')"#;
     format!(
         "\nTry it:\n  \

@@ -1,19 +1,23 @@
 //! `plimsoll serve`: the broker.
 
+mod secrets;
+
 use crate::descriptors::{self, Shares};
 use crate::failure::{Exit, Failure};
 use crate::holder::Holder;
 use crate::logging::{self, LogLevel};
-use crate::settings::SettingsFile;
+use crate::settings::{BrokerFlags, BrokerSettings};
 use crate::{greet, output, signals, store};
 use clap::Args;
 use plimsoll::pressure::DiskReading;
 use plimsoll_broker::broker::{Broker, BrokerOptions, StartError};
 use plimsoll_broker::event_loop::EventLoop;
-use plimsoll_broker::http::{HttpOptions, ListenError, Listener, Server};
+use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
+use sd_notify::NotifyState;
+use secrets::Secrets;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,14 +27,14 @@ use tokio::time::timeout;
 
 /// Serve durable work queues over HTTP
 ///
-/// Creates missing data directories, prints its address to standard output, and logs to standard error. It listens on loopback
-/// addresses only, because there are no access tokens yet.
+/// Creates missing data directories, prints its address to standard output, and logs to standard error. An address beyond
+/// loopback needs a token, and TLS or --plain: see docs/access.md.
 ///
 /// SIGINT and SIGTERM stop it after the requests in progress, 10 s at most. A second signal stops it at once. No confirmed
 /// message is lost in either case.
 ///
-/// The settings file may have the sections `limits` and `broker`. `broker` has `hosts`, other names for this server than
-/// localhost, and `in_flight_max`, the most messages in flight in all queues together.
+/// Settings come from the file, then from variables such as PLIMSOLL_BROKER__PAYLOAD_MAX, then from flags; the last one counts.
+/// `plimsoll settings` shows all of them. Certificates and the admin token are read again every 10 s, and on SIGHUP.
 ///
 /// docs/operating.md says what to watch, and docs/pressure.md what happens when space or memory runs low. /openapi.json
 /// describes all routes.
@@ -39,14 +43,11 @@ use tokio::time::timeout;
 Examples:
   plimsoll serve
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
+  plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
   plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml")]
 pub(crate) struct Serve {
-    /// A data directory, one for each device. Always name all of them
-    #[arg(long, value_name = "DIR", default_value = "./plimsoll-data")]
-    data: Vec<PathBuf>,
-    /// The loopback address and port to listen on; port 0 takes any free port
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7272", value_parser = address)]
-    listen: SocketAddr,
+    #[command(flatten)]
+    flags: BrokerFlags,
     /// What to log: off, error, warn, info, debug or trace, also for a part, such as info,plimsoll_broker=debug. The default is
     /// the variable RUST_LOG, or info
     #[arg(long, value_name = "LEVEL")]
@@ -54,20 +55,6 @@ pub(crate) struct Serve {
     /// Print the examples for a first try even if standard output is not a terminal
     #[arg(long)]
     examples: bool,
-    /// How many threads handle requests. One is the quickest, until it keeps a whole processor busy
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
-    threads: u16,
-    #[command(flatten)]
-    settings: SettingsFile,
-}
-
-/// An address with its port; `localhost` is the usual loopback one.
-fn address(text: &str) -> Result<SocketAddr, String> {
-    let numeric = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
-    numeric.as_deref().unwrap_or(text).parse().map_err(|_| {
-        let port = text.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
-        format!("expected an address and a port, such as 127.0.0.1:{}", port.unwrap_or(7272))
-    })
 }
 
 /// Refuses a data directory that is named twice: it would seem to be in use by another process.
@@ -105,31 +92,29 @@ const COMMITTERS: usize = 32;
 /// A start that takes longer is told of before it is done.
 const SHORT_START: Duration = Duration::from_millis(500);
 
+const TLS_HELP: &str = "  TLS:   add --tls-cert cert.pem --tls-key key.pem; or --plain (plain = true) on a network that you trust";
+const TOKEN_HELP: &str = "  token: serve on loopback and run `plimsoll token create --rights admin`; or add --admin-token-file FILE";
+
 impl Serve {
     /// Runs it until a signal comes.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         logging::start(self.log_level.as_ref())?;
-        let (settings, of_broker) = self.settings.read_for_broker()?;
-        check_each_once(&self.data)?;
-        self.data.iter().try_for_each(|dir| store::check_usable(dir))?;
-        let mut http = HttpOptions::new(self.listen);
-        http.hosts = of_broker.hosts;
-        let mut options = BrokerOptions::new(self.data.clone());
-        options.node = settings.options();
-        if let Some(max) = of_broker.in_flight_max {
-            options.in_flight_max = max;
-        }
-        share_descriptors(&mut http, &mut options)?;
+        let mut settings = self.flags.read()?;
+        check_each_once(&settings.broker.data)?;
+        settings.broker.data.iter().try_for_each(|dir| store::check_usable(dir))?;
+        share_descriptors(&mut settings.http, &mut settings.broker)?;
+        show_shares(&mut settings);
         let signal = Arc::new(Notify::new());
         let told = Arc::clone(&signal);
         // One that comes before anybody waits is kept.
         signals::on_interrupt(move |_| told.notify_one())?;
         let greeting = Greeting { as_json, examples: self.examples || io::stdout().is_terminal() };
         let event_loop = EventLoop::default();
-        let work = serve(http, options, signal, greeting, event_loop.clone());
-        let served = match self.threads {
+        let threads = settings.threads;
+        let work = serve(settings, signal, greeting, event_loop.clone());
+        let served = match threads {
             1 => event_loop.run(work),
-            threads => on_threads(threads.into(), work),
+            threads => on_threads(threads, work),
         };
         served.map_err(|error| Failure::io("run", "threads", &error))?
     }
@@ -176,6 +161,17 @@ fn share_descriptors(http: &mut HttpOptions, options: &mut BrokerOptions) -> Res
     Ok(())
 }
 
+/// Puts the connections that the limit of open files has left into the list of settings.
+fn show_shares(BrokerSettings { http, shown, .. }: &mut BrokerSettings) {
+    for (name, value) in
+        [("http.connections", http.connections), ("http.connections_kept", http.connections_kept)]
+    {
+        if let Some(setting) = shown.iter_mut().find(|of| of.name == name && of.value != value) {
+            (setting.value, setting.source) = (value.into(), "limit of open files".to_owned());
+        }
+    }
+}
+
 /// How many queues have files there.
 fn queues(data: &[PathBuf]) -> usize {
     let files = data.iter().map(|dir| dir.join("logs").join(plimsoll_broker::logs::QUEUES));
@@ -191,12 +187,15 @@ struct Greeting {
 
 impl Greeting {
     /// Prints it. Standard output may be full, closed or read by nobody: that keeps nobody from being served.
-    async fn print(self, address: SocketAddr, broker: &Broker) {
+    async fn print(self, addresses: &[Listen], broker: &Broker) {
+        let urls: Vec<_> = addresses.iter().map(Listen::url).collect();
+        let address = addresses[0].address;
         let disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
         let disks: Vec<DiskReading> = disks.collect();
         let text = match self.as_json {
-            true => greet::as_json(address, &disks),
-            false => greet::as_text(address, &disks, self.examples),
+            true => greet::as_json(&urls, &disks),
+            // The examples send no token.
+            false => greet::as_text(&urls, &disks, self.examples && !broker.needs_tokens()),
         };
         let printed = tokio::task::spawn_blocking(move || output::line(text));
         if !matches!(timeout(LAST_WAIT, printed).await, Ok(Ok(Ok(())))) {
@@ -206,7 +205,12 @@ impl Greeting {
 }
 
 /// Starts the broker and serves it. Health checks are answered meanwhile; all other requests wait.
-async fn start(listener: Listener, options: BrokerOptions) -> Result<(Broker, Server), Failure> {
+async fn start(
+    listener: Listener,
+    options: BrokerOptions,
+    secrets: &Secrets,
+) -> Result<(Broker, Server), Failure> {
+    let exposed = listener.addresses().iter().find(|of| !of.is_loopback()).map(|of| of.address);
     let listening = listener.listen();
     let mut starting = pin!(Broker::start(options));
     let started = match timeout(SHORT_START, &mut starting).await {
@@ -217,7 +221,18 @@ async fn start(listener: Listener, options: BrokerOptions) -> Result<(Broker, Se
         }
     };
     match started {
-        Ok(broker) => Ok((broker.clone(), listening.serve(broker))),
+        Ok(broker) => {
+            if let Some(token) = secrets.admin_token() {
+                broker.set_admin_token(token);
+            }
+            let Some(address) = exposed.filter(|_| !broker.needs_tokens()) else {
+                return Ok((broker.clone(), listening.serve(broker)));
+            };
+            listening.stop().await;
+            broker.stop().await;
+            let why = format!("{address} is not a loopback address, so it needs a token");
+            Err(Failure::usage(format!("{why}\n{TOKEN_HELP}")).with("field", "listen"))
+        }
         Err(error) => {
             listening.stop().await;
             Err(error.into())
@@ -226,25 +241,33 @@ async fn start(listener: Listener, options: BrokerOptions) -> Result<(Broker, Se
 }
 
 async fn serve(
-    http: HttpOptions,
-    options: BrokerOptions,
+    mut settings: BrokerSettings,
     signal: Arc<Notify>,
     greeting: Greeting,
     event_loop: EventLoop,
 ) -> Result<(), Failure> {
+    let hangup = Arc::new(Notify::new());
+    let told = Arc::clone(&hangup);
+    signals::on_hangup(move || told.notify_one())?;
+    let secrets = Secrets::read(&mut settings)?;
+    let BrokerSettings { broker: options, http, access, shown, .. } = settings;
     // First: an address that cannot be had is told before anything is made or recovered.
-    let listener = Listener::bind(http)?;
-    let holders = Holders::new(listener.address(), &options.data);
+    let listener = Listener::bind_with(http, access)?.showing(shown);
+    let addresses = listener.addresses().to_vec();
+    let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);
     let began = Instant::now();
-    let (broker, server) = start(listener, options).await?;
+    let (broker, server) = start(listener, options, &secrets).await?;
+    tokio::spawn(secrets.watch(broker.clone(), hangup));
     event_loop.commit_for(broker.nodes());
     if crashed {
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
     }
     holders.clone().write(Holder::write).await;
-    greeting.print(server.address(), &broker).await;
+    tell_systemd(NotifyState::Ready);
+    greeting.print(&addresses, &broker).await;
     signal.notified().await;
+    tell_systemd(NotifyState::Stopping);
     tracing::info!("shutting down: finishing requests in progress");
     server.stop().await;
     // While the directories are still this broker's.
@@ -253,14 +276,33 @@ async fn serve(
     Ok(())
 }
 
+/// Does nothing without the variable `NOTIFY_SOCKET`: sd_notify(3).
+fn tell_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify the service manager");
+    }
+}
+
+/// The URL for commands on this machine.
+fn local_url(addresses: &[Listen]) -> String {
+    let easiest = addresses.iter().min_by_key(|of| (of.tls.is_some(), !of.is_loopback()));
+    let Some(mut listen) = easiest.cloned() else { return String::new() };
+    if listen.address.ip().is_unspecified() {
+        listen.address.set_ip(match listen.address.is_ipv4() {
+            true => Ipv4Addr::LOCALHOST.into(),
+            false => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    listen.url()
+}
+
 /// What is noted in the data directories.
 #[derive(Clone, Debug)]
 struct Holders(Vec<(PathBuf, Holder)>);
 
 impl Holders {
-    fn new(address: SocketAddr, data: &[PathBuf]) -> Self {
-        let url = format!("http://{address}");
-        Self(data.iter().map(|dir| (dir.clone(), Holder::new(url.clone(), dir))).collect())
+    fn new(url: &str, data: &[PathBuf]) -> Self {
+        Self(data.iter().map(|dir| (dir.clone(), Holder::new(url.to_owned(), dir))).collect())
     }
 
     /// Whether the last broker there did not end in order.
@@ -314,7 +356,9 @@ async fn tell_recovery(broker: Broker, took: Duration) {
 impl From<ListenError> for Failure {
     fn from(error: ListenError) -> Self {
         match error {
-            ListenError::NotLoopback(_) => Self::usage(error.to_string()).with("field", "listen"),
+            ListenError::NotLoopback(_) => {
+                Self::usage(format!("{error}\n{TLS_HELP}\n{TOKEN_HELP}")).with("field", "listen")
+            }
             _ => Self::new(Exit::Io, error.to_string())
                 .and("; --listen takes another address, and port 0 any free port"),
         }
@@ -333,21 +377,6 @@ impl From<StartError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_address_is_read_as_people_write_it_or_shown_as_it_should_be() {
-        assert_eq!(address("localhost:80"), Ok(([127, 0, 0, 1], 80).into()));
-        assert_eq!(address("[::1]:0").map(|address| address.port()), Ok(0));
-        for (text, says) in [
-            ("8080", "such as 127.0.0.1:8080"),
-            (":8080", "such as 127.0.0.1:8080"),
-            ("127.0.0.1", "such as 127.0.0.1:7272"),
-            ("queue.example.com:80", "such as 127.0.0.1:80"),
-            ("", "such as 127.0.0.1:7272"),
-        ] {
-            assert!(address(text).unwrap_err().ends_with(says), "{text}: {:?}", address(text));
-        }
-    }
 
     #[test]
     fn a_directory_that_is_named_twice_is_told() {

@@ -1,15 +1,20 @@
 //! `--settings FILE`: the limits that a command works with, and what `serve` takes beside them.
 
 mod broker;
+mod flags;
+mod layers;
+mod show;
 
 use crate::encoding;
 use crate::failure::Failure;
-pub(crate) use broker::BrokerSettings;
+pub(crate) use broker::{BrokerSettings, TlsFiles};
 use clap::Args;
+pub(crate) use flags::BrokerFlags;
 use plimsoll::{Limits, NodeOptions};
 use plimsoll_broker::json;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use serde_json::{Map, Value};
+pub(crate) use show::ShowSettings;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
@@ -19,7 +24,7 @@ use std::path::{Path, PathBuf};
 const LEN_MAX: u64 = 1 << 20;
 
 const LIMITS: &str = "limits";
-const BROKER: &str = "broker";
+const SECTIONS: [&str; 5] = [LIMITS, "broker", "listen", "access", "http"];
 
 /// The option.
 #[derive(Args, Debug, Default)]
@@ -40,8 +45,8 @@ pub(crate) struct Settings {
 #[derive(Debug, Default, PartialEq)]
 struct Sections {
     limits: Limits,
-    /// As it is written: only `serve` reads it.
-    broker: Option<Value>,
+    /// All sections as they are written.
+    all: Map<String, Value>,
     /// The names of all others.
     others: Vec<String>,
 }
@@ -50,29 +55,6 @@ impl SettingsFile {
     /// Reads the file, if one is given, and checks the limits in it.
     pub(crate) fn read(&self) -> Result<Settings, Failure> {
         Ok(self.sections()?.0)
-    }
-
-    /// Reads the section `broker` too.
-    pub(crate) fn read_for_broker(&self) -> Result<(Settings, BrokerSettings), Failure> {
-        let (settings, sections) = self.sections()?;
-        let Some(path) = &self.path else { return Ok((settings, BrokerSettings::default())) };
-        // They were always passed over, so a file that has one still works.
-        for name in sections.others.iter().filter(|name| is_near(name, BROKER)) {
-            tracing::warn!("{}: {name}: no such section; did you mean `{BROKER}`?", path.display());
-        }
-        let broker =
-            sections.broker.as_ref().map_or_else(|| Ok(BrokerSettings::default()), broker::read);
-        let broker = broker.map_err(|wrong_field| {
-            let failure = wrong(path, &wrong_field);
-            failure.with("field", wrong_field.field)
-        })?;
-        for host in broker.useless_hosts() {
-            let (path, host) = (path.display(), Value::from(host));
-            tracing::warn!(
-                "{path}: broker.hosts: {host} is not a host name; expected one such as \"queue.example.com\""
-            );
-        }
-        Ok((settings, broker))
     }
 
     fn sections(&self) -> Result<(Settings, Sections), Failure> {
@@ -137,27 +119,26 @@ fn wrong(path: &Path, what: impl Display) -> Failure {
 }
 
 fn from_toml(path: &Path, text: &str) -> Result<Sections, Failure> {
-    let mut all: toml::Table = toml::from_str(text).map_err(|error| {
+    let all: toml::Table = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         wrong(path, format_args!("line {line}: {}", error.message())).with("line", line)
     })?;
     let others = others(path, all.keys())?;
-    let limits = all.remove(LIMITS).map_or_else(|| Ok(Limits::default()), read);
+    let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
     let limits = limits.map_err(|error| refused(path, error.message()))?;
-    let broker = all.remove(BROKER).map(serde_json::to_value).transpose();
-    let broker = broker.map_err(|error| wrong(path, format_args!("{BROKER}: {error}")))?;
-    Ok(Sections { limits, broker, others })
+    let all = serde_json::to_value(all).and_then(serde_json::from_value);
+    Ok(Sections { limits, all: all.map_err(|error| wrong(path, error))?, others })
 }
 
 fn from_json(path: &Path, text: &str) -> Result<Sections, Failure> {
     let all: Result<serde_json::Map<_, _>, _> = serde_json::from_str(text);
-    let mut all = all
+    let all = all
         .map_err(|error| wrong(path, json::plain(&error.to_string())).with("line", error.line()))?;
     let others = others(path, all.keys())?;
-    let limits = all.remove(LIMITS).map_or_else(|| Ok(Limits::default()), read);
+    let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
     let limits = limits.map_err(|error| refused(path, error.to_string().trim_end()))?;
-    Ok(Sections { limits, broker: all.remove(BROKER), others })
+    Ok(Sections { limits, all, others })
 }
 
 /// By the trait, whose errors begin with the field's path: there is a function of that name which the trait is made of.
@@ -177,7 +158,7 @@ fn others<'a>(
 ) -> Result<Vec<String>, Failure> {
     let names: Vec<&str> = names.map(String::as_str).collect();
     let has_limits = names.contains(&LIMITS);
-    let is_known = |name: &str| name == LIMITS || name == BROKER;
+    let is_known = |name: &str| SECTIONS.contains(&name);
     let others: Vec<&str> = names.iter().copied().filter(|name| !is_known(name)).collect();
     // Beside the section itself only one that differs in nothing but case is surely meant for it.
     let mistaken =
@@ -187,7 +168,7 @@ fn others<'a>(
         return Err(wrong(path, what).with("field", *name));
     }
     if let Some(name) = others.first().filter(|_| others.len() == names.len()) {
-        let what = format!("{name}: no such section; expected `{LIMITS}` or `{BROKER}`");
+        let what = format!("{name}: no such section; expected one of {}", SECTIONS.join(", "));
         return Err(wrong(path, what).with("field", *name));
     }
     Ok(others.into_iter().map(str::to_owned).collect())
@@ -215,8 +196,7 @@ mod tests {
     fn both_formats_give_the_same_and_other_sections_are_left_alone() {
         let toml = "[storage]\nport = 1\n[broker]\nhosts = []\n[limits.disk]\nclear = \"2%\"\n";
         let toml = read_text("a.toml", toml).unwrap();
-        let json =
-            r#"{"storage": {}, "broker": {"hosts": []}, "limits": {"disk": {"clear": "2%"}}}"#;
+        let json = r#"{"storage": {"port": 1}, "broker": {"hosts": []}, "limits": {"disk": {"clear": "2%"}}}"#;
         assert_eq!(read_text("a.json", json).as_ref(), Ok(&toml));
         assert_eq!(toml.limits.disk.clear.to_string(), "2%");
         assert_eq!(toml.others, ["storage"]);
@@ -258,7 +238,7 @@ mod tests {
             (
                 "a.toml",
                 "hosts = []",
-                "a.toml: hosts: no such section; expected `limits` or `broker`",
+                "a.toml: hosts: no such section; expected one of limits, broker, listen",
             ),
             ("a.toml", "[limit.disk]\n", "a.toml: limit: no such section; did you mean `limits`?"),
             ("a.toml", "[limits]\n[Limits]\n", "a.toml: Limits: no such section"),

@@ -1,7 +1,7 @@
 //! SIGINT and SIGTERM end the work in order; the second one ends it at once.
 
 use crate::failure::{Exit, Failure};
-use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -31,6 +31,14 @@ pub(crate) fn on_interrupt(told: impl Fn(i32) + Send + 'static) -> Result<(), Fa
     };
     std::thread::Builder::new().name("signals".into()).spawn(wait).map_err(fail)?;
     Ok(())
+}
+
+/// Calls `told` for each SIGHUP, on a thread of its own.
+pub(crate) fn on_hangup(told: impl Fn() + Send + 'static) -> Result<(), Failure> {
+    let fail = |error| Failure::io("handle", "signals", &error);
+    let mut signals = Signals::new([SIGHUP]).map_err(fail)?;
+    let wait = move || signals.forever().for_each(|_| told());
+    std::thread::Builder::new().name("hangup".into()).spawn(wait).map(drop).map_err(fail)
 }
 
 /// A flag that is up after the first signal.

@@ -6,8 +6,12 @@
     reason = "not the engine: a test plants files, waits, and panics when it fails"
 )]
 
+#[path = "serve/access.rs"]
+mod access;
 #[path = "support/mounted.rs"]
 mod mounted;
+#[path = "serve/sources.rs"]
+mod sources;
 mod support;
 
 use mounted::{Mount, or_skip};
@@ -182,7 +186,7 @@ fn what_it_cannot_serve_is_told_before_anything_is_made() {
     run(&line, &dir.data()).exits(3).says(&["cannot listen on", &port.to_string()]);
     assert!(!dir.data().exists());
     let beyond = "serve --data {} --listen 0.0.0.0:0 --json";
-    let told = run(beyond, &dir.data()).exits(2).says(&["loopback"]);
+    let told = run(beyond, &dir.data()).exits(2).says(&["loopback", "--tls-cert", "token create"]);
     assert_eq!(told.error()["field"], "listen");
     let settings = dir.file("wrong.toml", b"[limits]\n[broker]\nhost = 1\n");
     let line = format!("serve --data {{}} --settings {}", settings.display());
@@ -383,8 +387,8 @@ fn a_settings_file_may_have_the_section_broker_alone() {
     signal(&child, Signal::SIGTERM);
     finish(child).exits(0);
     for (text, said) in [
-        ("in_flight_max = 0", "broker.in_flight_max: found 0, expected a whole number, 1 or more"),
-        ("hosts = \"a\"", "broker.hosts: found \"a\", expected a list of names"),
+        ("in_flight_max = 0", "broker.in_flight_max: found 0, expected a whole number from 1"),
+        ("hosts = \"a\"", "broker.hosts: found \"a\", expected a list"),
     ] {
         let file = dir.file("wrong.toml", format!("[broker]\n{text}\n").as_bytes());
         let line = format!("serve --json --data {{}} --settings {}", file.display());

@@ -12,9 +12,25 @@ mod support;
 use std::path::Path;
 use support::{Dir, command, run};
 
-const SUBCOMMANDS: [&str; 13] = [
-    "serve", "queue", "append", "read", "logs", "truncate", "delete", "inspect", "pool",
-    "pressure", "verify", "repair", "bench",
+const SUBCOMMANDS: [&str; 18] = [
+    "serve",
+    "queue",
+    "append",
+    "read",
+    "logs",
+    "truncate",
+    "delete",
+    "inspect",
+    "pool",
+    "pressure",
+    "verify",
+    "repair",
+    "bench",
+    "token",
+    "settings",
+    "ready",
+    "completions",
+    "man",
 ];
 
 #[test]
@@ -49,6 +65,16 @@ fn help_of_what_is_done_with_queues_has_an_example_each() {
         let help = run(&format!("queue {subcommand} --help"), path).exits(0);
         for text in ["Example", &format!("plimsoll queue {subcommand}"), "--json", "--url"] {
             assert!(help.text().contains(text), "{subcommand}: {}", help.text());
+        }
+    }
+}
+
+#[test]
+fn completions_and_the_manual_know_every_command() {
+    for line in ["completions bash", "completions zsh", "completions fish", "man"] {
+        let printed = run(line, Path::new("")).exits(0);
+        for word in SUBCOMMANDS.iter().chain(&["revoke", "tenant"]) {
+            assert!(printed.text().contains(word), "{line}: {word}");
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::api::{Fault, RECEIVE_MAX, Seq};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::error::Problem;
+use crate::http::rights;
 use crate::http::wire::{DeadMessagesResponse, DeadResponse, RedriveRequest};
 use crate::name::QueueName;
 
@@ -49,6 +50,8 @@ pub(super) async fn peek<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String
 pub(super) async fn redrive<B: Backend>(mut call: Call<'_, B>) -> Given {
     let RedriveRequest { ids, all, to } = call.json().await?;
     let to = to.as_deref().map(QueueName::new).transpose().map_err(Fault::Name)?;
+    let grant = &call.pass.grant;
+    to.iter().try_for_each(|to| rights::check_queue(grant, to.as_str()))?;
     let ids = match (ids, all) {
         (Some(ids), false) => Some(ids),
         (None, true) => None,
@@ -61,5 +64,5 @@ pub(super) async fn redrive<B: Backend>(mut call: Call<'_, B>) -> Given {
         })
     };
     let ids = ids.map(|ids| ids.iter().map(number).collect::<Result<_, _>>()).transpose()?;
-    Ok(Answer::json(200, &call.front.backend.redrive(call.queue()?, ids, to).await?))
+    Ok(Answer::json(200, &call.front.backend.redrive(call.queue()?, ids, to, &grant.prefix).await?))
 }

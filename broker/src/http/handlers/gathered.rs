@@ -7,6 +7,8 @@ use crate::http::backend::Backend;
 use crate::http::body::{self, Takes};
 use crate::http::error::{Code, Problem};
 use crate::http::front::Front;
+use crate::http::rights;
+use crate::http::scope::Scope;
 use crate::http::watch::Peer;
 use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
 use crate::json;
@@ -31,15 +33,18 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Result<Answer, Pro
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
     let Front { budget, common, .. } = &**call.front;
     let (body, mut hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
-    let queues = messages_by_queue(&body, encoding)?;
+    let queues = messages_by_queue(&body, encoding, call.front.backend.payload_max())?;
     drop(body);
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, messages)| {
         // A queue whose disk hangs keeps only its own part of the budget.
         let size = |message: &NewMessage| message.size() + size_of::<NewMessage>() as u64;
         let hold = hold.split(messages.iter().map(size).sum());
-        let (front, id) = (Arc::clone(call.front), Arc::clone(&id));
+        let (front, pass, id) = (Arc::clone(call.front), Arc::clone(call.pass), Arc::clone(&id));
         async move {
+            if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
+                return QueueLine::failed(&name, &problem, &id);
+            }
             match publish::store(&front, &name, messages, hold).await {
                 Ok(answers) => {
                     let (status, response) = publish::results(&answers, &id);
@@ -47,7 +52,9 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Result<Answer, Pro
                     line.problem = response.problem;
                     line
                 }
-                Err(problem) => QueueLine::failed(&name, &explained(&front, problem, count), &id),
+                Err(problem) => {
+                    QueueLine::failed(&name, &explained(&front.scope(&pass), problem, count), &id)
+                }
             }
         }
     });
@@ -64,8 +71,11 @@ pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pro
     let queues = call.json::<AcksRequest>().await?.by_queue()?;
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, receipts)| {
-        let (front, id) = (Arc::clone(call.front), Arc::clone(&id));
+        let (front, pass, id) = (Arc::clone(call.front), Arc::clone(call.pass), Arc::clone(&id));
         async move {
+            if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
+                return QueueLine::failed(&name, &problem, &id);
+            }
             match front.backend.settle(&name, Verb::Ack, receipts, None).await {
                 Ok(mut results) => {
                     if planted!("neighbours_result") {
@@ -73,18 +83,20 @@ pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pro
                     }
                     QueueLine::new(&name, 200, results)
                 }
-                Err(fault) => {
-                    QueueLine::failed(&name, &explained(&front, fault.into(), count), &id)
-                }
+                Err(fault) => QueueLine::failed(
+                    &name,
+                    &explained(&front.scope(&pass), fault.into(), count),
+                    &id,
+                ),
             }
         }
     });
     Ok(respond(call.peer, lines.map(Box::pin).collect()).await.0)
 }
 
-fn explained<B: Backend>(front: &Front<B>, problem: Problem, queues: usize) -> Problem {
+fn explained<B: Backend>(scope: &Scope<'_, B>, problem: Problem, queues: usize) -> Problem {
     match problem.code == Code::Fault(FaultKind::NoQueue) && queues <= NEAR_MAX {
-        true => queue::with_near(&front.backend, problem),
+        true => queue::with_near(scope, problem),
         false => problem,
     }
 }

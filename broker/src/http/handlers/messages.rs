@@ -76,6 +76,7 @@ pub(super) async fn receive<B: Backend>(mut call: Call<'_, B>) -> Given {
     let front = call.front;
     let Got { messages, why, ends_in, hand_off } = tokio::select! {
         biased;
+        () = call.pass.ended() => return Err(Problem::pass_ended()),
         got = front.backend.receive(call.queue()?, ask, None) => got?,
         // Who waits for messages would hold the end up.
         () = front.common.stopped() => return Err(Problem::stopping()),

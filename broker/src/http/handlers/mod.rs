@@ -1,5 +1,6 @@
 //! What answers each route. Thin: the broker decides.
 
+mod access;
 mod dead;
 mod fields;
 mod gathered;
@@ -12,11 +13,15 @@ mod stream;
 use super::answer::Answer;
 use super::backend::Backend;
 use super::body::{self, Sent, Takes};
+use super::common::Common;
 use super::error::{Code, Problem};
 use super::front::Front;
+use super::link::Link;
 use super::route::{Endpoint, Route};
+use super::scope::Scope;
 use super::watch::Peer;
 use super::wire::request;
+use crate::access::Pass;
 use crate::api::{FaultKind, Seq};
 use crate::json;
 use crate::name::QueueName;
@@ -35,11 +40,15 @@ const OPENAPI: &[u8] = include_bytes!("../../../openapi.json");
 pub(super) struct Call<'a, B> {
     pub(super) front: &'a Arc<Front<B>>,
     pub(super) peer: &'a Arc<Peer>,
+    pub(super) link: &'a Link,
+    pub(super) pass: &'a Arc<Pass>,
     pub(super) parts: &'a Parts,
     pub(super) body: &'a mut Sent<Incoming>,
     pub(super) route: &'static Route,
     pub(super) queue: Option<QueueName>,
     pub(super) message: Option<Seq>,
+    /// The id of the token that the path names.
+    pub(super) token: Option<&'a str>,
     /// As `X-Request-Id` has it.
     pub(super) id: &'a str,
 }
@@ -74,6 +83,10 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
 }
 
 impl<B: Backend> Call<'_, B> {
+    fn scope(&self) -> Scope<'_, B> {
+        self.front.scope(self.pass)
+    }
+
     fn queue(&self) -> Result<&QueueName, Problem> {
         self.queue.as_ref().ok_or_else(|| Problem::new(Code::NotFound, "the path names no queue"))
     }
@@ -122,7 +135,8 @@ impl<B: Backend> Call<'_, B> {
         self.check_body()?;
         let Front { budget, common, .. } = &**self.front;
         let (bytes, _) = body::read(self.body, Takes::Json, budget, &common.timers).await?;
-        Ok(bytes)
+        // A slow body must not carry a request past the end of its token.
+        self.pass.is_valid().then_some(bytes).ok_or_else(Problem::pass_ended)
     }
 
     async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
@@ -145,43 +159,41 @@ fn number(name: &str, text: &str, min: usize, max: usize) -> Result<usize, Probl
     })
 }
 
-/// Answers load balancers while the broker starts.
-pub(super) fn before_start(route: &Route) -> Result<Answer, Problem> {
+/// Answers load balancers. They have no token, and ask in ways of their own, such as `/readyz?verbose`.
+pub(super) fn probe(route: &Route, common: &Common, has_started: bool) -> Result<Answer, Problem> {
     match route.endpoint {
         Endpoint::Health => Ok(node::health()),
-        _ => Err(Problem::starting()),
+        _ if !has_started => Err(Problem::starting()),
+        Endpoint::Index => Ok(node::index()),
+        _ if common.is_stopping() => Err(Problem::stopping()),
+        _ => Ok(Answer::text(200, "ready\n")),
     }
 }
 
 /// Answers a request.
 pub(super) async fn handle<B: Backend>(call: Call<'_, B>) -> Result<Answer, Problem> {
-    let front = call.front;
+    let scope = call.front.scope(call.pass);
     answer(call).await.map_err(|problem| match problem.code {
-        Code::Fault(FaultKind::NoQueue) => queue::with_near(&front.backend, problem),
+        Code::Fault(FaultKind::NoQueue) => queue::with_near(&scope, problem),
         _ => problem,
     })
 }
 
 async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
-    let mut fields = Vec::new();
-    // Load balancers ask in ways of their own, such as `/readyz?verbose`.
-    if !call.route.endpoint.is_probed() {
-        fields = call.query()?;
-        fields::check_names(&call.parts.headers, call.route.endpoint)?;
-        if call.route.body.is_empty() {
-            Box::pin(fields::check_no_body(&mut call)).await?;
-        }
-        if call.parts.headers.contains_key(IF_MATCH) {
-            Box::pin(fields::check_revision(&call)).await?;
-        }
+    let fields = call.query()?;
+    fields::check_names(&call.parts.headers, call.route.endpoint)?;
+    if call.route.body.is_empty() {
+        Box::pin(fields::check_no_body(&mut call)).await?;
+    }
+    if call.parts.headers.contains_key(IF_MATCH) {
+        Box::pin(fields::check_revision(&call)).await?;
     }
     // Boxed, or each request would carry the largest future of all routes, and copy it several times.
     match call.route.endpoint {
-        Endpoint::Index => Ok(node::index()),
-        Endpoint::Health => Ok(node::health()),
-        Endpoint::Ready if call.front.common.is_stopping() => Err(Problem::stopping()),
-        Endpoint::Ready => Ok(Answer::text(200, "ready\n")),
-        Endpoint::Metrics => Ok(node::metrics(call.front, &fields)),
+        Endpoint::Index | Endpoint::Health | Endpoint::Ready => {
+            probe(call.route, &call.front.common, true)
+        }
+        Endpoint::Metrics => Ok(node::metrics(&call, &fields)),
         Endpoint::OpenApi => Ok(Answer::typed("application/json", Bytes::from_static(OPENAPI))),
         Endpoint::Queues => queue::list(&call, &fields),
         Endpoint::Declare => Box::pin(queue::declare(call)).await,
@@ -210,9 +222,16 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Consumers => Box::pin(queue::consumers(&call)).await,
         Endpoint::Node => Ok(node::show(call.front).await),
         Endpoint::Limits => Ok(super::limits::show(&call.front.backend)),
-        Endpoint::SetLimits => Box::pin(node::set_limits(call)).await,
-        Endpoint::Attention => Ok(node::attention(call.front)),
-        Endpoint::Audit => node::audit(call.front, &fields),
+        Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,
+        Endpoint::Attention => Ok(node::attention(&call)),
+        Endpoint::Audit => node::audit(&call, &fields),
+        Endpoint::Settings => Ok(node::settings(call.front)),
+        Endpoint::Tokens => Ok(access::list(&call)),
+        Endpoint::CreateToken => Box::pin(access::create(call)).await,
+        Endpoint::RevokeToken => Box::pin(access::revoke(&call)).await,
+        Endpoint::Session => Ok(access::session(&call)),
+        Endpoint::LogIn => access::log_in(&call),
+        Endpoint::LogOut => Ok(access::log_out(&call)),
     }
 }
 

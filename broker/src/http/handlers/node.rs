@@ -7,7 +7,7 @@ use crate::http::condition::IfMatch;
 use crate::http::error::{Code, Problem};
 use crate::http::front::Front;
 use crate::http::node_view::NodeResponse;
-use crate::http::wire::{AttentionResponse, AuditResponse};
+use crate::http::wire::{AttentionResponse, AuditResponse, SettingsResponse};
 use crate::http::{limits, metrics};
 use serde_json::Value;
 use std::sync::Arc;
@@ -36,9 +36,10 @@ pub(super) fn health() -> Answer {
     Answer::text(200, "ok\n")
 }
 
-pub(super) fn metrics<B: Backend>(front: &Front<B>, fields: &[(&str, String)]) -> Answer {
+pub(super) fn metrics<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Answer {
     let prefix = fields.first().map(|(_, prefix)| prefix.as_str());
-    Answer::typed("text/plain; version=0.0.4; charset=utf-8", metrics::text(front, prefix))
+    let text = metrics::text(call.front, &call.pass.grant, prefix);
+    Answer::typed("text/plain; version=0.0.4; charset=utf-8", text)
 }
 
 pub(super) async fn show<B: Backend>(front: &Front<B>) -> Answer {
@@ -48,33 +49,56 @@ pub(super) async fn show<B: Backend>(front: &Front<B>) -> Answer {
     Answer::json(200, &NodeResponse::of(front, usage.unwrap_or_default()))
 }
 
-pub(super) fn attention<B: Backend>(front: &Front<B>) -> Answer {
-    Answer::json(200, &AttentionResponse { items: front.backend.attention() })
+pub(super) fn attention<B: Backend>(call: &Call<'_, B>) -> Answer {
+    let certificates = call.front.common.certificates().flat_map(|of| of.attention());
+    Answer::json(200, &AttentionResponse { items: call.scope().attention(certificates) })
+}
+
+pub(super) fn settings<B: Backend>(front: &Front<B>) -> Answer {
+    let mut settings = front.common.settings.clone();
+    for changed in front.backend.changed_limits() {
+        match settings.iter_mut().find(|setting| setting.name == changed.name) {
+            Some(setting) => *setting = changed,
+            None => settings.push(changed),
+        }
+    }
+    Answer::json(200, &SettingsResponse { settings })
 }
 
 pub(super) fn audit<B: Backend>(
-    front: &Front<B>,
+    call: &Call<'_, B>,
     fields: &[(&str, String)],
 ) -> Result<Answer, Problem> {
     let field = |name| fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str());
     let after = field("after").map(|text| number("after", text, 0, usize::MAX)).transpose()?;
     let limit = field("limit").map(|text| number("limit", text, 1, AUDIT_MAX)).transpose()?;
     let limit = limit.unwrap_or(AUDIT_DEFAULT);
-    let mut entries = front.backend.audit(after.unwrap_or(0) as u64, limit + 1);
+    let mut entries = call.scope().audit(after.unwrap_or(0) as u64, limit + 1);
     let more = entries.len() > limit;
     entries.truncate(limit);
     let next = entries.last().filter(|_| more).map(|entry| entry.id);
     Ok(Answer::json(200, &AuditResponse { entries, next }))
 }
 
-pub(super) async fn set_limits<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
+pub(super) async fn set_limits<B: Backend>(
+    mut call: Call<'_, B>,
+    fields: &[(&str, String)],
+) -> Result<Answer, Problem> {
+    let keep = fields.first().map_or(Ok(false), |(_, text)| {
+        text.parse()
+            .map_err(|_| Problem::invalid(format!("keep is {text:?}; expected true or false")))
+    })?;
     let wanted = IfMatch::of(&call.parts.headers)?;
     let patch: Value = call.json().await?;
     let _one_at_a_time = call.front.limits.lock().await;
     let backend = call.front.backend.clone();
+    limits::check_match(&backend, wanted.as_ref())?;
+    if keep {
+        return Ok(limits::answer(&backend.keep_limits(patch).await?));
+    }
     // Locks of the pool, under which others call the disk: not on a thread of the runtime.
     let changed =
-        tokio::task::spawn_blocking(move || limits::change(&backend, &patch, wanted.as_ref()));
+        tokio::task::spawn_blocking(move || Ok(limits::answer(&backend.change_limits(&patch)?)));
     changed.await.unwrap_or_else(|_| {
         Err(Problem::new(Code::Internal, "internal error; the limits may have been changed"))
     })

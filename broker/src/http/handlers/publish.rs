@@ -126,7 +126,8 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
 async fn one<B: Backend>(call: Call<'_, B>) -> Given {
     let mut message = message(&call)?;
     let Front { budget, common, backend, .. } = &**call.front;
-    let (payload, hold) = body::read(call.body, Takes::Payload, budget, &common.timers).await?;
+    let takes = Takes::Payload(backend.payload_max());
+    let (payload, hold) = body::read(call.body, takes, budget, &common.timers).await?;
     message.payload = payload;
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
     let answers = backend.publish(name, vec![message], hold).await?;
@@ -168,7 +169,7 @@ async fn many<B: Backend>(call: Call<'_, B>) -> Given {
     check_no_single(&call)?;
     let Front { budget, common, .. } = &**call.front;
     let (body, hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
-    let messages = lines(&body)?;
+    let messages = lines(&body, call.front.backend.payload_max())?;
     drop(body);
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
     Ok(summary(&store(call.front, name, messages, hold).await?, call.id))

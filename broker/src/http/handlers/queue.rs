@@ -1,11 +1,13 @@
 //! Queues: declared, shown, emptied, paused, deleted.
 
 use super::{Call, number};
+use crate::access::Right;
 use crate::api::{Declared, Fault, QueueSettings, QueueView};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::condition::IfMatch;
-use crate::http::error::Problem;
+use crate::http::error::{Code, Problem};
+use crate::http::scope::Scope;
 use crate::http::settings;
 use crate::http::wire::{
     ConsumersResponse, DeclaredResponse, DeletedResponse, ExplainedResponse, PurgeOnly,
@@ -31,7 +33,7 @@ pub(super) fn list<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) ->
     let field = |name| fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str());
     let limit = field("limit").map(|text| number("limit", text, 1, LIST_MAX)).transpose()?;
     let limit = limit.unwrap_or(LIST_DEFAULT);
-    let mut queues = call.front.backend.list(field("after"), limit + 1);
+    let mut queues = call.scope().list(field("after"), limit + 1);
     let more = queues.len() > limit;
     queues.truncate(limit);
     let last = queues.last().filter(|_| more);
@@ -45,14 +47,26 @@ pub(super) async fn declare<B: Backend>(mut call: Call<'_, B>) -> Given {
     let asked: QueueSettings = request::read_or_default(&body)?;
     asked.check().map_err(|error| Problem::invalid(error.to_string()))?;
     let kept = settings::left_out(&body);
-    let backend = &call.front.backend;
+    let scope = &call.scope();
     let name = call.queue()?;
+    scope.check_target(&asked)?;
+    if !scope.grant.has(Right::Declare) {
+        if let Some(view) = there(scope, name).await?
+            && settings::keeping(&asked, &view.settings, &kept)? == view.settings
+        {
+            let revision = held(wanted.as_ref().unwrap_or(&IfMatch::Any), name, Some(&view))?;
+            return Ok(answered(name, view.settings, Declared::Same(revision)));
+        }
+        let why =
+            "the queue is missing or has other settings, and the token lacks the right declare";
+        return Err(Problem::new(Code::Forbidden, why));
+    }
     let single = wanted.as_ref().and_then(IfMatch::single);
     for _ in 0..TRIES {
         // One revision is checked by the broker itself, with the change.
         let view = match (&wanted, single) {
             (None, _) | (Some(_), Some(_)) if kept.is_empty() => None,
-            _ => there(backend, name).await?,
+            _ => there(scope, name).await?,
         };
         let at = match (&wanted, single, &view) {
             (None, _, _) => None,
@@ -63,14 +77,14 @@ pub(super) async fn declare<B: Backend>(mut call: Call<'_, B>) -> Given {
             Some(view) => settings::keeping(&asked, &view.settings, &kept)?,
             None => asked.clone(),
         };
-        match backend.declare(name, settings.clone(), at).await {
+        match scope.declare(name, settings.clone(), at).await {
             Ok(declared) => return Ok(answered(name, settings, declared)),
             Err(Fault::OtherRevision { .. }) if single.is_none() => {}
             Err(Fault::OtherSettings { queue, revision }) => {
                 let changed = view.is_some_and(|view| view.summary.revision != revision);
                 if !changed {
                     let fault = Fault::OtherSettings { queue, revision };
-                    return Err(conflict(backend, name, &settings, fault).await);
+                    return Err(conflict(scope, name, &settings, fault).await);
                 }
             }
             Err(fault) => return Err(fault.into()),
@@ -83,13 +97,14 @@ pub(super) async fn declare<B: Backend>(mut call: Call<'_, B>) -> Given {
 pub(super) async fn change<B: Backend>(mut call: Call<'_, B>) -> Given {
     let wanted = IfMatch::of(&call.parts.headers)?;
     let patch: Value = call.json().await?;
-    let backend = &call.front.backend;
+    let scope = &call.scope();
     let name = call.queue()?;
     for _ in 0..TRIES {
-        let view = backend.show(name).await?;
+        let view = scope.show(name).await?;
         let at = held(wanted.as_ref().unwrap_or(&IfMatch::Any), name, Some(&view))?;
         let settings = settings::patched(&view.settings, &patch)?;
-        match backend.declare(name, settings.clone(), Some(at)).await {
+        scope.check_target(&settings)?;
+        match scope.declare(name, settings.clone(), Some(at)).await {
             Ok(declared) => return Ok(answered(name, settings, declared)),
             Err(Fault::OtherRevision { .. }) => {}
             Err(fault) => return Err(fault.into()),
@@ -105,8 +120,11 @@ fn answered(name: &QueueName, settings: QueueSettings, declared: Declared) -> An
 }
 
 /// The queue, if there is one.
-async fn there<B: Backend>(backend: &B, name: &QueueName) -> Result<Option<QueueView>, Problem> {
-    match backend.show(name).await {
+async fn there<B: Backend>(
+    scope: &Scope<'_, B>,
+    name: &QueueName,
+) -> Result<Option<QueueView>, Problem> {
+    match scope.show(name).await {
         Ok(view) => Ok(Some(view)),
         Err(Fault::NoQueue(_)) => Ok(None),
         Err(fault) => Err(fault.into()),
@@ -129,14 +147,14 @@ pub(super) fn held(
 
 /// Says which settings differ.
 async fn conflict<B: Backend>(
-    backend: &B,
+    scope: &Scope<'_, B>,
     name: &QueueName,
     asked: &QueueSettings,
     fault: Fault,
 ) -> Problem {
     let mut problem = Problem::from(fault);
     // Without them it is still a conflict.
-    let Ok(view) = backend.show(name).await else { return problem };
+    let Ok(view) = scope.show(name).await else { return problem };
     let (said, values) = settings::told(&settings::differences(asked, &view.settings));
     if !said.is_empty() {
         problem.message = format!("{}: {said}", problem.message).into();
@@ -148,13 +166,13 @@ async fn conflict<B: Backend>(
 }
 
 /// Says which queue was probably meant by a name that none has. Of very many it looks at some only.
-pub(super) fn with_near<B: Backend>(backend: &B, mut problem: Problem) -> Problem {
+pub(super) fn with_near<B: Backend>(scope: &Scope<'_, B>, mut problem: Problem) -> Problem {
     let Some(Value::Object(details)) = problem.details.as_deref_mut() else { return problem };
     let Some(name) = details.get("queue").and_then(Value::as_str) else { return problem };
     let first = name.chars().next().map(String::from);
     // Those that begin alike, and in any case the first ones.
-    let mut queues = backend.list(first.as_deref(), LIST_MAX);
-    queues.extend(backend.list(None, LIST_MAX));
+    let mut queues = scope.list(first.as_deref(), LIST_MAX);
+    queues.extend(scope.list(None, LIST_MAX));
     let near = json::nearest(name, queues.iter().map(|queue| queue.name.as_str()));
     if let Some(near) = near {
         problem.message = format!("{}; did you mean {near:?}?", problem.message).into();
@@ -169,7 +187,7 @@ fn restless() -> Problem {
 
 pub(super) async fn show<B: Backend>(call: &Call<'_, B>) -> Given {
     let (backend, name) = (&call.front.backend, call.queue()?);
-    let view = backend.show(name).await?;
+    let view = call.scope().show(name).await?;
     let totals = backend.totals();
     let at = totals.binary_search_by(|(had, _)| had.cmp(name));
     let totals = at.ok().and_then(|at| totals.get(at)).map(|(_, totals)| *totals);
@@ -213,7 +231,7 @@ pub(super) async fn pause<B: Backend>(call: &Call<'_, B>, paused: bool) -> Given
 }
 
 pub(super) async fn explain<B: Backend>(call: &Call<'_, B>) -> Given {
-    let explained = call.front.backend.explain(call.queue()?).await?;
+    let explained = call.scope().explain(call.queue()?).await?;
     Ok(Answer::json(200, &ExplainedResponse::from(&explained)))
 }
 

@@ -2,6 +2,7 @@
 
 use super::Call;
 use super::messages::room;
+use crate::access::Pass;
 use crate::api::{CREDIT_MAX, Fault, NoMessages, RECEIVE_MAX, Receive};
 use crate::broker::Credit;
 use crate::http::answer::{Answer, Sequel};
@@ -52,7 +53,7 @@ pub(super) async fn open<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pr
     let ask = Receive { wait: QUIET, ..ask };
     let stream =
         Stream { front, queue: queue.clone(), ask, credit, encoding, sequel, sent: 0.into() };
-    tokio::spawn(stream.run(first, listed, call.id.to_owned()));
+    tokio::spawn(stream.run(first, listed, Arc::clone(call.pass), call.id.to_owned()));
     Ok(answer)
 }
 
@@ -64,7 +65,7 @@ pub(super) async fn end<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pro
 
 impl<B: Backend> Stream<B> {
     /// Delivers until the stream ends. Deliveries that were not sent by then are undone.
-    async fn run(self, first: Got, mut listed: Listed, request: String) {
+    async fn run(self, first: Got, mut listed: Listed, pass: Arc<Pass>, request: String) {
         let (end, problem) = tokio::select! {
             biased;
             () = self.sequel.closed() => return,
@@ -73,6 +74,7 @@ impl<B: Backend> Stream<B> {
                 Err(fault) => ("error", Some(fault.into())),
             },
             () = self.front.common.stopped() => ("error", Some(Problem::stopping())),
+            () = pass.ended() => ("error", Some(Problem::pass_ended())),
             Err(problem) = self.deliver(first) => ("error", Some(problem)),
             () = self.credit.lost() => match self.front.backend.show(&self.queue).await {
                 Ok(_) => ("lease_ended", None),

@@ -1,17 +1,17 @@
 //! Queues: each by itself, within bounds.
 
 use super::Text;
+use crate::access::Grant;
 use crate::api::{QueueSummary, QueueTotals};
 use crate::http::backend::Backend;
+use crate::http::scope;
 
 /// Queues with numbers of their own; the rest is counted.
 const QUEUES_MAX: usize = 1_000;
 
 /// The queues whose names begin with `prefix`, by name, as many as have numbers; and how many more there are.
 fn beginning<B: Backend>(backend: &B, prefix: &str) -> (Vec<QueueSummary>, u64) {
-    // What comes after the prefix without its last character includes the queue that has this very name.
-    let before = prefix.char_indices().next_back().map_or("", |(at, _)| &prefix[..at]);
-    let mut after = Some(before.to_owned()).filter(|before| !before.is_empty());
+    let mut after = scope::before(prefix);
     let (mut found, mut more) = (Vec::new(), 0);
     loop {
         let page = backend.list(after.as_deref(), QUEUES_MAX);
@@ -41,17 +41,38 @@ pub(super) fn write(text: &mut Text, backend: &impl Backend, prefix: Option<&str
             (first, more)
         }
     };
+    families(text, backend, (queues, more), prefix.is_some(), "");
+}
+
+/// For a token with a prefix: only the queues that have both prefixes.
+pub(super) fn write_covered(text: &mut Text, backend: &impl Backend, grant: &Grant, asked: &str) {
+    let found = match (grant.covers(asked), grant.prefix.starts_with(asked)) {
+        (true, _) => beginning(backend, asked),
+        (_, true) => beginning(backend, &grant.prefix),
+        _ => (Vec::new(), 0),
+    };
+    families(text, backend, found, true, &grant.prefix);
+}
+
+fn families(
+    text: &mut Text,
+    backend: &impl Backend,
+    (queues, more): (Vec<QueueSummary>, u64),
+    asked: bool,
+    covered: &str,
+) {
     let help = "Queues left out here: only the first 1,000 by name are shown.";
     text.single("queues_left_out", "gauge", help, more);
-    troubled(text, backend);
-    gauges(text, &queues, prefix.is_some());
-    if prefix.is_some() {
+    troubled(text, backend, covered);
+    gauges(text, &queues, asked);
+    if asked {
         counters(text, backend, &queues);
     }
 }
 
-fn troubled(text: &mut Text, backend: &impl Backend) {
-    let troubled = backend.troubled();
+fn troubled(text: &mut Text, backend: &impl Backend, covered: &str) {
+    let mut troubled = backend.troubled();
+    troubled.retain(|(queue, _, _)| queue.as_str().starts_with(covered));
     let help = "Queues that cannot be read or written: the attention list says why.";
     text.single("queues_troubled", "gauge", help, troubled.len());
     text.family("queue_troubled", "gauge", "1 while the queue cannot be read or written.");

@@ -1,6 +1,7 @@
 //! See [`ROUTES`].
 
 use super::{Content, Endpoint, Field, Route, RouteMethod, SchemaOf, Success};
+use crate::access::Grant;
 use crate::api::{FaultKind, Moved, Paused, Purged, QueueSettings, Settled};
 use crate::frames;
 use crate::http::error::Code;
@@ -91,6 +92,12 @@ const SETTLED: &[Success] = &[ok(
     json(schema!(ResultsResponse | wire::ResultResponse)),
 )];
 const PAUSED: &[Success] = &[ok("Whether the queue is paused now.", json(schema!(Paused)))];
+
+const SESSION: &[Success] = &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];
+const SET_COOKIE: &[Success] = &[Success {
+    headers: &[field("Set-Cookie", "Sets or removes the cookie of the session.")],
+    ..SESSION[0]
+}];
 
 const fn settle(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Route {
     Route {
@@ -538,7 +545,10 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         endpoint: Endpoint::SetLimits,
         summary: "Changes limits of all data directories at once, until the next start: a JSON merge patch (RFC 7396), in \
                   which null is the default. `memory.limit` cannot be changed.",
-        query: NO_QUERY,
+        query: &[field(
+            "keep",
+            "With `true` the change outlasts restarts, and null forgets a kept value.",
+        )],
         headers: NO_HEADERS,
         body: &[json(schema!(limits))],
         successes: &[Success {
@@ -547,7 +557,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
             content: json(schema!(limits)),
             headers: &[LIMITS_ETAG],
         }],
-        errors: &[],
+        errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
     },
     get(
         "/api/v1/attention",
@@ -567,4 +577,62 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         ],
         &[ok("Entries.", json(schema!(AuditResponse)))],
     ),
+    get(
+        "/api/v1/settings",
+        Endpoint::Settings,
+        "Shows each setting with its source.",
+        NO_QUERY,
+        &[ok("Settings.", json(schema!(wire::SettingsResponse)))],
+    ),
+    get(
+        "/api/v1/tokens",
+        Endpoint::Tokens,
+        "Lists the tokens without their texts, the oldest first.",
+        NO_QUERY,
+        &[ok("Tokens.", json(schema!(wire::TokensResponse)))],
+    ),
+    Route {
+        method: RouteMethod::Post,
+        path: "/api/v1/tokens",
+        endpoint: Endpoint::CreateToken,
+        summary: "Creates a token. The first one needs the right `admin`; from then on requests need a token.",
+        query: NO_QUERY,
+        headers: NO_HEADERS,
+        body: &[json(schema!(Grant))],
+        successes: &[Success {
+            status: 201,
+            ..ok("The token with its text.", json(schema!(wire::CreatedResponse)))
+        }],
+        errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
+    },
+    Route {
+        method: RouteMethod::Delete,
+        errors: &[
+            Code::NoToken,
+            Code::Fault(FaultKind::Unavailable),
+            Code::Fault(FaultKind::Unknown),
+        ],
+        ..get(
+            "/api/v1/tokens/{token_id}",
+            Endpoint::RevokeToken,
+            "Revokes a token. Its open receives, streams and sessions end.",
+            NO_QUERY,
+            &[ok("The token that is gone.", json(schema!(wire::TokenResponse)))],
+        )
+    },
+    get("/api/v1/session", Endpoint::Session, "Shows what the caller may do.", NO_QUERY, SESSION),
+    Route {
+        method: RouteMethod::Post,
+        ..get(
+            "/api/v1/session",
+            Endpoint::LogIn,
+            "Gives a cookie for a token.",
+            NO_QUERY,
+            SET_COOKIE,
+        )
+    },
+    Route {
+        method: RouteMethod::Delete,
+        ..get("/api/v1/session", Endpoint::LogOut, "Ends the session.", NO_QUERY, SET_COOKIE)
+    },
 ];

@@ -3,10 +3,11 @@
 use super::answer::PendingHandoff;
 use super::backend::{Backend, Got};
 use super::{HttpOptions, Listener, Server};
+use crate::access::{Grant, Keyring, Secret, Token};
 use crate::api::{
     AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declared, Deleted,
     Explained, Fault, MessageView, Moved, NewMessage, Paused, PublishAnswer, Purged, QueueSettings,
-    QueueSummary, QueueTotals, QueueView, Receive, Seq, Settled, StoredMessage, Verb,
+    QueueSummary, QueueTotals, QueueView, Receive, Seq, Setting, Settled, StoredMessage, Verb,
 };
 use crate::broker::{BrokerStats, Credit};
 use crate::door::Hold;
@@ -120,6 +121,30 @@ impl Backend for Odd {
         Ok(Limits::default())
     }
 
+    fn keyring(&self) -> Arc<Keyring> {
+        Keyring::new(crate::boot::Time::new(Arc::new(plimsoll::clock::SystemClock))).into()
+    }
+
+    fn payload_max(&self) -> usize {
+        crate::api::PAYLOAD_MAX
+    }
+
+    fn changed_limits(&self) -> Vec<Setting> {
+        Vec::new()
+    }
+
+    async fn keep_limits(&self, _: Value) -> Result<Limits, Fault> {
+        self.hang().await
+    }
+
+    async fn create_token(&self, _: Grant) -> Result<(Token, Secret), Fault> {
+        self.hang().await
+    }
+
+    async fn revoke_token(&self, _: &str) -> Result<Option<Token>, Fault> {
+        self.hang().await
+    }
+
     async fn declare(
         &self,
         _: &QueueName,
@@ -194,6 +219,7 @@ impl Backend for Odd {
         _: &QueueName,
         _: Option<Vec<Seq>>,
         _: Option<QueueName>,
+        _: &str,
     ) -> Result<Moved, Fault> {
         self.hang().await
     }
@@ -272,7 +298,13 @@ async fn a_request_waits_for_the_start_and_not_for_ever() {
     use tokio::{sync::watch, time::Instant};
     let options = HttpOptions::default();
     let (stop, stopped) = watch::channel(false);
-    let common = Common::new(&options, Hosts::new(options.listen, &[]), stopped);
+    let common = Common::new(
+        &options,
+        Default::default(),
+        Vec::new(),
+        Hosts::new(options.listen, &[]),
+        stopped,
+    );
     let entry = Arc::new(Entry::new(common, None));
     let began = Instant::now();
     let problem = entry.started().await.map(drop).unwrap_err();
@@ -288,7 +320,13 @@ async fn a_request_waits_for_the_start_and_not_for_ever() {
     entry.open(Odd::default());
     assert!(waits.await.unwrap().is_ok() && entry.started().await.is_ok());
     let (_, stopped) = watch::channel(false);
-    let common = Common::new(&options, Hosts::new(options.listen, &[]), stopped);
+    let common = Common::new(
+        &options,
+        Default::default(),
+        Vec::new(),
+        Hosts::new(options.listen, &[]),
+        stopped,
+    );
     let problem = wait(&Arc::new(Entry::new(common, None))).await.unwrap().unwrap_err();
     assert_eq!((&*problem.message, problem.orderly), ("the broker is stopping", true));
     drop(stop);

@@ -17,11 +17,12 @@ pub(in crate::http) type ByQueue<T> = BTreeMap<QueueName, Vec<T>>;
 pub(in crate::http) fn messages_by_queue(
     body: &[u8],
     encoding: Encoding,
+    payload_max: usize,
 ) -> Result<ByQueue<NewMessage>, Problem> {
     let mut all = ByQueue::new();
     let mut take = |mut line: LineIn, payload: Option<&[u8]>| {
         let queue = line.queue.take().ok_or_else(|| Problem::invalid("queue is missing"))?;
-        let message = line.into_checked(payload)?;
+        let message = line.into_checked(payload, payload_max)?;
         match all.get_mut(queue.as_str()) {
             Some(messages) => messages.push(message),
             None => drop(all.insert(QueueName::new(&queue).map_err(Fault::Name)?, vec![message])),

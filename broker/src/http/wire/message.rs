@@ -144,9 +144,13 @@ fn decoded(mut text: String) -> Result<Vec<u8>, DecodeError> {
 
 impl LineIn {
     /// The message, within all bounds. `framed` is the payload of its frame.
-    pub(super) fn into_checked(self, framed: Option<&[u8]>) -> Result<NewMessage, Problem> {
+    pub(super) fn into_checked(
+        self,
+        framed: Option<&[u8]>,
+        payload_max: usize,
+    ) -> Result<NewMessage, Problem> {
         let message = self.into_message(framed).map_err(Problem::invalid)?;
-        crate::message::check(&message)?;
+        crate::message::check_within(&message, payload_max)?;
         Ok(message)
     }
 
@@ -188,7 +192,7 @@ impl LineIn {
 ///
 /// # Errors
 /// The first line that is none, by its number.
-pub(in crate::http) fn lines(body: &[u8]) -> Result<Vec<NewMessage>, Problem> {
+pub(in crate::http) fn lines(body: &[u8], payload_max: usize) -> Result<Vec<NewMessage>, Problem> {
     let mut messages = Vec::new();
     each_line(body, &mut |line, _| {
         if line.queue.is_some() {
@@ -196,7 +200,7 @@ pub(in crate::http) fn lines(body: &[u8]) -> Result<Vec<NewMessage>, Problem> {
                 "queue is for POST /api/v1/messages; here the path names it",
             ));
         }
-        messages.push(line.into_checked(None)?);
+        messages.push(line.into_checked(None, payload_max)?);
         Ok(())
     })?;
     Ok(messages)
@@ -384,6 +388,10 @@ pub(in crate::http) struct MessagesResponse<'a> {
 mod tests {
     use super::*;
     use crate::api::Seq;
+
+    fn lines(body: &[u8]) -> Result<Vec<NewMessage>, Problem> {
+        super::lines(body, crate::api::PAYLOAD_MAX)
+    }
 
     fn read(text: &str) -> Result<Vec<NewMessage>, String> {
         lines(text.as_bytes()).map_err(|problem| problem.message.into_string())

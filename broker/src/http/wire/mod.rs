@@ -1,5 +1,6 @@
 //! What is read and written as JSON.
 
+mod access;
 mod dead;
 mod gathered;
 pub(super) mod message;
@@ -10,6 +11,9 @@ mod stream;
 #[cfg(test)]
 mod told_tests;
 
+pub(super) use access::{
+    CreatedResponse, SessionResponse, SettingsResponse, TokenResponse, TokensResponse,
+};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, RedriveRequest};
 pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
 pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};

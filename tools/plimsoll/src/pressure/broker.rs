@@ -2,20 +2,15 @@
 //! margin, limits may be changed while it runs, and an allocation that found no room counts until one succeeds.
 
 use crate::holder::Holder;
-use http_body_util::{BodyExt, Limited};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use plimsoll::pressure::{DiskReading, DiskReason, LimitFrom, MemoryReading, MemoryReason};
 use plimsoll::{Level, Limits};
+use plimsoll_client::Client;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A broker that works answers from memory. One that does not is told apart soon.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// No answer is longer.
-const LEN_MAX: usize = 1 << 20;
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
 
@@ -111,18 +106,9 @@ pub(crate) fn ask(dirs: &[PathBuf]) -> Answers {
 }
 
 async fn ask_one(url: &str) -> Result<(Node, Option<Limits>), Failed> {
-    let node = get(&format!("{url}/api/v1/node")).await?;
-    Ok((node, get(&format!("{url}/api/v1/limits")).await.ok()))
-}
-
-async fn get<T: DeserializeOwned>(url: &str) -> Result<T, Failed> {
-    let client = Client::builder(TokioExecutor::new()).build_http::<String>();
-    let answer = client.get(url.parse()?).await?;
-    if !answer.status().is_success() {
-        return Err(answer.status().to_string().into());
-    }
-    let body = Limited::new(answer.into_body(), LEN_MAX).collect().await?.to_bytes();
-    Ok(serde_json::from_slice(&body)?)
+    let client = Client::builder(url).http1().env().build()?;
+    let node = serde_json::from_value(client.node().await?)?;
+    Ok((node, client.limits().await.ok().and_then(|limits| serde_json::from_value(limits).ok())))
 }
 
 fn told(node: Node, limits: Option<Limits>, holder: &Holder, dir: &Path) -> Option<Told> {

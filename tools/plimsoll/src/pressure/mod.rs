@@ -25,7 +25,8 @@ use std::time::Duration;
 /// take the device to hard. From reserve on catch-up of followers is refused too. Everything that frees space goes on at every
 /// level. Spare files that can be released count as free space. Directories on one device are shown together.
 ///
-/// If a broker (`plimsoll serve`) runs in a directory, the command shows the broker's own levels, lines and memory. Otherwise it
+/// If a broker (`plimsoll serve`) runs in a directory, the command shows the broker's own levels, lines and memory; it asks
+/// with PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. Otherwise it
 /// measures them itself. A single look compares free space with the lines. A running node also holds a level until free space
 /// is above its line by CLEAR, and holds hard after an allocation that found no room. --watch does the same, and knows the time
 /// until hard after ten seconds. It shows the memory of this command's control group, which may not be the node's.

@@ -34,7 +34,9 @@ pub(crate) fn look(look: &Look, settings: &Settings) -> Vec<String> {
     };
     out.push(row("settings", &source));
     for url in &look.silent_brokers {
-        let text = format!("the broker at {url} runs and does not answer; its levels may be worse");
+        let text = format!(
+            "the broker at {url} runs and does not answer, or needs PLIMSOLL_TOKEN; its levels may be worse"
+        );
         out.push(row("warning", &styled(ODD, text)));
     }
     // What is only odd is for `plimsoll inspect`.

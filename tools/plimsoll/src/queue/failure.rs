@@ -28,6 +28,7 @@ impl From<Error> for Failure {
         let failure = Self::new(exit, error.to_string()).with("reason", error.reason());
         let failure = match error.code() {
             Some("QUEUE_NOT_FOUND") => failure.and("; `plimsoll queue declare` makes one"),
+            Some("UNAUTHORIZED") => failure.and("; set PLIMSOLL_TOKEN or --token"),
             Some("MESSAGE_NOT_FOUND") => {
                 failure.and("; messages that are done, cancelled, purged or moved are gone")
             }

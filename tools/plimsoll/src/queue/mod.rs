@@ -11,9 +11,9 @@ mod publish;
 mod receive;
 
 use crate::failure::Failure;
+use crate::remote::{self, Remote};
 use clap::{Args, Subcommand};
 use plimsoll_client::Client;
-use std::time::Duration;
 
 /// Work with the queues of a running broker: declare, publish, receive, look, repair
 ///
@@ -27,12 +27,8 @@ Examples:
   plimsoll queue receive jobs
   plimsoll queue list --url http://127.0.0.1:8080 --json")]
 pub(crate) struct Queue {
-    /// The URL of the broker
-    #[arg(long, global = true, value_name = "URL", default_value = "http://127.0.0.1:7272")]
-    url: String,
-    /// Speak HTTP/1.1, for proxies and port forwarders that do not know HTTP/2
-    #[arg(long, global = true)]
-    http1: bool,
+    #[command(flatten)]
+    remote: Remote,
     #[command(subcommand)]
     command: Command,
 }
@@ -59,23 +55,11 @@ enum Command {
 impl Queue {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
-        let mut client = Client::builder(&self.url);
-        if self.http1 {
-            client = client.http1();
-        }
+        let mut client = self.remote.client();
         if let Command::Publish(publish) = &self.command {
-            client = client.publish_timeout(publish.timeout());
+            client = client.publish_timeout(publish.timeout()).payload_max(publish.payload_max);
         }
-        let client = client.build()?;
-        // Connections have a thread of their own: they are kept while the command waits for its input.
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .map_err(|error| Failure::io("start", "threads", &error))?;
-        let result = runtime.block_on(self.command.run(&client, as_json));
-        runtime.shutdown_timeout(Duration::ZERO);
-        result
+        remote::run(client, async |client| self.command.run(client, as_json).await)
     }
 }
 

@@ -6,6 +6,8 @@ use crate::failure::Failure;
 use crate::numbers::{count, within};
 use crate::output;
 use clap::Args;
+use plimsoll::limits::Size;
+use plimsoll_broker::api::PAYLOAD_CEILING;
 use plimsoll_client::{Client, Error, Message, Published, Queue};
 use serde_json::json;
 use std::io::Read;
@@ -43,6 +45,9 @@ pub(crate) struct Publish {
     /// How long to try if the broker refuses the message or cannot be reached; 0s for a single try
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
     timeout: Duration,
+    /// The broker's setting broker.payload_max; a larger payload is not sent
+    #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = payload_max)]
+    pub(super) payload_max: usize,
     #[command(flatten)]
     about: About,
 }
@@ -130,7 +135,8 @@ impl Publish {
                 )),
             };
         }
-        let payload = given.map_or_else(all_input, |payload| Ok(payload.into()))?;
+        let payload =
+            given.map_or_else(|| all_input(self.payload_max), |payload| Ok(payload.into()))?;
         let published = queue.publish(self.about.message(payload)).await?;
         if as_json {
             return output::line(told(&published));
@@ -201,10 +207,15 @@ fn told(published: &Published) -> serde_json::Value {
     json!({ "id": published.id.to_string(), "duplicate": published.duplicate })
 }
 
-fn all_input() -> Result<Vec<u8>, Failure> {
+fn payload_max(text: &str) -> Result<usize, String> {
+    let bytes = text.parse::<Size>().map_err(|error| error.to_string())?.0;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX).min(PAYLOAD_CEILING))
+}
+
+fn all_input(payload_max: usize) -> Result<Vec<u8>, Failure> {
     let mut payload = Vec::new();
     // Not all of it: it may have no end, and what is longer is refused by its length.
-    let most = plimsoll_client::PAYLOAD_MAX as u64 + 1;
+    let most = payload_max as u64 + 1;
     let read = std::io::stdin().lock().take(most).read_to_end(&mut payload);
     read.map_err(|error| Failure::io("read", "standard input", &error))?;
     Ok(payload)

@@ -1,141 +1,240 @@
-//! The section `broker` of the settings file.
+//! Every setting of a broker, with its bounds. The defaults are those of the broker's crate. No I/O.
 
-use serde_json::Value;
-use std::fmt;
+use super::layers::Layers;
+use crate::failure::Failure;
+use plimsoll::Limits;
+use plimsoll_broker::access::Proxies;
+use plimsoll_broker::api::{PAYLOAD_CEILING, PAYLOAD_MAX, Setting};
+use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker::catalogue::QUEUES_MAX;
+use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
+use plimsoll_broker::json;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
-/// What it sets.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) const DATA: &str = "broker.data";
+const DEFAULT_DATA: &str = "./plimsoll-data";
+
+#[derive(Debug)]
 pub(crate) struct BrokerSettings {
-    /// Names under which the server is reached beside loopback ones.
-    pub(crate) hosts: Vec<String>,
-    /// The most messages in flight in all queues together.
-    pub(crate) in_flight_max: Option<u64>,
+    pub(crate) broker: BrokerOptions,
+    pub(crate) threads: usize,
+    pub(crate) http: HttpOptions,
+    /// Its addresses have no certificates yet.
+    pub(crate) access: AccessOptions,
+    /// For each address.
+    pub(crate) tls: Vec<Option<TlsFiles>>,
+    pub(crate) admin_token_file: Option<PathBuf>,
+    pub(crate) shown: Vec<Setting>,
 }
 
-impl BrokerSettings {
-    /// Hosts that no request can name: it names no scheme, no path and no pattern.
-    pub(crate) fn useless_hosts(&self) -> impl Iterator<Item = &str> {
-        let may_be = |host: &str| {
-            !host.is_empty()
-                && host
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || b"-._~:[]".contains(&byte))
-        };
-        self.hosts.iter().map(String::as_str).filter(move |host| !may_be(host))
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsFiles {
+    pub(crate) cert: PathBuf,
+    pub(crate) key: PathBuf,
+    pub(crate) client_ca: Option<PathBuf>,
+}
+
+/// An address with its port; `localhost` is the usual loopback one.
+pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
+    let numeric = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
+    numeric.as_deref().unwrap_or(text).parse().map_err(|_| {
+        let port = text.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+        format!("expected an address and a port, such as 127.0.0.1:{}", port.unwrap_or(7272))
+    })
+}
+
+pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
+    let (mut broker, mut threads) = (broker(&mut from)?, 1);
+    from.number("broker.threads", 1..=256, &mut threads)?;
+    let http = http(&mut from)?;
+    let admin_token_file = from.file("access.admin_token_file")?;
+    let mut access = access(&mut from)?;
+    let listeners = (0..from.listeners()).map(|at| listen(&mut from, at, http.listen));
+    let (listen, files): (_, Vec<_>) = listeners.collect::<Result<_, _>>()?;
+    access.listen = listen;
+    broker.node.limits = limits(&mut from)?;
+    // Before anything is missed, as it may only be misspelt.
+    from.check_all_taken()?;
+    let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
+    Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, shown: from.shown })
+}
+
+fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
+    let data = from.list(DATA, &[DEFAULT_DATA], "the path of a directory")?;
+    let mut broker = BrokerOptions::new(data.unwrap_or_else(|| vec![DEFAULT_DATA.into()]));
+    // Clients gather smaller messages into one request, which a single one would spoil.
+    let allowed = 32 << 10..=PAYLOAD_CEILING as u64;
+    let payload_max = from.size("broker.payload_max", allowed, Some(PAYLOAD_MAX as u64))?;
+    broker.payload_max = payload_max.and_then(|max| max.try_into().ok()).unwrap_or(PAYLOAD_MAX);
+    from.number("broker.queues_max", 1..=QUEUES_MAX, &mut broker.queues_max)?;
+    from.number("broker.in_flight_max", 1..=u64::MAX, &mut broker.in_flight_max)?;
+    // Clients wait 35 s.
+    from.time("broker.disk_timeout", ["1s", "30s"], &mut broker.answer_max)?;
+    let snapshot =
+        from.size("broker.snapshot_after", 64 << 10..=1 << 30, Some(broker.snapshot_bytes))?;
+    broker.snapshot_bytes = snapshot.unwrap_or(broker.snapshot_bytes);
+    Ok(broker)
+}
+
+fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
+    let hosts = from.list("broker.hosts", &[], "a name such as \"queue.example.com\"")?;
+    let mut http = HttpOptions { hosts: hosts.unwrap_or_default(), ..HttpOptions::default() };
+    from.number("http.connections", 32..=1_000_000, &mut http.connections)?;
+    http.connections_kept = http.connections_kept.min(http.connections / 4);
+    from.number("http.connections_kept", 0..=http.connections / 2, &mut http.connections_kept)?;
+    // The client opens up to 100 streams of deliveries on one connection.
+    from.number("http.streams", 100..=10_000, &mut http.streams)?;
+    http.body_budget = from.size("http.body_budget", 8 << 20..=64 << 30, None)?;
+    let timers = &mut http.timers;
+    for (name, least, timer) in [
+        ("header", "1s", &mut timers.header),
+        ("body", "1s", &mut timers.body),
+        ("body_idle", "1s", &mut timers.body_idle),
+        ("response", "1s", &mut timers.answer),
+        ("response_idle", "1s", &mut timers.answer_idle),
+        // The client reuses a connection for 30 s.
+        ("idle", "35s", &mut timers.idle),
+        ("stop", "1s", &mut timers.stop),
+    ] {
+        from.time(&format!("http.{name}_timeout"), [least, "1h"], timer)?;
     }
+    Ok(http)
 }
 
-/// A field with a value that it cannot have.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Wrong {
-    /// The whole path.
-    pub(super) field: String,
-    why: String,
+fn access(from: &mut Layers) -> Result<AccessOptions, Failure> {
+    let mut access = AccessOptions::default();
+    let proxies = from.list("access.trusted_proxies", &[], "a network such as \"10.0.0.0/8\"")?;
+    access.trusted_proxies = Proxies(proxies.unwrap_or_default());
+    from.time("access.session", ["1m", "30d"], &mut access.session)?;
+    from.number("access.failed_logins", 1..=10_000, &mut access.failed_logins)?;
+    from.time("access.failed_login_every", ["10ms", "1h"], &mut access.failed_login_every)?;
+    Ok(access)
 }
 
-impl fmt::Display for Wrong {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.field, self.why)
-    }
+/// `cert`, `key` and `client_ca`.
+type Files = [Option<PathBuf>; 3];
+
+fn listen(from: &mut Layers, at: usize, default: SocketAddr) -> Result<(Listen, Files), Failure> {
+    let path = |field| format!("listen.{at}.{field}");
+    let what = "an address and a port, such as \"0.0.0.0:7272\"";
+    let address = from.text(&path("address"), json!(default), what, |text| address(text).ok())?;
+    from.text(&path("protocol"), json!("http"), "\"http\"", |text| (text == "http").then_some(()))?;
+    let mut listen = Listen::new(address.unwrap_or(default));
+    listen.plain = from.switch(&path("plain"))?;
+    let mut file = |field| from.file(&path(field));
+    Ok((listen, [file("tls.cert")?, file("tls.key")?, file("tls.client_ca")?]))
 }
 
-fn wrong(field: impl Into<String>, found: &Value, expected: &str) -> Wrong {
-    /// Enough to find it again.
-    const SHOWN_MAX: usize = 60;
-    let mut shown = found.to_string();
-    if let Some((end, _)) = shown.char_indices().nth(SHOWN_MAX) {
-        shown.truncate(end);
-        shown.push('…');
-    }
-    Wrong { field: field.into(), why: format!("found {shown}, expected {expected}") }
-}
-
-/// Reads the section.
-pub(super) fn read(section: &Value) -> Result<BrokerSettings, Wrong> {
-    let Value::Object(fields) = section else {
-        return Err(wrong("broker", section, "a section with `hosts` and `in_flight_max`"));
-    };
-    let mut settings = BrokerSettings::default();
-    for (name, value) in fields {
-        match name.as_str() {
-            "hosts" => settings.hosts = hosts(value)?,
-            "in_flight_max" => settings.in_flight_max = Some(in_flight_max(value)?),
-            _ => {
-                let why = format!("unknown field `{name}`, expected `hosts` or `in_flight_max`");
-                return Err(Wrong { field: format!("broker.{name}"), why });
-            }
+fn tls((at, files): (usize, Files)) -> Result<Option<TlsFiles>, Failure> {
+    match files {
+        [None, None, None] => Ok(None),
+        [Some(cert), Some(key), client_ca] => Ok(Some(TlsFiles { cert, key, client_ca })),
+        _ => {
+            let why = format!("listen.{at}.tls needs both cert and key (--tls-cert, --tls-key)");
+            Err(Failure::usage(why).with("field", "listen"))
         }
     }
-    Ok(settings)
 }
 
-fn hosts(value: &Value) -> Result<Vec<String>, Wrong> {
-    let Value::Array(hosts) = value else {
-        return Err(wrong(
-            "broker.hosts",
-            value,
-            "a list of names, such as [\"queue.example.com\"]",
-        ));
-    };
-    let host = |(at, host): (usize, &Value)| match host {
-        Value::String(host) => Ok(host.clone()),
-        _ => Err(wrong(
-            format!("broker.hosts[{at}]"),
-            host,
-            "a name in quotes, such as \"queue.example.com\"",
-        )),
-    };
-    hosts.iter().enumerate().map(host).collect()
+fn limits(from: &mut Layers) -> Result<Limits, Failure> {
+    let (mut limits, first) = (Limits::default(), from.shown.len());
+    let mut all = json!({ "limits": limits });
+    all["limits"]["memory"]["limit"] = Value::Null;
+    for (path, default) in json::leaves("limits", &all["limits"].clone()) {
+        let read = |value: &Value| {
+            let number = parse_number(value).filter(|_| default.is_number());
+            let value = number.unwrap_or_else(|| value.clone());
+            *path.split('.').fold(&mut all, |of, name| &mut of[name]) = value.clone();
+            let why =
+                |error: serde_json::Error| error.to_string().replacen(&format!("{path}: "), "", 1);
+            Ok((super::read(&all["limits"]).map_err(why)?, value))
+        };
+        limits = from.take(&path, default.clone(), read)?.unwrap_or(limits);
+    }
+    limits.check().map_err(|error| {
+        // Two values that do not fit together may have two sources.
+        let sources = from.shown[first..].iter().map(|of| &*of.source);
+        let mut sources: Vec<_> = sources.filter(|source| *source != Setting::BUILT_IN).collect();
+        sources.sort_unstable();
+        sources.dedup();
+        Failure::usage(format!("{}: {error}", sources.join(", "))).with("field", error.field)
+    })?;
+    Ok(limits)
 }
 
-fn in_flight_max(value: &Value) -> Result<u64, Wrong> {
-    // With 0 nobody would ever receive anything.
-    value.as_u64().filter(|max| *max > 0).ok_or_else(|| {
-        wrong("broker.in_flight_max", value, "a whole number, 1 or more, such as 1000000")
-    })
+fn parse_number(value: &Value) -> Option<Value> {
+    value.as_str()?.parse::<u64>().ok().map(Value::from)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
-    #[test]
-    fn every_field_may_be_missing() {
-        assert_eq!(read(&json!({})), Ok(BrokerSettings::default()));
-        let all = json!({"hosts": ["queue.example"], "in_flight_max": 5});
-        let hosts = vec!["queue.example".to_owned()];
-        assert_eq!(read(&all), Ok(BrokerSettings { hosts, in_flight_max: Some(5) }));
+    fn with(name: &str, text: &str) -> Result<BrokerSettings, Failure> {
+        let mut layers = Layers::default();
+        layers.set_variable(&format!("PLIMSOLL_{name}"), text);
+        take(layers)
     }
 
     #[test]
-    fn a_wrong_value_is_told_with_its_field_and_what_is_expected() {
-        for (section, said) in [
-            (json!(1), "broker: found 1, expected a section"),
-            (json!({"port": 1}), "broker.port: unknown field `port`, expected `hosts` or"),
-            (json!({"hosts": "a"}), "broker.hosts: found \"a\", expected a list of names"),
-            (json!({"hosts": ["a", 1]}), "broker.hosts[1]: found 1, expected a name in quotes"),
-            (
-                json!({"in_flight_max": 0}),
-                "broker.in_flight_max: found 0, expected a whole number, 1",
-            ),
-            (json!({"in_flight_max": -1}), "broker.in_flight_max: found -1, expected"),
-            (json!({"in_flight_max": 1.5}), "broker.in_flight_max: found 1.5, expected"),
-            (json!({"in_flight_max": "5"}), "broker.in_flight_max: found \"5\", expected"),
-            (json!({"in_flight_max": "ä".repeat(100)}), "äää…, expected"),
-        ] {
-            let error = read(&section).unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+    fn every_setting_is_documented_and_takes_its_default_from_a_variable() {
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/settings.md");
+        let page = std::fs::read_to_string(page).unwrap();
+        let defaults = with("PORT", "tcp://10.0.0.1:7272").unwrap();
+        for Setting { name, value, .. } in &defaults.shown {
+            assert!(name.starts_with("limits.") || page.contains(&format!("`{name}`")), "{name}");
+            let text = match value {
+                Value::Null => continue,
+                other => other.to_string().replace(['"', '[', ']'], ""),
+            };
+            let mut set = with(&name.to_uppercase().replace('.', "__"), &text).unwrap();
+            let shown = set.shown.iter_mut().find(|of| of.name == *name).unwrap();
+            assert!(shown.source.starts_with("environment PLIMSOLL_"), "{name}");
+            shown.source = Setting::BUILT_IN.to_owned();
+            assert_eq!(format!("{set:?}"), format!("{defaults:?}"));
         }
     }
 
     #[test]
-    fn hosts_that_no_request_can_name_are_found() {
-        let hosts =
-            ["queue.example.com", "10.0.0.1:80", "[::1]", "http://a.b/", "*.a.b", "", "a b"];
-        let hosts = hosts.map(str::to_owned).to_vec();
-        let settings = BrokerSettings { hosts, in_flight_max: None };
-        let useless: Vec<&str> = settings.useless_hosts().collect();
-        assert_eq!(useless, ["http://a.b/", "*.a.b", "", "a b"]);
+    fn a_wrong_value_is_told_with_its_source_and_what_is_expected() {
+        let secret = format!("plim_{}", "s".repeat(43));
+        for (name, text, said) in [
+            ("BROKER__IN_FLIGHT_MAX", "0", "expected a whole number from 1 to"),
+            ("BROKER__IN_FLIGHT_MAX", &*"ä".repeat(100), "äää…, expected"),
+            ("BROKER__PAYLOAD_MAX", "1MiB", "a size from 32KiB to 1000KiB"),
+            ("HTTP__IDLE_TIMEOUT", "5", "a time from 35s to 1h"),
+            ("LISTEN__PLAIN", "yes", "listen.0.plain: found \"yes\", expected true or false"),
+            ("LISTEN__1__ADRESS", "", "did you mean listen.1.address?"),
+            ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
+            ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
+            ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
+            ("ACCESS__ADMIN_TOKEN_FILE", &secret, "found a secret"),
+            ("LIMITS__DISK__HARD__SHARE", "5", "limits.disk.hard.share: "),
+            ("LIMITS__DISK__HARD__SHARE", "50%", "limits.disk"),
+        ] {
+            let error = with(name, text).unwrap_err().message().to_owned();
+            assert!(error.starts_with(&format!("environment PLIMSOLL_{name}: ")), "{error}");
+            assert!(error.contains(said) && !error.contains(&secret), "{error}");
+        }
+        assert!(
+            with("LISTEN__TLS__CERT", "a").unwrap_err().message().contains("both cert and key")
+        );
+    }
+
+    #[test]
+    fn an_address_is_read_as_people_write_it_or_shown_as_it_should_be() {
+        assert_eq!(address("localhost:80"), Ok(([127, 0, 0, 1], 80).into()));
+        assert_eq!(address("[::1]:0").map(|address| address.port()), Ok(0));
+        for (text, says) in [
+            ("8080", "such as 127.0.0.1:8080"),
+            (":8080", "such as 127.0.0.1:8080"),
+            ("127.0.0.1", "such as 127.0.0.1:7272"),
+            ("queue.example.com:80", "such as 127.0.0.1:80"),
+            ("", "such as 127.0.0.1:7272"),
+        ] {
+            assert!(address(text).unwrap_err().ends_with(says), "{text}: {:?}", address(text));
+        }
     }
 }

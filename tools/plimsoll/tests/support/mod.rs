@@ -85,6 +85,7 @@ pub(crate) fn command(line: &str, path: &Path) -> Command {
     for word in line.split_whitespace() {
         command.arg(word.replace("{}", path.to_str().unwrap()));
     }
+    command.env_remove("PLIMSOLL_URL").env_remove("PLIMSOLL_TOKEN").env_remove("PLIMSOLL_CA_FILE");
     command.env_remove("NO_COLOR").env_remove("CLICOLOR_FORCE").stdin(Stdio::null());
     command
 }

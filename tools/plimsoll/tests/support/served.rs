@@ -1,9 +1,10 @@
 //! A broker in a process of its own.
 
-use super::spawn;
+use super::{Run, command, finish, signal, spawn};
+use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ChildStdout};
+use std::process::{Child, ChildStdout, Stdio};
 
 /// A server on a port of its own, and what it told until it listens.
 pub(crate) fn serve(line: &str, dir: &Path) -> (Child, BufReader<ChildStdout>) {
@@ -25,4 +26,41 @@ pub(crate) fn address(told: &mut impl BufRead) -> String {
     let threshold = told["data"][0]["hard_bytes"].as_u64().unwrap();
     assert!(threshold < told["data"][0]["free_bytes"].as_u64().unwrap());
     told["url"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned()
+}
+
+/// A broker that ends with its test, also if that fails.
+pub(crate) struct Running {
+    child: Option<Child>,
+    pub(crate) urls: Vec<String>,
+}
+
+impl Running {
+    /// Its data is in `dir/data`. The flags or variables must name its addresses.
+    pub(crate) fn new(flags: &str, dir: &Path, variables: &[(&str, &str)]) -> Self {
+        let mut command = command(&format!("serve --json --data {{}}/data {flags}"), dir);
+        command.envs(variables.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let told = line(&mut BufReader::new(child.stdout.take().unwrap()));
+        let Ok(mut told) = serde_json::from_str::<serde_json::Value>(&told) else {
+            panic!("{}", finish(child).stderr)
+        };
+        Self { child: Some(child), urls: serde_json::from_value(told["urls"].take()).unwrap() }
+    }
+
+    pub(crate) fn signal(&self, which: Signal) {
+        signal(self.child.as_ref().unwrap(), which);
+    }
+
+    pub(crate) fn stop(mut self) -> Run {
+        self.signal(Signal::SIGTERM);
+        finish(self.child.take().unwrap()).exits(0)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.child {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
 }

@@ -1,0 +1,139 @@
+//! The tokens that count now. A lookup never waits for the disk.
+
+use super::{Digest, Grant, Right, Token};
+use crate::boot::Time;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// How often an open request compares its token's end with the wall clock, which may jump.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// What the requests with one token may do, until it is revoked or expires.
+#[derive(Debug)]
+pub(crate) struct Pass {
+    pub(crate) grant: Grant,
+    is_revoked: AtomicBool,
+    revoked: Notify,
+    time: Time,
+}
+
+impl Pass {
+    fn new(grant: Grant, time: &Time) -> Arc<Self> {
+        Arc::new(Self {
+            grant,
+            is_revoked: false.into(),
+            revoked: Notify::new(),
+            time: time.clone(),
+        })
+    }
+
+    fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::SeqCst);
+        self.revoked.notify_waiters();
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        !self.is_revoked.load(Ordering::SeqCst)
+            && self.grant.expires_ms.is_none_or(|end| self.time.wall_ms() < end)
+    }
+
+    /// Waits until it is not valid any more.
+    pub(crate) async fn ended(&self) {
+        loop {
+            // Before the look, so that a revocation in between is not missed.
+            let revoked = self.revoked.notified();
+            match (self.is_valid(), self.grant.expires_ms) {
+                (false, _) => return,
+                (true, None) => revoked.await,
+                (true, Some(_)) => drop(tokio::time::timeout(LOOK, revoked).await),
+            }
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Passes {
+    stored: BTreeMap<Digest, (Token, Arc<Pass>)>,
+    /// The admin token of the settings.
+    configured: Option<(Digest, Arc<Pass>)>,
+}
+
+/// See the top of the file.
+#[derive(Debug)]
+pub(crate) struct Keyring {
+    passes: Mutex<Passes>,
+    /// For everybody, until there is a token.
+    anonymous: Arc<Pass>,
+    time: Time,
+}
+
+impl Keyring {
+    pub(crate) fn new(time: Time) -> Self {
+        let anonymous = Pass::new(Grant::new([Right::Admin]), &time);
+        Self { passes: Mutex::default(), anonymous, time }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Passes> {
+        self.passes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The pass of a request without a token, unless tokens are needed.
+    pub(crate) fn anonymous(&self) -> Option<Arc<Pass>> {
+        self.anonymous.is_valid().then(|| Arc::clone(&self.anonymous))
+    }
+
+    pub(crate) fn require_tokens(&self) {
+        self.anonymous.revoke();
+    }
+
+    /// The pass of a valid token.
+    pub(crate) fn find(&self, secret: &[u8]) -> Option<Arc<Pass>> {
+        let digest = Digest::of(secret);
+        let passes = self.lock();
+        let pass = match &passes.configured {
+            Some((configured, pass)) if *configured == digest => pass,
+            _ => &passes.stored.get(&digest)?.1,
+        };
+        pass.is_valid().then(|| Arc::clone(pass))
+    }
+
+    pub(crate) fn add(&self, token: Token) {
+        let pass = Pass::new(token.grant.clone(), &self.time);
+        self.lock().stored.insert(token.sha256, (token, pass));
+        self.require_tokens();
+    }
+
+    /// Ends a token at once. It stays in the list until it is removed.
+    pub(crate) fn revoke(&self, id: &str) {
+        let token = self.tokens().into_iter().find(|token| token.sha256.id() == id);
+        let passes = self.lock();
+        if let Some((_, pass)) = token.and_then(|token| passes.stored.get(&token.sha256)) {
+            pass.revoke();
+        }
+    }
+
+    pub(crate) fn remove(&self, digest: &Digest) {
+        self.lock().stored.remove(digest);
+    }
+
+    /// Sets the admin token of the settings, and ends the one before it.
+    pub(crate) fn configure(&self, digest: Digest) {
+        let configured = &mut self.lock().configured;
+        if let Some((_, old)) = configured.take_if(|(old, _)| *old != digest) {
+            old.revoke();
+        }
+        configured
+            .get_or_insert_with(|| (digest, Pass::new(Grant::new([Right::Admin]), &self.time)));
+        self.require_tokens();
+    }
+
+    /// The stored tokens, the oldest first.
+    pub(crate) fn tokens(&self) -> Vec<Token> {
+        let mut tokens: Vec<_> = self.lock().stored.values().map(|(of, _)| of.clone()).collect();
+        tokens.sort_by_key(|token| token.created_ms);
+        tokens
+    }
+}

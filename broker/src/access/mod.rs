@@ -1,0 +1,15 @@
+//! Who may do what, for every protocol: tokens, sessions, the address of a client, failed logins. No I/O.
+
+mod address;
+mod keyring;
+mod logins;
+mod secret;
+mod sessions;
+mod token;
+
+pub use address::{Network, Proxies};
+pub(crate) use keyring::{Keyring, Pass};
+pub(crate) use logins::FailedLogins;
+pub use secret::{Digest, Secret};
+pub(crate) use sessions::Sessions;
+pub use token::{Grant, Right, Token};

@@ -1,0 +1,134 @@
+//! Changes of limits that outlast a restart, and where each limit comes from.
+
+use super::limits::patched;
+use super::{Broker, detached, in_time};
+use crate::api::{AttentionItem, Fault, Setting};
+use crate::audit::Action;
+use crate::boot::Time;
+use crate::catalogue::{Admin, AdminChange, Record};
+use crate::json;
+use plimsoll::Limits;
+use serde_json::{Map, Value, json};
+use std::sync::{Mutex, PoisonError};
+
+#[derive(Debug)]
+pub(super) struct Kept {
+    /// The limits that the broker was started with.
+    configured: Limits,
+    /// A copy of the catalogue's, which may be locked while a disk hangs.
+    patch: Mutex<Map<String, Value>>,
+    started_ms: u64,
+}
+
+impl Kept {
+    pub(super) fn new(configured: &Limits, admin: &Admin, time: &Time) -> Self {
+        let patch = admin.limits.clone().into();
+        Self { configured: configured.clone(), patch, started_ms: time.wall_ms() }
+    }
+
+    fn patch(&self) -> Value {
+        self.patch.lock().unwrap_or_else(PoisonError::into_inner).clone().into()
+    }
+
+    pub(super) fn attention(&self) -> Option<AttentionItem> {
+        let why = patched(&self.configured, &self.patch()).err()?;
+        let detail = format!("the kept limits do not fit the settings, and are not used: {why}");
+        let since_ms = self.started_ms;
+        Some(AttentionItem {
+            reason: "settings",
+            level: "ok",
+            device: None,
+            queue: None,
+            since_ms,
+            detail,
+        })
+    }
+
+    /// What is kept after this patch, and what is to be applied now. Both must give valid limits.
+    fn plan(&self, now: &Limits, patch: &Value) -> Result<(Map<String, Value>, Value), Fault> {
+        if patch.pointer("/memory/limit").is_some() {
+            return Err(Fault::Invalid("limits.memory.limit can only be set at the start".into()));
+        }
+        let mut kept = self.patch();
+        let were_unused = patched(&self.configured, &kept).is_err();
+        json::merge(&mut kept, patch);
+        patched(&self.configured, &kept)?;
+        let mut live = if were_unused { kept.clone() } else { json!({}) };
+        json::merge(&mut live, &without_nulls(patch, &json!(self.configured)));
+        patched(now, &live)?;
+        let mut kept = kept.as_object().cloned().unwrap_or_default();
+        kept.retain(|name, section| !json::leaves(name, section).is_empty());
+        Ok((kept, live))
+    }
+}
+
+/// The patch with the configured value in place of each null.
+fn without_nulls(patch: &Value, configured: &Value) -> Value {
+    match patch {
+        Value::Null => configured.clone(),
+        Value::Object(fields) => {
+            fields.iter().map(|(name, of)| (name, without_nulls(of, &configured[name]))).collect()
+        }
+        other => other.clone(),
+    }
+}
+
+impl Broker {
+    /// Changes limits by a JSON merge patch, now and for later starts. Null forgets a kept value: the configured one counts again.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field, or of storage.
+    pub async fn keep_limits(&self, patch: Value) -> Result<Limits, Fault> {
+        let broker = self.clone();
+        let work = async move {
+            let inner = &broker.inner;
+            let mut keeper = inner.keeper.lock().await;
+            inner.check_running()?;
+            let (kept, live) = inner.kept.plan(&broker.limits(), &patch)?;
+            if kept != keeper.catalogue.admin().limits {
+                let record = Record::Admin(AdminChange::Limits(kept.clone()));
+                inner.stuck.write(&inner.time, &mut keeper, &record).await?;
+                *inner.kept.patch.lock().unwrap_or_else(PoisonError::into_inner) = kept;
+            }
+            broker.apply_blocking(live).await?;
+            inner.audit.note(Action::Limits, None, &format!("kept: {patch}"));
+            Ok(broker.limits())
+        };
+        in_time(self.inner.answer_max, detached(work)).await
+    }
+
+    /// The broker starts even if they do not fit: only a running one can change them.
+    pub(super) async fn apply_kept_limits(&self) {
+        let patch = self.inner.kept.patch();
+        if patch != json!({})
+            && let Err(error) = self.apply_blocking(patch).await
+        {
+            tracing::warn!(%error, "the kept limits are not used");
+        }
+    }
+
+    async fn apply_blocking(&self, patch: Value) -> Result<(), Fault> {
+        let broker = self.clone();
+        let applied = tokio::task::spawn_blocking(move || broker.apply_limits(&patch)).await;
+        applied.map_err(|error| Fault::Unknown(error.to_string().into()))?
+    }
+
+    /// The limits that are kept, or were changed since the start.
+    pub(crate) fn changed_limits(&self) -> Vec<Setting> {
+        let (configured, kept) = (&self.inner.kept.configured, self.inner.kept.patch());
+        let (lasting, kept) = match patched(configured, &kept) {
+            Ok(lasting) => (json!(lasting), kept),
+            Err(_) => (json!(configured), json!({})),
+        };
+        let now = json!(self.limits());
+        let [now, lasting, kept] = [&now, &lasting, &kept].map(|of| json::leaves("limits", of));
+        let changed = |leaf: (String, &Value)| {
+            let source = match lasting.contains(&leaf) {
+                true => kept.iter().any(|(name, _)| *name == leaf.0).then_some("kept")?,
+                false => "live",
+            };
+            Some(Setting { name: leaf.0, value: leaf.1.clone(), source: source.to_owned() })
+        };
+        now.into_iter().filter_map(changed).collect()
+    }
+}

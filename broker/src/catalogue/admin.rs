@@ -1,0 +1,98 @@
+//! What the catalogue holds beside queues: tokens and kept limits. A broker that has never had any writes no record of this.
+
+use super::Misfit;
+use crate::access::{Digest, Token};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+/// A change of tokens or kept limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AdminChange {
+    /// A token is created. From then on tokens are needed.
+    Token(Token),
+    /// A token is revoked.
+    Revoke(Digest),
+    /// Tokens are needed, even if all are revoked.
+    NeedsTokens,
+    /// All kept limits, as a merge patch.
+    Limits(Map<String, Value>),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admin {
+    pub(crate) tokens: BTreeMap<Digest, Token>,
+    pub(crate) needs_tokens: bool,
+    pub(crate) limits: Map<String, Value>,
+}
+
+impl Admin {
+    pub(super) fn apply(&mut self, change: &AdminChange) -> Result<(), Misfit> {
+        match change {
+            AdminChange::Token(token) if self.tokens.contains_key(&token.sha256) => {
+                return Err(Misfit(format!("token {} comes twice", token.sha256.id())));
+            }
+            AdminChange::Token(token) => {
+                self.tokens.insert(token.sha256, token.clone());
+                self.needs_tokens = true;
+            }
+            AdminChange::Revoke(digest) => {
+                let missing = || Misfit(format!("there is no token {} to revoke", digest.id()));
+                self.tokens.remove(digest).ok_or_else(missing)?;
+            }
+            AdminChange::NeedsTokens => self.needs_tokens = true,
+            AdminChange::Limits(limits) => self.limits.clone_from(limits),
+        }
+        Ok(())
+    }
+
+    /// The changes that lead to this state.
+    pub(super) fn changes(&self) -> impl Iterator<Item = AdminChange> {
+        let limits = (!self.limits.is_empty()).then(|| AdminChange::Limits(self.limits.clone()));
+        let tokens = self.tokens.values().cloned().map(AdminChange::Token);
+        tokens.chain(self.needs_tokens.then_some(AdminChange::NeedsTokens)).chain(limits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{Grant, Right};
+    use crate::catalogue::{Catalogue, Format, Id, Record};
+    use plimsoll::Offset;
+
+    fn load(first: u64, records: &[Record]) -> Catalogue {
+        Catalogue::load((first..).map(Offset).zip(records.iter().map(Record::encode))).unwrap()
+    }
+
+    #[test]
+    fn changes_survive_whole_and_broken_compactions() {
+        let id = Id([1; 16]);
+        let format = Format { broker: id, shards: 1, receipt_key: id.0, directories: vec![id] };
+        let mut log = vec![Record::Format(format)];
+        assert_eq!(load(0, &log).compaction().len(), 2, "nothing that 0.1.0 cannot read");
+        let sha256 = Digest::of(b"a");
+        for (change, tokens) in [
+            (
+                AdminChange::Token(Token {
+                    sha256,
+                    created_ms: 1,
+                    grant: Grant::new([Right::Watch]),
+                }),
+                1,
+            ),
+            (AdminChange::Limits(serde_json::from_str(r#"{"pool":{"prepared":1}}"#).unwrap()), 1),
+            (AdminChange::Revoke(sha256), 0),
+        ] {
+            log.extend(load(0, &log).compaction());
+            // A crash took the end of the compaction.
+            *log.last_mut().unwrap() = Record::Admin(change);
+            let all = load(0, &log);
+            assert_eq!((all.admin.tokens.len(), all.admin.needs_tokens), (tokens, true));
+            assert_eq!(load(99, &all.compaction()), all);
+        }
+        assert!(load(0, &log).apply(&Record::Admin(AdminChange::Revoke(sha256))).is_err());
+    }
+}

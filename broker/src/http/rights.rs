@@ -1,0 +1,51 @@
+//! Which right each route needs.
+
+use super::error::{Code, Problem};
+use super::route::Endpoint;
+use crate::access::{Grant, Right};
+
+/// One of these is needed. There is no default, so that a new route does not compile without its line.
+const fn needed(endpoint: Endpoint) -> &'static [Right] {
+    use Endpoint as E;
+    use Right::{Admin, Consume, Declare, Publish, Watch};
+    const ANY: &[Right] = &[Watch, Publish, Consume, Declare];
+    match endpoint {
+        E::Index | E::Health | E::Ready | E::OpenApi | E::Session | E::LogIn | E::LogOut => ANY,
+        E::Queues | E::Show | E::Explain => ANY,
+        E::Metrics | E::Consumers | E::Node | E::Limits | E::Attention | E::Audit => &[Watch],
+        E::Dead => &[Watch, Consume, Declare],
+        E::Publish | E::PublishToQueues => &[Publish],
+        E::Peek | E::PeekDead | E::Message | E::Receive | E::Stream | E::EndStream => &[Consume],
+        E::Ack | E::AckInQueues | E::Nack | E::Reject | E::Extend => &[Consume],
+        // Programs declare their queues at each start. The handler asks for `declare` if that would change anything.
+        E::Declare => &[Declare, Publish, Consume],
+        E::Change | E::Delete | E::Purge | E::Pause | E::Resume | E::Cancel | E::Redrive => {
+            &[Declare]
+        }
+        E::SetLimits | E::Settings | E::Tokens | E::CreateToken | E::RevokeToken => &[Admin],
+    }
+}
+
+pub(super) fn check_route(grant: &Grant, endpoint: Endpoint) -> Result<(), Problem> {
+    let needed = needed(endpoint);
+    if !needed.iter().any(|right| grant.has(*right)) {
+        let names: Vec<_> = needed.iter().map(|right| right.name()).collect();
+        let why = format!("this needs a token with the right {}", names.join(" or "));
+        return Err(Problem::new(Code::Forbidden, why));
+    }
+    if matches!(endpoint, Endpoint::Node | Endpoint::Limits) && !grant.covers_all() {
+        let why = "this is about the whole broker, and needs a token without a prefix";
+        return Err(Problem::new(Code::Forbidden, why));
+    }
+    Ok(())
+}
+
+/// The answer is the same whether the queue exists or not.
+pub(super) fn check_queue(grant: &Grant, queue: &str) -> Result<(), Problem> {
+    if grant.covers(queue) {
+        return Ok(());
+    }
+    let why =
+        format!("the token covers only names that begin with {:?}, not {queue:?}", grant.prefix);
+    Err(Problem::new(Code::Forbidden, why))
+}

@@ -1,0 +1,156 @@
+//! The broker as a whole: readiness, tokens and settings.
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::transport::{Ask, Lane, Reply};
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::fmt;
+
+const TOKENS: &str = "/api/v1/tokens";
+
+/// What a token allows, and whose it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Grant {
+    /// Some of `watch`, `publish`, `consume`, `declare` and `admin`.
+    pub rights: Vec<String>,
+    /// It covers the queues whose names begin with this.
+    pub prefix: String,
+    /// A note for people.
+    pub name: Option<String>,
+    /// Whose it is.
+    pub tenant: Option<String>,
+    /// The tenant's class of service.
+    pub tier: Option<String>,
+    /// When it ends, Unix milliseconds.
+    pub expires_ms: Option<u64>,
+}
+
+impl Grant {
+    /// These rights for all queues, for ever.
+    pub fn new(rights: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { rights: rights.into_iter().map(Into::into).collect(), ..Self::default() }
+    }
+}
+
+/// A token without its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Token {
+    /// For [`Client::revoke_token`].
+    pub id: String,
+    /// Unix milliseconds.
+    pub created_ms: u64,
+    /// What it allows.
+    #[serde(flatten)]
+    pub grant: Grant,
+}
+
+/// A new token. `Debug` does not show its text.
+#[derive(Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CreatedToken {
+    /// Its text. The broker cannot show it again.
+    pub token: String,
+    /// Until now requests needed no token.
+    pub first: bool,
+    /// What the broker keeps of it.
+    #[serde(flatten)]
+    pub stored: Token,
+}
+
+impl fmt::Debug for CreatedToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CreatedToken").field("stored", &self.stored).finish_non_exhaustive()
+    }
+}
+
+/// A setting of the broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Setting {
+    /// Its path, such as `limits.disk.hard.share`.
+    pub name: String,
+    /// Null if it is not set.
+    pub value: Value,
+    /// Where the value comes from.
+    pub source: String,
+}
+
+impl Client {
+    async fn get(&self, path: &str) -> Result<Reply, Error> {
+        self.ask(Ask::new(Lane::Other, Method::GET, path.to_owned(), "")).await
+    }
+
+    /// Asks whether the broker takes work. This needs no token.
+    ///
+    /// # Errors
+    /// It cannot be reached, or is starting or stopping.
+    pub async fn ready(&self) -> Result<(), Error> {
+        let reply = self.get("/readyz").await?;
+        if reply.body == "ready\n" { Ok(()) } else { Err(reply.unexpected()) }
+    }
+
+    /// Levels, space, memory and counters: the JSON of `GET /api/v1/node`.
+    ///
+    /// # Errors
+    /// The broker does not answer, or the token lacks the right `watch`.
+    pub async fn node(&self) -> Result<Value, Error> {
+        self.get("/api/v1/node").await?.read()
+    }
+
+    /// The limits in force, as a settings file has them.
+    ///
+    /// # Errors
+    /// As [`Client::node`].
+    pub async fn limits(&self) -> Result<Value, Error> {
+        self.get("/api/v1/limits").await?.read()
+    }
+
+    /// Each setting with its source.
+    ///
+    /// # Errors
+    /// The broker does not answer, or the token lacks the right `admin`.
+    pub async fn settings(&self) -> Result<Vec<Setting>, Error> {
+        #[derive(Deserialize)]
+        struct All {
+            settings: Vec<Setting>,
+        }
+        Ok(self.get("/api/v1/settings").await?.read::<All>()?.settings)
+    }
+
+    /// All tokens, the oldest first.
+    ///
+    /// # Errors
+    /// As [`Client::settings`].
+    pub async fn tokens(&self) -> Result<Vec<Token>, Error> {
+        #[derive(Deserialize)]
+        struct All {
+            tokens: Vec<Token>,
+        }
+        Ok(self.get(TOKENS).await?.read::<All>()?.tokens)
+    }
+
+    /// Creates a token. After the first one, which needs the right `admin`, every client needs a token.
+    ///
+    /// # Errors
+    /// As [`Client::settings`], or the grant is invalid.
+    pub async fn create_token(&self, grant: &Grant) -> Result<CreatedToken, Error> {
+        let body = json!(grant).to_string();
+        self.ask(Ask::new(Lane::Other, Method::POST, TOKENS.to_owned(), body)).await?.read()
+    }
+
+    /// Revokes the token with this id.
+    ///
+    /// # Errors
+    /// As [`Client::settings`], or there is no such token.
+    pub async fn revoke_token(&self, id: &str) -> Result<Token, Error> {
+        // The text of a token must not get into a URL by mistake.
+        if id.len() != 16 || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return Err(Error::invalid(&"expected the id of a token: 16 hexadecimal digits"));
+        }
+        self.ask(Ask::new(Lane::Other, Method::DELETE, format!("{TOKENS}/{id}"), "")).await?.read()
+    }
+}

@@ -1,0 +1,154 @@
+//! Connections with TLS or without, and which certificates are trusted.
+
+use super::{CONNECT, Wire};
+use crate::error::{Advice, Error};
+use http::Uri;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
+use std::fmt::Debug;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsConnector, rustls};
+use tower_service::Service;
+
+/// The PEM files of a client.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TlsFiles {
+    /// In place of the system's roots.
+    pub(crate) ca: Option<PathBuf>,
+    /// Its own certificate and key.
+    pub(crate) identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// All items of a file; at least one.
+fn read<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
+    let why = match T::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(items) if !items.is_empty() => return Ok(items),
+        Err(pem::Error::Io(error)) => error.to_string(),
+        _ => format!("it holds no {what} in PEM format"),
+    };
+    Err(Error::new(Advice::Fix, format!("cannot read {}: {why}", path.display())))
+}
+
+impl TlsFiles {
+    pub(super) fn load(&self) -> Result<ClientConfig, Error> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match &self.ca {
+            Some(path) => read::<CertificateDer<'_>>(path, "certificate")?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        #[allow(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but is small and quick to build"
+        )]
+        let provider = rustls::crypto::ring::default_provider();
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| Error::invalid(&error))?
+            .with_root_certificates(roots);
+        let Some((cert, key)) = &self.identity else { return Ok(config.with_no_client_auth()) };
+        let key: PrivateKeyDer<'_> = read(key, "unencrypted private key")?.swap_remove(0);
+        let config = config.with_client_auth_cert(read(cert, "certificate")?, key);
+        config.map_err(|error| Error::invalid(&error).within(cert.display()))
+    }
+}
+
+/// The bytes of a connection.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
+    fn socket(&self) -> &TcpStream;
+}
+
+impl Stream for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Stream for TlsStream<TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+type Failed = Box<dyn std::error::Error + Send + Sync>;
+
+/// Makes connections for one protocol.
+#[derive(Clone, Debug)]
+pub(super) struct Connector {
+    tcp: HttpConnector,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Connector {
+    pub(super) fn new(mut tls: Option<ClientConfig>, wire: Wire) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT));
+        tcp.enforce_http(false);
+        if let Some(tls) = &mut tls {
+            tls.alpn_protocols = vec![if wire == Wire::H2 { "h2" } else { "http/1.1" }.into()];
+        }
+        Self { tcp, tls: tls.map(Arc::new) }
+    }
+
+    pub(super) async fn connect(mut self, uri: Uri) -> Result<Box<dyn Stream>, Failed> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let socket = self.tcp.call(uri).await?.into_inner();
+        let Some(tls) = self.tls else { return Ok(Box::new(socket)) };
+        let handshake = TlsConnector::from(tls).connect(ServerName::try_from(host)?, socket);
+        let stream = tokio::time::timeout(CONNECT, Box::pin(handshake)).await;
+        Ok(Box::new(stream.map_err(|_| "the TLS handshake takes too long")??))
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Stream>>;
+    type Error = Failed;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Failed>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failed>> {
+        self.tcp.poll_ready(cx).map_err(Into::into)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connecting = self.clone().connect(uri);
+        Box::pin(async move { connecting.await.map(TokioIo::new) })
+    }
+}
+
+/// What helps after a handshake that would fail again in the same way.
+pub(super) fn remedy(error: &dyn std::error::Error) -> Option<&'static str> {
+    use rustls::AlertDescription::NoApplicationProtocol;
+    use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
+    Some(match error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref()? {
+        InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "name a CA file that holds the certificate's issuer"
+        }
+        InvalidCertificate(CertificateError::Other(_)) => {
+            "a self-signed certificate needs basicConstraints=CA:FALSE"
+        }
+        // It may be renewed in a moment, and subscriptions should outlast that.
+        InvalidCertificate(
+            CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
+        ) => return None,
+        InvalidCertificate(_) => "the certificate must name the host of the URL",
+        InvalidMessage(_) => "for a port without TLS use http://",
+        AlertReceived(NoApplicationProtocol) => super::USE_HTTP1,
+        _ => return None,
+    })
+}

@@ -1,0 +1,30 @@
+//! `plimsoll ready`: a health check that needs no other program.
+
+use crate::failure::{Exit, Failure};
+use crate::remote::{self, Remote};
+use crate::{duration, output};
+use clap::Args;
+use std::time::Duration;
+
+/// Ask whether a broker takes work, for health checks
+///
+/// Exit code 0 if it does; 3 if it cannot be reached, or is starting or stopping. It needs no token.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  plimsoll ready --url http://127.0.0.1:8080")]
+pub(crate) struct Ready {
+    /// How long to wait for the response
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration::within("1ms", "30s"))]
+    timeout: Duration,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl Ready {
+    pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        let late = |_| Failure::new(Exit::Io, format!("no response within {:?}", self.timeout));
+        remote::run(self.remote.client().http1(), async |client| {
+            Ok(tokio::time::timeout(self.timeout, client.ready()).await.map_err(late)??)
+        })?;
+        output::line(if as_json { r#"{"ready":true}"# } else { "ready" })
+    }
+}

@@ -1,0 +1,67 @@
+//! The options of commands that speak to a running broker.
+
+use crate::failure::Failure;
+use clap::Args;
+use plimsoll_client::{Client, ClientBuilder};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+pub(crate) struct Remote {
+    /// The URL of the broker [default: http://127.0.0.1:7272]
+    #[arg(long, global = true, value_name = "URL", env = "PLIMSOLL_URL", hide_env_values = true)]
+    url: Option<String>,
+    /// The access token. Prefer the variable: other users can see a command line [env: PLIMSOLL_TOKEN]
+    #[arg(long, global = true)]
+    token: Option<String>,
+    /// Trust the certificates in this PEM file instead of the system's [env: PLIMSOLL_CA_FILE]
+    #[arg(long, global = true, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// A PEM file with a certificate, for a broker that asks for one
+    #[arg(long, global = true, value_name = "FILE")]
+    client_cert: Option<PathBuf>,
+    /// Its key, if that is in another file
+    #[arg(long, global = true, value_name = "FILE")]
+    client_key: Option<PathBuf>,
+    /// Speak HTTP/1.1, for proxies and port forwarders that do not know HTTP/2
+    #[arg(long, global = true)]
+    http1: bool,
+}
+
+impl Remote {
+    /// The URL, if one is given.
+    pub(crate) fn url(&self) -> Option<&str> {
+        self.url.as_deref().filter(|url| !url.is_empty())
+    }
+
+    pub(crate) fn client(&self) -> ClientBuilder {
+        let mut client = Client::builder(self.url().unwrap_or("http://127.0.0.1:7272")).env();
+        if let Some(token) = &self.token {
+            client = client.token(token);
+        }
+        if let Some(path) = &self.ca_file {
+            client = client.ca_file(path);
+        }
+        if let Some(cert) = &self.client_cert {
+            client = client.client_certificate(cert, self.client_key.as_ref().unwrap_or(cert));
+        }
+        if self.http1 { client.http1() } else { client }
+    }
+}
+
+/// Does some work with a client.
+pub(crate) fn run<T>(
+    client: ClientBuilder,
+    work: impl AsyncFnOnce(&Client) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let client = client.build()?;
+    // Connections have a thread of their own: they are kept while the command waits for its input.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::io("start", "threads", &error))?;
+    let result = runtime.block_on(work(&client));
+    runtime.shutdown_timeout(Duration::ZERO);
+    result
+}

@@ -1,0 +1,115 @@
+//! Gathers the settings of a broker: from its file, then the environment, then flags.
+
+use super::broker::{self, BrokerSettings, DATA, address};
+use super::layers::{Layers, Source};
+use super::{SECTIONS, SettingsFile, is_near};
+use crate::failure::Failure;
+use crate::output;
+use clap::Args;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+const DEFAULT_FILE: &str = "/etc/plimsoll/plimsoll.toml";
+
+// The defaults are only told here: a value from clap would hide the file and the environment.
+#[derive(Args, Debug, Default, PartialEq)]
+pub(crate) struct BrokerFlags {
+    /// A data directory, one for each device. Always name all of them [default: ./plimsoll-data]
+    #[arg(long, value_name = "DIR")]
+    data: Vec<PathBuf>,
+    /// An address and port to listen on, once for each; port 0 takes any free port [default: 127.0.0.1:7272]
+    #[arg(long, value_name = "ADDR", value_parser = address)]
+    listen: Vec<SocketAddr>,
+    /// Speak TLS on all addresses, with the certificate in this PEM file
+    #[arg(long, value_name = "FILE")]
+    tls_cert: Option<String>,
+    /// The PEM file with its key
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<String>,
+    /// Allow addresses beyond loopback without TLS. Whoever can read the network can then read tokens and messages
+    #[arg(long)]
+    plain: bool,
+    /// Accept the token in this file, with the right admin
+    #[arg(long, value_name = "FILE")]
+    admin_token_file: Option<String>,
+    /// How many threads handle requests. One is the quickest, until it keeps a whole processor busy [default: 1]
+    #[arg(long, value_name = "N")]
+    threads: Option<u16>,
+    /// Set any setting, such as broker.payload_max=512KiB
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    set: Vec<(String, String)>,
+    /// Read settings from this file: TOML, or JSON if its name ends in .json. The default is /etc/plimsoll/plimsoll.toml, if it exists
+    #[arg(long, value_name = "FILE")]
+    settings: Option<PathBuf>,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+impl BrokerFlags {
+    pub(crate) fn read(&self) -> Result<BrokerSettings, Failure> {
+        let mut layers = Layers::default();
+        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
+        if let Some(path) = self.settings.clone().or_else(default) {
+            read_file(path, &mut layers)?;
+        }
+        for (name, value) in std::env::vars_os() {
+            layers.set_variable(&name.to_string_lossy(), &value.to_string_lossy());
+        }
+        self.put(&mut layers);
+        let mut settings = broker::take(layers)?;
+        if !self.data.is_empty() {
+            // As they are: a path need not be UTF-8.
+            settings.broker.data.clone_from(&self.data);
+        }
+        Ok(settings)
+    }
+
+    fn put(&self, layers: &mut Layers) {
+        if !self.listen.is_empty() {
+            layers.keep_listeners(self.listen.len());
+        }
+        for (path, text) in &self.set {
+            layers.set(path, &json!(text), &Source::Flag("--set"));
+        }
+        let listeners = layers.listeners().max(self.listen.len());
+        let mut set = |flag, path: &str, value: Value| {
+            if !value.is_null() {
+                layers.set(path, &value, &Source::Flag(flag));
+            }
+        };
+        let data: Vec<_> = self.data.iter().map(|dir| dir.to_string_lossy()).collect();
+        set("--data", DATA, json!((!data.is_empty()).then_some(data)));
+        set("--threads", "broker.threads", json!(self.threads));
+        set("--admin-token-file", "access.admin_token_file", json!(self.admin_token_file));
+        for at in 0..listeners {
+            set("--listen", &format!("listen.{at}.address"), json!(self.listen.get(at)));
+            set("--tls-cert", &format!("listen.{at}.tls.cert"), json!(self.tls_cert));
+            set("--tls-key", &format!("listen.{at}.tls.key"), json!(self.tls_key));
+            set("--plain", &format!("listen.{at}.plain"), json!(self.plain.then_some(true)));
+        }
+    }
+}
+
+fn read_file(path: PathBuf, layers: &mut Layers) -> Result<(), Failure> {
+    let (_, sections) = SettingsFile { path: Some(path.clone()) }.sections()?;
+    // 0.1.0 passes over other sections, so a file that has one still works.
+    for name in &sections.others {
+        let near = SECTIONS.iter().find(|section| is_near(name, section));
+        let hint =
+            near.map_or("it is ignored".to_owned(), |near| format!("did you mean `{near}`?"));
+        output::note(format_args!(
+            "{}: {}: no such section; {hint}",
+            path.display(),
+            name.escape_debug()
+        ));
+    }
+    let source = Source::File(path);
+    for (name, value) in sections.all.iter().filter(|(name, _)| !sections.others.contains(name)) {
+        layers.set(name, value, &source);
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! `plimsoll settings`: each value with its source.
+
+use super::BrokerFlags;
+use crate::failure::Failure;
+use crate::output;
+use crate::remote::{self, Remote};
+use crate::table::{self, Cell, Lean};
+use clap::Args;
+use plimsoll_broker::api::Setting;
+use serde_json::{Value, json};
+
+/// Show each setting of a broker, and where it comes from
+///
+/// With --url or PLIMSOLL_URL it asks the running broker, which also knows kept and live changes. Without them, or with any
+/// flag of `plimsoll serve`, it checks and shows what a start would take from the file, the environment and those flags.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  plimsoll settings --settings plimsoll.toml
+  plimsoll settings --url http://127.0.0.1:7272")]
+pub(crate) struct ShowSettings {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(flatten)]
+    flags: BrokerFlags,
+}
+
+impl ShowSettings {
+    pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        let settings = if self.remote.url().is_some() && self.flags == BrokerFlags::default() {
+            let all = remote::run(self.remote.client(), async |of| Ok(of.settings().await?))?;
+            all.into_iter()
+                .map(|of| Setting { name: of.name, value: of.value, source: of.source })
+                .collect()
+        } else {
+            self.flags.read()?.shown
+        };
+        if as_json {
+            return output::line(json!({ "settings": settings }));
+        }
+        let row = |Setting { name, value, source }| {
+            let value = match value {
+                Value::Null => "-".to_owned(),
+                Value::String(text) => text.escape_debug().to_string(),
+                other => other.to_string(),
+            };
+            [name, value, source.escape_debug().to_string()].map(Cell::new).to_vec()
+        };
+        let rows: Vec<_> = settings.into_iter().map(row).collect();
+        let columns = ["SETTING", "VALUE", "SOURCE"].map(|title| (title, Lean::Left));
+        table::lines(&columns, &rows).iter().try_for_each(output::line)
+    }
+}
