@@ -1,6 +1,7 @@
 //! The command line.
 
 use crate::rows::{Clients, ROWS, Row};
+use crate::systems::Access;
 use clap::Parser;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -13,6 +14,9 @@ pub(crate) struct Options {
     /// A build of the server; repeat it to compare builds. [default: plimsoll on the PATH]
     #[arg(long, value_name = "[LABEL=]PATH", value_parser = build)]
     pub(crate) plimsoll: Vec<Build>,
+    /// Measures each build in each of these ways.
+    #[arg(long, value_delimiter = ',', default_value = "open")]
+    pub(crate) access: Vec<Access>,
     /// Only these rows.
     #[arg(long, value_delimiter = ',', value_name = "ROW", value_parser = ROWS.map(|row| row.id))]
     only: Vec<String>,

@@ -163,7 +163,7 @@ async fn part(
 pub(crate) async fn all(options: &Options) -> Result<Results> {
     let dir =
         options.dir.canonicalize().with_context(|| format!("--dir {}", options.dir.display()))?;
-    let (found, missing) = systems::choose(&options.plimsoll, &options.systems)?;
+    let (found, missing) = systems::choose(&options.plimsoll, &options.access, &options.systems)?;
     for why in &missing {
         eprintln!("left out: {why}");
     }

@@ -10,6 +10,7 @@ mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
 
+pub(crate) use self::plimsoll::Access;
 use crate::options::Build;
 use crate::rows::PREFETCH;
 use crate::server::{self, Server};
@@ -106,7 +107,11 @@ pub(crate) struct Found {
 }
 
 /// The systems that are asked for and there, and why the others are missing.
-pub(crate) fn choose(builds: &[Build], only: &[String]) -> Result<(Vec<Found>, Vec<String>)> {
+pub(crate) fn choose(
+    builds: &[Build],
+    access: &[Access],
+    only: &[String],
+) -> Result<(Vec<Found>, Vec<String>)> {
     let mut names = PEERS.to_vec();
     for Build { label, .. } in builds {
         ensure!(!names.contains(&&**label), "two systems are called {label}; use LABEL=PATH");
@@ -127,12 +132,19 @@ pub(crate) fn choose(builds: &[Build], only: &[String]) -> Result<(Vec<Found>, V
         Err(why) => missing.push(format!("{name}: {why:#}")),
     };
     if builds.is_empty() && wanted("plimsoll") {
-        add("plimsoll", server::find("plimsoll").map(plimsoll::at));
+        for &way in access {
+            add(
+                &way.label("plimsoll"),
+                server::find("plimsoll").and_then(|path| plimsoll::at(path, way)),
+            );
+        }
     }
     for Build { label, path } in builds.iter().filter(|of| wanted("plimsoll") || wanted(&of.label))
     {
         let path = path.canonicalize().with_context(|| format!("--plimsoll {}", path.display()))?;
-        add(label, Ok(plimsoll::at(path)));
+        for &way in access {
+            add(&way.label(label), plimsoll::at(path.clone(), way));
+        }
     }
     for name in PEERS.into_iter().filter(|name| wanted(name)) {
         add(name, find_peer(name));
@@ -155,7 +167,7 @@ mod tests {
     fn builds_are_chosen_by_label_or_together() {
         let count = |labels: [&str; 2], only: &str| {
             let builds = labels.map(|label| Build { label: label.into(), path: ".".into() });
-            choose(&builds, &[only.into()]).ok().map(|(found, _)| found.len())
+            choose(&builds, &[Access::Open], &[only.into()]).ok().map(|(found, _)| found.len())
         };
         assert_eq!(count(["old", "new"], "plimsoll"), Some(2));
         assert_eq!(count(["old", "new"], "new"), Some(1));

@@ -2,34 +2,89 @@
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
 use crate::rows::PREFETCH;
-use crate::server::Server;
-use anyhow::Result;
+use crate::server::{Server, find};
+use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use plimsoll_client::{Delivery, Message, Queue, QueueSettings, Subscription};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
+use tempfile::TempDir;
 
-struct Plimsoll(PathBuf);
+/// Only this run's server on loopback takes it. It has the length of a real one.
+const TOKEN: &str = "a-token-for-measurements-0123456789-0123456789-0";
 
-pub(super) fn at(program: PathBuf) -> Box<dyn System> {
-    Box::new(Plimsoll(program))
+/// How clients reach the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Access {
+    /// Without a token or TLS.
+    Open,
+    /// With a token.
+    Token,
+    /// With a token, over TLS.
+    Tls,
+}
+
+impl Access {
+    pub(super) fn label(self, build: &str) -> String {
+        match self {
+            Self::Open => build.to_owned(),
+            Self::Token => format!("{build}+token"),
+            Self::Tls => format!("{build}+tls"),
+        }
+    }
+}
+
+struct Plimsoll {
+    program: PathBuf,
+    access: Access,
+    /// Holds `token`, `cert` and `key`.
+    secrets: TempDir,
+}
+
+pub(super) fn at(program: PathBuf, access: Access) -> Result<Box<dyn System>> {
+    let secrets = TempDir::new()?;
+    std::fs::write(secrets.path().join("token"), TOKEN)?;
+    if access == Access::Tls {
+        let line = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench -keyout key -out cert \
+                    -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+        let made =
+            Command::new(find("openssl")?).args(line.split(' ')).current_dir(&secrets).output()?;
+        ensure!(made.status.success(), "openssl: {}", String::from_utf8_lossy(&made.stderr));
+    }
+    Ok(Box::new(Plimsoll { program, access, secrets }))
 }
 
 #[async_trait]
 impl System for Plimsoll {
     async fn start(&self, server: &mut Server) -> Result<()> {
         let address = format!("127.0.0.1:{}", server.port);
-        server.spawn(server.command(&self.0).args(["serve", "--listen", &address]))
+        let (mut command, file) =
+            (server.command(&self.program), |name| self.secrets.path().join(name));
+        command.args(["serve", "--listen", &address]);
+        if self.access != Access::Open {
+            command.arg("--admin-token-file").arg(file("token"));
+        }
+        if self.access == Access::Tls {
+            command.arg("--tls-cert").arg(file("cert")).arg("--tls-key").arg(file("key"));
+        }
+        server.spawn(&mut command)
     }
 
     fn version(&self, _: &Server) -> Result<String> {
-        version_of(&self.0)
+        version_of(&self.program)
     }
 
     async fn connect(&self, port: u16, _: usize) -> Result<Arc<dyn Client>> {
-        let client = plimsoll_client::Client::new(format!("http://127.0.0.1:{port}"))?;
+        let by = |scheme| plimsoll_client::Client::builder(format!("{scheme}://127.0.0.1:{port}"));
+        let client = match self.access {
+            Access::Open => by("http"),
+            Access::Token => by("http").token(TOKEN),
+            Access::Tls => by("https").token(TOKEN).ca_file(self.secrets.path().join("cert")),
+        };
+        let client = client.build()?;
         client.queues().await?;
         Ok(Arc::new(client))
     }
