@@ -14,8 +14,7 @@ const OVERLAPS_MIN: u64 = 16;
 /// When publishes go to the log of their queue's shard, where many queues share a sync.
 ///
 /// Versions that do not know this setting refuse a data directory in which that has happened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ShardLog {
     /// While several queues of the shard get small publishes at the same time.
     #[default]
