@@ -391,3 +391,20 @@ async fn an_idle_runtime_that_used_the_client_holds_up_no_other() {
     timeout(SOON, delivery.ack()).await.unwrap().unwrap();
     side.shutdown_background();
 }
+
+/// Those that found no place on the one connection got nothing until the wait of another was over.
+#[tokio::test(flavor = "multi_thread")]
+async fn hundreds_of_idle_subscriptions_keep_no_other_waiting() {
+    let served = Served::new().await;
+    let client = served.client();
+    let (idle, busy) = (client.queue("idle"), client.queue("busy"));
+    for queue in [&idle, &busy] {
+        queue.declare(&QueueSettings::default()).await.unwrap();
+    }
+    // A credit of 1 polls, and one of 2 streams.
+    let _idle: Vec<_> = (0..400).map(|nth| idle.subscribe().credit(1 + nth % 2).start()).collect();
+    sleep(Duration::from_millis(500)).await;
+    let mut last = busy.subscribe().start();
+    busy.publish("hello").await.unwrap();
+    timeout(SOON, last.next()).await.unwrap().unwrap().unwrap();
+}

@@ -146,7 +146,7 @@ impl Feed {
             let fed = if let Some(delivery) = self.early.pop_front() {
                 self.give(delivery, first, None);
                 Ok(())
-            } else if let Some(_place) = self.place_for_stream().await {
+            } else if self.may_stream().await {
                 drop(first);
                 self.stream().await
             } else {
@@ -176,11 +176,11 @@ impl Feed {
 
     /// A new stream gets all the credit, so none may be in use besides the caller's one. With a credit of 1 there is no stream: a program
     /// that takes one message and ends would have leased the next one with its ack.
-    async fn place_for_stream(&self) -> Option<OwnedSemaphorePermit> {
+    async fn may_stream(&self) -> bool {
         let suits = (2..=CREDIT_MAX).contains(&self.credit)
             && self.free.available_permits() + 1 == self.credit
             && Instant::now() >= self.streams_from;
-        if suits { self.queue.client.transport().place_for_stream().await } else { None }
+        suits && self.queue.client.transport().may_stream().await
     }
 
     fn give(&self, delivery: Delivery, permit: OwnedSemaphorePermit, link: Option<Arc<Link>>) {

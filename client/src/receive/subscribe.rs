@@ -72,7 +72,7 @@ impl Subscribe {
 /// [`waits_for`](Self::waits_for) says what it is meanwhile. What does not end by itself, such as a queue that is not
 /// there, comes as an error, and is the last item.
 ///
-/// On HTTP/2 a client has at most 100 streams, and 128 receives that wait at once; more subscriptions take turns.
+/// On HTTP/2 a client opens a connection for every 100 subscriptions.
 #[derive(Debug)]
 pub struct Subscription {
     deliveries: mpsc::UnboundedReceiver<Delivered>,

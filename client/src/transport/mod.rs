@@ -10,6 +10,7 @@ mod direct;
 pub(crate) mod frames;
 mod http1;
 mod open;
+mod spread;
 mod tls;
 mod url;
 
@@ -27,12 +28,13 @@ use hyper_util::client::legacy::connect::Connect;
 use hyper_util::client::legacy::{self, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use open::Source;
+use spread::Spread;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tls::Connector;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 /// No answer is longer than a receive of 1 MiB of payloads and their headers, as JSON.
@@ -44,8 +46,6 @@ const IDLE: Duration = Duration::from_secs(30);
 const PING: Duration = Duration::from_secs(10);
 /// Publishes at once over HTTP/1.1, where each takes a connection.
 const H1_PUBLISHES: usize = 64;
-/// Streams of deliveries at once. They never make room for others, and a connection takes 128 requests, through some proxies 100.
-const STREAMS: usize = 100;
 const USE_HTTP1: &str = "for a proxy that knows only HTTP/1.1 use the option http1";
 /// The media type of lines of JSON.
 pub(crate) const LINES: &str = "application/x-ndjson";
@@ -96,13 +96,12 @@ pub(crate) struct Transport {
     /// The value of `Authorization`.
     token: Option<HeaderValue>,
     publish: Pool,
-    receive: Pool,
-    stream: Pool,
+    receive: Spread,
+    stream: Spread,
     settle: Pool,
     other: Pool,
     /// Bounds connections for publishes; none on HTTP/2.
     places: Option<Arc<Semaphore>>,
-    streams: Arc<Semaphore>,
     direct: Option<Arc<direct::Pool>>,
     /// A response came, so the protocol is understood.
     is_understood: AtomicBool,
@@ -135,7 +134,7 @@ impl Transport {
     where
         C: Connect + Clone + Send + Sync + 'static,
     {
-        let pool = || -> Pool {
+        let pool = move || -> Pool {
             let mut builder = legacy::Client::builder(TokioExecutor::new());
             builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
             if wire == Wire::H2 {
@@ -146,8 +145,8 @@ impl Transport {
             Arc::new(move |request| client.request(request))
         };
         let places = (wire == Wire::H1).then(|| Arc::new(Semaphore::new(H1_PUBLISHES)));
-        let streams = Arc::new(Semaphore::new(if wire == Wire::H2 { STREAMS } else { 0 }));
-        let [publish, receive, stream, settle, other] = std::array::from_fn(|_| pool());
+        let [publish, settle, other] = std::array::from_fn(|_| pool());
+        let (receive, stream) = (Spread::new(pool.clone()), Spread::new(pool));
         let (base, is_understood) = (url::base(url)?.into(), AtomicBool::new(false));
         Ok(Self {
             base,
@@ -157,7 +156,6 @@ impl Transport {
             settle,
             other,
             places,
-            streams,
             token: None,
             direct: None,
             is_understood,
@@ -181,12 +179,12 @@ impl Transport {
         Error::new(Advice::Unknown, said)
     }
 
-    /// The right to open one more stream of deliveries.
-    pub(crate) async fn place_for_stream(&self) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.streams).try_acquire_owned().ok()?;
+    /// Whether deliveries may come over a stream.
+    pub(crate) async fn may_stream(&self) -> bool {
         match &self.direct {
-            Some(pool) => pool.find_out().await.then_some(place),
-            None => Some(place),
+            _ if self.places.is_some() => false,
+            Some(pool) => pool.find_out().await,
+            None => true,
         }
     }
 
@@ -264,12 +262,13 @@ impl Transport {
             request = request.header(header::IF_MATCH, format!("\"{revision}\""));
         }
         let request = request.body(body).map_err(|error| wrong(&error))?;
-        let pool = match ask.lane {
-            Lane::Publish => &self.publish,
-            Lane::Receive => &self.receive,
-            Lane::Stream => &self.stream,
-            Lane::Settle => &self.settle,
-            Lane::Other => &self.other,
+        let spread = |(pool, place)| (pool, Some(place));
+        let (pool, place) = match ask.lane {
+            Lane::Publish => (Arc::clone(&self.publish), place),
+            Lane::Receive => spread(self.receive.take()),
+            Lane::Stream => spread(self.stream.take()),
+            Lane::Settle => (Arc::clone(&self.settle), None),
+            Lane::Other => (Arc::clone(&self.other), None),
         };
         let response = pool(request).await.map_err(|error| {
             match (error.is_connect(), tls::remedy(&error)) {
