@@ -6,6 +6,7 @@
 mod answer;
 mod backend;
 mod body;
+mod coalesce;
 mod common;
 mod condition;
 #[cfg_attr(

@@ -2,6 +2,7 @@
 
 use super::answer::AnswerBody;
 use super::backend::Backend;
+use super::coalesce::Coalescing;
 use super::common::Common;
 use super::front::Entry;
 use super::host::Hosts;
@@ -361,7 +362,7 @@ async fn serve<B: Backend>(
         () = entry.common.stopped() => return,
     };
     let socket = match opened.unwrap_or_else(|late| Err(late.into())) {
-        Ok(socket) => TokioIo::new(socket),
+        Ok(socket) => Coalescing::new(socket, Arc::clone(peer)),
         Err(error) => {
             tracing::debug!(%error, client = %link.remote, "a TLS handshake failed");
             return;
@@ -376,7 +377,7 @@ async fn serve<B: Backend>(
             answer.body_mut().goes_to(stream).map(|()| answer)
         }
     });
-    let mut connection = pin!(builder.serve_connection(socket, service));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket.clone()), service));
     let mut tick = interval(timers.tick());
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stopped = pin!(entry.common.stopped());
@@ -385,7 +386,7 @@ async fn serve<B: Backend>(
     loop {
         tokio::select! {
             biased;
-            ended = connection.as_mut() => {
+            ended = socket.drive(connection.as_mut()) => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");
                 }

@@ -95,6 +95,12 @@ impl Peer {
         Running(Arc::clone(self))
     }
 
+    /// Several requests are worked on at once, which only HTTP/2 allows.
+    pub(super) fn has_many_requests(&self) -> bool {
+        let state = self.lock();
+        state.multiplexed && state.running > 1
+    }
+
     /// Bytes came.
     pub(super) fn bytes_came(&self) {
         let mut state = self.lock();

@@ -80,7 +80,9 @@ impl Owner {
                 looks.push((*band, lane.keys.next.max(range.cursor())));
             }
         }
-        self.read_promoted(queue, places, looks);
+        if !places.is_empty() || !looks.is_empty() {
+            self.read_promoted(queue, places, looks);
+        }
     }
 
     /// The same for the oldest messages of a band, whosoever turn it is: they are to make room.
