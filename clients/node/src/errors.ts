@@ -1,0 +1,34 @@
+// The errors of this package.
+
+/** A request failed. */
+export class PlimsollError extends Error {
+  override name = 'PlimsollError'
+  /** The broker's code, or CONNECTION_FAILED, TLS_FAILED or UNEXPECTED_RESPONSE. */
+  readonly code: string
+  /** The HTTP status, if there was a response. */
+  readonly status?: number
+  /** Whether one of the tries may have taken effect. */
+  outcomeUnknown = false
+  /** The idempotency key of a failed publish. Use it to publish the message again. */
+  key?: string
+  retryAfterMs?: number
+  requestId?: string
+  details: Record<string, unknown> = {}
+
+  constructor(code: string, message: string, status?: number) {
+    super(message)
+    this.code = code
+    this.status = status
+  }
+}
+
+/** A handler throws this to make its message dead at once, without further attempts. */
+export class Reject extends Error {
+  override name = 'Reject'
+}
+
+/** JavaScript checks no names, and a misspelt option would silently have its default. */
+export function refuseUnknown(options: object): void {
+  const [name] = Object.keys(options)
+  if (name !== undefined) throw new TypeError(`unknown option ${JSON.stringify(name)}`)
+}

@@ -1,0 +1,67 @@
+// A message as a handler gets it.
+
+/** Where and why a message died before it came to a dead-letter queue. */
+export interface DeadLetter {
+  queue: string
+  id: string
+  reason: string
+  attempts: number
+  error: string | null
+}
+
+/** One delivery of a message. */
+export interface Message {
+  id: string
+  payload: Uint8Array
+  /** The number of deliveries, including this one. */
+  attempts: number
+  headers: Record<string, string>
+  contentType: string | null
+  correlationId: string | null
+  priority: number
+  fairnessKey: string | null
+  publishedMs: number
+  deadLetter: DeadLetter | null
+  /** Aborted when the lease is no longer extended. Another worker may get the message. */
+  leaseLost: AbortSignal
+  /** Decodes the payload as UTF-8. */
+  text(): string
+  /** Parses the payload as JSON. */
+  json(): unknown
+}
+
+/** A message as the broker sends it. */
+export type Delivery = ({ payload: string } | { payload_base64: string }) & {
+  id: string
+  receipt: string
+  lease_ms: number
+  attempts: number
+  headers: Record<string, string>
+  content_type: string | null
+  correlation_id: string | null
+  priority: number
+  fairness_key?: string
+  published_ms: number
+  dead_letter?: DeadLetter
+}
+
+const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+
+export function readMessage(delivery: Delivery, leaseLost: AbortSignal): Message {
+  const payload = 'payload' in delivery ? Buffer.from(delivery.payload) : Buffer.from(delivery.payload_base64, 'base64')
+  return {
+    id: delivery.id,
+    payload,
+    attempts: delivery.attempts,
+    headers: delivery.headers,
+    contentType: delivery.content_type,
+    correlationId: delivery.correlation_id,
+    priority: delivery.priority,
+    fairnessKey: delivery.fairness_key ?? null,
+    publishedMs: delivery.published_ms,
+    deadLetter: delivery.dead_letter ?? null,
+    leaseLost,
+    text: () => utf8.decode(payload),
+    json: () => JSON.parse(utf8.decode(payload)),
+  }
+}

@@ -1,0 +1,59 @@
+"""A message as a handler gets it."""
+
+import base64
+import json
+import threading
+from dataclasses import dataclass, field
+from typing import Any, TypedDict
+
+
+class DeadLetter(TypedDict):
+    """Where and why a message died before it came to a dead-letter queue."""
+
+    queue: str
+    id: str
+    reason: str
+    attempts: int
+    error: str | None
+
+
+@dataclass(frozen=True)
+class Message:
+    """One delivery of a message. Most fields have defaults, so that you can make one to test a handler."""
+
+    id: str
+    payload: bytes
+    attempts: int = 1
+    """The number of deliveries, including this one."""
+    headers: dict[str, str] = field(default_factory=dict)
+    content_type: str | None = None
+    correlation_id: str | None = None
+    priority: int = 4
+    fairness_key: str | None = None
+    published_ms: int = 0
+    dead_letter: DeadLetter | None = None
+    lease_lost: threading.Event = field(default_factory=threading.Event, repr=False, compare=False)
+    """Set when the lease is no longer extended. Another worker may get the message."""
+
+    def text(self) -> str:
+        """Decodes the payload as UTF-8."""
+        return self.payload.decode()
+
+    def json(self) -> Any:
+        """Parses the payload as JSON."""
+        return json.loads(self.payload)
+
+
+def read_message(delivery: dict[str, Any]) -> Message:
+    return Message(
+        id=delivery["id"],
+        payload=delivery["payload"].encode() if "payload" in delivery else base64.b64decode(delivery["payload_base64"]),
+        attempts=delivery["attempts"],
+        headers=delivery["headers"],
+        content_type=delivery["content_type"],
+        correlation_id=delivery["correlation_id"],
+        priority=delivery["priority"],
+        fairness_key=delivery.get("fairness_key"),
+        published_ms=delivery["published_ms"],
+        dead_letter=delivery.get("dead_letter"),
+    )

@@ -1,0 +1,61 @@
+"""Tokens and TLS."""
+
+from case import Case
+from harness import until
+
+
+class Access(Case):
+    secure = True
+
+    def use_token(self, *rights):
+        created = self.broker.create_token(rights=rights, prefix="a/")
+        self.environment["PLIMSOLL_TOKEN"] = created["token"] + "\n"
+        return created
+
+    def test_one_right_is_enough_for_each_side(self):
+        self.use_token("publish")
+        self.assertHas(self.publish(), id="1")
+        self.assertHas(self.start("work").event(), status=403)
+        self.use_token("consume")
+        self.assertHas(self.publish(), status=403, outcome_unknown=False)
+        worker = self.start("work", concurrency=2)
+        self.until_queue("totals.acked", 1)
+        self.until_queue("waiting", 2)
+        worker.process.terminate()
+        self.assertEqual(worker.exit_code(), 0)
+
+    def test_arguments_come_before_the_environment(self):
+        self.environment = dict.fromkeys(self.environment, "wrong")
+        client = {"url": self.broker.url, "token": self.broker.token, "ca_file": self.broker.ca_file}
+        self.assertHas(self.publish(client=client), id="1")
+
+    def test_a_missing_token_is_refused(self):
+        self.assertHas(self.publish(client={"token": ""}), status=401, outcome_unknown=False)
+
+    def test_a_revoked_token_ends_the_worker(self):
+        created = self.use_token("consume")
+        worker = self.start("work")
+        self.until_queue("waiting", 1)
+        self.broker.ask("DELETE", f"tokens/{created['id']}")
+        failure = worker.event()
+        self.assertHas(failure, status=401)
+        self.assertEqual(worker.exit_code(), 1)
+        self.assertNotIn(created["token"], f"{failure} {worker.log()}")
+
+    def test_an_unknown_authority_or_another_name_is_refused(self):
+        for client in ({"ca_file": ""}, {"url": self.broker.url.replace("127.0.0.1", "localhost")}):
+            self.assertHas(self.publish(client=client), code="TLS_FAILED", outcome_unknown=False)
+        self.assertHas(self.ask("GET"), depth=0)
+
+    def test_a_wrong_ca_file_is_named(self):
+        for path in (self.broker.ca_file + ".missing", self.file("no certificate", ".pem")):
+            self.assertIn(path, self.publish(client={"ca_file": path})["mistake"])
+
+    def test_a_crash_is_not_taken_for_a_wrong_certificate(self):
+        worker = self.start("work")
+        self.until_queue("waiting", 1)
+        self.broker.program.close()
+        self.broker.start()
+        until(lambda: "next try" in worker.log())
+        self.add()
+        self.until_queue("totals.acked", 1)

@@ -1,0 +1,106 @@
+"""Declaring and publishing."""
+
+import json
+import re
+import socket
+
+from case import Case
+from harness import until
+
+
+class Publish(Case):
+    def test_declare_sets_settings_and_reports_a_conflict(self):
+        self.ask("DELETE")
+        self.assertEqual(self.start("declare", retry_delay_max_ms=7).event(), {})
+        self.assertHas(self.ask("GET")["settings"], retry_delay_max_ms=7)
+        conflict = self.start("declare", max_attempts=2).event()
+        self.assertHas(conflict, code="QUEUE_EXISTS", status=409, outcome_unknown=False)
+        self.assertIn("max_attempts", conflict["details"]["differs"])
+        self.assertTrue(conflict["request_id"])
+
+    def test_a_key_stores_once(self):
+        publisher = self.start("publish", "a", "a", "b", key="ключ", delay_ms=600_000, ttl_ms=1_000)
+        self.assertEqual(publisher.event(), {"id": "1", "duplicate": False})
+        self.assertEqual(publisher.event(), {"id": "1", "duplicate": True})
+        self.assertHas(publisher.event(), code="IDEMPOTENCY_KEY_REUSED", key="ключ")
+        stored = self.ask("GET", "/messages/1")
+        self.assertHas(stored, state="delayed")
+        self.assertIn("expires_ms", stored)
+
+    def test_publishes_share_a_connection_but_no_key(self):
+        proxy = self.proxy()
+        self.assertEqual(self.start("publish", "a", "a", "a").exit_code(), 0)
+        self.assertHas(self.ask("GET"), depth=3)
+        self.assertEqual(len(proxy.peers), 1)
+
+    def test_a_lost_response_stores_once(self):
+        self.proxy(messages=["lose", (502, {}, b"<html>")])
+        self.assertEqual(self.publish(), {"id": "1", "duplicate": True})
+        self.assertHas(self.ask("GET"), depth=1)
+
+    def test_a_full_queue_holds_the_publisher_until_there_is_room(self):
+        self.ask("PATCH", max_queue_depth=1)
+        self.add()
+        self.assertHas(self.publish(client={"timeout_ms": 0}), code="QUEUE_FULL", outcome_unknown=False)
+        publisher = self.start("publish", "a")
+        until(lambda: "next try" in publisher.log())
+        self.ask("POST", "/purge")
+        self.assertHas(publisher.event(), duplicate=False)
+
+    def test_the_pause_is_the_one_in_the_refusal(self):
+        refusal = json.dumps({"code": "ERR_LIMITED", "message": "disk", "retry_after_ms": 400_000}).encode()
+        proxy = self.proxy(messages=[(429, {"Retry-After": 1}, refusal), (429, {"Retry-After": 400}, b"slow down")])
+        for _ in range(2):
+            publisher = self.start("publish", "a", client={"timeout_ms": 900_000})
+            until(lambda: " ms" in publisher.log())
+            self.assertIn(int(re.search(r"in (\d+) ms", publisher.log())[1]), range(400_000, 500_001))
+        self.assertEqual(len(proxy.seen), 2)
+
+    def test_an_unknown_outcome_outlasts_a_later_refusal(self):
+        self.proxy(messages=["lose", (403, {}, b"no\x1b[2J")])
+        failure = self.publish()
+        self.assertHas(failure, status=403, outcome_unknown=True)
+        self.assertNotIn("\x1b", failure["message"])
+        self.assertHas(self.publish(key=failure["key"]), duplicate=True)
+
+    def test_only_a_request_that_was_sent_has_an_unknown_outcome(self):
+        silent = self.closing(socket.socket())
+        silent.bind(("127.0.0.1", 0))
+        client = {"url": f"http://127.0.0.1:{silent.getsockname()[1]}", "timeout_ms": 0}
+        self.assertHas(self.publish(client=client), code="CONNECTION_FAILED", outcome_unknown=False)
+        silent.listen()
+        self.assertHas(self.publish(client=client), code="CONNECTION_FAILED", outcome_unknown=True)
+
+    def test_another_server_confirms_nothing(self):
+        self.proxy(messages=[(200, {}, b"null"), (307, {"Location": "/mq/"}, b"")])
+        self.assertHas(self.publish(), code="UNEXPECTED_RESPONSE", status=200)
+        self.assertHas(self.publish(), code="UNEXPECTED_RESPONSE", status=307)
+
+    def test_a_large_payload_is_refused_with_its_cause(self):
+        for size in (300_000, 8_000_000):
+            self.assertHas(self.publish("x" * size), status=413)
+
+    def test_mistakes_are_named_without_secrets(self):
+        for cause, options in [
+            ("URL", {"client": {"url": self.broker.url.removeprefix("http://")}}),
+            ("URL", {"client": {"url": self.broker.url.replace("//", "//me:secret@")}}),
+            ("token", {"client": {"token": "secret\r\nA: b"}}),
+            ("payload", {"payload": {"a": 1}}),
+            ("prority", {"prority": 1}),
+        ]:
+            mistake = self.publish(**options)["mistake"]
+            self.assertIn(cause, mistake)
+            self.assertNotIn("secret", mistake)
+
+    def pauses(self, tries, timeout_ms=900_000, keyed=True):
+        """Each try is (time, status, retry_after_ms, jitter)."""
+        return self.start("retry", tries=tries, timeout_ms=timeout_ms, keyed=keyed).event()["pauses"]
+
+    def test_pauses_double_and_end_with_the_timeout(self):
+        tries = [(0, 503, None, 0)] * 7 + [(0, 429, 40, 1), (0, 429, 9_001, 0), (8_990, 503, None, 0), (9_000, 503, None, 0)]
+        self.assertEqual(self.pauses(tries, 9_000), [100, 200, 400, 800, 1_600, 3_200, 5_000, 50, None, 10, None])
+
+    def test_retries_end_before_the_broker_forgets_the_key(self):
+        tries = [(0, 429, 1, 0), (300_000, 504, 1, 0), (539_000, 504, 1, 0), (540_000, 429, 1, 0)]
+        self.assertEqual(self.pauses(tries), [1, 1, 1, None])
+        self.assertEqual(self.pauses(tries, keyed=False), [1, 1, 1, 1])

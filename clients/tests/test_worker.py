@@ -1,0 +1,155 @@
+"""Workers: outcomes, leases, restarts and stops."""
+
+import re
+import signal
+from pathlib import Path
+
+from case import DRIVER, LANGUAGE, Case
+from harness import until
+
+
+class Worker(Case):
+    def test_a_message_arrives_as_it_was_published(self):
+        fields = {
+            "headers": {"Größe": "1\n2"},
+            "content_type": "application/x-ndjson",
+            "correlation_id": "c",
+            "priority": 0,
+            "fairness_key": "顧客",
+        }
+        self.start("publish", list(range(256)), "", "🦀\n", **fields)
+        worker = self.start("work", consumer="one")
+        for payload in (bytes(range(256)), b"", "🦀\n".encode()):
+            self.assertHas(worker.event(), payload=payload.hex(), attempts=1, lease_lost=False, **fields)
+        self.publish('["é"]', headers={"do": "parse"})
+        worker.event()
+        self.assertEqual(worker.event(), {"text": '["é"]', "json": ["é"]})
+        self.until_queue("totals.acked", 4)
+        self.assertHas(self.ask("GET", "/consumers")["consumers"][0], name="one")
+
+    def test_an_error_gives_back_and_a_reject_does_not(self):
+        self.ask("PATCH", max_attempts=2)
+        for do in ("fail", "reject", "nothing"):
+            self.add(do)
+        self.start("work")
+        self.until_queue("depth", 0)
+        failed, rejected = self.ask("GET", "/dead")["dead"]
+        self.assertHas(failed, reason="attempts", attempts=2)
+        self.assertIn("Error: no luck", failed["error"])
+        self.assertHas(rejected, reason="rejected", attempts=1, error="not a job")
+
+    def test_the_lease_is_extended_even_while_the_worker_stops(self):
+        self.add("hold")
+        worker = self.start("work", lease_ms=3_000)
+        worker.event()
+        worker.process.terminate()
+        ends = set()
+
+        def is_extended_twice():
+            ends.add(self.ask("GET", "/messages/1").get("until_ms"))
+            return max(ends - {None}, default=0) - min(ends - {None}, default=0) > 1_500
+
+        until(is_extended_twice)
+        worker.release()
+        self.assertEqual(worker.exit_code(), 0)
+        self.assertHas(self.ask("GET")["totals"], acked=1, delivered=1)
+
+    def test_a_stuck_handler_loses_its_message(self):
+        self.add("hang")
+        worker = self.start("work", lease_ms=300, extend_for_ms=0)
+        worker.event()
+        self.assertEqual(worker.event(), {"lease_lost": True})
+        self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], attempts=2)
+        worker.release()
+        following = self.add()
+        self.assertHas(worker.event(), id=following)
+        self.assertIn("the ack of message 1 failed", worker.log())
+
+    def test_a_handler_learns_of_a_refused_extension(self):
+        self.proxy(extend=[(410, {}, b'{"code":"GONE","message":"gone"}')])
+        self.add("hang")
+        worker = self.start("work", lease_ms=300)
+        worker.event()
+        self.assertEqual(worker.event(), {"lease_lost": True})
+
+    def test_a_failed_receive_or_ack_is_repeated(self):
+        proxy = self.proxy(receive=[(502, {}, b"")], ack=[(503, {}, b""), "lose"])
+        self.add()
+        self.start("work")
+        until(lambda: proxy.seen[:6] == ["receive", "receive", "ack", "ack", "ack", "receive"])
+        self.assertHas(self.ask("GET")["totals"], acked=1, delivered=1)
+
+    def test_worker_and_publisher_survive_restarts(self):
+        for number in (signal.SIGKILL, signal.SIGTERM):
+            self.add("hold")
+            worker = self.start("work", concurrency=2)
+            worker.event()
+            self.broker.program.process.send_signal(number)
+            self.broker.program.exit_code()
+            self.broker.program.close()
+            try:
+                publisher = self.start("publish", "a")
+                worker.release()
+                until(lambda: "/ack" in worker.log() and "/receive" in worker.log() and "next try" in publisher.log())
+            finally:
+                self.broker.start()
+            self.assertHas(worker.event(), id=publisher.event()["id"])
+            worker.process.terminate()
+            self.assertEqual(worker.exit_code(), 0)
+            self.assertHas(self.ask("GET"), depth=0)
+
+    def test_a_signal_finishes_the_messages_in_progress_and_takes_no_more(self):
+        for _ in range(5):
+            self.add("hold")
+        worker = self.start("work", concurrency=3)
+        self.assertEqual({worker.event()["id"] for _ in range(3)}, {"1", "2", "3"})
+        worker.process.send_signal(signal.SIGINT)
+        until(lambda: "stopping" in worker.log())
+        worker.release()
+        self.assertEqual(worker.exit_code(), 0)
+        self.assertHas(self.ask("GET")["totals"], acked=3, delivered=3)
+
+    def test_a_message_that_crosses_the_stop_is_handled(self):
+        self.proxy(receive=["hold"])
+        self.add()
+        worker = self.start("work")
+        self.until_queue("messages.in_flight", 1)
+        worker.process.terminate()
+        self.assertEqual(worker.exit_code(), 0)
+        self.assertHas(self.ask("GET")["totals"], acked=1)
+
+    def test_a_signal_ends_a_pause(self):
+        self.proxy(receive=[(503, {"Retry-After": 600}, b"")])
+        worker = self.start("work")
+        until(lambda: "next try" in worker.log())
+        worker.process.terminate()
+        self.assertEqual(worker.exit_code(), 0)
+
+    def test_a_second_signal_ends_the_process(self):
+        self.add("hold")
+        worker = self.start("work")
+        worker.event()
+        worker.process.terminate()
+        until(lambda: "stopping" in worker.log())
+        worker.process.terminate()
+        self.assertEqual(worker.exit_code(), -signal.SIGTERM)
+
+    def test_a_deleted_queue_ends_the_worker(self):
+        worker = self.start("work", concurrency=12)
+        self.until_queue("waiting", 12)
+        self.assertEqual(worker.log(), "")
+        self.ask("DELETE")
+        self.assertHas(worker.event(), code="QUEUE_NOT_FOUND")
+        self.assertEqual(worker.exit_code(), 1)
+
+    def test_the_example_of_the_readme(self):
+        readme = (Path(__file__).parent.parent / LANGUAGE / "README.md").read_text()
+        example = self.program(self.file(re.search(r"```(?:python|js)\n(.*?)```", readme, re.S)[1], DRIVER.suffix))
+        self.assertEqual(example.line(), "hello\n")
+        example.process.terminate()
+        self.assertEqual(example.exit_code(), 0)
+        self.assertHas(self.broker.ask("GET", "queue/jobs")["totals"], acked=1)
+
+    def test_https_to_a_plain_port_ends_the_worker(self):
+        worker = self.start("work", client={"url": self.broker.url.replace("http:", "https:")})
+        self.assertHas(worker.event(), code="TLS_FAILED")
