@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What people install: packs the crates, builds each from what its package holds, installs the command from a clone as
-# `cargo install --git` does, and runs the README's first example with it.
+# `cargo install --git` does, and runs the README's first example with both programs.
 #
 # Looks at what is committed, and at nothing else. CARGO_TARGET_DIR is honoured: what a release build made there is used
 # again. Needs git, curl, and crates.io for what the crates depend on; they themselves need not be there.
@@ -16,6 +16,7 @@ CARGO_TARGET_DIR=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 export CARGO_TARGET_DIR
 # The same place each time: cargo keeps what it fetched by its address.
 readonly CLONE=$CARGO_TARGET_DIR/clone/plimsoll
+readonly PACKED=$CARGO_TARGET_DIR/debug/plimsoll
 SCRATCH=$(mktemp -d)
 readonly SCRATCH
 trap 'rm -rf "$SCRATCH"' EXIT
@@ -53,7 +54,8 @@ pack() {
     for crate in "${CRATES[@]}"; do
         rm -rf "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*/"$crate"-[0-9]*
     done
-    # It is built only to see that it can be.
+    # Cargo builds each package to verify it, and leaves the program here. An older one must not pass for it.
+    rm -f "$PACKED"
     (cd "$CLONE" && CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo package --locked "${CRATES[@]/#/--package=}")
 }
 
@@ -62,36 +64,8 @@ install_command() {
     (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --profile "$PROFILE" --root "$SCRATCH" plimsoll-command)
 }
 
-# The four lines of the README, with the port that the broker got.
-first_example() {
-    local tries url expected
-    "$SCRATCH/bin/plimsoll" serve --json --data "$SCRATCH/data" --listen 127.0.0.1:0 >"$SCRATCH/told" 2>"$SCRATCH/errors" &
-    broker=$!
-    # Whatever fails below, the broker does not stay.
-    trap 'kill -KILL "$broker" 2>/dev/null || true' EXIT
-    for ((tries = 0; tries < 300; tries++)); do
-        url=$(sed -n 's/.*"url":"\([^"]*\)".*/\1/p' "$SCRATCH/told")
-        [[ -z $url ]] || break
-        sleep 0.1
-    done
-    cat "$SCRATCH/errors"
-    [[ -n $url ]]
-    sed -n '/^curl -X PUT /,/^```$/{/^```$/!p}' README.md | sed "s|http://127.0.0.1:7272|$url|" >"$SCRATCH/lines"
-    (($(wc -l <"$SCRATCH/lines") == 4))
-    timeout 60 bash -euo pipefail "$SCRATCH/lines" >"$SCRATCH/said" 2>"$SCRATCH/curl"
-    cat "$SCRATCH/said"
-    for expected in '"result":"created"' '"duplicate":false' '"payload":"hello"' '"result":"done"'; do
-        grep -F "$expected" "$SCRATCH/said" >/dev/null || {
-            echo "nothing said $expected"
-            return 1
-        }
-    done
-    kill -TERM "$broker"
-    wait "$broker"
-    trap - EXIT
-}
-
 part "clone" clone
 part "packages of ${CRATES[*]}" pack
+part "main job, built from the packages" scripts/main-job.sh "$PACKED"
 part "installation from git" install_command
-part "the README's first example" first_example
+part "main job, installed from git" scripts/main-job.sh "$SCRATCH/bin/plimsoll"
