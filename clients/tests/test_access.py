@@ -1,7 +1,7 @@
 """Tokens and TLS."""
 
 from case import Case
-from harness import until
+from harness import Broker, until
 
 
 class Access(Case):
@@ -31,6 +31,16 @@ class Access(Case):
 
     def test_a_missing_token_is_refused(self):
         self.assertHas(self.publish(client={"token": ""}), status=401, outcome_unknown=False)
+
+    def test_a_wrong_token_is_not_tried_again_when_logins_are_limited(self):
+        limited = self.closing(Broker(secure=True))
+        limited.token = "wrong"
+        for _ in range(11):
+            self.assertRaises(AssertionError, limited.ask, "GET", "queue")
+        publisher = self.start("publish", "a", client={"url": limited.url, "ca_file": limited.ca_file})
+        # On a slow machine the limit has ended by now.
+        self.assertIn(publisher.event()["code"], ("TOO_MANY_FAILED_LOGINS", "UNAUTHORIZED"))
+        self.assertNotIn("next try", publisher.log())
 
     def test_a_revoked_token_ends_the_worker(self):
         created = self.use_token("consume")

@@ -15,8 +15,8 @@ export class PlimsollError extends Error {
   requestId?: string
   details: Record<string, unknown> = {}
 
-  constructor(code: string, message: string, status?: number) {
-    super(message)
+  constructor(code: string, message: string, status?: number, options?: { cause: unknown }) {
+    super(message, options)
     this.code = code
     this.status = status
   }

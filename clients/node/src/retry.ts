@@ -41,5 +41,7 @@ export class Retry {
 
 function isTemporary({ code, status }: PlimsollError): boolean {
   if (status === undefined) return code === 'CONNECTION_FAILED'
+  // It has status 429, but only a wrong token gets it.
+  if (code === 'TOO_MANY_FAILED_LOGINS') return false
   return status === 408 || status === 429 || status >= 500
 }

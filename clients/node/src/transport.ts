@@ -106,9 +106,9 @@ export class Transport {
     } catch (thrown) {
       const cause = thrown as NodeJS.ErrnoException
       const code = !sent && isTlsMismatch(outgoing, cause) ? 'TLS_FAILED' : 'CONNECTION_FAILED'
-      const error = new PlimsollError(code, `no response from ${this.#url}: ${cause.message.trim() || cause.code}`)
+      const message = `no response from ${this.#url}: ${cause.message.trim() || cause.code}`
+      const error = new PlimsollError(code, message, undefined, { cause })
       error.outcomeUnknown = sent
-      error.cause = cause
       throw error
     } finally {
       timers.forEach(clearTimeout)

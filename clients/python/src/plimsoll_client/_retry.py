@@ -35,4 +35,6 @@ class Retry:
 def _is_temporary(error: PlimsollError) -> bool:
     if error.status is None:
         return error.code == "CONNECTION_FAILED"
+    if error.code == "TOO_MANY_FAILED_LOGINS":
+        return False  # It has status 429, but only a wrong token gets it.
     return error.status in (408, 429) or error.status >= 500
