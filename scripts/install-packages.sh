@@ -16,6 +16,10 @@ readonly TOOLS=(
     cmp:diffutils
     curl:curl              # clients that nobody here wrote
     wrk:wrk
+    node:nodejs            # the client for Node
+    npm:npm
+    openssl:openssl        # certificates for the clients' tests
+    dpkg-shlibdeps:dpkg-dev
 )
 
 # Tools for file systems are in sbin, which is not on everybody's path.

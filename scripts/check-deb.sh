@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Builds the Debian package, unpacks it, checks its unit, and runs the main job with its program. Takes seconds, and needs
+# no root. scripts/check-installation.sh really installs it.
+#
+#   scripts/check-deb.sh PROGRAM
+set -Eeuo pipefail
+program=$(realpath -e "${1:?usage: $0 PROGRAM}")
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+tree=$(mktemp -d)
+trap 'rm -rf "$tree"' EXIT
+trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
+
+package=$(packaging/build-deb.sh "$program" "$tree")
+dpkg-deb --extract "$package" "$tree"
+scripts/main-job.sh "$tree/usr/bin/plimsoll"
+
+if command -v systemd-analyze >/dev/null; then
+    sed "s|=/usr/bin/plimsoll|=$tree/usr/bin/plimsoll|" "$tree/lib/systemd/system/plimsoll.service" >"$tree/plimsoll.service"
+    # Without --recursive-errors, an unknown key is only a warning.
+    systemd-analyze verify --man=no --recursive-errors=no "$tree/plimsoll.service"
+else
+    mkdir -p "${CARGO_TARGET_DIR:-target}"
+    echo "SKIPPED the unit of the Debian package: systemd-analyze is missing" | tee -a "${CARGO_TARGET_DIR:-target}/skipped.txt"
+fi
