@@ -79,10 +79,10 @@ export class Transport {
 
   async #sendOnce(request: Request, body: string, timeoutMs: number, stop?: AbortSignal): Promise<unknown> {
     const secure = this.#url.protocol === 'https:'
-    const outgoing = (secure ? https : http).request(this.#url, {
+    const url = this.#url.origin + this.#url.pathname.replace(/\/+$/, '') + request.path
+    const outgoing = (secure ? https : http).request(url, {
       agent: this.#agent,
       method: request.method ?? 'POST',
-      path: this.#url.pathname.replace(/\/+$/, '') + request.path,
       headers: { ...this.#headers, 'Content-Type': request.contentType ?? 'application/json' },
     })
     let sent = false
