@@ -163,3 +163,21 @@ async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
     let without_tls = format!("{admin}X-Forwarded-For: 192.0.2.1\r\n");
     served.ask_as(&without_tls, "POST /session", "").await.is(403, "FORBIDDEN");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_body_does_not_outlive_its_token() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let admin = served.admin().await;
+    for (method, path) in
+        [("POST", "/api/v1/queue/jobs/messages"), ("DELETE", "/api/v1/queue/jobs")]
+    {
+        let (token, id) = served.token(&admin, json!({ "rights": ["admin"] })).await;
+        let (mut conn, whole) = (served.connect().await, request(method, path, &token, b"{}"));
+        conn.send(&whole[..whole.len() - 1]).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.is(200, "");
+        conn.send("}").await;
+        assert_eq!(conn.reply().await.code(), "UNAUTHORIZED", "{method}");
+    }
+}

@@ -54,7 +54,7 @@ pub(super) fn check_names(headers: &HeaderMap, endpoint: Endpoint) -> Result<(),
 pub(super) async fn check_no_body<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Problem> {
     let Front { budget, common, .. } = &**call.front;
     match body::read(call.body, Takes::Json, budget, &common.timers).await {
-        Ok((sent, _)) => no_fields(call.route, &sent),
+        Ok((sent, _)) => call.check_pass().and_then(|()| no_fields(call.route, &sent)),
         Err(problem) if problem.code == Code::BodyTooLarge => Err(no_body()),
         Err(problem) => Err(problem),
     }

@@ -33,6 +33,7 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Result<Answer, Pro
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
     let Front { budget, common, .. } = &**call.front;
     let (body, mut hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
+    call.check_pass()?;
     let queues = messages_by_queue(&body, encoding, call.front.backend.payload_max())?;
     drop(body);
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());

@@ -135,8 +135,12 @@ impl<B: Backend> Call<'_, B> {
         self.check_body()?;
         let Front { budget, common, .. } = &**self.front;
         let (bytes, _) = body::read(self.body, Takes::Json, budget, &common.timers).await?;
-        // A slow body must not carry a request past the end of its token.
-        self.pass.is_valid().then_some(bytes).ok_or_else(Problem::pass_ended)
+        self.check_pass().map(|()| bytes)
+    }
+
+    /// Follows each read of a body: a slow one must not carry a request past the end of its token.
+    fn check_pass(&self) -> Result<(), Problem> {
+        self.pass.is_valid().then_some(()).ok_or_else(Problem::pass_ended)
     }
 
     async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {

@@ -128,6 +128,7 @@ async fn one<B: Backend>(call: Call<'_, B>) -> Given {
     let Front { budget, common, backend, .. } = &**call.front;
     let takes = Takes::Payload(backend.payload_max());
     let (payload, hold) = body::read(call.body, takes, budget, &common.timers).await?;
+    call.check_pass()?;
     message.payload = payload;
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
     let answers = backend.publish(name, vec![message], hold).await?;
@@ -169,6 +170,7 @@ async fn many<B: Backend>(call: Call<'_, B>) -> Given {
     check_no_single(&call)?;
     let Front { budget, common, .. } = &**call.front;
     let (body, hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
+    call.check_pass()?;
     let messages = lines(&body, call.front.backend.payload_max())?;
     drop(body);
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
