@@ -252,15 +252,15 @@ async fn q1_an_older_copy_of_a_queue_is_missed_without_an_orderly_stop() {
     let clock = Arc::new(Clock::new(0));
     let mut options = options(dir.path());
     options.clock = Some(Arc::<Clock>::clone(&clock));
+    // The copy must hold the first message.
+    options.shard_log = plimsoll_broker::broker::ShardLog::Never;
     let broker = Broker::start(options).await.unwrap();
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
-    // Too large for the shard's log.
-    let large = "x".repeat(33_000);
-    publish(&broker, &jobs, &large).await;
+    publish(&broker, &jobs, "first").await;
     let restored = dir.path().join("restored");
     copy(&dir.path().join(QUEUE), &restored.join(QUEUE));
-    publish(&broker, &jobs, &large).await;
+    publish(&broker, &jobs, "second").await;
     clock.advance(Duration::from_secs(60));
     let ends = dir.path().join("data/logs/broker/ends/01");
     let noted = || {

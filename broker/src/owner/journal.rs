@@ -18,6 +18,8 @@ use std::sync::Arc;
 const BATCH_BYTES: usize = 40 << 10;
 /// See [`BATCH_BYTES`].
 const BATCH_ENTRIES: usize = 4_096;
+/// About what a record takes beside its entry.
+const RECORD_OVERHEAD: u64 = 32;
 /// Bytes of entries that are not staged yet, from which on the owner takes no more commands.
 const PENDING_MAX: usize = 4 << 20;
 
@@ -142,7 +144,7 @@ impl Journal {
         self.pending_bytes += bytes.len();
         self.written_bytes += bytes.len() as u64;
         if matches!(entry, Entry::Event(_)) {
-            self.event_bytes += plimsoll::format::record::record_len(0, bytes.len());
+            self.event_bytes += RECORD_OVERHEAD + bytes.len() as u64;
         }
         self.pushed += 1;
         self.pending.push_back(Pending { bytes, then, index: self.pushed });

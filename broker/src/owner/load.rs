@@ -302,7 +302,8 @@ pub(super) fn shrunk(
     let (end, cursor) = (log.own.durable(), state.queue(id)?.taken_to(band));
     let first_young = log.young.lock().first();
     let hole = first_young.filter(|first| *first > end);
-    let why = if hole.map_or(log.durable(), |_| end) < cursor {
+    let lacks_files = hole.is_some() || known.is_some_and(|known| known.to > end);
+    let why = if log.durable() < cursor || lacks_files && end < cursor {
         format!("{} ends at {end}, and messages up to {cursor} were delivered", log.name())
     } else if let Some(first) = hole {
         format!("{} ends at {end}, and held messages up to {first}", log.name())
