@@ -86,7 +86,7 @@ fn place(dir: &Path) -> PathBuf {
 /// What a blocking call may still hold when all else has ended, and how long a start waits for what it can do without.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
-/// Each active queue needs a sync of its own, and the device merges those that wait together.
+/// Shards, moves and queues with large publishes each need a sync, and the device merges those that wait together.
 const COMMITTERS: usize = 32;
 
 /// A start that takes longer is told of before it is done.
