@@ -96,6 +96,9 @@ fn check_headers(headers: &[u8]) {
     message::encode_headers(&found, &stored.content, &mut again);
     // What is skipped stands behind all else.
     assert!(headers.starts_with(&again), "a message that the encoder would not write");
+    let unclassified = message::Properties::of(headers).map(message::Properties::is_unclassified);
+    assert_eq!(unclassified, Ok(stored.content.attributes.is_unclassified()));
+    message::put_attributes(&stored.content.attributes, &mut again);
     assert_eq!(message::decode(&again, Bytes::new(), 7), Ok((found, stored)));
 }
 
@@ -139,6 +142,7 @@ fn check_message(input: Message, change: Change) {
         fairness_key: (total % 5 == 1).then(|| total.to_string()),
         dead_letter: None,
         moved_from: None,
+        attributes: plimsoll_broker::api::Attributes::NONE,
     };
     let mut bytes = Vec::new();
     message::encode_headers(&head, &content, &mut bytes);

@@ -1,6 +1,7 @@
 //! What is asked of a broker and what it answers, whatever the wire. Plain data; the bounds are the broker's promises.
 
 mod attention;
+mod attributes;
 mod audit;
 mod band;
 pub(crate) mod bounds;
@@ -12,6 +13,7 @@ mod setting;
 mod totals;
 
 pub use attention::AttentionItem;
+pub use attributes::Attributes;
 pub use audit::AuditEntry;
 pub use band::{Band, Turn};
 pub use dead::{
@@ -124,6 +126,8 @@ pub struct NewMessage {
     /// Of which message of which queue it is the copy that a redrive moves. The broker's own word, for a publish only: a message
     /// that is read does not have it.
     pub moved_from: Option<(QueueId, Seq)>,
+    /// What the queue's script computed. A publish ignores what its caller puts here.
+    pub attributes: Attributes,
 }
 
 impl NewMessage {

@@ -27,8 +27,12 @@ pub(super) mod tag {
     pub(crate) const PUBLISHED: u8 = 0x81;
     /// As which message of which queue it stood there, before a redrive moved it.
     pub(crate) const MOVED_FROM: u8 = 0x82;
+    /// A name and a value from the queue's script. May come several times.
+    pub(crate) const ATTRIBUTE: u8 = 0x83;
+    /// The queue's script failed.
+    pub(crate) const UNCLASSIFIED: u8 = 0x84;
     /// From here on, and from 0x80 on if it were not known, a field is skipped.
-    pub(crate) const SKIPPED: u8 = MOVED_FROM + 1;
+    pub(crate) const SKIPPED: u8 = UNCLASSIFIED + 1;
 }
 
 /// A field that is known.
@@ -46,6 +50,8 @@ pub(super) enum Field<'a> {
     FairnessKey(&'a str),
     Published(Stamp),
     MovedFrom(QueueId, Seq),
+    Attribute(&'a str, &'a str),
+    Unclassified,
 }
 
 /// Appends a field.
@@ -55,11 +61,11 @@ pub(super) fn put(out: &mut Vec<u8>, tag: u8, value: &[u8]) {
     out.extend(value);
 }
 
-/// Appends a header: the name's length, the name, and the value to the field's end.
-pub(super) fn put_pair(out: &mut Vec<u8>, name: &str, value: &str) {
+/// Appends a header or an attribute: the name's length, the name, and the value to the field's end.
+pub(super) fn put_pair(out: &mut Vec<u8>, tag: u8, name: &str, value: &str) {
     let mut front = Vec::with_capacity(10);
     put_varint(&mut front, name.len() as u64);
-    out.push(tag::HEADER);
+    out.push(tag);
     put_varint(out, (front.len() + name.len() + value.len()) as u64);
     out.extend(front);
     out.extend(name.as_bytes());
@@ -96,7 +102,9 @@ impl<'a> Fields<'a> {
                 tag::KEY => Field::Key(text()?),
                 tag::CONTENT_TYPE => Field::ContentType(text()?),
                 tag::CORRELATION_ID => Field::CorrelationId(text()?),
-                tag::HEADER => pair(value).ok_or(BadMessage::Field(tag))?,
+                tag::HEADER => pair(value, Field::Header).ok_or(BadMessage::Field(tag))?,
+                tag::ATTRIBUTE => pair(value, Field::Attribute).ok_or(BadMessage::Field(tag))?,
+                tag::UNCLASSIFIED => Field::Unclassified,
                 tag::DEAD_LETTER => Field::DeadLetter(value),
                 tag::TTL => {
                     Field::Ttl(whole(value, |from| from.u64()).ok_or(BadMessage::Field(tag))?)
@@ -133,10 +141,10 @@ fn stamp(from: &mut Bytes<'_>) -> Option<Stamp> {
     Some(Stamp { boot: from.u64()?, boot_ms: from.u64()?, wall_ms: from.u64()? })
 }
 
-fn pair(value: &[u8]) -> Option<Field<'_>> {
+fn pair<'a>(value: &'a [u8], field: fn(&'a str, &'a str) -> Field<'a>) -> Option<Field<'a>> {
     let mut rest = Bytes(value);
     let name = std::str::from_utf8(rest.sized()?).ok()?;
-    Some(Field::Header(name, std::str::from_utf8(rest.0).ok()?))
+    Some(field(name, std::str::from_utf8(rest.0).ok()?))
 }
 
 impl<'a> Iterator for Fields<'a> {

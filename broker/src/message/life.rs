@@ -51,7 +51,7 @@ impl Life {
     }
 }
 
-/// Appends when a message is published to its headers, behind all other fields.
+/// Appends when a message is published to its headers, behind the publisher's fields.
 pub fn put_stamp(at: &Stamp, out: &mut Vec<u8>) {
     let parts = [at.boot, at.boot_ms, at.wall_ms].map(u64::to_le_bytes);
     fields::put(out, tag::PUBLISHED, parts.as_flattened());

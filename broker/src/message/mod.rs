@@ -6,15 +6,17 @@
 mod fields;
 mod life;
 mod origin;
+mod properties;
 #[cfg(test)]
 mod tests;
 
 pub use life::{Life, put_stamp};
 pub use origin::put_moved_from;
+pub use properties::{Properties, put_attributes};
 
 use crate::api::{
-    Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PAYLOAD_MAX, QueueId, Seq,
-    StoredMessage, TTL_MAX_MS, Turn,
+    Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PAYLOAD_MAX, QueueId,
+    Seq, StoredMessage, TTL_MAX_MS, Turn,
 };
 use bytes::Bytes;
 use fields::{Field, Fields, tag};
@@ -93,7 +95,7 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
         }
     }
     for (name, value) in &content.headers {
-        fields::put_pair(out, name, value);
+        fields::put_pair(out, tag::HEADER, name, value);
     }
     if let Some(ttl_ms) = content.ttl_ms {
         fields::put(out, tag::TTL, &ttl_ms.to_le_bytes());
@@ -134,6 +136,12 @@ pub fn decode(
             Field::Ttl(ttl_ms) => content.ttl_ms = Some(ttl_ms),
             Field::Delay(delay_ms) => content.delay_ms = delay_ms,
             Field::FairnessKey(key) => content.fairness_key = Some(key.to_owned()),
+            Field::Attribute(name, value) => {
+                if let Attributes::Computed(pairs) = &mut content.attributes {
+                    pairs.push((name.to_owned(), value.to_owned()));
+                }
+            }
+            Field::Unclassified => content.attributes = Attributes::Unclassified,
             // For those who measure time by it, or look for a copy.
             Field::Published(_) | Field::MovedFrom(..) => {}
         }
@@ -177,6 +185,8 @@ pub fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
             Field::Header(name, value) => name.len() + value.len(),
             Field::DeadLetter(_)
             | Field::Ttl(_)
+            | Field::Attribute(..)
+            | Field::Unclassified
             | Field::Delay(_)
             | Field::Published(_)
             | Field::MovedFrom(..) => 0,
@@ -188,11 +198,7 @@ pub fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
 /// The fairness key, without allocating. What cannot be read has none.
 #[must_use]
 pub fn decode_fairness_key(headers: &[u8]) -> Option<&str> {
-    let (_, mut fields) = split(headers).ok()?;
-    fields.find_map(|field| match field {
-        Ok(Field::FairnessKey(key)) => Some(key),
-        _ => None,
-    })
+    Properties::of(headers).ok()?.fairness_key()
 }
 
 /// In which queue, and as which message, the original of a copy stood, if this is one: a dead letter, or what a redrive has moved.

@@ -54,6 +54,28 @@ fn the_bytes_are_those_of_the_format_page() {
     assert_eq!(decode_key(&golden), Ok(Some("k-1")));
 }
 
+#[test]
+fn attributes_are_stored_as_the_format_page_says_and_add_no_size() {
+    let computed =
+        Attributes::Computed(vec![("a".into(), "x".into()), ("b".into(), String::new())]);
+    let forms: [(_, &[u8]); 3] = [
+        (Attributes::NONE, b""),
+        (computed, b"\x83\x03\x01ax\x83\x02\x01b"),
+        (Attributes::Unclassified, b"\x84\x00"),
+    ];
+    for (attributes, tail) in forms {
+        let mut bytes = headers(&head(), &full());
+        put_attributes(&attributes, &mut bytes);
+        assert_eq!(bytes, [&headers(&head(), &full()), tail].concat());
+        let properties = Properties::of(&bytes).unwrap();
+        assert_eq!((properties.header("a"), properties.header("b")), (Some("1"), None));
+        assert_eq!(properties.attribute("a"), attributes.get("a"));
+        assert_eq!(properties.is_unclassified(), attributes.is_unclassified());
+        assert_eq!(decode_size(&bytes, 5), Ok(full().size()));
+        assert_eq!(read(&bytes).unwrap().1.content, NewMessage { attributes, ..full() });
+    }
+}
+
 fn letter(error: &str) -> DeadLetter {
     DeadLetter {
         queue: QueueId(26),
@@ -171,7 +193,7 @@ fn a_message_without_anything_has_the_front_alone() {
 #[test]
 fn a_field_that_may_be_skipped_is_and_one_that_must_not_is_an_error() {
     let plain = read(&with(&[b"\x01\x01k"])).unwrap();
-    assert_eq!(read(&with(&[b"\x01\x01k", b"\x83\x02zz", b"\x83\x00", b"\xff\x00"])), Ok(plain));
+    assert_eq!(read(&with(&[b"\x01\x01k", b"\x85\x02zz", b"\x85\x00", b"\xff\x00"])), Ok(plain));
     for tag in (7..0x80).filter(|tag| ![tag::DEAD_LETTER, tag::STUB].contains(tag)) {
         let bytes = with(&[b"\x01\x01k", &[tag, 0]]);
         assert_eq!(read(&bytes), Err(BadMessage::Unknown(tag)));
@@ -279,6 +301,7 @@ fn any_message() -> impl Strategy<Value = NewMessage> {
                 ttl_ms,
                 dead_letter,
                 moved_from: None,
+                attributes: Attributes::NONE,
                 delay_ms,
                 fairness_key,
             }

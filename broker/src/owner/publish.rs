@@ -396,6 +396,7 @@ impl Owner {
                 message::put_stamp(&at, &mut headers);
             }
             message::put_moved_from(message, &mut headers);
+            message::put_attributes(&message.attributes, &mut headers);
             part.picks.push(Pick { index, seq: next, headers, content_hash });
             next = Seq(next.0 + 1);
         }

@@ -2,7 +2,7 @@
 
 use super::{Call, gathered};
 use crate::api::{
-    Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PublishAnswer, TTL_MAX_MS,
+    Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PublishAnswer, TTL_MAX_MS,
 };
 use crate::door::Hold;
 use crate::http::answer::Answer;
@@ -109,6 +109,7 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
             .unwrap_or_default(),
         dead_letter: None,
         moved_from: None,
+        attributes: Attributes::NONE,
         ttl_ms: number("plimsoll-ttl-ms", 1..=TTL_MAX_MS)?,
         fairness_key: text("plimsoll-fairness-key")?,
         delay_ms: number("plimsoll-delay-ms", 0..=millis(DELAY_MAX))?.unwrap_or_default(),

@@ -1,7 +1,9 @@
 //! Messages, as they come and as they go.
 
 use super::dead::LetterOut;
-use crate::api::{Band, Delivered, HEADERS_MAX, KEY_MAX, NewMessage, PUBLISH_MAX, StoredMessage};
+use crate::api::{
+    Attributes, Band, Delivered, HEADERS_MAX, KEY_MAX, NewMessage, PUBLISH_MAX, StoredMessage,
+};
 use crate::http::error::Problem;
 use crate::{frames, json};
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
@@ -181,6 +183,7 @@ impl LineIn {
             priority: priority.transpose()?.unwrap_or_default(),
             dead_letter: None,
             moved_from: None,
+            attributes: Attributes::NONE,
             ttl_ms: self.ttl_ms,
             delay_ms: self.delay_ms.unwrap_or_default(),
             fairness_key: self.fairness_key,
@@ -413,6 +416,7 @@ mod tests {
             priority: Band::new(9).unwrap(),
             dead_letter: None,
             moved_from: None,
+            attributes: Attributes::NONE,
             ttl_ms: Some(5),
             delay_ms: 6,
             fairness_key: Some("f".into()),
