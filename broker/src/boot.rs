@@ -1,6 +1,6 @@
 //! Time for what is stored (Q5): which boot this is, and how much time has passed since a stamp.
 
-use crate::event::Stamp;
+use crate::event::{Hold, Stamp};
 use plimsoll::clock::Clock;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +54,11 @@ impl Time {
         millis(self.clock.elapsed())
     }
 
+    /// The same in microseconds.
+    pub(crate) fn boot_us(&self) -> u64 {
+        u64::try_from(self.clock.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
     /// Elapsed time, which never goes back.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
@@ -101,6 +106,14 @@ pub fn elapsed_ms(then: &Stamp, now: &Stamp, most: u64) -> u64 {
         now.wall_ms.saturating_sub(then.wall_ms)
     };
     elapsed.min(most)
+}
+
+impl Hold {
+    /// How long it still lasts.
+    pub(crate) fn left_ms(&self, now: &Stamp) -> u64 {
+        let all = u64::from(self.for_ms);
+        all - elapsed_ms(&self.at, now, all)
+    }
 }
 
 #[cfg(test)]

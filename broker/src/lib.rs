@@ -26,7 +26,9 @@ pub mod message;
 pub mod name;
 mod owner;
 pub mod receipt;
+mod schedule;
 pub mod state;
+mod throttle;
 pub mod tls;
 mod wire;
 #[doc(hidden)]

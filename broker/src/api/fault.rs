@@ -1,6 +1,6 @@
 //! One family of refusals and errors.
 
-use crate::api::Seq;
+use crate::api::{Seq, ThrottleConflict};
 use crate::name::{BadName, QueueName};
 use plimsoll::Limited;
 use std::fmt;
@@ -114,6 +114,15 @@ pub enum Fault {
     /// Perhaps done. 504.
     #[error("it is not known whether this was done: {0}")]
     Unknown(Arc<str>),
+    /// No session declares this throttle. 404.
+    #[error("there is no throttle {0:?}")]
+    NoThrottle(Arc<str>),
+    /// A throttle is declared with another key; nothing was applied. 409.
+    #[error("throttle {:?} is declared with another key: use that key, or another name", .0.throttle)]
+    ThrottleConflict(Box<ThrottleConflict>),
+    /// There are too many throttles, limits, sessions or holds; nothing was applied. 429.
+    #[error("{0}")]
+    ThrottlesFull(Arc<str>),
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -149,6 +158,12 @@ pub enum FaultKind {
     NotServed,
     /// See [`Fault::Unknown`].
     Unknown,
+    /// See [`Fault::NoThrottle`].
+    NoThrottle,
+    /// See [`Fault::ThrottleConflict`].
+    ThrottleConflict,
+    /// See [`Fault::ThrottlesFull`].
+    ThrottlesFull,
 }
 
 impl Fault {
@@ -173,6 +188,9 @@ impl Fault {
             Self::Unavailable(_) => FaultKind::Unavailable,
             Self::NotServed(_) => FaultKind::NotServed,
             Self::Unknown(_) => FaultKind::Unknown,
+            Self::NoThrottle(_) => FaultKind::NoThrottle,
+            Self::ThrottleConflict(_) => FaultKind::ThrottleConflict,
+            Self::ThrottlesFull(_) => FaultKind::ThrottlesFull,
         }
     }
 }
@@ -187,11 +205,14 @@ impl FaultKind {
     pub const fn status(self) -> u16 {
         match self {
             Self::Name | Self::Invalid | Self::HeadersTooLarge => 400,
-            Self::NoQueue | Self::NoMessage => 404,
-            Self::MessageInFlight | Self::OtherSettings | Self::KeyReused => 409,
+            Self::NoQueue | Self::NoMessage | Self::NoThrottle => 404,
+            Self::MessageInFlight
+            | Self::OtherSettings
+            | Self::KeyReused
+            | Self::ThrottleConflict => 409,
             Self::OtherRevision => 412,
             Self::PayloadTooLarge => 413,
-            Self::Limited | Self::Full => Limited::STATUS,
+            Self::Limited | Self::Full | Self::ThrottlesFull => Limited::STATUS,
             Self::Unavailable | Self::NotServed => 503,
             Self::Unknown => 504,
         }
@@ -216,6 +237,9 @@ impl FaultKind {
             Self::Unavailable => "ERR_UNAVAILABLE",
             Self::NotServed => "QUEUE_NOT_SERVED",
             Self::Unknown => "ERR_OUTCOME_UNKNOWN",
+            Self::NoThrottle => "THROTTLE_NOT_FOUND",
+            Self::ThrottleConflict => "THROTTLE_CONFLICT",
+            Self::ThrottlesFull => "THROTTLES_FULL",
         }
     }
 }

@@ -10,6 +10,7 @@ mod fault;
 mod message;
 mod queue;
 mod setting;
+mod throttle;
 mod totals;
 
 pub use attention::AttentionItem;
@@ -22,10 +23,14 @@ pub use dead::{
 pub use fault::{Fault, FaultKind, Full};
 pub use message::{Cancelled, MessageState, MessageView};
 pub use queue::{
-    Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, Overflow, Paused, Purged,
-    QueueSettings, QueueSummary, QueueView, SettingsError, Waits,
+    Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, OrderingKeyMissing,
+    Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, SettingsError, Waits,
 };
 pub use setting::Setting;
+pub use throttle::{
+    ActiveThrottle, BucketView, CountedLimit, Declaration, HOLD_MAX, HoldScope, KeyPart, Limit,
+    Missing, QueueThrottles, THROTTLES_MAX, Throttle, ThrottleConflict, ThrottleView,
+};
 pub use totals::QueueTotals;
 // An import, not a type: programs that import its variants need that.
 #[doc(hidden)]
@@ -245,6 +250,10 @@ pub enum NoMessages {
     Concurrency,
     /// The disk takes no deliveries now.
     Storage,
+    /// The ready messages wait for a throttle or a hold.
+    Throttled,
+    /// The ready messages wait for earlier ones with their ordering key.
+    Ordered,
 }
 
 impl NoMessages {
@@ -260,6 +269,8 @@ impl NoMessages {
             Self::NodeInFlightCap => "node_in_flight_cap",
             Self::Concurrency => "concurrency",
             Self::Storage => "storage",
+            Self::Throttled => "throttled",
+            Self::Ordered => "ordered",
         }
     }
 }

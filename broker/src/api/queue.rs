@@ -1,10 +1,11 @@
 //! Queues: their settings, and what can be seen of them.
 
-use super::NoMessages;
+use super::{KeyPart, NoMessages};
 use crate::name::QueueName;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The settings of a queue, as JSON. Unknown fields are refused.
@@ -43,6 +44,12 @@ pub struct QueueSettings {
     pub delivery: Delivery,
     /// Which of the broker's data directories holds it, from 0; fixed when it is declared.
     pub data_dir: u16,
+    /// At most 64 fairness keys, each with a weight of 1 to 1,000: so many turns for each turn of a key that is not listed.
+    pub fairness_weights: BTreeMap<String, u16>,
+    /// Messages with the same values for these parts are delivered one at a time, in order. Fixed when it is declared.
+    pub ordering_key: Vec<KeyPart>,
+    /// What happens to a message without the ordering key.
+    pub when_ordering_key_missing: OrderingKeyMissing,
     /// The most dead messages that are kept. Beyond that, the ones that died first are deleted. 0 for no limit.
     pub max_dead: u64,
     /// The queue to which its dead messages are moved, or null.
@@ -66,6 +73,9 @@ impl Default for QueueSettings {
             dead_letter_expired: false,
             delivery: Delivery::Committed,
             data_dir: 0,
+            fairness_weights: BTreeMap::new(),
+            ordering_key: Vec::new(),
+            when_ordering_key_missing: OrderingKeyMissing::Reject,
             max_dead: 10_000,
             dead_letter_queue: None,
         }
@@ -96,6 +106,18 @@ pub enum Delivery {
     Fast,
 }
 
+/// What an ordered queue does with a message that lacks a part of its ordering key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum OrderingKeyMissing {
+    /// Its publish is refused.
+    #[default]
+    Reject,
+    /// It is delivered like a message of a plain queue.
+    Unordered,
+}
+
 /// A setting that is out of its bounds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
@@ -120,6 +142,16 @@ impl QueueSettings {
         if !(super::LEASE_MIN..=super::LEASE_MAX).contains(&lease) {
             return refuse("lease_ms", "100 to 43200000 are allowed");
         }
+        let fits = |(key, weight): (&String, &u16)| {
+            (1..=super::KEY_MAX).contains(&key.len()) && (1..=1_000).contains(weight)
+        };
+        if self.fairness_weights.len() > 64 || !self.fairness_weights.iter().all(fits) {
+            return refuse(
+                "fairness_weights",
+                "at most 64 keys of 1 to 255 bytes are allowed, with weights of 1 to 1000",
+            );
+        }
+        KeyPart::check_all(&self.ordering_key).or_else(|why| refuse("ordering_key", why))?;
         if !(1..=100_000).contains(&self.max_in_flight) {
             return refuse("max_in_flight", "1 to 100000 are allowed");
         }

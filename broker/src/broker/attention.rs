@@ -38,6 +38,7 @@ impl Broker {
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
         storage
             .chain(full)
+            .chain(self.overflowing_throttles())
             .chain(letters)
             .chain(trimmed)
             .chain(self.inner.kept.attention())

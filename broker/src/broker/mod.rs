@@ -10,6 +10,7 @@ mod limits;
 mod message;
 mod start;
 mod stuck;
+mod throttles;
 mod tokens;
 mod transfer;
 
@@ -18,15 +19,16 @@ pub use crate::owner::{Handoff, Received, ShardLog};
 
 use crate::access::Keyring;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX, PUBLISH_MAX,
-    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
-    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX,
+    PUBLISH_MAX, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals,
+    QueueView, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{QUEUES_MAX, QueueMeta};
 use crate::name::QueueName;
 use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
+use crate::throttle::Grantor;
 use plimsoll::clock::Clock;
 use plimsoll::fs::FileSystem;
 use plimsoll::{Node, NodeOptions};
@@ -57,6 +59,8 @@ pub struct BrokerOptions {
     pub in_flight_max: u64,
     /// Bytes of events after which a shard writes a snapshot, so that older events can be freed; 4 MiB by default.
     pub snapshot_bytes: u64,
+    /// The most bytes of the indexes of waiting messages, in all queues together; a quarter of the memory limit by default.
+    pub index_bytes: Option<usize>,
     /// When the queues of a shard share its log, and so their syncs.
     pub shard_log: ShardLog,
     /// How long an owner may take to answer, beside what a receive waits; 30 s by default. A disk that hangs, or has no
@@ -79,6 +83,7 @@ impl BrokerOptions {
             queues_max: QUEUES_MAX,
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,
+            index_bytes: None,
             shard_log: ShardLog::default(),
             answer_max: Duration::from_secs(30),
             fs: None,
@@ -152,6 +157,7 @@ struct Inner {
     queues_max: usize,
     nodes: Vec<Node>,
     registry: Arc<Registry>,
+    grantor: Arc<Grantor>,
     /// By directory, then shard.
     owners: Vec<Handle>,
     shards: u8,
@@ -424,7 +430,7 @@ impl Broker {
     /// # Errors
     /// No such queue, numbers out of bounds, or of storage.
     pub async fn receive(&self, name: &QueueName, ask: Receive) -> Result<Received, Fault> {
-        self.receive_on_credit(name, ask, None).await
+        self.receive_on_credit(name, ask, None, None).await
     }
 
     /// The same for a stream, which gets no more than its credit.
@@ -433,12 +439,15 @@ impl Broker {
         name: &QueueName,
         ask: Receive,
         credit: Option<Arc<Credit>>,
+        declaration: Option<Arc<Declaration>>,
     ) -> Result<Received, Fault> {
         ask.check()?;
         // Given up, it is undone: nothing stays leased.
         let time = self.inner.answer_max + ask.wait;
-        self.ask_within(name, time, |queue, answer| Command::Receive(queue, ask, credit, answer))
-            .await
+        self.ask_within(name, time, |queue, answer| {
+            Command::Receive(queue, ask, credit, declaration, answer)
+        })
+        .await
     }
 
     /// Undoes the deliveries of a stream with these numbers. Their handoffs must be done.
@@ -476,10 +485,7 @@ impl Broker {
         receipts: Vec<String>,
         error: Option<&str>,
     ) -> Result<Vec<Settled>, Fault> {
-        if receipts.is_empty() || receipts.len() > SETTLE_MAX {
-            let said = format!("{} receipts, 1 to {SETTLE_MAX} are allowed", receipts.len());
-            return Err(Fault::Invalid(said.into()));
-        }
+        check_receipts(&receipts)?;
         if let Verb::Extend(lease) = verb {
             bounds::lease(lease)?;
         }
@@ -518,6 +524,7 @@ impl Broker {
     /// No such queue.
     pub async fn explain(&self, name: &QueueName) -> Result<Explained, Fault> {
         let mut explained = self.look(name, Command::Explain).await?;
+        explained.receive.extend(self.explain_throttles(name).await?);
         explained.dead_letters = self.inner.registry.find(name)?.letters_wait();
         Ok(explained)
     }
@@ -539,6 +546,14 @@ impl Broker {
     pub async fn consumers(&self, name: &QueueName) -> Result<Vec<Consumer>, Fault> {
         self.look(name, Command::Consumers).await
     }
+}
+
+fn check_receipts(receipts: &[String]) -> Result<(), Fault> {
+    if receipts.is_empty() || receipts.len() > SETTLE_MAX {
+        let said = format!("{} receipts, 1 to {SETTLE_MAX} are allowed", receipts.len());
+        return Err(Fault::Invalid(said.into()));
+    }
+    Ok(())
 }
 
 /// What is not answered in time may be done all the same.

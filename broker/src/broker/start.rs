@@ -12,6 +12,8 @@ use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, Qu
 use crate::logs::{self, Directory, ends, ends::lock};
 use crate::owner::{self, Files, Layout, Owner, Registry, Shared};
 use crate::receipt::Receipts;
+use crate::schedule::Budget;
+use crate::throttle::Grantor;
 use plimsoll::fs::FileSystem;
 use plimsoll::{Log, LogName, NewRecord, Node, SpareBudget, WriteClass};
 use std::collections::{BTreeSet, HashSet};
@@ -22,6 +24,8 @@ use tokio::sync::Semaphore;
 
 /// Threads that may block on one device at a time.
 const BLOCKING: usize = 24;
+/// Throttles take their shares of at least this much memory, also if the limit is not known.
+const MEMORY_MIN: usize = 32 << 20;
 /// Shards of one device that move many messages at a time.
 const MOVERS: usize = 2;
 /// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
@@ -386,6 +390,10 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     let in_flight = Arc::new(AtomicU64::new(0));
     let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
+    let memory =
+        usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
+    let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone());
+    let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 4));
     let mut loading = Vec::new();
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;
@@ -405,6 +413,8 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
             dedup_bytes: AtomicU64::new(0),
             registry: Arc::clone(&registry),
             audit: audit.clone(),
+            grantor: Arc::clone(&grantor),
+            index_budget: index_budget.share(),
         });
         let (sweeping, catalogue) = (node.clone(), keeper.catalogue.clone());
         let present = tokio::task::spawn_blocking(move || sweep(&sweeping, &catalogue, dir));
@@ -460,6 +470,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         queues_max: options.queues_max,
         nodes,
         registry,
+        grantor,
         owners,
         shards: format.shards,
         keeper: tokio::sync::Mutex::new(keeper),

@@ -46,6 +46,11 @@ impl Catalogue {
                 "data_dir cannot be changed: it is fixed when the queue is declared".to_owned(),
             ));
         }
+        if queue.settings.ordering_key != settings.ordering_key {
+            return Err(invalid(
+                "ordering_key cannot be changed: it is fixed when the queue is declared".to_owned(),
+            ));
+        }
         let revision = at.saturating_add(1);
         Ok((Declared::Changed(revision), Some(declare(queue.id, name, settings, revision, now_ms))))
     }

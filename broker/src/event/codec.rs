@@ -1,7 +1,9 @@
 //! Events as bytes: the layout is in `FORMAT.md`, which the tests hold to these lines.
 
 use super::wire::{self, BadEvent, Reader};
-use super::{DeadReason, DeliveredItem, DeliveryId, ERROR_MAX, End, Event, Note, Place, Stamp};
+use super::{
+    DeadReason, DeliveredItem, DeliveryId, ERROR_MAX, End, Event, Note, Place, Stamp, ThrottleEvent,
+};
 use crate::api::{Band, QueueId, Seq};
 use plimsoll::Offset;
 
@@ -26,8 +28,8 @@ pub(super) const MORE: u8 = VERSION | 15;
 const WITHDRAWN: u64 = 1;
 
 /// Whether this version knows a kind that follows [`MORE`].
-pub(super) const fn is_known(kind: u64) -> bool {
-    kind == WITHDRAWN
+pub(super) fn is_known(kind: u64) -> bool {
+    kind == WITHDRAWN || ThrottleEvent::KINDS.contains(&kind)
 }
 
 /// The least bytes of a delivery's id, of one with a number behind it, and of a purged band's end.
@@ -145,6 +147,12 @@ pub fn encode(event: &Event, out: &mut Vec<u8>) {
             }
             put_items(out, items);
         }
+        Event::Throttle { queue, change } => {
+            out.push(MORE);
+            wire::put_number(out, change.kind());
+            wire::put_number(out, queue.0);
+            change.encode(out);
+        }
         Event::Redriven { queue, items } => {
             out.push(REDRIVEN);
             wire::put_number(out, queue.0);
@@ -248,6 +256,10 @@ pub fn decode(bytes: &[u8]) -> Result<Event, BadEvent> {
                 to: if from.flag()? { Some(target(&mut from)?) } else { None },
                 items: items(&mut from)?,
             },
+            kind if is_known(kind) => Event::Throttle {
+                queue: QueueId(from.number()?),
+                change: ThrottleEvent::decode(kind, &mut from)?,
+            },
             _ => return Err(BadEvent { at: 1, reason: "a kind that is not known" }),
         },
         REDRIVEN => Event::Redriven { queue: QueueId(from.number()?), items: ids(&mut from)? },
@@ -318,7 +330,7 @@ fn target(from: &mut Reader<'_>) -> Result<(QueueId, Vec<(Band, Offset)>), BadEv
     Ok((to, ends))
 }
 
-fn put_ids(out: &mut Vec<u8>, ids: &[DeliveryId]) {
+pub(super) fn put_ids(out: &mut Vec<u8>, ids: &[DeliveryId]) {
     wire::put_count(out, ids.len());
     let mut before = Before::default();
     for id in ids {
@@ -335,7 +347,7 @@ fn put_items(out: &mut Vec<u8>, items: &[DeliveredItem]) {
     }
 }
 
-fn ids(from: &mut Reader<'_>) -> Result<Vec<DeliveryId>, BadEvent> {
+pub(super) fn ids(from: &mut Reader<'_>) -> Result<Vec<DeliveryId>, BadEvent> {
     let count = from.count(ID_LEAST)?;
     let mut before = Before::default();
     (0..count).map(|_| before.read(from)).collect()
@@ -359,13 +371,13 @@ pub(crate) fn band(from: &mut Reader<'_>) -> Result<Band, BadEvent> {
     Band::stored(byte).ok_or_else(|| from.bad("no band"))
 }
 
-fn put_stamp(out: &mut Vec<u8>, at: &Stamp) {
+pub(super) fn put_stamp(out: &mut Vec<u8>, at: &Stamp) {
     wire::put_fixed(out, at.boot);
     wire::put_number(out, at.boot_ms);
     wire::put_number(out, at.wall_ms);
 }
 
-fn stamp(from: &mut Reader<'_>) -> Result<Stamp, BadEvent> {
+pub(super) fn stamp(from: &mut Reader<'_>) -> Result<Stamp, BadEvent> {
     Ok(Stamp { boot: from.fixed()?, boot_ms: from.number()?, wall_ms: from.number()? })
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod codec;
 mod entry;
+mod throttle;
 pub(crate) mod wire;
 mod young;
 
@@ -11,6 +12,7 @@ pub(crate) mod tests;
 pub use crate::api::DeadReason;
 pub use codec::{decode, encode};
 pub use entry::{Entry, PART_MAX};
+pub use throttle::{BucketId, Draws, Hold, NO_QUEUE, ThrottleEvent, ThrottleSet};
 pub use wire::BadEvent;
 pub(crate) use young::put_publish;
 pub use young::{STUBS_MAX, YoungEntry};
@@ -102,6 +104,7 @@ impl Event {
             | Self::Moving { queue, .. }
             | Self::Moved { queue, .. }
             | Self::Withdrawn { queue, .. }
+            | Self::Throttle { queue, .. }
             | Self::Paused { queue, .. } => *queue,
         }
     }
@@ -250,5 +253,12 @@ pub enum Event {
         queue: QueueId,
         /// Which of both.
         paused: bool,
+    },
+    /// Something of throttles or holds changes.
+    Throttle {
+        /// The queue, or [`NO_QUEUE`].
+        queue: QueueId,
+        /// What.
+        change: ThrottleEvent,
     },
 }

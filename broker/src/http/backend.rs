@@ -3,10 +3,10 @@
 use super::answer::PendingHandoff;
 use crate::access::{Grant, Keyring, Secret, Token};
 use crate::api::{
-    AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declared, Deleted,
-    Delivered, Explained, Fault, MessageView, Moved, NewMessage, NoMessages, Paused, PublishAnswer,
-    Purged, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive, Seq, Setting, Settled,
-    StoredMessage, Verb,
+    AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declaration, Declared,
+    Deleted, Delivered, Explained, Fault, MessageView, Moved, NewMessage, NoMessages, Paused,
+    PublishAnswer, Purged, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive, Seq,
+    Setting, Settled, StoredMessage, Verb,
 };
 use crate::broker::{Broker, BrokerStats, Credit, Received};
 use crate::door::Hold;
@@ -27,6 +27,8 @@ pub(super) struct Got {
 
 /// See [`Broker`], whose calls these are.
 pub(super) trait Backend: Clone + Send + Sync + 'static {
+    /// For the calls that no test answers in another way.
+    fn broker(&self) -> Result<&Broker, Fault>;
     fn nodes(&self) -> &[Node];
     fn stats(&self) -> BrokerStats;
     fn attention(&self) -> Vec<AttentionItem>;
@@ -68,6 +70,7 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
         name: &QueueName,
         ask: Receive,
         credit: Option<Arc<Credit>>,
+        declaration: Option<Arc<Declaration>>,
     ) -> impl Future<Output = Result<Got, Fault>> + Send;
     fn take_back(
         &self,
@@ -135,6 +138,10 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
 }
 
 impl Backend for Broker {
+    fn broker(&self) -> Result<&Broker, Fault> {
+        Ok(self)
+    }
+
     fn nodes(&self) -> &[Node] {
         Self::nodes(self)
     }
@@ -226,9 +233,10 @@ impl Backend for Broker {
         name: &QueueName,
         ask: Receive,
         credit: Option<Arc<Credit>>,
+        declaration: Option<Arc<Declaration>>,
     ) -> Result<Got, Fault> {
         let Received { messages, why, ends_in, hand_off } =
-            self.receive_on_credit(name, ask, credit).await?;
+            self.receive_on_credit(name, ask, credit, declaration).await?;
         Ok(Got { messages, why, ends_in, hand_off: Box::new(hand_off) })
     }
 

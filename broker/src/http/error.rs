@@ -9,6 +9,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::time::Duration;
 
+/// Seconds. Nobody knows when a session will end.
+const THROTTLES_FULL_HINT: u64 = 5;
+
 /// What programs go by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Code {
@@ -50,7 +53,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 29] = [
+    pub(super) const ALL: [Self; 32] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -64,6 +67,9 @@ impl Code {
         Self::Fault(FaultKind::Unavailable),
         Self::Fault(FaultKind::NotServed),
         Self::Fault(FaultKind::Unknown),
+        Self::Fault(FaultKind::NoThrottle),
+        Self::Fault(FaultKind::ThrottleConflict),
+        Self::Fault(FaultKind::ThrottlesFull),
         Self::NotFound,
         Self::MethodNotAllowed,
         Self::BadHost,
@@ -167,6 +173,13 @@ impl Code {
                 FaultKind::NotServed => {
                     "Nothing was done: the queue is not served until the next start, as files of it are missing or a later version has written to it. A retry does not help."
                 }
+                FaultKind::NoThrottle => "No session declares this throttle.",
+                FaultKind::ThrottleConflict => {
+                    "The throttle is declared with another key. Nothing was done."
+                }
+                FaultKind::ThrottlesFull => {
+                    "There are too many throttles, limits, sessions or holds. Nothing was done."
+                }
                 FaultKind::Unknown => "It is not known whether this was done.",
             },
             Self::NotFound => "There is nothing at this path.",
@@ -205,11 +218,14 @@ impl Code {
 const fn status(kind: FaultKind) -> u16 {
     match kind {
         FaultKind::Name | FaultKind::Invalid | FaultKind::HeadersTooLarge => 400,
-        FaultKind::NoQueue | FaultKind::NoMessage => 404,
-        FaultKind::MessageInFlight | FaultKind::OtherSettings | FaultKind::KeyReused => 409,
+        FaultKind::NoQueue | FaultKind::NoMessage | FaultKind::NoThrottle => 404,
+        FaultKind::MessageInFlight
+        | FaultKind::OtherSettings
+        | FaultKind::KeyReused
+        | FaultKind::ThrottleConflict => 409,
         FaultKind::OtherRevision => 412,
         FaultKind::PayloadTooLarge => 413,
-        FaultKind::Limited | FaultKind::Full => Limited::STATUS,
+        FaultKind::Limited | FaultKind::Full | FaultKind::ThrottlesFull => Limited::STATUS,
         FaultKind::Unavailable | FaultKind::NotServed => 503,
         FaultKind::Unknown => 504,
     }
@@ -369,6 +385,7 @@ fn details(fault: &Fault) -> Option<Value> {
         Fault::OtherSettings { queue, revision } | Fault::OtherRevision { queue, revision } => {
             json!({ "queue": queue.as_str(), "revision": revision })
         }
+        Fault::ThrottleConflict(conflict) => json!(conflict),
         Fault::KeyReused(seq) => json!({ "id": seq.to_string() }),
         Fault::LargerThanQueue { queue, len, max } => {
             json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_bytes" })
@@ -393,7 +410,13 @@ impl From<&Fault> for Problem {
             _ => None,
         };
         let details = details(fault).map(Box::new);
-        Self { refusal, details, ..Self::new(Code::Fault(fault.kind()), fault.to_string()) }
+        let retry_after = matches!(fault, Fault::ThrottlesFull(_)).then_some(THROTTLES_FULL_HINT);
+        Self {
+            refusal,
+            details,
+            retry_after,
+            ..Self::new(Code::Fault(fault.kind()), fault.to_string())
+        }
     }
 }
 

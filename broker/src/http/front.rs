@@ -215,7 +215,20 @@ impl<B: Backend> Entry<B> {
         let (pass, token) = (&front.gate.admit(link, parts)?, named.token);
         rights::check_route(&pass.grant, route.endpoint)?;
         queue.iter().try_for_each(|queue| rights::check_queue(&pass.grant, queue.as_str()))?;
-        let call = Call { front, peer, link, pass, parts, body, route, queue, message, token, id };
+        let call = Call {
+            front,
+            peer,
+            link,
+            pass,
+            parts,
+            body,
+            route,
+            queue,
+            message,
+            token,
+            throttle: named.throttle,
+            id,
+        };
         handlers::handle(call).await
     }
 }

@@ -5,6 +5,7 @@
 mod broker;
 mod queues;
 mod storage;
+mod throttles;
 
 use super::backend::Backend;
 use super::front::Front;
@@ -51,6 +52,9 @@ pub(super) fn text<B: Backend>(front: &Front<B>, grant: &Grant, prefix: Option<&
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     text.family("build_info", "gauge", "1, with the version.");
     text.sample("build_info", &version, 1);
+    if let Ok(broker) = front.backend.broker() {
+        throttles::write(&mut text, &broker.throttles_within(&grant.prefix));
+    }
     if !grant.covers_all() {
         queues::write_covered(&mut text, &front.backend, grant, prefix.unwrap_or_default());
         return text.0;

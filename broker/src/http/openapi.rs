@@ -74,7 +74,18 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
     let token =
         Field { name: "token_id", meaning: "The id of a token, not its text.", number: false };
     let token = route.has_token().then_some(&token);
-    let path = queue.into_iter().chain(id).chain(token).map(|field| parameter(field, "path"));
+    let throttle = Field {
+        name: "throttle",
+        meaning: "The name of a throttle, percent-encoded.",
+        number: false,
+    };
+    let throttle = route.has_throttle().then_some(&throttle);
+    let path = queue
+        .into_iter()
+        .chain(throttle)
+        .chain(id)
+        .chain(token)
+        .map(|field| parameter(field, "path"));
     let query = route.query.iter().map(|field| parameter(field, "query"));
     let condition = route.changes().then_some(&IF_MATCH);
     let sent = route.headers.iter().chain(condition).map(|field| parameter(field, "header"));

@@ -29,7 +29,12 @@ pub(super) fn hint(path: &str) -> &'static str {
 
 /// A queue's name from its segment. What is percent-encoded is a part of the name, a slash included.
 pub(super) fn queue_name(segment: &str) -> Result<QueueName, Fault> {
-    let invalid = |reason: &str| Fault::Invalid(format!("the queue's name {reason}").into());
+    name("queue", segment)
+}
+
+/// The same of anything that is named like a queue.
+pub(super) fn name(of: &str, segment: &str) -> Result<QueueName, Fault> {
+    let invalid = |reason: &str| Fault::Invalid(format!("the {of}'s name {reason}").into());
     let mut rest = segment.as_bytes();
     while let Some(at) = rest.iter().position(|byte| *byte == b'%') {
         let digits = rest.get(at + 1..at + 3).unwrap_or_default();

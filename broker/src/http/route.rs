@@ -69,6 +69,11 @@ pub(super) enum Endpoint {
     Resume,
     Explain,
     Consumers,
+    DeclareThrottles,
+    Throttles,
+    Throttle,
+    Bucket,
+    Hold,
     Node,
     Limits,
     SetLimits,
@@ -145,6 +150,7 @@ pub(super) struct Named<'a> {
     pub(super) queue: Option<&'a str>,
     pub(super) id: Option<&'a str>,
     pub(super) token: Option<&'a str>,
+    pub(super) throttle: Option<&'a str>,
 }
 
 /// What the table has for a request.
@@ -160,6 +166,7 @@ pub(super) enum Found<'a> {
 
 const QUEUE: &str = "{queue}";
 const ID: &str = "{id}";
+const THROTTLE: &str = "{throttle}";
 const TOKEN: &str = "{token_id}";
 
 impl Route {
@@ -175,6 +182,7 @@ impl Route {
             match pattern.next()? {
                 QUEUE => named.queue = Some(*segment),
                 ID => named.id = Some(*segment),
+                THROTTLE => named.throttle = Some(*segment),
                 TOKEN => named.token = Some(*segment),
                 exact if exact == *segment => {}
                 _ => return None,
@@ -189,6 +197,10 @@ impl Route {
 
     pub(super) fn has_id(&self) -> bool {
         self.path.contains(ID)
+    }
+
+    pub(super) fn has_throttle(&self) -> bool {
+        self.path.contains(THROTTLE)
     }
 
     pub(super) fn has_token(&self) -> bool {
@@ -213,6 +225,17 @@ impl Route {
             let kinds =
                 [FaultKind::Name, FaultKind::NoQueue, FaultKind::Unavailable, FaultKind::NotServed];
             codes.extend(kinds.map(Code::Fault));
+        }
+        if self.has_throttle() {
+            codes.extend(
+                [FaultKind::Name, FaultKind::NoThrottle, FaultKind::Unavailable].map(Code::Fault),
+            );
+        }
+        if matches!(
+            self.endpoint,
+            Endpoint::Receive | Endpoint::Stream | Endpoint::DeclareThrottles
+        ) {
+            codes.extend([FaultKind::ThrottleConflict, FaultKind::ThrottlesFull].map(Code::Fault));
         }
         if self.has_id() {
             codes.push(Code::Fault(FaultKind::NoMessage));

@@ -51,6 +51,7 @@ impl Owner {
                 lane.keys = super::keys::Keys::default();
             }
         }
+        self.drop_scheduler(queue);
         tracing::info!(%queue, purged = purged.purged, "a queue was purged");
         self.touched(queue);
     }
@@ -70,6 +71,7 @@ impl Owner {
             }
             let _ = answer.send(durable.map(|_| Paused { paused, changed }));
         });
+        self.end_hold(queue, !paused);
         self.event(Event::Paused { queue, paused }, Some(then));
         self.touched(queue);
         self.dispatch(queue);
@@ -85,6 +87,7 @@ impl Owner {
                 self.queues.insert(id, Runtime::new(meta));
             }
         }
+        self.reload_rules(id);
         self.touched(id);
         self.dispatch(id);
         let _ = answer.send(Ok(()));
@@ -93,6 +96,7 @@ impl Owner {
     /// A queue is deleted, which is durable already: nobody gets anything of it any more, and its logs go.
     pub(super) fn delete(&mut self, queue: QueueId, answer: ReplyTo<Deleted>) {
         self.forget_transfer(queue);
+        self.end_sessions(queue);
         let messages = self.state.remove(queue).unwrap_or(NOTHING);
         self.idempotency.index.remove_queue(queue);
         self.mover.remove_queue(queue);

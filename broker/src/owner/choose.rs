@@ -131,6 +131,9 @@ impl Owner {
         if counts.ready == 0 {
             return Err(if counts.delayed > 0 { NoMessages::Delayed } else { NoMessages::Empty });
         }
+        if state.held_ms(|| self.time.stamp()) > 0 {
+            return Err(NoMessages::Throttled);
+        }
         if state.is_held_up() {
             return Err(NoMessages::DelayedCap);
         }

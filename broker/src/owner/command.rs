@@ -3,11 +3,12 @@
 use super::credit::Credit;
 use super::handoff::Received;
 use super::one::Deed;
+use super::pacing::ThrottleCommand;
 use super::transfer::Step;
 use crate::api::{
-    Consumer, Counts, DeadMessages, DeadPage, Deleted, Explained, Fault, NewMessage, Paused,
-    PublishAnswer, Purged, QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage,
-    Verb,
+    Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Explained, Fault, NewMessage,
+    Paused, PublishAnswer, Purged, QueueId, QueueView, Receive, Redriven, Seq, Settled,
+    StoredMessage, Verb,
 };
 use crate::catalogue::QueueMeta;
 use crate::event::DeliveryId;
@@ -28,7 +29,7 @@ pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     Publish(QueueId, Vec<NewMessage>, Held, ReplyTo<Vec<PublishAnswer>>),
-    Receive(QueueId, Receive, Option<Arc<Credit>>, ReplyTo<Received>),
+    Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),
     Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
     Peek(QueueId, usize, ReplyTo<Vec<StoredMessage>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
@@ -40,6 +41,7 @@ pub(crate) enum Command {
     TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
     Pause(QueueId, bool, ReplyTo<Paused>),
     Transfer(QueueId, Step),
+    Throttle(QueueId, ThrottleCommand),
     Show(QueueId, ReplyTo<QueueView>),
     Explain(QueueId, ReplyTo<Explained>),
     Consumers(QueueId, ReplyTo<Vec<Consumer>>),
@@ -49,7 +51,9 @@ impl Command {
     /// The queue, if this does more than to look at what is known of it.
     pub(super) const fn works_on(&self) -> Option<QueueId> {
         match self {
+            Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..)) => None,
             Self::Publish(queue, ..)
+            | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
             | Self::Peek(queue, ..)
@@ -84,6 +88,7 @@ impl Command {
             Self::TakeBack(.., answer) => no(answer, fault),
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
+            Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Show(_, answer) => no(answer, fault),
             Self::Explain(_, answer) => no(answer, fault),
             Self::Consumers(_, answer) => no(answer, fault),

@@ -1,8 +1,9 @@
 //! Messages with a long delay, in files whose others are gone: they get an entry of their own, so that they can be copied to the
 //! side log as those that were given back are.
 
+use super::queue::Runtime;
 use super::{Done, Mode, Owner};
-use crate::api::{Band, QueueId, Seq, Turn};
+use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::message::{self, Life};
@@ -27,7 +28,7 @@ pub(super) fn keeping(state: &Queue, band: Band) -> impl Iterator<Item = Kept> {
     let size = state.band(band).map_or(0, |of| of.fresh_bytes() / of.fresh().max(1));
     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
     // In order of arrival, what was never delivered is behind all that was.
-    let most = if band.turn() == Turn::Arrival { 0 } else { MAX };
+    let most = if state.is_in_order(band) { 0 } else { MAX };
     let waiting = state.untaken(band).take(most).map(move |at| {
         let id = DeliveryId { seq: Seq(0), place: Place { band, offset: at }, attempt: 0 };
         Kept { id, at, bytes }
@@ -79,6 +80,10 @@ impl Owner {
         let at = self.time.stamp();
         self.event(Event::PutOff { queue, at, next_seq, items }, None);
         self.upkeep.dirty.insert(queue);
+        if self.queues.get(&queue).is_some_and(Runtime::is_scheduled) {
+            // Those without a delay must be ready before later ones of their keys pass them.
+            self.wake(queue, MAX);
+        }
     }
 }
 

@@ -9,8 +9,9 @@ use super::queue::Loaded;
 use super::receivers::{Receivers, Waiter};
 use super::sweep::until_ms;
 use super::{Mode, Owner};
-use crate::api::{Delivered, Delivery, Fault, NoMessages, QueueId, Receive, Seq};
+use crate::api::{Declaration, Delivered, Delivery, Fault, NoMessages, QueueId, Receive, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event};
+use crate::throttle::Tokens;
 use plimsoll::Offset;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,16 +28,25 @@ impl Owner {
         queue: QueueId,
         ask: Receive,
         credit: Option<Arc<Credit>>,
+        declaration: Option<Arc<Declaration>>,
         answer: ReplyTo<Received>,
     ) {
+        let too_late = declaration.as_ref().filter(|_| planted!("set_after_delivery")).cloned();
+        if let (Some(declaration), None) = (&declaration, &too_late)
+            && let Err(fault) = self.declare_set(queue, declaration)
+        {
+            let _ = answer.send(Err(fault));
+            return;
+        }
         let now = self.time.elapsed();
         let Some(runtime) = self.queues.get_mut(&queue) else {
             let _ = answer.send(Err(self.no_queue(queue)));
             return;
         };
-        runtime.receivers.join(ask, credit, answer, now);
+        runtime.receivers.join(ask, credit, declaration, answer, now);
         self.watched.insert(queue);
         self.dispatch(queue);
+        too_late.inspect(|declaration| drop(self.declare_set(queue, declaration)));
         self.end_waits(queue, now);
     }
 
@@ -49,6 +59,9 @@ impl Owner {
         }
         if !self.make_room(queue) {
             return;
+        }
+        if self.pace(queue) {
+            return self.dispatch_paced(queue);
         }
         let mut at = 0;
         loop {
@@ -76,7 +89,7 @@ impl Owner {
                         return;
                     }
                     if let Some(waiter) = receivers.remove(at) {
-                        self.deliver(queue, waiter, chosen);
+                        self.deliver(queue, waiter, chosen, Tokens::default());
                     }
                 }
                 Plan::Nothing(NoMessages::Concurrency) => at += 1,
@@ -86,9 +99,18 @@ impl Owner {
     }
 
     /// Leases messages to a receiver; it gets them when that is durable.
-    fn deliver(&mut self, queue: QueueId, waiter: Waiter, chosen: Vec<Chosen>) {
+    pub(super) fn deliver(
+        &mut self,
+        queue: QueueId,
+        waiter: Waiter,
+        chosen: Vec<Chosen>,
+        tokens: Tokens,
+    ) {
         let Some(runtime) = self.queues.get_mut(&queue) else { return };
-        let fast = runtime.meta.settings.delivery == Delivery::Fast;
+        // A crash must not forget a delivery that counts in a bucket, or that holds back its ordering key.
+        let fast = runtime.meta.settings.delivery == Delivery::Fast
+            && tokens.buckets().next().is_none()
+            && runtime.meta.settings.ordering_key.is_empty();
         let lease =
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
@@ -137,7 +159,7 @@ impl Owner {
         let then: Then = Box::new(move |durable| {
             let result = durable.map(|_| {
                 // From here on the guard answers for them, also if nobody is there to take it.
-                let hand_off = Handoff::new(hand, queue, ids, lease_ms, at.boot_ms);
+                let hand_off = Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens);
                 Received { messages: delivered, why: None, ends_in: None, hand_off }
             });
             let _ = answer.send(result);
@@ -168,11 +190,14 @@ impl Owner {
             return;
         }
         let (unreadable, lacks_a_log) = (runtime.unreadable.clone(), runtime.lacks_a_log());
+        let held_back = self.held_back(queue);
         for waiter in late {
             let allowed = match waiter.wanted() {
                 0 => Err(NoMessages::Concurrency),
                 _ => self.allowed(queue, &waiter.ask),
             };
+            let held_back = held_back.filter(|_| allowed.is_ok());
+            let allowed = held_back.map_or(allowed, |(why, _)| Err(why));
             let why = allowed.err().unwrap_or(NoMessages::Empty);
             // If nothing is ready, an unreadable message is not the cause; if a log is closed, we cannot tell.
             let none = allowed.is_err() && matches!(why, NoMessages::Empty | NoMessages::Delayed);
@@ -189,7 +214,8 @@ impl Owner {
                 _ => Ok(Received {
                     messages: Vec::new(),
                     why: Some(why),
-                    ends_in: self.ends_in(queue, why),
+                    ends_in: held_back
+                        .map_or_else(|| self.ends_in(queue, why), |(_, ends_in)| ends_in),
                     hand_off: Handoff::none(),
                 }),
             };

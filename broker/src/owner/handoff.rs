@@ -3,6 +3,7 @@
 use super::command::HandoffOutcome;
 use crate::api::{Delivered, NoMessages, QueueId};
 use crate::event::DeliveryId;
+use crate::throttle::Tokens;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -31,6 +32,7 @@ struct InTransit {
     items: Vec<DeliveryId>,
     lease_ms: u64,
     leased_ms: u64,
+    tokens: Tokens,
 }
 
 impl Handoff {
@@ -40,8 +42,9 @@ impl Handoff {
         items: Vec<DeliveryId>,
         lease_ms: u64,
         leased_ms: u64,
+        tokens: Tokens,
     ) -> Self {
-        Self(Some(InTransit { owner, queue, items, lease_ms, leased_ms }))
+        Self(Some(InTransit { owner, queue, items, lease_ms, leased_ms, tokens }))
     }
 
     pub(crate) fn none() -> Self {
@@ -54,9 +57,16 @@ impl Handoff {
     }
 
     fn tell(&mut self, done: bool) {
-        let Some(InTransit { owner, queue, items, lease_ms, leased_ms }) = self.0.take() else {
+        let Some(InTransit { owner, queue, items, lease_ms, leased_ms, tokens }) = self.0.take()
+        else {
             return;
         };
+        // Before the owner hears of it, so that it finds the tokens that were given back.
+        if done {
+            tokens.spend()
+        } else {
+            drop(tokens)
+        }
         // An owner that has ended keeps the leases as they were written.
         let _ = owner.send(HandoffOutcome {
             queue,

@@ -59,11 +59,13 @@ impl Owner {
 
     /// Asks what a publish and a receive would be told now (Q7). Takes nothing, but counts as one decision of admission's.
     pub(super) fn explain(&mut self, queue: QueueId, answer: ReplyTo<Explained>) {
-        let explained = self.explained(queue).ok_or_else(|| self.no_queue(queue));
+        self.pace(queue);
+        let held_back = self.held_back(queue).map(|(why, _)| why);
+        let explained = self.explained(queue, held_back).ok_or_else(|| self.no_queue(queue));
         let _ = answer.send(explained);
     }
 
-    fn explained(&self, queue: QueueId) -> Option<Explained> {
+    fn explained(&self, queue: QueueId, held_back: Option<NoMessages>) -> Option<Explained> {
         let (state, runtime) = (self.state.queue(queue)?, self.queues.get(&queue)?);
         let mut explained = Explained::default();
         let lane = runtime.lanes.values().find_map(|lane| lane.own());
@@ -105,8 +107,11 @@ impl Owner {
         };
         // Nobody knows that there is no message.
         let unknown = runtime.unknown().is_some();
-        explained.would =
-            if unknown { Some(NoMessages::Storage) } else { self.allowed(queue, &ask).err() };
+        explained.would = if unknown {
+            Some(NoMessages::Storage)
+        } else {
+            self.allowed(queue, &ask).err().or(held_back)
+        };
         if let Some((why, _)) = &runtime.unreadable {
             explained.receive.push(Waits {
                 reason: "unreadable",
@@ -120,6 +125,8 @@ impl Owner {
         }
         match explained.would {
             Some(_) if unknown => {}
+            // The broker adds an item for each throttle.
+            Some(NoMessages::Throttled) if state.held_ms(|| self.time.stamp()) == 0 => {}
             Some(why) => explained.receive.push(Waits {
                 reason: why.name(),
                 detail: sentence(why, &counts, settings.max_in_flight),
@@ -170,7 +177,13 @@ impl Owner {
             NoMessages::Empty | NoMessages::Delayed => state.next_change()?,
             NoMessages::DelayedCap => state.next_due()?,
             NoMessages::InFlightCap | NoMessages::Concurrency => state.next_deadline()?,
-            NoMessages::Paused | NoMessages::NodeInFlightCap | NoMessages::Storage => return None,
+            NoMessages::Throttled => {
+                return Some(Duration::from_millis(state.held_ms(|| self.time.stamp())));
+            }
+            NoMessages::Ordered
+            | NoMessages::Paused
+            | NoMessages::NodeInFlightCap
+            | NoMessages::Storage => return None,
         };
         Some(Duration::from_millis(at.saturating_sub(self.time.boot_ms())))
     }
@@ -216,6 +229,10 @@ fn sentence(why: NoMessages, counts: &crate::api::Counts, max_in_flight: u32) ->
         }
         NoMessages::DelayedCap => {
             format!("{} were given back and wait for their time, as many as may", counts.delayed)
+        }
+        NoMessages::Throttled => "a consumer has put the queue on hold".to_owned(),
+        NoMessages::Ordered => {
+            "the ready messages wait for earlier ones with their ordering key".to_owned()
         }
         NoMessages::Paused => "the queue is paused until it is resumed".to_owned(),
         NoMessages::InFlightCap => {

@@ -27,6 +27,7 @@ mod look;
 mod mover;
 mod one;
 mod overflow;
+mod pacing;
 mod promote;
 mod publish;
 mod publishing;
@@ -54,6 +55,7 @@ pub use handoff::{Handoff, Received};
 pub(crate) use known::forget;
 pub(crate) use load::{Files, Layout, LoadError, LoadedShard, load};
 pub(crate) use one::Deed;
+pub(crate) use pacing::{Select, ThrottleCommand, Waiting};
 pub(crate) use registry::{Listed, Registry};
 pub(crate) use transfer::{Step, Taken, expect_again};
 pub use way::ShardLog;
@@ -64,7 +66,9 @@ use crate::boot::Time;
 use crate::event::{Entry, Event};
 use crate::name::QueueName;
 use crate::receipt::Receipts;
+use crate::schedule::Budget;
 use crate::state::{self, Frame};
+use crate::throttle::{Grantor, check_order};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use idempotency::Idempotency;
@@ -123,6 +127,9 @@ pub(crate) struct Shared {
     pub(crate) dedup_bytes: AtomicU64,
     pub(crate) registry: Arc<Registry>,
     pub(crate) audit: Audit,
+    /// These two are the same for all nodes.
+    pub(crate) grantor: Arc<Grantor>,
+    pub(crate) index_budget: Budget,
 }
 
 /// What an owner counts.
@@ -148,6 +155,7 @@ enum Done {
     Delayed(Box<Job>),
     Opened(QueueId, crate::api::Band, Result<logs::OpenedLog, LoadError>),
     Read(Box<read::ReadDone>),
+    Paced(QueueId, Box<pacing::Read>),
     Swept(QueueId, sweep::Swept),
     Truncated(QueueId, crate::api::Band),
     DedupCarried(Box<idempotency::Carried>),
@@ -204,6 +212,7 @@ pub(crate) struct Owner {
     /// Queues with new messages that receivers were not offered yet.
     grown: BTreeSet<QueueId>,
     upkeep: upkeep::Upkeep,
+    paced: pacing::Paced,
     next_tick: Duration,
 }
 
@@ -273,9 +282,11 @@ impl Owner {
             told,
             grown: BTreeSet::new(),
             upkeep: upkeep::Upkeep::default(),
+            paced: pacing::Paced::default(),
             next_tick: Duration::ZERO,
         };
         list(&handle);
+        owner.restore_throttles();
         owner.open_closed();
         owner.tell();
         tokio::spawn(owner.run());
@@ -400,10 +411,16 @@ impl Owner {
         }
         match command {
             Command::Publish(queue, messages, held, answer) => {
-                self.publish(Job::new(queue, messages, held, answer))
+                let check = |of: &Runtime| {
+                    messages.iter().try_for_each(|one| check_order(&of.meta.settings, one))
+                };
+                match runtime.map_or(Ok(()), check) {
+                    Ok(()) => self.publish(Job::new(queue, messages, held, answer)),
+                    Err(fault) => drop(answer.send(Err(fault))),
+                }
             }
-            Command::Receive(queue, ask, credit, answer) => {
-                self.receive(queue, ask, credit, answer)
+            Command::Receive(queue, ask, credit, declaration, answer) => {
+                self.receive(queue, ask, credit, declaration, answer)
             }
             Command::Settle(queue, verb, receipts, error, answer) => {
                 self.settle(queue, verb, &receipts, error, answer)
@@ -422,6 +439,7 @@ impl Owner {
             }
             Command::Pause(queue, paused, answer) => self.pause(queue, paused, answer),
             Command::Transfer(queue, step) => self.transfer(queue, step),
+            Command::Throttle(queue, command) => self.throttle(queue, command),
             Command::Show(queue, answer) => self.show(queue, answer),
             Command::Explain(queue, answer) => self.explain(queue, answer),
             Command::Consumers(queue, answer) => self.consumers(queue, answer),
@@ -444,6 +462,7 @@ impl Owner {
             Done::Delayed(job) => self.delay_over(*job),
             Done::Opened(queue, band, result) => self.opened(queue, band, result),
             Done::Read(read) => self.read_done(*read),
+            Done::Paced(queue, read) => self.paced_read(queue, *read),
             Done::Swept(queue, swept) => self.swept(queue, swept),
             Done::Truncated(queue, band) => self.truncated(queue, band),
             Done::DedupCarried(carried) => self.dedup_carried(*carried),

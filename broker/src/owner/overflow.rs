@@ -220,7 +220,10 @@ impl Owner {
             let again = state.redeliveries(band).take_while(oldest);
             let mut known: VecDeque<_> = again.take(DROPS_AN_EVENT).collect();
             let mut more = state.fresh_ready(band) > 0 || known.len() == DROPS_AN_EVENT;
-            let in_order = band.turn() == Turn::Arrival && known.len() < DROPS_AN_EVENT;
+            // If messages have passed others, those that come again may be newer than those that were never delivered.
+            let is_mixed = band.turn() == Turn::Arrival && state.taken_to(band) > range.cursor();
+            let last = known.get(DROPS_AN_EVENT - 1).map(|item| item.id.place.offset);
+            let in_order = band.turn() == Turn::Arrival && (is_mixed || last.is_none());
             if let Some(lane) = runtime.lanes.get_mut(&band).filter(|_| in_order) {
                 lane.ahead.skip_to(range.cursor());
                 let fresh = lane.ahead.messages.iter().map(|loaded| {
@@ -229,8 +232,16 @@ impl Owner {
                     let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
                     DeliveredItem { id, bytes }
                 });
+                let fresh = fresh.filter(|item| !is_mixed || !state.was_taken(item.id.place));
                 known.extend(fresh.take_while(|item| item.id.place.offset < range.end()));
                 more &= lane.ahead.next.is_none_or(|next| next < range.end());
+                if is_mixed {
+                    let read_to = lane.ahead.next.unwrap_or(range.cursor());
+                    let sure_to = last.map_or(read_to, |last| read_to.min(last.plus(1)));
+                    known.retain(|item| item.id.place.offset < sure_to);
+                    known.make_contiguous().sort_unstable_by_key(|item| item.id.place);
+                    more |= last.is_some();
+                }
             }
             bands.push(Oldest { band, known, more });
         }

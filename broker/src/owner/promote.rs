@@ -21,10 +21,10 @@ const LOW: usize = 32;
 const KEYED_LOW: usize = 8;
 /// See [`KEYED_LOW`].
 const KEYED: usize = 24;
-/// How far a band is looked through for keys: what one key has in front of all others hides them from there on.
-const KEYS_MAX: usize = 10_000;
+/// How far a band is looked through for keys. A longer backlog goes through the scheduler.
+pub(super) const KEYS_SEEN: usize = 5_000;
 /// The most bytes of one look.
-const LOOK_BYTES: usize = 16 << 20;
+pub(super) const LOOK_BYTES: usize = 16 << 20;
 /// Records that are read without a look at their sizes.
 const STEP: usize = 16;
 
@@ -76,7 +76,7 @@ impl Owner {
                 lane.keys = Keys::default();
             }
             places.extend(next.into_iter().map(|offset| Place { band: *band, offset }));
-            if lane.keys.len() < KEYS_MAX / 2 && lane.keys.next < range.end() {
+            if lane.keys.len() < KEYS_SEEN && lane.keys.next < range.end() {
                 looks.push((*band, lane.keys.next.max(range.cursor())));
             }
         }
@@ -163,7 +163,7 @@ impl Owner {
 }
 
 /// Reads single messages, up to the bounds of the look-ahead. Blocks.
-fn read_up_to(sources: &Sources, places: &[Wanted]) -> ReadDone {
+pub(super) fn read_up_to(sources: &Sources, places: &[Wanted]) -> ReadDone {
     let mut all = read_places(sources, Vec::new());
     let mut bytes = 0;
     for some in places.chunks(STEP) {
@@ -190,7 +190,7 @@ fn find_keys(band: Band, log: &BandLog, from: Offset) -> Looked {
     };
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;
-        while looked.found.len() < KEYS_MAX / 2 && bytes < LOOK_BYTES {
+        while looked.found.len() < KEYS_SEEN && bytes < LOOK_BYTES {
             let Some(offset) = reader.next_with(|offset, _, record| {
                 bytes += record.headers.len() + record.payload.len();
                 looked.found.push((offset, hash(record.headers)));

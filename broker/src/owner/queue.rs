@@ -2,10 +2,11 @@
 
 use super::band_log::{BandLog, SharedYoung};
 use super::keys::Keys;
+use super::pacing::Pacing;
 use super::publishing::Publishing;
 use super::receivers::Receivers;
 use super::transfer::Ends;
-use crate::api::{Band, Fault, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
+use crate::api::{Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
 use crate::catalogue::QueueMeta;
 use crate::event::{Place, Stamp};
 use crate::message::Life;
@@ -30,6 +31,18 @@ pub(super) struct Loaded {
 }
 
 impl Loaded {
+    /// A message that is still in memory from its publish.
+    pub(super) fn published(
+        place: Place,
+        seq: Seq,
+        content: &NewMessage,
+        at: Stamp,
+        published_ms: u64,
+    ) -> Self {
+        let life = content.ttl_ms.map(|ttl_ms| Life { since: at, ttl_ms });
+        Self { place, message: StoredMessage { seq, published_ms, content: content.clone() }, life }
+    }
+
     /// Its time to live is over.
     pub(super) fn is_over(&self, now: &Stamp) -> bool {
         self.life.is_some_and(|life| life.left_ms(now) == 0)
@@ -184,6 +197,7 @@ pub(super) struct Runtime {
     pub(super) closed: Vec<Band>,
     pub(super) publishing: Publishing,
     pub(super) receivers: Receivers,
+    pub(super) pacing: Option<Box<Pacing>>,
     /// Expired messages are being looked for; publishes that found the queue full wait.
     pub(super) sweeping: bool,
     /// Why it cannot be read, since the last try, and when to try again.
@@ -209,6 +223,7 @@ impl Runtime {
             closed: Vec::new(),
             publishing: Publishing::default(),
             receivers: Receivers::default(),
+            pacing: None,
             sweeping: false,
             unreadable: None,
             failed: None,
@@ -229,12 +244,18 @@ impl Runtime {
         self.meta.settings.overflow == Overflow::DropOldest
     }
 
+    /// A scheduler chooses its deliveries.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.pacing.as_deref().is_some_and(Pacing::is_scheduling)
+    }
+
     /// What is ready may just be on its way into memory.
     pub(super) fn is_reading(&self) -> bool {
         let reads = |lane: &Lane| lane.ahead.loading || lane.is_closed();
         self.receivers.reads_redeliveries
             || self.receivers.promoting
             || self.sweeping
+            || self.pacing.as_deref().is_some_and(Pacing::is_reading)
             || self.lanes.values().any(reads)
     }
 

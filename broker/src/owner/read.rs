@@ -1,6 +1,6 @@
 //! What is read for deliveries and looks: ahead in a band, and single messages wherever they are.
 
-use super::band_log::BandLog;
+use super::band_log::{BandLog, BandReader};
 use super::command::ReplyTo;
 use super::queue::{AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Loaded, Runtime};
 use super::side_log;
@@ -202,6 +202,11 @@ impl Owner {
             Next::Fresh { .. } => None,
         });
         let items: Vec<DeliveryId> = ready.filter(|id| dead.contains(&id.seq)).collect();
+        self.end_unreadable(queue, items);
+    }
+
+    /// Messages are dead, named by the deliveries that could not be read.
+    pub(super) fn end_unreadable(&mut self, queue: QueueId, items: Vec<DeliveryId>) {
         if items.is_empty() {
             return;
         }
@@ -278,12 +283,24 @@ pub(super) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
     let mut found = Vec::new();
     let mut lost = Vec::new();
     let mut failed = None;
+    // A reader that stands at the next message saves the search for it.
+    let mut last: Option<(Band, BandReader<'_>)> = None;
     for &one in &places {
         let Wanted { place, relocated, .. } = one;
         let at = relocated.unwrap_or(place.offset);
         let record = match (relocated, sources.log(place.band)) {
             (Some(_), _) => sources.side.read_from(at).and_then(|mut reader| reader.next()),
-            (None, Some(log)) => log.read_from(at).and_then(|mut reader| reader.next()),
+            (None, Some(log)) => {
+                let there =
+                    last.take().filter(|(band, of)| *band == place.band && of.position() == at);
+                there.map_or_else(|| log.read_from(at), |(_, reader)| Ok(reader)).and_then(
+                    |mut reader| {
+                        let record = reader.next()?;
+                        last = Some((place.band, reader));
+                        Ok(record)
+                    },
+                )
+            }
             (None, None) => continue,
         };
         match record {
@@ -320,8 +337,11 @@ impl Owner {
             let _ = answer.send(Err(self.no_queue(queue)));
             return;
         };
-        let steps: Vec<_> = state
-            .plan_exact(max, AHEAD_MESSAGES)
+        let mut steps = state.plan_exact(max, AHEAD_MESSAGES);
+        if self.queues.get(&queue).is_some_and(Runtime::is_scheduled) {
+            state.add_unread(&mut steps, max);
+        }
+        let steps: Vec<_> = steps
             .into_iter()
             .map(|step| match step {
                 Next::Again(ready) => (step, Some(wanted(state, ready.id.seq, ready.id.place))),

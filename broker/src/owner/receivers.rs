@@ -4,7 +4,7 @@ use super::command::ReplyTo;
 use super::credit::{Credit, Taken};
 use super::handoff::Received;
 use super::queue::Loaded;
-use crate::api::{Fault, Receive, Seq};
+use crate::api::{Declaration, Fault, Receive, Seq};
 use crate::event::DeliveryId;
 use crate::name::ConsumerName;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +25,7 @@ pub(super) struct Waiter {
     pub(super) ask: Receive,
     /// Of the stream that it receives for.
     pub(super) credit: Option<Arc<Credit>>,
+    declaration: Option<Arc<Declaration>>,
     pub(super) answer: ReplyTo<Received>,
     /// Until when, on the clock of elapsed time.
     pub(super) until: Duration,
@@ -61,6 +62,7 @@ impl Receivers {
         &mut self,
         ask: Receive,
         credit: Option<Arc<Credit>>,
+        declaration: Option<Arc<Declaration>>,
         answer: ReplyTo<Received>,
         now: Duration,
     ) {
@@ -73,7 +75,14 @@ impl Receivers {
             return;
         }
         let until = now + ask.wait;
-        self.waiting.push_back(Waiter { ask, credit, answer, until, fill_until: None });
+        self.waiting.push_back(Waiter {
+            ask,
+            credit,
+            declaration,
+            answer,
+            until,
+            fill_until: None,
+        });
     }
 
     /// A delivery goes to a stream.
@@ -119,6 +128,11 @@ impl Receivers {
             });
             (name.as_deref(), *last, own.count() as u64)
         })
+    }
+
+    /// The sessions of those that wait.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &str> {
+        self.waiting.iter().filter_map(|waiter| Some(&*waiter.declaration.as_ref()?.session))
     }
 
     pub(super) fn waiting(&self) -> usize {

@@ -167,7 +167,7 @@ impl Owner {
             new.totals = old.totals;
             (new.expected, new.unmovable) = (old.expected, old.unmovable);
         }
-        self.state = state;
+        let old = std::mem::replace(&mut self.state, state);
         self.queues = queues;
         // Numbers that were given out are not given out again, though what had them is not there.
         for (id, next) in next_seq {
@@ -185,6 +185,7 @@ impl Owner {
         self.known = known;
         self.reset_upkeep();
         self.mode = Mode::Running;
+        self.keep_sets(&old);
         // One that fails at once again is not loaded without a pause.
         self.trouble.pause = (self.trouble.pause * 2).clamp(PAUSE.0, PAUSE.1);
         self.trouble.reload_at = self.time.elapsed() + self.trouble.pause;

@@ -25,11 +25,7 @@ impl Owner {
             receipts.iter().map(|receipt| self.shared.receipts.read(queue, receipt)).collect();
         let known: Vec<DeliveryId> = ids.iter().flatten().copied().collect();
         let Batch { answers, ends: ended, extended } = state.settle_all(verb, &known);
-        let mut answers = answers.into_iter();
-        let results: Vec<Settled> = ids
-            .iter()
-            .map(|id| id.and_then(|_| answers.next()).unwrap_or(Settled::Foreign))
-            .collect();
+        let results = results(&ids, answers);
         let note = Note { at_ms: self.time.wall_ms(), error };
         let mut events = Vec::new();
         let mut renewed = (Vec::new(), 0);
@@ -83,4 +79,10 @@ impl Owner {
         self.touched(queue);
         self.dispatch(queue);
     }
+}
+
+/// A result for each receipt, from the answers for those that could be read.
+pub(super) fn results(ids: &[Option<DeliveryId>], answers: Vec<Settled>) -> Vec<Settled> {
+    let mut answers = answers.into_iter();
+    ids.iter().map(|id| id.and_then(|_| answers.next()).unwrap_or(Settled::Foreign)).collect()
 }

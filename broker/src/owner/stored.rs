@@ -5,7 +5,7 @@ use super::journal::After;
 use super::publish::total;
 use super::queue::Loaded;
 use super::{Done, Owner, sharing};
-use crate::api::{Fault, Published, Seq, StoredMessage, Turn};
+use crate::api::{Fault, Published, Seq, Turn};
 use crate::dedup::DedupEntry;
 use crate::event::Place;
 use crate::message::Life;
@@ -235,6 +235,7 @@ impl Owner {
             self.count(queue, |totals| totals.published += count);
             self.no_longer_staged(&job, part);
             self.read_ahead_published(&job, part, at, wall);
+            self.schedule_published(&job, part, at, wall);
             self.wake_keys(&job, part);
         }
         self.touched(queue);
@@ -257,7 +258,8 @@ impl Owner {
             return;
         };
         let Some(runtime) = self.queues.get_mut(&queue) else { return };
-        let wanted = runtime.drops() || runtime.receivers.are_active(now);
+        let wanted =
+            runtime.drops() || (runtime.receivers.are_active(now) && !runtime.is_scheduled());
         let Some(lane) = runtime.lanes.get_mut(&part.band) else { return };
         if !wanted || lane.ahead.loading {
             return;
@@ -269,10 +271,13 @@ impl Owner {
             if lane.ahead.is_full() || place.offset != expected {
                 return;
             }
-            let content = job.messages[pick.index].clone();
-            let life = content.ttl_ms.map(|ttl_ms| Life { since: at, ttl_ms });
-            let message = StoredMessage { seq: pick.seq, published_ms: wall, content };
-            lane.ahead.push(Loaded { place, message, life });
+            lane.ahead.push(Loaded::published(
+                place,
+                pick.seq,
+                &job.messages[pick.index],
+                at,
+                wall,
+            ));
         }
     }
 

@@ -83,21 +83,16 @@ impl Owner {
         true
     }
 
-    /// Removes what has expired.
-    pub(super) fn swept(&mut self, queue: QueueId, swept: Swept) {
+    /// Removes expired messages, each named by number, place and size.
+    pub(super) fn remove_expired(&mut self, queue: QueueId, over: Vec<(Seq, Place, u32)>) {
         let Some(runtime) = self.queues.get_mut(&queue) else { return };
-        runtime.sweeping = false;
-        // A shard that is loaded again finds them again.
-        if self.mode != Mode::Running {
-            return;
-        }
-        for (seq, ..) in &swept.over {
+        for (seq, ..) in &over {
             runtime.receivers.redeliveries.remove(seq);
         }
         let keep = runtime.meta.settings.dead_letter_expired;
         let Some(state) = self.state.queue(queue) else { return };
         // What was delivered meanwhile is its consumer's.
-        let over = swept.over.into_iter();
+        let over = over.into_iter();
         let items: Vec<_> =
             over.filter_map(|(seq, place, bytes)| state.leaving(seq, place, bytes)).collect();
         if !items.is_empty() {
@@ -111,6 +106,17 @@ impl Owner {
             self.event(Event::Removed { queue, at_ms, reason, keep, next_seq, items }, None);
             self.touched(queue);
         }
+    }
+
+    /// Takes what a look for expired messages has found.
+    pub(super) fn swept(&mut self, queue: QueueId, swept: Swept) {
+        let Some(runtime) = self.queues.get_mut(&queue) else { return };
+        runtime.sweeping = false;
+        // A shard that is loaded again finds them again.
+        if self.mode != Mode::Running {
+            return;
+        }
+        self.remove_expired(queue, swept.over);
         // One may stand first only now.
         if let Some(mut state) = self.state.queue_mut(queue) {
             swept.alive.iter().for_each(|(place, until)| state.set_expiry(*place, *until));

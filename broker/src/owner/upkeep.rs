@@ -64,12 +64,14 @@ impl Owner {
             return self.reload_when_idle(now);
         }
         let boot_ms = self.time.boot_ms();
+        self.pacing_upkeep(now);
         self.watched.extend(self.state.due(boot_ms));
         self.watched.retain(|queue| self.queues.get(queue).is_none_or(|of| of.newer.is_none()));
         for queue in self.watched.iter().copied().collect::<Vec<_>>() {
             self.expire(queue, EXPIRE_A_TURN);
             self.wake(queue, EXPIRE_A_TURN);
             self.sweep(queue);
+            self.end_hold(queue, false);
             self.dispatch(queue);
             self.end_waits(queue, now);
             self.tell_trouble(queue, now);

@@ -78,6 +78,7 @@ impl Queue {
             }
             Event::Moved { items, .. } => self.end_transfer(items, finished),
             Event::Redriven { items, .. } => items.iter().for_each(|id| self.redriven(id)),
+            Event::Throttle { change, .. } => self.apply_throttle(change),
             Event::Paused { paused, .. } => self.paused = *paused,
         }
     }
@@ -137,9 +138,10 @@ impl Queue {
         }
         let band = self.band_mut(place.band);
         band.consumed = band.consumed.saturating_add(u64::from(item.bytes));
-        match place.band.turn() {
-            Turn::Arrival => self.take_to(place),
-            Turn::Key | Turn::Due => self.take_out(place),
+        if self.is_in_order(place.band) {
+            self.take_to(place);
+        } else {
+            self.take_out(place);
         }
         true
     }

@@ -1,6 +1,7 @@
 //! Orders and sums over a queue's entries, so that no question walks through all of them.
 
 use super::expiry::NEVER;
+use super::pacing::Changes;
 use super::tracked::{State, Tracked};
 use crate::api::Seq;
 use crate::event::Place;
@@ -33,6 +34,8 @@ pub(super) struct Index {
     /// Bytes of all entries, and of the dead ones.
     pub(super) bytes: u64,
     pub(super) dead_bytes: u64,
+    /// Only while a scheduler follows them.
+    pub(super) changes: Option<Box<Changes>>,
 }
 
 impl Index {
@@ -43,6 +46,13 @@ impl Index {
 
     pub(super) fn held_by(&self, consumer: Option<&ConsumerName>) -> u64 {
         consumer.map_or(self.unnamed, |name| self.holders.get(name).copied().unwrap_or(0))
+    }
+
+    /// Tells a scheduler that a message has changed.
+    pub(super) fn note(&mut self, place: Place, is_ready: bool) {
+        if let Some(changes) = self.changes.as_mut().filter(|of| is_ready || of.notes_all) {
+            changes.entries.push(place);
+        }
     }
 
     /// Takes an entry in, as it is now.
@@ -68,6 +78,7 @@ impl Index {
             }
             State::Late | State::Returned | State::Untouched => {
                 self.redeliveries.insert(place);
+                self.note(place, true);
                 self.link_mortal(place, tracked);
                 self.redelivered += u64::from(tracked.state != State::Untouched);
             }
@@ -87,6 +98,7 @@ impl Index {
 
     /// Lets go of an entry, as it was linked.
     pub(super) fn unlink(&mut self, place: Place, tracked: &Tracked) {
+        self.note(place, false);
         self.bytes -= u64::from(tracked.bytes);
         if tracked.state.in_flight() {
             self.in_flight -= 1;

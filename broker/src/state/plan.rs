@@ -124,6 +124,23 @@ impl Queue {
         exact
     }
 
+    /// Adds the oldest `max` ready messages of each band whose messages a plan names only once they are promoted.
+    pub(crate) fn add_unread(&self, plan: &mut Vec<Next>, max: usize) {
+        let bands = self.bands().map(|(band, _)| band).filter(|band| band.turn() != Turn::Arrival);
+        let places = bands.flat_map(|band| self.oldest_ready(band, max));
+        plan.extend(places.map(|Place { band, offset }| Next::Fresh {
+            band,
+            from: offset,
+            to: offset.plus(1),
+        }));
+        plan.sort_by_key(|next| {
+            std::cmp::Reverse(match next {
+                Next::Again(ready) => ready.id.place.band.priority(),
+                Next::Fresh { band, .. } => band.priority(),
+            })
+        });
+    }
+
     fn plan_redeliveries(
         &self,
         again: impl Iterator<Item = Place>,
@@ -136,7 +153,7 @@ impl Queue {
         }
     }
 
-    fn ready(&self, place: Place) -> Option<Ready> {
+    pub(super) fn ready(&self, place: Place) -> Option<Ready> {
         let tracked = self.tracked.get(&place)?;
         let attempt = tracked.attempts.saturating_add(1);
         let id = DeliveryId { seq: tracked.seq, place, attempt };

@@ -1,6 +1,7 @@
 //! One queue: what it holds, and what can be asked of it.
 
 use super::index::Index;
+use super::pacing::Pacing;
 use super::relocated::Relocated;
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
@@ -123,6 +124,7 @@ pub struct Queue {
     /// Of which priorities a message with a fairness key was delivered last, a bit each: one without has the next turn. In memory
     /// only.
     pub(super) keyed_last: u16,
+    pub(super) pacing: Option<Box<Pacing>>,
 }
 
 /// All places of a band.

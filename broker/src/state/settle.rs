@@ -88,6 +88,8 @@ impl Queue {
                 // Its death is not written yet.
                 State::Exhausted | State::Late => Standing::Late,
                 State::Returned | State::Delayed => Standing::Returned,
+                // It was excused.
+                State::Untouched if !tracked.redriven => Standing::Returned,
                 State::Untouched => Standing::Undone,
                 State::Dead(reason) => Standing::Dead(reason),
                 State::Leaving => Standing::Gone,

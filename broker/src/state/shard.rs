@@ -6,6 +6,7 @@ use super::errors::Errors;
 use super::queue::Queue;
 use crate::api::{Counts, QueueId, QueueSettings, Seq};
 use crate::event::Event;
+use crate::throttle::History;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Deref, DerefMut};
 
@@ -25,6 +26,8 @@ pub struct Shard {
     pub(super) newer: BTreeSet<QueueId>,
     /// The boot that the queues' leases are counted in.
     pub(super) boot: u64,
+    /// What its deliveries have drawn from throttles.
+    pub(crate) history: History,
 }
 
 /// What is kept over all queues.
@@ -194,6 +197,9 @@ impl Shard {
     /// Applies an event. One of a queue that is not there, and one that fits nothing, changes nothing.
     pub fn apply(&mut self, event: &Event, frame: &Frame) {
         self.boot = frame.boot;
+        if let Event::Throttle { change, .. } = event {
+            self.history.apply(change);
+        }
         let id = event.queue();
         let (mut finished, mut buried) = (Vec::new(), Vec::new());
         if let Some(mut queue) = self.queue_mut(id) {

@@ -9,7 +9,7 @@ use super::{Frame, Shard};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
-use crate::event::{BadEvent, ERROR_MAX, PART_MAX, Place, Stamp};
+use crate::event::{BadEvent, ERROR_MAX, NO_QUEUE, PART_MAX, Place, Stamp, ThrottleEvent};
 use plimsoll::Offset;
 
 /// The first byte of a first part: the version.
@@ -51,6 +51,17 @@ struct Writer {
 }
 
 impl Writer {
+    fn put_throttle(&mut self, queue: QueueId, event: &ThrottleEvent) {
+        let mut body = Vec::new();
+        event.encode(&mut body);
+        self.item.push(MORE);
+        wire::put_number(&mut self.item, event.kind());
+        wire::put_number(&mut self.item, queue.0);
+        wire::put_count(&mut self.item, body.len());
+        self.item.append(&mut body);
+        self.end_item();
+    }
+
     fn end_item(&mut self) {
         let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= PART_MAX;
         match self.parts.last_mut().filter(fits) {
@@ -108,6 +119,7 @@ impl Shard {
                 codec::put_transfer(&mut to.item, *other, ends, items);
                 to.end_item();
             }
+            queue.pacing_snapshot().iter().for_each(|event| to.put_throttle(*id, event));
         }
         let mut before = 0;
         for (id, seq) in &self.finished {
@@ -133,6 +145,7 @@ impl Shard {
             to.end_item();
             before = seq.0;
         }
+        self.history.snapshot().for_each(|event| to.put_throttle(NO_QUEUE, &event));
         to.parts
     }
 
@@ -257,10 +270,19 @@ impl Load<'_> {
                     shard.buried.add(self.frame.now_ms, id, Seq(self.buried));
                 }
                 MORE => {
-                    let (_kind, id) = (from.number()?, QueueId(from.number()?));
+                    let (kind, id) = (from.number()?, QueueId(from.number()?));
                     let len = from.count(1)?;
-                    from.take(len)?;
-                    self.newer.push(id);
+                    let mut body = Reader::new(from.take(len)?);
+                    if !ThrottleEvent::KINDS.contains(&kind) {
+                        self.newer.push(id);
+                        continue;
+                    }
+                    let event = ThrottleEvent::decode(kind, &mut body)?;
+                    body.end()?;
+                    match id {
+                        NO_QUEUE => shard.history.apply(&event),
+                        _ => self.queue(&from)?.apply_throttle(&event),
+                    }
                 }
                 _ => return Err(from.bad("an item that is not known")),
             }
@@ -392,10 +414,12 @@ fn put_live(
         State::Dead(reason) => DEAD + reason_code(reason),
     };
     let flag = |is: bool, flag: u8| if is { flag } else { 0 };
-    let redriven = flag(tracked.redriven, REDRIVEN);
+    // A later item takes the flag back from a message that was only excused.
+    let has_spent = tracked.redriven || tracked.spent > 0;
+    let redriven = flag(has_spent, REDRIVEN);
     let returned = flag(tracked.returned_before, RETURNED_BEFORE);
     out.push(state | redriven | returned | flag(error.is_some(), FAILED));
-    if tracked.redriven {
+    if has_spent {
         wire::put_number(out, u64::from(tracked.spent));
     }
     if matches!(tracked.state, State::Dead(_)) {

@@ -59,7 +59,7 @@ pub(super) struct Tracked {
     pub(super) bytes: u32,
     /// How often it was delivered. Deliveries are told apart by it, so it begins anew with nothing.
     pub(super) attempts: u32,
-    /// How many of them were before it was redriven, and do not count any more.
+    /// How many of them do not count: they were excused, or came before a redrive.
     pub(super) spent: u32,
     /// It was redriven: who did that wants it, however old it is.
     pub(super) redriven: bool,

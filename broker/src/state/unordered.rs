@@ -102,6 +102,7 @@ impl Queue {
 
     /// Takes a message out of a band that is delivered in order, and with it all in front of it.
     pub(super) fn take_to(&mut self, place: Place) {
+        self.index.note(place, false);
         let state = self.bands.entry(place.band).or_default();
         let next = state.cursor == place.offset;
         state.cursor = place.offset.plus(1);
@@ -119,6 +120,7 @@ impl Queue {
 
     /// Takes a message out of its band, and nothing that stands in front of it.
     pub(super) fn take_out(&mut self, place: Place) {
+        self.index.note(place, false);
         let unordered = self.unordered.entry(place.band).or_default();
         unordered.taken.insert(place.offset);
         let state = self.bands.entry(place.band).or_default();
@@ -228,7 +230,7 @@ impl Queue {
     /// Notes at most `max` messages as due whose time has come, and says how many.
     pub(super) fn end_waits(&mut self, now_ms: u64, max: usize) -> usize {
         let mut ended = 0;
-        for unordered in self.unordered.values_mut() {
+        for (band, unordered) in &mut self.unordered {
             while ended < max
                 && let Some(Reverse(one)) = unordered.waiting.peek().copied()
                 && one.due_ms <= now_ms
@@ -236,6 +238,9 @@ impl Queue {
                 unordered.waiting.pop();
                 unordered.waiting_bytes -= one.bytes();
                 unordered.due.push_back(one.offset());
+                if let Some(changes) = &mut self.index.changes {
+                    changes.due.push(Place { band: *band, offset: Offset(one.offset()) });
+                }
                 ended += 1;
             }
             // Memory of many that waited is given back as they go.

@@ -1,7 +1,10 @@
 //! Messages: received, settled, looked at.
 
+use super::throttle::within;
 use super::{Call, number};
-use crate::api::{DELAY_MAX, Fault, RECEIVE_MAX, Receive, SETTLE_MAX, Settled, Verb, bounds};
+use crate::api::{
+    DELAY_MAX, Declaration, Fault, RECEIVE_MAX, Receive, SETTLE_MAX, Settled, Verb, bounds,
+};
 use crate::door::{BudgetPart, Hold};
 use crate::http::answer::Answer;
 use crate::http::backend::{Backend, Got};
@@ -13,6 +16,7 @@ use crate::http::wire::{
     SettleRequest, millis,
 };
 use crate::name::ConsumerName;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -57,27 +61,33 @@ pub(super) async fn room<B: Backend>(front: &Front<B>, bytes: usize) -> Result<H
     }
 }
 
-/// The broker checks the bounds.
-impl TryFrom<ReceiveRequest> for Receive {
-    type Error = Problem;
-
-    fn try_from(ask: ReceiveRequest) -> Result<Self, Problem> {
-        let consumer = ask.consumer.as_deref().map(ConsumerName::new).transpose();
-        let consumer = consumer.map_err(Fault::Name)?;
-        let (max, wait) = (ask.max.unwrap_or(1), Duration::from_millis(ask.wait_ms));
-        let lease = ask.lease_ms.map(Duration::from_millis);
-        Ok(Self { max, wait, lease, consumer, concurrency: ask.concurrency })
-    }
+/// What a receive asks for, and what it declares. The broker checks the bounds of the first.
+pub(super) fn asked<B: Backend>(
+    call: &Call<'_, B>,
+    ask: ReceiveRequest,
+) -> Result<(Receive, Option<Arc<Declaration>>), Problem> {
+    let consumer = ask.consumer.as_deref().map(ConsumerName::new).transpose();
+    let consumer = consumer.map_err(Fault::Name)?;
+    let declared =
+        ask.throttles.map(|set| call.declaration(ask.session.as_deref(), consumer.as_ref(), set));
+    let (max, wait) = (ask.max.unwrap_or(1), Duration::from_millis(ask.wait_ms));
+    let lease = ask.lease_ms.map(Duration::from_millis);
+    Ok((
+        Receive { max, wait, lease, consumer, concurrency: ask.concurrency },
+        declared.transpose()?.map(Arc::new),
+    ))
 }
 
 pub(super) async fn receive<B: Backend>(mut call: Call<'_, B>) -> Given {
     let ask: ReceiveRequest = call.json_or_default().await?;
-    let ask = Receive::try_from(ask)?;
+    let (ask, declaration) = asked(&call, ask)?;
     let front = call.front;
     let Got { messages, why, ends_in, hand_off } = tokio::select! {
         biased;
         () = call.pass.ended() => return Err(Problem::pass_ended()),
-        got = front.backend.receive(call.queue()?, ask, None) => got?,
+        got = front.backend.receive(call.queue()?, ask, None, declaration) => {
+            got.map_err(|fault| within(&call.pass.grant.prefix, fault))?
+        }
         // Who waits for messages would hold the end up.
         () = front.common.stopped() => return Err(Problem::stopping()),
     };
@@ -121,8 +131,22 @@ pub(super) async fn reject<B: Backend>(mut call: Call<'_, B>) -> Given {
 }
 
 pub(super) async fn nack<B: Backend>(mut call: Call<'_, B>) -> Given {
-    let NackRequest { receipts: many, receipt: one, error, delay_ms } = call.json().await?;
+    let NackRequest { receipts: many, receipt: one, error, delay_ms, hold_ms, hold } =
+        call.json().await?;
     let receipts = receipts(many, one)?;
+    match (hold_ms.map(Duration::from_millis), hold, delay_ms) {
+        (None, None, _) => {}
+        (None, Some(_), _) => return Err(Problem::invalid("hold needs hold_ms")),
+        (Some(_), _, Some(_)) => {
+            return Err(Problem::invalid("expected either hold_ms or delay_ms"));
+        }
+        (Some(time), scope, None) => {
+            let (broker, (receipts, single)) = (call.front.backend.broker()?, receipts);
+            let results =
+                broker.nack_and_hold(call.queue()?, receipts, scope.unwrap_or_default(), time);
+            return answered(results.await?, single);
+        }
+    }
     let delay = delay_ms.map(Duration::from_millis);
     let delay = delay.map(|asked| bounds::duration("delay_ms", asked, Duration::ZERO, DELAY_MAX));
     let verb = delay.transpose()?.map_or(Verb::Nack, Verb::NackAfter);
@@ -140,7 +164,10 @@ async fn settled<B: Backend>(
     (receipts, single): (Vec<String>, bool),
     error: Option<&str>,
 ) -> Given {
-    let results = call.front.backend.settle(call.queue()?, verb, receipts, error).await?;
+    answered(call.front.backend.settle(call.queue()?, verb, receipts, error).await?, single)
+}
+
+fn answered(results: Vec<Settled>, single: bool) -> Given {
     match results.first() {
         Some(Settled::Gone) if single => Err(Problem::new(
             Code::Gone,

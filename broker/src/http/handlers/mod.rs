@@ -9,6 +9,7 @@ mod node;
 mod publish;
 mod queue;
 mod stream;
+mod throttle;
 
 use super::answer::Answer;
 use super::backend::Backend;
@@ -49,6 +50,8 @@ pub(super) struct Call<'a, B> {
     pub(super) message: Option<Seq>,
     /// The id of the token that the path names.
     pub(super) token: Option<&'a str>,
+    /// The segment of the path that names a throttle.
+    pub(super) throttle: Option<&'a str>,
     /// As `X-Request-Id` has it.
     pub(super) id: &'a str,
 }
@@ -71,7 +74,8 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
                 "there is no field {name:?} of the query; {hint}"
             )));
         };
-        if fields.iter().any(|(had, _)| *had == known.name) {
+        // The key of a bucket has a value for each part.
+        if route.endpoint != Endpoint::Bucket && fields.iter().any(|(had, _)| *had == known.name) {
             return Err(Problem::invalid(format!("{name} comes more than once in the query")));
         }
         let value = value.replace('+', " ");
@@ -224,6 +228,11 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Resume => Box::pin(queue::pause(&call, false)).await,
         Endpoint::Explain => Box::pin(queue::explain(&call)).await,
         Endpoint::Consumers => Box::pin(queue::consumers(&call)).await,
+        Endpoint::DeclareThrottles => Box::pin(throttle::declare(call)).await,
+        Endpoint::Throttles => throttle::list(&call),
+        Endpoint::Throttle => Box::pin(throttle::show(&call, &fields)).await,
+        Endpoint::Bucket => Box::pin(throttle::bucket(&call, &fields)).await,
+        Endpoint::Hold => Box::pin(throttle::hold(call)).await,
         Endpoint::Node => Ok(node::show(call.front).await),
         Endpoint::Limits => Ok(super::limits::show(&call.front.backend)),
         Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,

@@ -191,7 +191,8 @@ pub(super) async fn show<B: Backend>(call: &Call<'_, B>) -> Given {
     let totals = backend.totals();
     let at = totals.binary_search_by(|(had, _)| had.cmp(name));
     let totals = at.ok().and_then(|at| totals.get(at)).map(|(_, totals)| *totals);
-    let give = QueueResponse::new(&view, totals.unwrap_or_default());
+    let throttles = backend.broker()?.queue_throttles(name).await?;
+    let give = QueueResponse::new(&view, totals.unwrap_or_default(), throttles);
     Ok(Answer::json(200, &give).with(ETAG, &etag(view.summary.revision)))
 }
 

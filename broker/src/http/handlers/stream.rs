@@ -1,9 +1,10 @@
 //! Deliveries over one open response.
 
 use super::Call;
-use super::messages::room;
+use super::messages::{asked, room};
+use super::throttle::within;
 use crate::access::Pass;
-use crate::api::{CREDIT_MAX, Fault, NoMessages, RECEIVE_MAX, Receive};
+use crate::api::{CREDIT_MAX, Declaration, Fault, NoMessages, RECEIVE_MAX, Receive};
 use crate::broker::Credit;
 use crate::http::answer::{Answer, Sequel};
 use crate::http::backend::{Backend, Got};
@@ -28,6 +29,7 @@ struct Stream<B> {
     front: Arc<Front<B>>,
     queue: QueueName,
     ask: Receive,
+    declaration: Option<Arc<Declaration>>,
     credit: Arc<Credit>,
     encoding: Encoding,
     sequel: Sequel,
@@ -36,23 +38,35 @@ struct Stream<B> {
 }
 
 pub(super) async fn open<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
-    let StreamRequest { credit, lease_ms, consumer } = call.json_or_default().await?;
+    let StreamRequest { credit, lease_ms, consumer, session, throttles } =
+        call.json_or_default().await?;
     let credit = credit.unwrap_or(1);
     if !(1..=CREDIT_MAX).contains(&credit) {
         return Err(Problem::invalid(format!("credit is {credit}; 1 to {CREDIT_MAX} are allowed")));
     }
     let max = Some(RECEIVE_MAX);
-    let ask = Receive::try_from(ReceiveRequest { max, lease_ms, consumer, ..Default::default() })?;
+    let ask = ReceiveRequest { max, lease_ms, consumer, session, throttles, ..Default::default() };
+    let (ask, declaration) = asked(&call, ask)?;
     let encoding = Encoding::of(call.parts.headers.get(ACCEPT).and_then(|of| of.to_str().ok()));
     let (front, queue, credit) = (Arc::clone(call.front), call.queue()?, Credit::new(credit));
     // Before the response begins, so that a queue that cannot deliver gets its usual status.
-    let first = front.backend.receive(queue, ask.clone(), Some(Arc::clone(&credit))).await?;
+    let first =
+        front.backend.receive(queue, ask.clone(), Some(Arc::clone(&credit)), declaration.clone());
+    let first = first.await.map_err(|fault| within(&call.pass.grant.prefix, fault))?;
     let listed = front.streams.list(queue.clone(), call.id.to_owned());
     let opening = encoding.notice(&StreamNotice::Open { stream: call.id });
     let (answer, sequel) = Answer::typed(encoding.media_type(), opening).continued(call.peer);
     let ask = Receive { wait: QUIET, ..ask };
-    let stream =
-        Stream { front, queue: queue.clone(), ask, credit, encoding, sequel, sent: 0.into() };
+    let stream = Stream {
+        front,
+        queue: queue.clone(),
+        ask,
+        declaration,
+        credit,
+        encoding,
+        sequel,
+        sent: 0.into(),
+    };
     tokio::spawn(stream.run(first, listed, Arc::clone(call.pass), call.id.to_owned()));
     Ok(answer)
 }
@@ -75,7 +89,7 @@ impl<B: Backend> Stream<B> {
             },
             () = self.front.common.stopped() => ("error", Some(Problem::stopping())),
             () = pass.ended() => ("error", Some(Problem::pass_ended())),
-            Err(problem) = self.deliver(first) => ("error", Some(problem)),
+            Err(problem) = self.deliver(first, &pass.grant.prefix) => ("error", Some(problem)),
             () = self.credit.lost() => match self.front.backend.show(&self.queue).await {
                 Ok(_) => ("lease_ended", None),
                 // Leases also end when their queue is deleted.
@@ -100,14 +114,19 @@ impl<B: Backend> Stream<B> {
         self.front.backend.take_back(&self.queue, Arc::clone(&self.credit), later).await
     }
 
-    async fn deliver(&self, first: Got) -> Result<Infallible, Problem> {
+    async fn deliver(&self, first: Got, prefix: &str) -> Result<Infallible, Problem> {
         self.send(first).await?;
         loop {
             // Nothing more is leased to a client that does not read.
             self.sequel.taken().await;
             let credit = Some(Arc::clone(&self.credit));
-            self.send(self.front.backend.receive(&self.queue, self.ask.clone(), credit).await?)
-                .await?;
+            let got = self.front.backend.receive(
+                &self.queue,
+                self.ask.clone(),
+                credit,
+                self.declaration.clone(),
+            );
+            self.send(got.await.map_err(|fault| within(prefix, fault))?).await?;
         }
     }
 

@@ -2,7 +2,9 @@
 
 use super::{Content, Endpoint, Field, Route, RouteMethod, SchemaOf, Success};
 use crate::access::Grant;
-use crate::api::{FaultKind, Moved, Paused, Purged, QueueSettings, Settled};
+use crate::api::{
+    BucketView, FaultKind, Moved, Paused, Purged, QueueSettings, Settled, ThrottleView,
+};
 use crate::frames;
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
@@ -91,6 +93,7 @@ const SETTLED: &[Success] = &[ok(
     "`results` for `receipts`, or `result` for a single `receipt`.",
     json(schema!(ResultsResponse | wire::ResultResponse)),
 )];
+const BUCKET: &[Success] = &[ok("The bucket.", json(schema!(BucketView)))];
 const PAUSED: &[Success] = &[ok("Whether the queue is paused now.", json(schema!(Paused)))];
 
 const SESSION: &[Success] = &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];
@@ -567,6 +570,50 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         NO_QUERY,
         &[ok("Items.", json(schema!(AttentionResponse)))],
     ),
+    Route {
+        body: &[json(schema!(wire::ThrottlesRequest))],
+        successes: &[ok(
+            "All throttles of the queue.",
+            json(schema!(wire::ActiveThrottlesResponse)),
+        )],
+        errors: &[Code::Fault(FaultKind::Unknown)],
+        ..settle(
+            "/api/v1/queue/{queue}/throttles",
+            Endpoint::DeclareThrottles,
+            "Replaces or renews a session's throttles, without receiving.",
+        )
+    },
+    get(
+        "/api/v1/throttle",
+        Endpoint::Throttles,
+        "Lists the declared throttles by name.",
+        NO_QUERY,
+        &[ok("Throttles.", json(schema!(wire::ThrottlesResponse)))],
+    ),
+    get(
+        "/api/v1/throttle/{throttle}",
+        Endpoint::Throttle,
+        "Shows a throttle, and the buckets at which the most messages wait.",
+        &[number("top", "The most buckets, 0 to 100; 10 by default.")],
+        &[ok("The throttle.", json(schema!(ThrottleView)))],
+    ),
+    get(
+        "/api/v1/throttle/{throttle}/bucket",
+        Endpoint::Bucket,
+        "Shows one bucket of a throttle.",
+        &[field("key", "Once for each part of the key. Leave it out for the shared bucket.")],
+        BUCKET,
+    ),
+    Route {
+        body: &[json(schema!(wire::HoldRequest))],
+        successes: BUCKET,
+        errors: &[Code::Fault(FaultKind::ThrottlesFull), Code::Fault(FaultKind::Unknown)],
+        ..settle(
+            "/api/v1/throttle/{throttle}/hold",
+            Endpoint::Hold,
+            "Closes a bucket for a while, or opens it.",
+        )
+    },
     get(
         "/api/v1/audit",
         Endpoint::Audit,

@@ -85,6 +85,10 @@ impl Odd {
 }
 
 impl Backend for Odd {
+    fn broker(&self) -> Result<&crate::broker::Broker, Fault> {
+        Err(Fault::Unavailable("there is no broker".into()))
+    }
+
     fn nodes(&self) -> &[Node] {
         &[]
     }
@@ -176,6 +180,7 @@ impl Backend for Odd {
         name: &QueueName,
         _: Receive,
         _: Option<Arc<Credit>>,
+        _: Option<Arc<crate::api::Declaration>>,
     ) -> Result<Got, Fault> {
         if name.as_str() != "ready" {
             return self.hang().await;

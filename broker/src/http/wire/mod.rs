@@ -8,6 +8,7 @@ mod one;
 pub(super) mod request;
 mod response;
 mod stream;
+mod throttle;
 #[cfg(test)]
 mod told_tests;
 
@@ -29,4 +30,7 @@ pub(super) use response::{
 };
 pub(super) use stream::{
     Encoding, EndStreamRequest, EndedResponse, LINES, StreamNotice, StreamRequest,
+};
+pub(super) use throttle::{
+    ActiveThrottlesResponse, HoldRequest, ThrottlesRequest, ThrottlesResponse,
 };

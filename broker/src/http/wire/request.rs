@@ -1,5 +1,6 @@
 //! Requests.
 
+use crate::api::{HoldScope, Throttle};
 use crate::http::error::Problem;
 use crate::json;
 #[cfg(feature = "schema")]
@@ -23,6 +24,10 @@ pub(in crate::http) struct ReceiveRequest {
     pub(in crate::http) consumer: Option<String>,
     /// The most messages in flight that this consumer wants. Needs `consumer`.
     pub(in crate::http) concurrency: Option<u32>,
+    /// The session that declares `throttles`, 1 to 64 bytes; by default the consumer's name, or else the set itself.
+    pub(in crate::http) session: Option<String>,
+    /// The session's whole set. It counts before anything is delivered.
+    pub(in crate::http) throttles: Option<Vec<Throttle>>,
 }
 
 /// Deliveries to acknowledge: either `receipts` or `receipt`.
@@ -65,6 +70,10 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) error: Option<String>,
     /// How long their messages wait before they are ready again, 0 to 1296000000; by default as the queue says.
     pub(in crate::http) delay_ms: Option<u64>,
+    /// In place of `delay_ms`, 1 to 86400000: the deliveries cost no attempt, and all that `hold` names waits so long.
+    pub(in crate::http) hold_ms: Option<u64>,
+    /// What `hold_ms` closes; `key` by default.
+    pub(in crate::http) hold: Option<HoldScope>,
 }
 
 /// Deliveries whose leases to extend: either `receipts` or `receipt`.

@@ -2,8 +2,9 @@
 
 use super::MessageOut;
 use crate::api::{
-    AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained, NoMessages,
-    PublishAnswer, QueueSettings, QueueSummary, QueueTotals, QueueView, Settled, Waits,
+    ActiveThrottle, AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained,
+    NoMessages, PublishAnswer, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
+    Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 #[cfg(feature = "schema")]
@@ -65,6 +66,14 @@ struct CountsResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
     dead: Option<u64>,
+    /// Ready messages that are known to wait for a throttle or a hold. Only in the view of a queue that has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
+    throttled: Option<u64>,
+    /// Ready messages whose script is known to have failed. Only beside `throttled`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "u64"))]
+    unclassified: Option<u64>,
 }
 
 /// No field is null, and each may be left out.
@@ -82,6 +91,7 @@ impl From<&Counts> for CountsResponse {
             delayed: Some(delayed),
             redelivered: Some(redelivered),
             dead: Some(dead),
+            ..Self::default()
         }
     }
 }
@@ -162,14 +172,23 @@ pub(in crate::http) struct QueueResponse {
     acked: u64,
     /// What happened to its messages since the broker's start.
     totals: QueueTotals,
+    /// The throttles that apply to it.
+    throttles: Vec<ActiveThrottle>,
+    /// Whether `messages.throttled` covers all messages.
+    throttled_whole: bool,
 }
 
 impl QueueResponse {
-    pub(in crate::http) fn new(of: &QueueView, totals: QueueTotals) -> Self {
+    pub(in crate::http) fn new(of: &QueueView, totals: QueueTotals, paced: QueueThrottles) -> Self {
+        let mut summary = SummaryResponse::from(&of.summary);
+        if summary.trouble.is_none() && (paced.throttled > 0 || !paced.throttles.is_empty()) {
+            summary.messages.throttled = Some(paced.throttled);
+            summary.messages.unclassified = Some(paced.unclassified);
+        }
         // These two must be numbers for clients of the first release.
         let known = |number| if of.summary.trouble.is_some() { 0 } else { number };
         Self {
-            summary: SummaryResponse::from(&of.summary),
+            summary,
             settings: of.settings.clone(),
             depth: known(of.summary.counts.depth()),
             bytes: known(of.bytes),
@@ -180,6 +199,8 @@ impl QueueResponse {
             delivered: of.delivered,
             acked: of.acked,
             totals,
+            throttles: paced.throttles,
+            throttled_whole: !paced.is_partial,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A stream of deliveries: its request and its lines.
 
 use super::MessageOut;
-use crate::api::{Delivered, NoMessages};
+use crate::api::{Delivered, NoMessages, Throttle};
 use crate::http::error::ProblemBody;
 use crate::{frames, json};
 #[cfg(feature = "schema")]
@@ -23,6 +23,10 @@ pub(in crate::http) struct StreamRequest {
     pub(in crate::http) lease_ms: Option<u64>,
     /// The name of the consumer, shown in `consumers`.
     pub(in crate::http) consumer: Option<String>,
+    /// The session that declares `throttles`, 1 to 64 bytes; by default the consumer's name, or else the set itself.
+    pub(in crate::http) session: Option<String>,
+    /// The session's whole set. It counts before anything is delivered.
+    pub(in crate::http) throttles: Option<Vec<Throttle>>,
 }
 
 /// Which stream to end.

@@ -1,0 +1,36 @@
+//! Messages that were in memory for their labels, so that their deliveries need no second read.
+
+use crate::event::Place;
+use crate::owner::queue::{AHEAD_BYTES, IN_ORDER_MESSAGES, Loaded};
+use std::collections::{BTreeMap, VecDeque};
+
+const MESSAGES_MAX: usize = 3 * IN_ORDER_MESSAGES;
+const BYTES_MAX: usize = 3 * AHEAD_BYTES;
+
+/// The oldest give way: they are the ones that have to wait.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    messages: BTreeMap<Place, Box<Loaded>>,
+    order: VecDeque<Place>,
+    bytes: usize,
+}
+
+impl Cache {
+    pub(super) fn put(&mut self, loaded: Loaded) {
+        self.bytes += loaded.bytes();
+        self.order.push_back(loaded.place);
+        self.bytes -=
+            self.messages.insert(loaded.place, Box::new(loaded)).map_or(0, |old| old.bytes());
+        while (self.order.len() > MESSAGES_MAX || self.bytes > BYTES_MAX)
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.take(oldest);
+        }
+    }
+
+    pub(super) fn take(&mut self, place: Place) -> Option<Loaded> {
+        let loaded = self.messages.remove(&place)?;
+        self.bytes -= loaded.bytes();
+        Some(*loaded)
+    }
+}

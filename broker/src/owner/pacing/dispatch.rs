@@ -1,0 +1,222 @@
+//! Receivers get what the scheduler picks. Tokens are taken only for receivers that wait.
+
+use super::Scheduler;
+use crate::api::{NoMessages, QueueId, RECEIVE_BYTES_MAX, Receive};
+use crate::event::{NO_QUEUE, Place, Stamp, ThrottleEvent};
+use crate::owner::Owner;
+use crate::owner::choose::Chosen;
+use crate::owner::queue::{AHEAD_MESSAGES, Loaded};
+use crate::owner::receivers::Waiter;
+use crate::schedule::Pick;
+use crate::state::{Phase, Queue};
+use crate::throttle::Tokens;
+use std::time::Duration;
+
+/// What became of the picks for one receiver.
+#[derive(Default)]
+struct Batch {
+    chosen: Vec<Chosen>,
+    tokens: Tokens,
+    expired: Vec<(Pick, Loaded)>,
+}
+
+impl Scheduler {
+    /// Picks messages until there are `max`.
+    fn fill(&mut self, state: &Queue, max: usize, can_read: bool, now: u64) {
+        while self.picks.len() < max
+            && let Some(pick) = self.schedule.pick(state, can_read, now)
+        {
+            let loaded = self.cache.take(pick.place());
+            self.picks.push_back((pick, loaded));
+        }
+    }
+
+    pub(super) fn put_back(&mut self, state: &Queue) {
+        for (pick, loaded) in self.picks.drain(..) {
+            self.schedule.put_back(state, pick, loaded.as_ref().map(|of| &of.message.content));
+            loaded.into_iter().for_each(|loaded| self.cache.put(loaded));
+        }
+    }
+
+    fn has_first(&self) -> bool {
+        self.picks.front().is_some_and(|(_, loaded)| loaded.is_some())
+    }
+
+    /// Takes the first picks, as far as they are read and fit into one answer.
+    fn take(&mut self, state: &Queue, max: usize, stamp: &Stamp, now: u64) -> Batch {
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        while batch.chosen.len() < max {
+            let fits = |of: &Loaded| bytes == 0 || bytes + of.bytes() <= RECEIVE_BYTES_MAX;
+            let Some((pick, Some(loaded))) =
+                self.picks.pop_front_if(|(_, of)| of.as_ref().is_some_and(fits))
+            else {
+                break;
+            };
+            let (attempt, attempts, first_delivered_ms, lasting) = match state.phase(loaded.place) {
+                Phase::Fresh => (1, 1, None, false),
+                Phase::Ready(of) => (of.id.attempt, of.attempts, of.first_delivered_ms, of.lasting),
+                Phase::InFlight | Phase::Delayed | Phase::Over => {
+                    self.schedule.discard(state, pick);
+                    continue;
+                }
+            };
+            if loaded.is_over(stamp) && !lasting {
+                batch.expired.push((pick, loaded));
+            } else if let Some(tokens) =
+                self.schedule.confirm(state, pick, &loaded.message.content, now)
+            {
+                bytes += loaded.bytes();
+                batch.tokens.add(tokens);
+                batch.chosen.push(Chosen { loaded, attempt, attempts, first_delivered_ms });
+            }
+        }
+        batch
+    }
+}
+
+impl Owner {
+    /// As [`Owner::dispatch`], for a queue with a scheduler.
+    pub(in crate::owner) fn dispatch_paced(&mut self, queue: QueueId) {
+        let (mut at, mut is_awaited) = (0, false);
+        while let Some(max) = self.next_receiver(queue, &mut at) {
+            let Some(batch) = self.next_batch(queue, at, max) else {
+                is_awaited = true;
+                break;
+            };
+            if let Some(waiter) = self.receivers(queue).and_then(|of| of.remove(at)) {
+                self.deliver_batch(queue, waiter, batch);
+            }
+        }
+        if let Some((scheduler, state)) = self.scheduler(queue) {
+            scheduler.is_awaited = is_awaited;
+            if !scheduler.is_fetching {
+                scheduler.put_back(&state);
+            }
+        }
+        let survey = self.survey(queue);
+        if survey.closed.is_none() {
+            self.look(queue);
+        }
+        if let Some(at) = survey.room_at.filter(|_| is_awaited) {
+            // The usual tick would cost a short window much of its rate.
+            let soon = self.time.elapsed() + Duration::from_millis(1);
+            self.next_tick = self.next_tick.min(Duration::from_micros(at).max(soon));
+        }
+    }
+
+    /// Moves `at` to the next receiver that may have messages, and says how many.
+    fn next_receiver(&mut self, queue: QueueId, at: &mut usize) -> Option<usize> {
+        loop {
+            let waiter = self.receivers(queue)?.get_mut(*at)?;
+            let max = if waiter.answer.is_closed() { 0 } else { waiter.wanted() };
+            let ask = Receive { max, ..waiter.ask.clone() };
+            match self.allowed(queue, &ask) {
+                Ok(0) | Err(NoMessages::Concurrency) => *at += 1,
+                allowed => return allowed.ok(),
+            }
+        }
+    }
+
+    /// How many messages the receivers from `at` on can take. One read serves them all.
+    fn demand(&mut self, queue: QueueId, mut at: usize) -> usize {
+        let all = Receive {
+            max: AHEAD_MESSAGES,
+            wait: Duration::ZERO,
+            lease: None,
+            consumer: None,
+            concurrency: None,
+        };
+        let (most, mut sum) = (self.allowed(queue, &all).unwrap_or(0), 0);
+        while sum < most
+            && let Some(max) = self.next_receiver(queue, &mut at)
+        {
+            (sum, at) = (sum + max, at + 1);
+        }
+        sum.min(most)
+    }
+
+    /// At least one message for the receiver at this place; none if it has to wait.
+    fn next_batch(&mut self, queue: QueueId, at: usize, max: usize) -> Option<Batch> {
+        let can_read = self.queues.get(&queue)?.unreadable.is_none();
+        let (stamp, now) = (self.time.stamp(), self.time.boot_us());
+        loop {
+            let (scheduler, state) = self.scheduler(queue).filter(|(of, _)| !of.is_fetching)?;
+            let is_new = !scheduler.has_first();
+            if is_new {
+                scheduler.fill(&state, max, can_read, now);
+            }
+            let lacks = is_new && scheduler.picks.iter().any(|(_, loaded)| loaded.is_none());
+            drop(state);
+            if lacks && self.may_read(queue) {
+                let demand = self.demand(queue, at);
+                self.scheduler(queue).map(|(of, state)| of.fill(&state, demand, can_read, now))?;
+                self.fetch(queue);
+            }
+            let (scheduler, state) =
+                self.scheduler(queue).filter(|(of, _)| !of.is_fetching && of.has_first())?;
+            let mut batch = scheduler.take(&state, max, &stamp, now);
+            drop(state);
+            self.expire_picks(queue, std::mem::take(&mut batch.expired));
+            if !batch.chosen.is_empty() {
+                return Some(batch);
+            }
+            // Tokens were given back, and others may wait for them.
+            self.wake_freed(queue);
+        }
+    }
+
+    fn wake_freed(&mut self, queue: QueueId) {
+        let freed = self.shared.grantor.ledger().freed(queue);
+        if let Some((scheduler, _)) = self.scheduler(queue) {
+            scheduler.schedule.wake(&freed, false);
+        }
+    }
+
+    fn expire_picks(&mut self, queue: QueueId, expired: Vec<(Pick, Loaded)>) {
+        if expired.is_empty() {
+            return;
+        }
+        self.allow_passing(queue, expired.iter().map(|(_, of)| of.place));
+        let over = expired.iter().map(|(_, of)| {
+            (of.message.seq, of.place, u32::try_from(of.bytes()).unwrap_or(u32::MAX))
+        });
+        self.remove_expired(queue, over.collect());
+        let Some((scheduler, state)) = self.scheduler(queue) else { return };
+        for (pick, loaded) in expired {
+            if planted!("expired_takes_token") {
+                scheduler
+                    .schedule
+                    .confirm(&state, pick, &loaded.message.content, 0)
+                    .unwrap_or_default()
+                    .spend();
+            } else {
+                scheduler.schedule.discard(&state, pick);
+            }
+        }
+    }
+
+    /// Comes before an event that takes these messages, so that it leaves those in front of them alone.
+    fn allow_passing(&mut self, queue: QueueId, places: impl Iterator<Item = Place> + Clone) {
+        if self.state.queue(queue).is_some_and(|state| state.would_skip(places))
+            && !planted!("cursor_skips_held")
+        {
+            self.throttle_event(queue, ThrottleEvent::OutOfOrder(true));
+        }
+    }
+
+    fn deliver_batch(&mut self, queue: QueueId, waiter: Waiter, batch: Batch) {
+        let Batch { chosen, mut tokens, .. } = batch;
+        self.allow_passing(queue, chosen.iter().map(|one| one.loaded.place));
+        if let Some(pacing) = self.pacing(queue) {
+            pacing.limited = pacing.limited.saturating_sub(chosen.len() as u64);
+        }
+        let mut drawn = self.drawn(queue, &mut tokens);
+        let misplaced = drawn.take_if(|_| planted!("drawn_after_delivered"));
+        if planted!("stamp_at_grant") {
+            std::mem::take(&mut tokens).spend();
+        }
+        drawn.into_iter().for_each(|event| self.throttle_event(NO_QUEUE, event));
+        self.deliver(queue, waiter, chosen, tokens);
+        misplaced.into_iter().for_each(|event| self.throttle_event(NO_QUEUE, event));
+    }
+}

@@ -1,0 +1,304 @@
+//! Queues whose deliveries go through the scheduler: those with throttles, an ordering key, weights, or a long backlog with fairness
+//! keys. Other queues have nothing of this.
+
+mod cache;
+mod dispatch;
+mod drawn;
+mod hold;
+mod read;
+mod sessions;
+mod view;
+
+pub(super) use read::Read;
+pub(crate) use view::{Select, Waiting};
+
+use super::Owner;
+use super::command::ReplyTo;
+use super::promote::KEYS_SEEN;
+use super::queue::Loaded;
+use crate::api::{
+    ActiveThrottle, Declaration, Fault, HoldScope, QueueId, QueueThrottles, Settled, Turn,
+};
+use crate::event::{Event, ThrottleEvent};
+use crate::schedule::{Pick, Schedule};
+use crate::state::{Queue, QueueMut};
+use crate::throttle::Rules;
+use cache::Cache;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// How often sessions and idle indexes are looked at.
+const UPKEEP: Duration = Duration::from_millis(250);
+/// How long an index is kept after the last receive. To build it again, the whole backlog may have to be read.
+const INDEX_KEPT: Duration = Duration::from_secs(10 * 60);
+
+/// What an owner is asked about the throttles of a queue.
+#[derive(Debug)]
+pub(crate) enum ThrottleCommand {
+    Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
+    /// Gives receipts back with a hold.
+    Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
+    /// Replaces the hold of a bucket, named by throttle and key.
+    Hold(String, Vec<String>, Duration, ReplyTo<()>),
+    View(ReplyTo<QueueThrottles>),
+    Waiting(Select, ReplyTo<Vec<Waiting>>),
+}
+
+impl ThrottleCommand {
+    pub(super) fn refuse(self, fault: Fault) {
+        match self {
+            Self::Declare(_, answer) => drop(answer.send(Err(fault))),
+            Self::Nack(.., answer) => drop(answer.send(Err(fault))),
+            Self::Hold(.., answer) => drop(answer.send(Err(fault))),
+            Self::View(answer) => drop(answer.send(Err(fault))),
+            Self::Waiting(_, answer) => drop(answer.send(Err(fault))),
+        }
+    }
+}
+
+/// What an owner keeps for all its paced queues.
+#[derive(Debug, Default)]
+pub(super) struct Paced {
+    queues: BTreeSet<QueueId>,
+    /// The times of draws whose tokens may be pending, the oldest first.
+    pending: VecDeque<(u64, Weak<()>)>,
+    upkeep_at: Duration,
+    /// The number of the last scheduler.
+    epoch: u64,
+}
+
+/// What it keeps for one.
+#[derive(Debug)]
+pub(super) struct Pacing {
+    rules: Arc<Rules>,
+    /// When each session was last heard of.
+    heard: BTreeMap<String, Duration>,
+    /// So many of the ready messages are counted as limited by a throttle without a key.
+    limited: u64,
+    /// None until somebody receives.
+    scheduler: Option<Scheduler>,
+}
+
+#[derive(Debug)]
+struct Scheduler {
+    /// Tells its reads from those of an earlier one.
+    epoch: u64,
+    schedule: Schedule,
+    /// In the order of delivery, each with its message once that is read.
+    picks: VecDeque<(Pick, Option<Loaded>)>,
+    cache: Cache,
+    /// The messages of picks are being read.
+    is_fetching: bool,
+    /// Labels are being read.
+    is_looking: bool,
+    /// A receiver that could take a message got none.
+    is_awaited: bool,
+    used_at: Duration,
+}
+
+impl Pacing {
+    /// A receiver waits for a read.
+    pub(super) fn is_reading(&self) -> bool {
+        self.scheduler.as_ref().is_some_and(|of| of.is_fetching || (of.is_looking && of.is_awaited))
+    }
+
+    pub(super) const fn is_scheduling(&self) -> bool {
+        self.scheduler.is_some()
+    }
+}
+
+/// Whether a queue needs the scheduler. One that `is_paced` for its fairness keys stays so until their backlog is gone.
+fn needs_pacing(state: &Queue, is_paced: bool) -> bool {
+    let settings = state.settings();
+    let short = if is_paced { 0 } else { KEYS_SEEN as u64 };
+    !state.sets().is_empty()
+        || !settings.ordering_key.is_empty()
+        || !settings.fairness_weights.is_empty()
+        || state.bands().any(|(band, of)| band.turn() == Turn::Key && of.fresh() > short)
+}
+
+impl Owner {
+    pub(super) fn throttle(&mut self, queue: QueueId, command: ThrottleCommand) {
+        if !self.queues.contains_key(&queue) {
+            return command.refuse(self.no_queue(queue));
+        }
+        match command {
+            ThrottleCommand::Declare(declaration, answer) => {
+                let declared = self.declare_set(queue, &declaration);
+                let active = self.shared.grantor.ledger().of_queue(queue);
+                self.answer_when_durable(answer, declared.map(|()| active));
+                self.dispatch(queue);
+            }
+            ThrottleCommand::Nack(receipts, scope, time, answer) => {
+                self.nack_and_hold(queue, &receipts, scope, time, answer)
+            }
+            ThrottleCommand::Hold(name, key, time, answer) => {
+                let held = self.hold_key(queue, &name, &key, time);
+                self.answer_when_durable(answer, held);
+            }
+            ThrottleCommand::View(answer) => drop(answer.send(Ok(self.throttles_view(queue)))),
+            ThrottleCommand::Waiting(select, answer) => self.show_waiting(queue, &select, answer),
+        }
+    }
+
+    fn answer_when_durable<T: Send + 'static>(
+        &mut self,
+        answer: ReplyTo<T>,
+        result: Result<T, Fault>,
+    ) {
+        self.journal.when_durable(Box::new(|durable| drop(answer.send(durable.and(result)))));
+    }
+
+    fn throttle_event(&mut self, queue: QueueId, change: ThrottleEvent) {
+        self.event(Event::Throttle { queue, change }, None);
+    }
+
+    fn pacing(&mut self, queue: QueueId) -> Option<&mut Pacing> {
+        self.queues.get_mut(&queue)?.pacing.as_deref_mut()
+    }
+
+    fn scheduler(&mut self, queue: QueueId) -> Option<(&mut Scheduler, QueueMut<'_>)> {
+        let scheduler = self.queues.get_mut(&queue)?.pacing.as_mut()?.scheduler.as_mut()?;
+        Some((scheduler, self.state.queue_mut(queue)?))
+    }
+
+    /// Begins or ends the pacing of a queue, and brings its scheduler up to date. Says whether it has one.
+    pub(super) fn pace(&mut self, queue: QueueId) -> bool {
+        let Some(state) = self.state.queue(queue) else { return false };
+        let is_paced = self.paced.queues.contains(&queue);
+        let (needs, has_sets) = (needs_pacing(state, is_paced), !state.sets().is_empty());
+        if !(needs || is_paced || state.is_out_of_order())
+            || self.queues.get(&queue).is_none_or(|of| of.newer.is_some())
+        {
+            return false;
+        }
+        if !needs {
+            self.end_pacing(queue);
+            return false;
+        }
+        let news = has_sets.then(|| self.shared.grantor.ledger().news(queue)).unwrap_or_default();
+        if news.changed || !is_paced {
+            self.load_rules(queue);
+        }
+        self.start_scheduler(queue);
+        let Some((scheduler, mut state)) = self.scheduler(queue) else { return false };
+        scheduler.schedule.follow(&mut state);
+        scheduler.schedule.wake(&news.freed, news.changed);
+        if news.changed {
+            scheduler.put_back(&state);
+        }
+        true
+    }
+
+    /// Takes the queue's settings, and the throttles in effect. The index is dropped if its labels are wrong for them.
+    fn load_rules(&mut self, queue: QueueId) {
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get_mut(&queue))
+        else {
+            return;
+        };
+        let active =
+            (!state.sets().is_empty()).then(|| self.shared.grantor.ledger().of_queue(queue));
+        let throttles = active.into_iter().flatten().map(|of| of.throttle);
+        let rules = Arc::new(Rules::new(self.layout.key, state.settings(), throttles));
+        let Some(pacing) = &mut runtime.pacing else {
+            runtime.pacing = Some(Box::new(Pacing {
+                rules,
+                heard: BTreeMap::new(),
+                limited: 0,
+                scheduler: None,
+            }));
+            self.paced.queues.insert(queue);
+            return;
+        };
+        let old = std::mem::replace(&mut pacing.rules, rules);
+        if !old.labels_like(&pacing.rules) && !planted!("index_kept") {
+            self.drop_scheduler(queue);
+        }
+    }
+
+    /// The queue has other settings.
+    pub(super) fn reload_rules(&mut self, queue: QueueId) {
+        if self.paced.queues.contains(&queue) {
+            self.load_rules(queue);
+        }
+    }
+
+    /// Starts the scheduler of a paced queue, or keeps it, if somebody receives.
+    fn start_scheduler(&mut self, queue: QueueId) {
+        let now = self.time.elapsed();
+        let runtime = self.queues.get_mut(&queue).filter(|of| of.receivers.are_active(now));
+        let (Some(runtime), Some(mut state)) = (runtime, self.state.queue_mut(queue)) else {
+            return;
+        };
+        let Some(pacing) = runtime.pacing.as_deref_mut() else { return };
+        let scheduler = pacing.scheduler.get_or_insert_with(|| {
+            runtime.lanes.values_mut().for_each(|lane| lane.ahead.clear());
+            self.paced.epoch += 1;
+            let (rules, grantor) = (Arc::clone(&pacing.rules), Arc::clone(&self.shared.grantor));
+            Scheduler {
+                epoch: self.paced.epoch,
+                schedule: Schedule::new(
+                    queue,
+                    &mut state,
+                    rules,
+                    grantor,
+                    self.shared.index_budget.share(),
+                ),
+                picks: VecDeque::new(),
+                cache: Cache::default(),
+                is_fetching: false,
+                is_looking: false,
+                is_awaited: false,
+                used_at: now,
+            }
+        });
+        scheduler.used_at = now;
+    }
+
+    pub(super) fn drop_scheduler(&mut self, queue: QueueId) {
+        let (Some(mut state), Some(runtime)) =
+            (self.state.queue_mut(queue), self.queues.get_mut(&queue))
+        else {
+            return;
+        };
+        if runtime.pacing.as_mut().and_then(|pacing| pacing.scheduler.take()).is_some() {
+            state.unwatch();
+            // Some of what was read ahead may be delivered by now.
+            runtime.lanes.values_mut().for_each(|lane| lane.ahead.clear());
+        }
+    }
+
+    fn end_pacing(&mut self, queue: QueueId) {
+        self.drop_scheduler(queue);
+        self.paced.queues.remove(&queue);
+        self.queues.entry(queue).and_modify(|runtime| runtime.pacing = None);
+        if self.state.queue(queue).is_some_and(Queue::is_out_of_order) {
+            self.throttle_event(queue, ThrottleEvent::OutOfOrder(false));
+        }
+    }
+
+    /// Ends sessions that have lapsed, and frees what counts no more.
+    pub(super) fn pacing_upkeep(&mut self, now: Duration) {
+        if now < self.paced.upkeep_at {
+            return;
+        }
+        self.paced.upkeep_at = now + UPKEEP;
+        for queue in self.paced.queues.clone() {
+            self.lapse_sessions(queue, now);
+            let is_useless = self.scheduler(queue).is_some_and(|(of, state)| {
+                let idle = now.saturating_sub(of.used_at);
+                if idle > UPKEEP {
+                    of.cache = Cache::default();
+                }
+                idle > INDEX_KEPT || (state.counts().ready == 0 && !of.schedule.index.is_empty())
+            });
+            if is_useless {
+                self.drop_scheduler(queue);
+            }
+            self.pace(queue);
+            self.survey(queue);
+        }
+        self.tidy_buckets();
+    }
+}

@@ -1,0 +1,149 @@
+//! Sessions: their sets of throttles begin, change and lapse.
+
+use super::UPKEEP;
+use crate::api::{Declaration, Fault, QueueId, THROTTLES_MAX};
+use crate::event::{ThrottleEvent, ThrottleSet};
+use crate::owner::Owner;
+use crate::state::Shard;
+use crate::throttle::merge;
+use std::time::Duration;
+
+const SESSIONS_MAX: usize = 1_000;
+const LAPSE_MS: u32 = 60_000;
+
+impl Owner {
+    /// Replaces a session's set, or renews it. A refused set changes nothing.
+    pub(in crate::owner) fn declare_set(
+        &mut self,
+        queue: QueueId,
+        declaration: &Declaration,
+    ) -> Result<(), Fault> {
+        let Declaration { session, throttles, lapse } = declaration;
+        let old = self.state.queue(queue).and_then(|state| state.sets().get(session));
+        let asked = lapse.and_then(|lapse| u32::try_from(lapse.as_millis()).ok());
+        let lapse_ms = asked.or(old.map(|old| old.lapse_ms)).unwrap_or(LAPSE_MS);
+        if !old.map_or(throttles.is_empty(), |old| {
+            old.throttles == *throttles && old.lapse_ms == lapse_ms
+        }) {
+            self.replace_set(
+                queue,
+                session,
+                ThrottleSet { throttles: throttles.clone(), lapse_ms },
+            )?;
+        }
+        let now = self.time.elapsed();
+        if let Some(pacing) = self.pacing(queue).filter(|_| !throttles.is_empty()) {
+            pacing.heard.insert(session.clone(), now);
+        }
+        Ok(())
+    }
+
+    fn replace_set(
+        &mut self,
+        queue: QueueId,
+        session: &str,
+        set: ThrottleSet,
+    ) -> Result<(), Fault> {
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get(&queue))
+        else {
+            return Err(self.no_queue(queue));
+        };
+        let others = state.sets().iter().filter(|(id, _)| *id != session);
+        let declared = others.clone().flat_map(|(_, set)| &set.throttles);
+        let (here, all) = (merge(declared.clone()), merge(declared.chain(&set.throttles)));
+        if others.count() >= SESSIONS_MAX || all.len() > THROTTLES_MAX {
+            let why = format!(
+                "a queue has at most {THROTTLES_MAX} throttles and {SESSIONS_MAX} sessions"
+            );
+            return Err(Fault::ThrottlesFull(why.into()));
+        }
+        let mut ledger = self.shared.grantor.ledger();
+        ledger.check(queue, &runtime.meta.name, &here, &set.throttles)?;
+        ledger.declare(queue, &runtime.meta.name, all);
+        drop(ledger);
+        self.pacing(queue).and_then(|pacing| pacing.heard.remove(session));
+        self.throttle_event(queue, ThrottleEvent::Declared(session.to_owned(), set));
+        self.load_rules(queue);
+        Ok(())
+    }
+
+    pub(super) fn lapse_sessions(&mut self, queue: QueueId, now: Duration) {
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get_mut(&queue))
+        else {
+            return;
+        };
+        let Some(pacing) = &mut runtime.pacing else { return };
+        for session in runtime.receivers.sessions() {
+            if let Some(heard) = pacing.heard.get_mut(session) {
+                // The receive may go on until just before the next look.
+                *heard = now + UPKEEP;
+            }
+        }
+        let mut lapsed = Vec::new();
+        for (session, set) in state.sets() {
+            match pacing.heard.get(session) {
+                // After a load each set has a whole lapse.
+                None => drop(pacing.heard.insert(session.clone(), now)),
+                Some(heard) if now > *heard + Duration::from_millis(set.lapse_ms.into()) => {
+                    lapsed.push(session.clone())
+                }
+                Some(_) => {}
+            }
+        }
+        for session in lapsed {
+            // An empty set conflicts with nothing.
+            let _ = self.replace_set(queue, &session, ThrottleSet::default());
+        }
+    }
+
+    /// Tells the grantor what a start has found, before anything is delivered.
+    pub(in crate::owner) fn restore_throttles(&mut self) {
+        if !self.state.history.is_empty() {
+            self.shared.grantor.restore(&self.state.history);
+        }
+        let declared = self
+            .state
+            .queues()
+            .filter(|(_, state)| !state.sets().is_empty() && !planted!("sets_forgotten"));
+        let declared: Vec<_> = declared
+            .map(|(id, state)| (id, merge(state.sets().values().flat_map(|set| &set.throttles))))
+            .collect();
+        for (queue, all) in declared {
+            if let Some(runtime) = self.queues.get(&queue).filter(|of| of.newer.is_none()) {
+                self.shared.grantor.ledger().declare(queue, &runtime.meta.name, all);
+                self.load_rules(queue);
+                self.lapse_sessions(queue, self.time.elapsed());
+            }
+        }
+    }
+
+    /// The shard was loaded again. Receivers that still wait rely on their sets, so changes that were lost are written again.
+    pub(in crate::owner) fn keep_sets(&mut self, old: &Shard) {
+        self.paced.queues.clear();
+        for (queue, old) in old.queues() {
+            let Some(loaded) = self.state.queue(queue).map(|state| state.sets().clone()) else {
+                continue;
+            };
+            let ended = loaded.keys().filter(|id| !old.sets().contains_key(*id));
+            for session in ended.chain(old.sets().keys()) {
+                let set = old.sets().get(session);
+                if set != loaded.get(session) {
+                    self.throttle_event(
+                        queue,
+                        ThrottleEvent::Declared(session.clone(), set.cloned().unwrap_or_default()),
+                    );
+                }
+            }
+        }
+    }
+
+    /// The queue is about to be deleted.
+    pub(in crate::owner) fn end_sessions(&mut self, queue: QueueId) {
+        self.paced.queues.remove(&queue);
+        if let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get(&queue))
+            && !state.sets().is_empty()
+        {
+            self.shared.grantor.ledger().declare(queue, &runtime.meta.name, Vec::new());
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Why the messages of a paced queue wait, and how many.
+
+use crate::api::{Fault, NoMessages, QueueId, QueueThrottles, Seq};
+use crate::event::Place;
+use crate::owner::command::ReplyTo;
+use crate::owner::read::{read_places, wanted};
+use crate::owner::{Done, Owner};
+use crate::schedule::Held;
+use crate::throttle::{Refusal, bucket_id, key_of};
+use std::cmp::Reverse;
+use std::time::Duration;
+
+/// Which buckets are asked for.
+#[derive(Clone, Debug)]
+pub(crate) enum Select {
+    /// Of each throttle the bucket of the oldest waiting message, with all messages that wait for the throttle.
+    Oldest,
+    /// So many buckets of a throttle, with the most waiting messages.
+    Top(String, usize),
+    /// The bucket of a throttle with this key.
+    Key(String, Vec<String>),
+}
+
+/// Messages that wait at a bucket.
+#[derive(Debug)]
+pub(crate) struct Waiting {
+    pub(crate) throttle: String,
+    pub(crate) key: Vec<String>,
+    pub(crate) messages: u64,
+}
+
+/// How a queue stands.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// A bucket that all messages draw from has no room.
+    pub(super) closed: Option<Refusal>,
+    /// Why none of the messages that were looked at can go.
+    why: Option<NoMessages>,
+    /// When a bucket may have room.
+    pub(super) room_at: Option<u64>,
+    throttled: u64,
+    is_partial: bool,
+}
+
+impl Owner {
+    /// Finds out how a queue stands, and tells the grantor how many of its messages wait.
+    pub(super) fn survey(&mut self, queue: QueueId) -> Survey {
+        let pacing = self.queues.get_mut(&queue).and_then(|of| of.pacing.as_deref_mut());
+        let (Some(pacing), Some(state)) = (pacing, self.state.queue(queue)) else {
+            return Survey::default();
+        };
+        let (grantor, now, ready) =
+            (&self.shared.grantor, self.time.boot_us(), state.counts().ready);
+        let has_throttles = !pacing.rules.throttles.is_empty();
+        let mut survey = Survey { is_partial: has_throttles && ready > 0, ..Survey::default() };
+        if ready > 0
+            && let Some(closed) = grantor.refusal(queue, pacing.rules.common(), now)
+        {
+            let (why, room_at) = (Some(NoMessages::Throttled), Some(closed.until));
+            survey =
+                Survey { closed: Some(closed), why, room_at, throttled: ready, is_partial: false };
+        } else if let Some(scheduler) = &mut pacing.scheduler {
+            let schedule = &mut scheduler.schedule;
+            let is_stuck = !schedule.has_next(state, now) && scheduler.picks.is_empty();
+            // The index may still hold messages that have left.
+            survey.throttled = schedule.index.throttled().min(ready);
+            survey.room_at = schedule.index.next_timer();
+            survey.is_partial &= !(is_stuck && schedule.is_whole(state));
+            let why =
+                if survey.throttled > 0 { NoMessages::Throttled } else { NoMessages::Ordered };
+            survey.why = (is_stuck && !schedule.index.is_empty()).then_some(why);
+        }
+        pacing.limited = pacing.limited.min(ready);
+        for (id, _) in &pacing.rules.throttles {
+            let mut held = pacing
+                .scheduler
+                .as_mut()
+                .map(|of| of.schedule.index.report(*id))
+                .unwrap_or_default();
+            if survey.closed.is_some_and(|closed| closed.bucket.throttle == *id) {
+                held = Held {
+                    waiting: ready,
+                    limited: ready - std::mem::replace(&mut pacing.limited, ready),
+                };
+            }
+            grantor.ledger().report(queue, *id, held.waiting.min(ready), held.limited);
+        }
+        survey
+    }
+
+    /// Why a receiver that may have messages gets none, and when that may end.
+    pub(in crate::owner) fn held_back(
+        &mut self,
+        queue: QueueId,
+    ) -> Option<(NoMessages, Option<Duration>)> {
+        let Survey { why, room_at, .. } = self.survey(queue);
+        Some((
+            why?,
+            room_at.map(|at| Duration::from_micros(at.saturating_sub(self.time.boot_us()))),
+        ))
+    }
+
+    pub(super) fn throttles_view(&mut self, queue: QueueId) -> QueueThrottles {
+        self.pace(queue);
+        let Survey { throttled, is_partial, .. } = self.survey(queue);
+        let mut view = QueueThrottles { throttled, is_partial, ..QueueThrottles::default() };
+        if let Some((scheduler, state)) = self.scheduler(queue) {
+            view.unclassified = scheduler.schedule.index.unclassified().min(state.counts().ready);
+            view.index_bytes = scheduler.schedule.index.bytes();
+        }
+        let Some(state) = self.state.queue(queue) else { return view };
+        if state.held_ms(|| self.time.stamp()) > 0 {
+            (view.throttled, view.is_partial) = (state.counts().ready, false);
+        }
+        if !state.sets().is_empty() {
+            view.throttles = self.shared.grantor.ledger().of_queue(queue);
+        }
+        view
+    }
+
+    /// The buckets that are asked for, each with the number of its throttle. The index has only hashes, so a message stands for
+    /// each key that is not known.
+    fn select(&mut self, queue: QueueId, select: &Select) -> Vec<(usize, Waiting, Option<Place>)> {
+        let (survey, secret, mut found) = (self.survey(queue), self.layout.key, Vec::new());
+        let Some(pacing) = self.pacing(queue) else { return found };
+        for (nth, (id, throttle)) in pacing.rules.throttles.iter().enumerate() {
+            let mut add = |key: &[String], messages, place| {
+                found.push((
+                    nth,
+                    Waiting { throttle: throttle.name.clone(), key: key.to_vec(), messages },
+                    place,
+                ));
+            };
+            match (select, pacing.scheduler.as_mut().map(|of| &mut of.schedule.index)) {
+                (Select::Top(name, _) | Select::Key(name, _), _) if *name != throttle.name => {}
+                _ if survey.closed.is_some_and(|of| of.bucket.throttle == *id) => {
+                    add(&[], survey.throttled, None)
+                }
+                (_, None) => {}
+                (Select::Key(name, key), Some(index)) => {
+                    let values: Vec<_> = key.iter().map(String::as_str).collect();
+                    add(key, index.waiting_at(bucket_id(&secret, name, &values)), None);
+                }
+                (Select::Top(_, top), Some(index)) => {
+                    let mut all = index.waiting_for(*id);
+                    all.sort_unstable_by_key(|(messages, first)| (Reverse(*messages), *first));
+                    all.into_iter()
+                        .take(*top)
+                        .for_each(|(messages, first)| add(&[], messages, Some(first)));
+                }
+                (Select::Oldest, Some(index)) => {
+                    let all = index.waiting_for(*id);
+                    let firsts = all.iter().map(|(_, first)| *first);
+                    if let Some(first) = firsts.min_by_key(|of| (Reverse(of.band), of.offset)) {
+                        add(&[], all.iter().map(|(messages, _)| messages).sum(), Some(first));
+                    }
+                }
+            }
+        }
+        found
+    }
+
+    pub(super) fn show_waiting(
+        &mut self,
+        queue: QueueId,
+        select: &Select,
+        answer: ReplyTo<Vec<Waiting>>,
+    ) {
+        self.pace(queue);
+        let found = self.select(queue, select);
+        let rules = self.pacing(queue).filter(|_| !found.is_empty()).map(|of| of.rules.clone());
+        let (Some(rules), Some(state), Some(sources)) =
+            (rules, self.state.queue(queue), self.sources(queue))
+        else {
+            return drop(answer.send(Ok(Vec::new())));
+        };
+        let found: Vec<_> = found
+            .into_iter()
+            .map(|(nth, of, first)| (nth, of, first.map(|place| wanted(state, Seq(0), place))))
+            .collect();
+        let work = self.block(move || {
+            let named = found.into_iter().filter_map(|(nth, mut waiting, first)| {
+                if let Some(first) = first {
+                    let loaded = read_places(&sources, vec![first]).found.pop()?;
+                    let key = key_of(&loaded.message.content, &rules.throttles[nth].1.key);
+                    waiting.key = key.into_iter().flatten().map(str::to_owned).collect();
+                }
+                Some(waiting)
+            });
+            named.collect()
+        });
+        self.fly(async move {
+            let _ = answer.send(
+                work.await.ok_or_else(|| Fault::Unavailable("the messages cannot be read".into())),
+            );
+            Done::Nothing
+        });
+    }
+}

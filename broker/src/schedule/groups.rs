@@ -1,0 +1,73 @@
+//! Ordering groups: the messages of one ordering key go one at a time.
+//!
+//! A message is a *member* of its group from when it is picked until it is finished or dead. A group has several members only after
+//! a redrive, or when its oldest messages got entries of their own.
+
+use super::index::{Candidate, Obstacle};
+use crate::event::Place;
+use plimsoll::Offset;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The order of a group's members. One that is out comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Out,
+    Waits(Reverse<u8>, Offset),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    members: BTreeMap<Place, (u64, Rank)>,
+    order: BTreeSet<(u64, Rank, Option<Place>)>,
+}
+
+/// The line of messages that wait to join a group, or of one member. Each member has its own, so the right one can be woken.
+fn line(group: u64, member: Option<Place>) -> u64 {
+    member.map_or(group, |place| super::index::mix((group, place)) | 1 << 63)
+}
+
+impl Groups {
+    pub(super) fn group_of(&self, place: Place) -> Option<u64> {
+        self.members.get(&place).map(|(group, _)| *group)
+    }
+
+    fn first(&self, group: u64) -> Option<Place> {
+        self.order.range((group, Rank::Out, None)..).next().filter(|(of, ..)| *of == group)?.2
+    }
+
+    /// A message is a member. It `is_out` while it is picked or in flight. Gives the line whose turn it is.
+    pub(super) fn set(&mut self, place: Place, group: u64, is_out: bool) -> u64 {
+        let rank = if is_out {
+            Rank::Out
+        } else {
+            Rank::Waits(Reverse(place.band.priority()), place.offset)
+        };
+        if let Some((group, old)) = self.members.insert(place, (group, rank)) {
+            self.order.remove(&(group, old, Some(place)));
+        }
+        self.order.insert((group, rank, Some(place)));
+        line(group, self.first(group))
+    }
+
+    /// A message is no member any more. Gives its own line, and the one whose turn it is.
+    pub(super) fn remove(&mut self, place: Place) -> Option<[u64; 2]> {
+        let (group, rank) = self.members.remove(&place)?;
+        self.order.remove(&(group, rank, Some(place)));
+        Some([line(group, Some(place)), line(group, self.first(group))])
+    }
+
+    pub(super) fn obstacle(&self, one: &Candidate) -> Option<Obstacle> {
+        if one.label.group == 0 {
+            return None;
+        }
+        let member = one.is_single.then_some(one.place);
+        self.first(one.label.group).filter(|first| Some(*first) != member)?;
+        Some(Obstacle { line: line(one.label.group, member), throttle: 0, until: None })
+    }
+
+    /// About what it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.members.len() * 3 * size_of::<(Place, u64, Rank)>()
+    }
+}

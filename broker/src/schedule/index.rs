@@ -1,0 +1,346 @@
+//! The ready messages that were looked at, by class.
+//!
+//! The messages of a *class* may go together or not at all. A class is ready, or waits in one line: at a bucket or for its ordering
+//! group. A line that is woken gives up only its first class. That class wakes the next one when it is served or stopped elsewhere.
+
+use super::lines::{Lines, Seat, Stage, Tier};
+use super::runs::Runs;
+use crate::api::Band;
+use crate::event::{BucketId, Place};
+use crate::throttle::{Buckets, ByHash, Label, Mixer, shrink};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+
+/// The line of the ready classes.
+const READY: u64 = 0;
+/// The most lines that are woken at once, so that one receive does not pay for a hundred thousand.
+const TIMERS_AT_ONCE: usize = 256;
+
+/// A message that may be delivered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) place: Place,
+    pub(super) stage: Stage,
+    pub(super) label: Label,
+    /// It is a class by itself, because it came back.
+    pub(super) is_single: bool,
+}
+
+pub(super) fn mix(of: impl Hash) -> u64 {
+    let mut mixer = Mixer::default();
+    of.hash(&mut mixer);
+    mixer.finish()
+}
+
+impl Candidate {
+    pub(super) const fn tier(&self) -> Tier {
+        Tier::new(self.place.band, self.stage)
+    }
+
+    /// An ordering group is one class, whatever its messages draw from. So only their records tell their buckets for sure.
+    pub(super) const fn knows_buckets(&self) -> bool {
+        self.label.group == 0
+    }
+
+    fn flow(&self) -> u64 {
+        mix((self.tier(), if self.stage == Stage::New { self.label.flow } else { 0 }))
+    }
+
+    pub(super) fn class(&self) -> u64 {
+        let Label { buckets, group, is_unclassified, .. } = self.label;
+        if self.is_single {
+            return mix(self.place);
+        }
+        if group != 0 {
+            return mix((group, self.place.band));
+        }
+        let seed = mix((self.flow(), self.place.band, is_unclassified));
+        buckets.iter().filter(|hash| **hash != 0).fold(seed, |all, hash| mix((all, hash)))
+    }
+}
+
+/// Why a class cannot go.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Obstacle {
+    pub(super) line: u64,
+    /// 0 for an ordering group.
+    pub(super) throttle: u64,
+    /// When the line is woken by itself.
+    pub(super) until: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Class {
+    offsets: Runs,
+    band: Band,
+    stage: Stage,
+    is_single: bool,
+    /// The parts of a [`Label`], which would take more memory as a whole.
+    buckets: Box<[u64]>,
+    group: u64,
+    flow: u64,
+    weight: u16,
+    is_unclassified: bool,
+    line: u64,
+    /// The line whose next class it has to wake.
+    woken_from: u64,
+    /// So many of its first messages are counted as limited.
+    limited: u64,
+}
+
+impl Class {
+    fn new(of: &Candidate) -> Self {
+        let Label { buckets, group, flow, weight, is_unclassified } = of.label;
+        let last = buckets
+            .iter()
+            .rposition(|hash| *hash != 0)
+            .filter(|_| of.is_single || of.knows_buckets());
+        Self {
+            offsets: Runs::new(of.place.offset),
+            band: of.place.band,
+            stage: of.stage,
+            is_single: of.is_single,
+            buckets: buckets[..last.map_or(0, |last| last + 1)].into(),
+            group,
+            flow,
+            weight,
+            is_unclassified,
+            line: READY,
+            woken_from: READY,
+            limited: 0,
+        }
+    }
+
+    fn first(&self) -> Candidate {
+        let Self { band, stage, is_single, group, flow, weight, is_unclassified, .. } = *self;
+        let mut buckets = Buckets::default();
+        buckets[..self.buckets.len()].copy_from_slice(&self.buckets);
+        let label = Label { buckets, group, flow, weight, is_unclassified };
+        Candidate { place: Place { band, offset: self.offsets.first() }, stage, label, is_single }
+    }
+}
+
+#[derive(Debug)]
+struct Line {
+    throttle: u64,
+    messages: u64,
+    timer: Option<u64>,
+}
+
+/// Messages of a band in the index.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct BandCount {
+    pub(super) all: u64,
+    /// Those in ready classes.
+    pub(super) hopeful: u64,
+}
+
+/// Messages that a throttle holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Held {
+    pub(crate) waiting: u64,
+    /// Those that began to wait since the last report.
+    pub(crate) limited: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    classes: ByHash<Box<Class>>,
+    order: Lines,
+    lines: ByHash<Line>,
+    timers: BTreeSet<(u64, u64)>,
+    bands: BTreeMap<Band, BandCount>,
+    held: BTreeMap<u64, Held>,
+    unclassified: u64,
+    offset_bytes: usize,
+}
+
+impl Index {
+    pub(super) fn add(&mut self, one: &Candidate) {
+        let id = one.class();
+        let class = match self.classes.get_mut(&id) {
+            Some(_) if one.is_single => return,
+            Some(class) => {
+                self.offset_bytes -= class.offsets.bytes();
+                class.offsets.push(one.place.offset);
+                self.offset_bytes += class.offsets.bytes();
+                class
+            }
+            None => {
+                self.order.join(one.flow(), one.tier(), one.label.weight);
+                self.order.push(Seat {
+                    line: READY,
+                    flow: one.flow(),
+                    first: one.place.offset,
+                    class: id,
+                });
+                self.classes.entry(id).or_insert(Box::new(Class::new(one)))
+            }
+        };
+        self.unclassified += u64::from(class.is_unclassified);
+        let band = self.bands.entry(class.band).or_default();
+        band.all += 1;
+        let Some(line) = self.lines.get_mut(&class.line) else {
+            band.hopeful += 1;
+            return;
+        };
+        let held = self.held.entry(line.throttle).or_default();
+        line.messages += 1;
+        class.limited += 1;
+        held.waiting += 1;
+        held.limited += 1;
+    }
+
+    /// Older messages of its class are here.
+    pub(super) fn has_class(&self, of: &Candidate) -> bool {
+        self.classes.contains_key(&of.class())
+    }
+
+    pub(super) fn has_single(&self, place: Place) -> bool {
+        self.classes.contains_key(&mix(place))
+    }
+
+    /// The first message of the first ready class. [`Self::pop`] and [`Self::park`] are about this one.
+    pub(super) fn first(&mut self, now: u64) -> Option<Candidate> {
+        for _ in 0..TIMERS_AT_ONCE {
+            let Some(&(_, line)) = self.timers.first().filter(|(at, _)| *at <= now) else { break };
+            self.wake(line);
+        }
+        Some(self.classes.get(&self.order.first(READY)?.class)?.first())
+    }
+
+    /// Removes the first message. If it `is_served`, its flow has had a turn.
+    pub(super) fn pop(&mut self, is_served: bool) {
+        let Some(seat) = self.order.pop(READY) else { return };
+        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        if is_served {
+            self.order.serve(seat.flow);
+        }
+        let band = self.bands.entry(class.band).or_default();
+        band.all -= 1;
+        band.hopeful -= 1;
+        self.unclassified -= u64::from(class.is_unclassified);
+        self.offset_bytes -= class.offsets.bytes();
+        class.offsets.pop();
+        class.limited = class.limited.saturating_sub(1);
+        let woken_from = std::mem::replace(&mut class.woken_from, READY);
+        if class.offsets.len() > 0 {
+            self.offset_bytes += class.offsets.bytes();
+            self.order.push(Seat { first: class.offsets.first(), ..seat });
+        } else {
+            self.classes.remove(&seat.class);
+            shrink(&mut self.classes);
+            self.order.leave(seat.flow);
+        }
+        if !planted!("baton_dropped") {
+            self.wake(woken_from);
+        }
+    }
+
+    /// The first class waits.
+    pub(super) fn park(&mut self, at: Obstacle) {
+        let Some(seat) = self.order.pop(READY) else { return };
+        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        let len = class.offsets.len();
+        self.bands.entry(class.band).or_default().hopeful -= len;
+        let held = self.held.entry(at.throttle).or_default();
+        held.waiting += len;
+        held.limited += len - std::mem::replace(&mut class.limited, len);
+        let line = self.lines.entry(at.line).or_insert(Line {
+            throttle: at.throttle,
+            messages: 0,
+            timer: None,
+        });
+        line.messages += len;
+        if let Some(old) = std::mem::replace(&mut line.timer, at.until) {
+            self.timers.remove(&(old, at.line));
+        }
+        self.timers.extend(at.until.map(|until| (until, at.line)));
+        class.line = at.line;
+        self.order.push(Seat { line: at.line, ..seat });
+        let woken_from = std::mem::replace(&mut class.woken_from, READY);
+        if woken_from != at.line {
+            self.wake(woken_from);
+        }
+    }
+
+    /// The first class of a line is ready again.
+    pub(super) fn wake(&mut self, id: u64) {
+        let Some(line) = self.lines.get_mut(&id) else { return };
+        if let Some(at) = line.timer.take() {
+            self.timers.remove(&(at, id));
+        }
+        let Some(seat) = self.order.pop(id) else { return };
+        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        let len = class.offsets.len();
+        (class.line, class.woken_from) = (READY, id);
+        self.order.push(Seat { line: READY, ..seat });
+        self.bands.entry(class.band).or_default().hopeful += len;
+        self.held.entry(line.throttle).or_default().waiting -= len;
+        line.messages -= len;
+        if line.messages == 0 {
+            self.lines.remove(&id);
+            shrink(&mut self.lines);
+        }
+        if planted!("all_woken") {
+            self.wake(id);
+        }
+    }
+
+    /// Any bucket may have room.
+    pub(super) fn wake_buckets(&mut self) {
+        while let Some(&(_, line)) = self.timers.first() {
+            self.wake(line);
+        }
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<u64> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    pub(super) fn band(&self, band: Band) -> BandCount {
+        self.bands.get(&band).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.classes.is_empty()
+    }
+
+    pub(crate) const fn unclassified(&self) -> u64 {
+        self.unclassified
+    }
+
+    /// Messages that wait at any bucket.
+    pub(crate) fn throttled(&self) -> u64 {
+        self.held.range(1..).map(|(_, held)| held.waiting).sum()
+    }
+
+    pub(crate) fn report(&mut self, throttle: u64) -> Held {
+        let held = self.held.entry(throttle).or_default();
+        Held { waiting: held.waiting, limited: std::mem::take(&mut held.limited) }
+    }
+
+    pub(crate) fn waiting_at(&self, bucket: BucketId) -> u64 {
+        self.lines.get(&bucket.hash).map_or(0, |line| line.messages)
+    }
+
+    /// For each bucket of a throttle at which messages wait: how many, and the first of them.
+    pub(crate) fn waiting_for(&mut self, throttle: u64) -> Vec<(u64, Place)> {
+        let lines = self.lines.iter().filter(|(_, line)| line.throttle == throttle);
+        let first = |(id, line): (&u64, &Line)| {
+            Some((line.messages, self.classes.get(&self.order.first(*id)?.class)?.first().place))
+        };
+        lines.filter_map(first).collect()
+    }
+
+    /// About what it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        /// Its place in the table, its buckets, and what the allocator adds.
+        const BESIDE_CLASS: usize = 72;
+        let lines = self.lines.len() * size_of::<(u64, Line, (u64, u64))>() * 3 / 2;
+        self.classes.len() * (size_of::<Class>() + BESIDE_CLASS)
+            + self.offset_bytes
+            + lines
+            + self.order.bytes()
+    }
+}

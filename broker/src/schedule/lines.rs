@@ -1,0 +1,150 @@
+//! The order of classes, among those that are ready and at each bucket: by tier, then by turns between flows, then by offset.
+//!
+//! A *flow* is all messages of one tier with one fairness key. Flows take turns by self-clocked fair queueing: each delivery moves
+//! the flow's tag ahead by the inverse of its weight, and the lowest tag is next.
+
+use crate::api::Band;
+use crate::throttle::{ByHash, shrink};
+use plimsoll::Offset;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+/// How far a delivery of weight 1 moves a tag. All weights up to 16 divide it.
+const TURN: u64 = 720_720;
+
+/// What goes first within a priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Stage {
+    Again,
+    Due,
+    New,
+}
+
+/// Priority and stage. The lowest tier goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Tier(Reverse<u8>, Stage);
+
+impl Tier {
+    /// Before that of any message.
+    pub(super) const FIRST: Self = Self(Reverse(u8::MAX), Stage::Again);
+
+    pub(super) const fn new(band: Band, stage: Stage) -> Self {
+        Self(Reverse(band.priority()), stage)
+    }
+
+    /// Only new messages take turns, and each priority does so by itself.
+    fn clock(self) -> Option<usize> {
+        (self.1 == Stage::New).then_some(usize::from(self.0.0))
+    }
+}
+
+#[derive(Debug)]
+struct Flow {
+    tier: Tier,
+    tag: u64,
+    step: u64,
+    classes: u32,
+}
+
+/// A flow in a line. Its tag is old if the flow was served from another line meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    line: u64,
+    tier: Tier,
+    tag: u64,
+    oldest: Offset,
+    flow: u64,
+}
+
+/// A class in a line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Seat {
+    pub(super) line: u64,
+    pub(super) flow: u64,
+    pub(super) first: Offset,
+    pub(super) class: u64,
+}
+
+/// All lines share two ordered sets, because most have only one class.
+#[derive(Debug, Default)]
+pub(super) struct Lines {
+    flows: ByHash<Flow>,
+    turns: BTreeSet<Turn>,
+    seats: BTreeSet<Seat>,
+    /// For each priority the highest tag that was served.
+    clocks: [u64; Band::COUNT],
+}
+
+impl Lines {
+    /// A flow has one more class.
+    pub(super) fn join(&mut self, flow: u64, tier: Tier, weight: u16) {
+        let step = TURN / u64::from(weight.max(1));
+        let tag = tier.clock().map_or(0, |clock| self.clocks[clock] + step);
+        self.flows.entry(flow).or_insert(Flow { tier, tag, step, classes: 0 }).classes += 1;
+    }
+
+    /// A flow has one class less, which is in no line.
+    pub(super) fn leave(&mut self, flow: u64) {
+        let Some(of) = self.flows.get_mut(&flow) else { return };
+        of.classes -= 1;
+        if of.classes == 0 {
+            self.flows.remove(&flow);
+            shrink(&mut self.flows);
+        }
+    }
+
+    /// A flow has had its turn.
+    pub(super) fn serve(&mut self, flow: u64) {
+        if let Some(of) = self.flows.get_mut(&flow)
+            && let Some(clock) = of.tier.clock()
+        {
+            self.clocks[clock] = self.clocks[clock].max(of.tag);
+            of.tag = self.clocks[clock] + of.step;
+        }
+    }
+
+    fn seat(&self, line: u64, flow: u64) -> Option<Seat> {
+        let next = self.seats.range(Seat { line, flow, ..Seat::default() }..).next();
+        next.filter(|seat| (seat.line, seat.flow) == (line, flow)).copied()
+    }
+
+    pub(super) fn push(&mut self, seat: Seat) {
+        let Seat { line, flow, first, .. } = seat;
+        if let (None, Some(of)) = (self.seat(line, flow), self.flows.get(&flow)) {
+            self.turns.insert(Turn { line, tier: of.tier, tag: of.tag, oldest: first, flow });
+        }
+        self.seats.insert(seat);
+    }
+
+    fn next(&mut self, line: u64) -> Option<(Turn, Seat)> {
+        let from = Turn { line, tier: Tier::FIRST, tag: 0, oldest: Offset(0), flow: 0 };
+        loop {
+            let turn = *self.turns.range(from..).next().filter(|turn| turn.line == line)?;
+            let (tag, seat) = (self.flows.get(&turn.flow)?.tag, self.seat(line, turn.flow)?);
+            if tag == turn.tag {
+                return Some((turn, seat));
+            }
+            self.turns.remove(&turn);
+            self.turns.insert(Turn { tag, oldest: seat.first, ..turn });
+        }
+    }
+
+    pub(super) fn first(&mut self, line: u64) -> Option<Seat> {
+        self.next(line).map(|(_, seat)| seat)
+    }
+
+    pub(super) fn pop(&mut self, line: u64) -> Option<Seat> {
+        let (turn, seat) = self.next(line)?;
+        self.seats.remove(&seat);
+        if self.seat(line, seat.flow).is_none() {
+            self.turns.remove(&turn);
+        }
+        Some(seat)
+    }
+
+    /// About what it takes. Nodes and tables are two thirds full on average.
+    pub(super) fn bytes(&self) -> usize {
+        let sets = self.turns.len() * size_of::<Turn>() + self.seats.len() * size_of::<Seat>();
+        (sets + self.flows.len() * size_of::<(u64, Flow)>()) * 3 / 2
+    }
+}

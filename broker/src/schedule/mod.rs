@@ -1,0 +1,288 @@
+//! Which message of a queue goes next, if others may have to wait: for a bucket, for their ordering group or for their key's turn.
+//!
+//! It does no I/O. It says what it needs to have read, and is told what was found. Nothing of it is stored: after a start it is built
+//! again as receivers ask. Messages that have left in another way stay in it until they come first.
+
+mod budget;
+mod front;
+mod groups;
+mod index;
+mod lines;
+mod runs;
+mod sweep;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use budget::Budget;
+pub(crate) use front::{Found, Look};
+pub(crate) use index::Held;
+
+use crate::api::{Band, NewMessage, QueueId};
+use crate::event::Place;
+use crate::state::{Changes, Phase, Queue};
+use crate::throttle::{Grantor, Label, Refusal, Rules, Tokens};
+use front::Front;
+use groups::Groups;
+use index::{Candidate, Index, Obstacle};
+use lines::{Stage, Tier};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
+/// [`Schedule::discard`].
+#[derive(Debug)]
+pub(crate) struct Pick {
+    candidate: Candidate,
+    /// None until its buckets are known.
+    tokens: Option<Tokens>,
+}
+
+impl Pick {
+    pub(crate) const fn place(&self) -> Place {
+        self.candidate.place
+    }
+}
+
+/// Single messages whose labels are needed: the first ones of a tier.
+#[derive(Debug)]
+pub(crate) struct Unread {
+    tier: Tier,
+    pub(crate) places: Vec<Place>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    queue: QueueId,
+    rules: Arc<Rules>,
+    grantor: Arc<Grantor>,
+    budget: Budget,
+    pub(crate) index: Index,
+    groups: Groups,
+    fronts: BTreeMap<Band, Front>,
+    /// Messages that came back or are due. Their records must be read before they join the index.
+    unread: BTreeMap<Tier, VecDeque<Place>>,
+    picked: BTreeSet<Place>,
+}
+
+impl Schedule {
+    pub(crate) fn new(
+        queue: QueueId,
+        state: &mut Queue,
+        rules: Arc<Rules>,
+        grantor: Arc<Grantor>,
+        budget: Budget,
+    ) -> Self {
+        state.watch(rules.is_ordered());
+        Self {
+            queue,
+            rules,
+            grantor,
+            budget,
+            index: Index::default(),
+            groups: Groups::default(),
+            fronts: BTreeMap::new(),
+            unread: BTreeMap::new(),
+            picked: BTreeSet::new(),
+        }
+    }
+
+    fn account(&mut self) {
+        self.budget.set(self.index.bytes() + self.groups.bytes());
+    }
+
+    /// These buckets may have room earlier than was said; `any` if all may.
+    pub(crate) fn wake(&mut self, buckets: &[u64], any: bool) {
+        buckets.iter().for_each(|hash| self.index.wake(*hash));
+        if any {
+            self.index.wake_buckets();
+        }
+    }
+
+    /// Takes note of what has happened to the queue's messages.
+    pub(crate) fn follow(&mut self, state: &mut Queue) {
+        let Changes { mut entries, due, .. } = state.take_changes();
+        entries.sort_unstable();
+        entries.dedup();
+        entries.retain(|place| !self.picked.contains(place));
+        for place in entries {
+            let phase = state.phase(place);
+            let group = self.groups.group_of(place);
+            self.update_group(place, group, phase);
+            let tier = match phase {
+                Phase::Over | Phase::Fresh => continue,
+                // Any message may belong to the same group.
+                _ if self.rules.is_ordered() && group.is_none() => Tier::FIRST,
+                Phase::Ready(_) if !self.index.has_single(place) => {
+                    Tier::new(place.band, Stage::Again)
+                }
+                _ => continue,
+            };
+            self.unread.entry(tier).or_default().push_back(place);
+        }
+        for place in due {
+            self.unread.entry(Tier::new(place.band, Stage::Due)).or_default().push_back(place);
+        }
+        self.account();
+    }
+
+    /// In an ordered queue, messages without the key are members of group 0, which holds nothing back.
+    fn update_group(&mut self, place: Place, group: Option<u64>, phase: Phase) {
+        let Some(group) = group.filter(|_| self.rules.is_ordered()) else { return };
+        if phase == Phase::Over {
+            self.groups.remove(place).into_iter().flatten().for_each(|line| self.index.wake(line));
+        } else {
+            self.index.wake(self.groups.set(place, group, phase == Phase::InFlight));
+        }
+    }
+
+    pub(crate) fn unread(&self, max: usize) -> Option<Unread> {
+        let (tier, places) = self.unread.first_key_value()?;
+        Some(Unread { tier: *tier, places: places.iter().take(max).copied().collect() })
+    }
+
+    /// Takes the labels of the first of these messages. A message that is lost has none.
+    pub(crate) fn read(&mut self, state: &Queue, unread: &Unread, labels: &[Option<Label>]) {
+        for (&place, label) in unread.places.iter().zip(labels) {
+            self.unread.get_mut(&unread.tier).and_then(VecDeque::pop_front);
+            let Some(label) = label.filter(|_| !self.picked.contains(&place)) else { continue };
+            let phase = state.phase(place);
+            if phase == Phase::Fresh {
+                self.index.add(&Candidate { place, stage: Stage::Due, label, is_single: false });
+                continue;
+            }
+            self.update_group(place, Some(label.group), phase);
+            if let Phase::Ready(_) = phase {
+                self.index.add(&Candidate { place, stage: Stage::Again, label, is_single: true });
+            }
+        }
+        self.unread.retain(|_, places| !places.is_empty());
+    }
+
+    fn is_stale(&self, state: &Queue, one: &Candidate) -> bool {
+        let is_ready = match state.phase(one.place) {
+            Phase::Fresh => true,
+            Phase::Ready(_) => one.is_single,
+            _ => false,
+        };
+        !is_ready || self.picked.contains(&one.place)
+    }
+
+    fn obstacle(&self, one: &Candidate, now: u64) -> Option<Obstacle> {
+        self.groups.obstacle(one).or_else(|| {
+            let Refusal { bucket, until } =
+                self.grantor.refusal(self.queue, self.rules.draws(&one.label.buckets), now)?;
+            Some(Obstacle { line: bucket.hash, throttle: bucket.throttle, until: Some(until) })
+        })
+    }
+
+    /// Parks classes until the first one can go.
+    fn next_indexed(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
+        loop {
+            let one = self.index.first(now)?;
+            if self.is_stale(state, &one) {
+                self.index.pop(false);
+            } else if let Some(obstacle) = self.obstacle(&one, now) {
+                self.index.park(obstacle);
+            } else {
+                return Some(one);
+            }
+        }
+    }
+
+    /// Passes over swept messages until the first one can go.
+    fn next_swept(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
+        loop {
+            let mut sweeps = self.fronts.values().rev().filter_map(|front| front.sweep.as_ref());
+            let (sweep, one) = sweeps.find_map(|sweep| Some((sweep, *sweep.found.front()?)))?;
+            let is_stale = self.is_stale(state, &one);
+            if !is_stale
+                && !sweep.has_passed(&one)
+                && !self.index.has_class(&one)
+                && self.obstacle(&one, now).is_none()
+            {
+                return Some(one);
+            }
+            let sweep = self.fronts.get_mut(&one.place.band)?.sweep.as_mut()?;
+            sweep.found.pop_front();
+            if !is_stale {
+                sweep.pass_over(&one);
+            }
+        }
+    }
+
+    /// Whether a message that was looked at can go. Takes no token.
+    pub(crate) fn has_next(&mut self, state: &Queue, now: u64) -> bool {
+        self.next_indexed(state, now).or_else(|| self.next_swept(state, now)).is_some()
+    }
+
+    /// All ready messages are in the index.
+    pub(crate) fn is_whole(&self, state: &Queue) -> bool {
+        self.unread.is_empty() && self.unseen(state).next().is_none()
+    }
+
+    /// The next message, with its tokens. If the queue `can_read`, no message passes one of an earlier tier that is not read yet.
+    pub(crate) fn pick(&mut self, state: &Queue, can_read: bool, now: u64) -> Option<Pick> {
+        // Otherwise every class would be moved to that bucket's line, and back.
+        while self.grantor.refusal(self.queue, self.rules.common(), now).is_none() {
+            let indexed = self.next_indexed(state, now);
+            let candidate = indexed.or_else(|| self.next_swept(state, now))?;
+            if self
+                .awaited(state)
+                .is_some_and(|tier| tier < candidate.tier() && (can_read || tier == Tier::FIRST))
+            {
+                return None;
+            }
+            let Candidate { place, label, .. } = candidate;
+            let request =
+                || self.grantor.request(self.queue, self.rules.draws(&label.buckets), now);
+            // Another shard may have been quicker.
+            let Ok(tokens) = candidate.knows_buckets().then(request).transpose() else { continue };
+            let front = self.fronts.entry(place.band).or_default();
+            front.picked += 1;
+            match &mut front.sweep {
+                Some(sweep) if indexed.is_none() => drop(sweep.found.pop_front()),
+                _ => self.index.pop(true),
+            }
+            self.picked.insert(place);
+            self.update_group(place, Some(label.group), Phase::InFlight);
+            return Some(Pick { candidate, tokens });
+        }
+        None
+    }
+
+    /// Gives the tokens for the delivery of a pick whose record was read. If a bucket has no room, the message waits again.
+    pub(crate) fn confirm(
+        &mut self,
+        state: &Queue,
+        mut pick: Pick,
+        message: &NewMessage,
+        now: u64,
+    ) -> Option<Tokens> {
+        let tokens = pick.tokens.take().or_else(|| {
+            let buckets = self.rules.label(message).buckets;
+            self.grantor.request(self.queue, self.rules.draws(&buckets), now).ok()
+        });
+        match tokens {
+            Some(_) => drop(self.picked.remove(&pick.place())),
+            None => self.put_back(state, pick, Some(message)),
+        }
+        tokens
+    }
+
+    /// Nobody takes a pick now. Its tokens are given back, and it keeps its place.
+    pub(crate) fn put_back(&mut self, state: &Queue, pick: Pick, message: Option<&NewMessage>) {
+        let mut one = pick.candidate;
+        self.discard(state, pick);
+        if let Some(message) = message {
+            one.label = self.rules.label(message);
+        }
+        self.index.add(&Candidate { is_single: true, ..one });
+    }
+
+    /// The message of a pick is not ready any more.
+    pub(crate) fn discard(&mut self, state: &Queue, pick: Pick) {
+        let Candidate { place, label, .. } = pick.candidate;
+        self.picked.remove(&place);
+        self.update_group(place, Some(label.group), state.phase(place));
+    }
+}

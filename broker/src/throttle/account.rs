@@ -1,0 +1,211 @@
+//! One throttle in the ledger: its queues, buckets, holds and claims. Pure.
+
+use super::claims::Claims;
+use super::merge::tighten;
+use super::window::Bucket;
+use super::{ByHash, shrink};
+use crate::api::{ActiveThrottle, BucketView, CountedLimit, Limit, QueueId, ThrottleView};
+use crate::name::QueueName;
+use std::collections::BTreeMap;
+
+/// Keys that find no memory for a bucket share one of these. Their hashes are the numbers below this, which no key has.
+const OVERFLOW_BUCKETS: u64 = 256;
+/// How long free tokens wait for the queue that has claimed them.
+const CLAIM_US: u64 = 100_000;
+
+/// A queue on which the throttle is declared.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) name: QueueName,
+    pub(super) declared: ActiveThrottle,
+    pub(super) waiting: u64,
+}
+
+/// The memory of all buckets.
+#[derive(Debug)]
+pub(super) struct Memory {
+    pub(super) used: usize,
+    pub(super) max: usize,
+}
+
+impl Memory {
+    const fn is_full(&self) -> bool {
+        self.used >= self.max
+    }
+}
+
+/// It outlives its last session until its buckets are empty. Otherwise a worker's restart would reset the count.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    pub(super) members: BTreeMap<QueueId, Member>,
+    /// None while no session declares it.
+    pub(super) active: Option<ActiveThrottle>,
+    limits: Vec<Limit>,
+    keep: u64,
+    buckets: ByHash<Bucket>,
+    /// Until when buckets are closed.
+    pub(super) holds: ByHash<u64>,
+    claims: Claims,
+    pub(super) limited: u64,
+    tokens_expired: u64,
+    pub(super) overflows_since: Option<u64>,
+}
+
+impl Account {
+    /// Takes the strictest of what its queues declare. Says whether that has changed.
+    pub(super) fn merge_members(&mut self) -> bool {
+        let mut members = self.members.values().map(|member| &member.declared);
+        let old = std::mem::replace(&mut self.active, members.next().cloned());
+        let Some(all) = &mut self.active else { return true };
+        members.for_each(|one| tighten(all, &one.throttle, one.sessions));
+        (self.limits, self.keep) = (all.throttle.limits.clone(), all.throttle.keep_us());
+        old.is_none_or(|old| old.throttle != all.throttle)
+    }
+
+    /// A key without a bucket of its own may have counted in its overflow bucket.
+    fn bucket(&self, hash: u64) -> Option<&Bucket> {
+        self.buckets.get(&hash).or_else(|| self.buckets.get(&(hash % OVERFLOW_BUCKETS)))
+    }
+
+    pub(super) fn held_until(&self, hash: u64) -> u64 {
+        self.holds.get(&hash).copied().unwrap_or(0)
+    }
+
+    fn room_at(&self, hash: u64, reserved: u32, now: u64) -> u64 {
+        let empty = Bucket::default();
+        let bucket = self.bucket(hash).unwrap_or(&empty);
+        let each = self.limits.iter().map(|limit| bucket.room_at(*limit, reserved, now));
+        each.fold(self.held_until(hash), u64::max)
+    }
+
+    /// When a queue should ask again; none if it can have a token now.
+    pub(super) fn refuses(&mut self, hash: u64, queue: QueueId, now: u64) -> Option<u64> {
+        let mut at = self.room_at(hash, 0, now);
+        if self.members.len() > 1 {
+            if let Some((reserved, until)) = self.claims.before(hash, queue, now) {
+                at = at.max(self.room_at(hash, reserved, now).min(until));
+            }
+            if at > now
+                && let Some(shortest) = self.limits.iter().min_by_key(|limit| limit.per_ms)
+            {
+                let share = shortest.count / u32::try_from(self.members.len()).unwrap_or(u32::MAX);
+                self.claims.claim(hash, queue, share.max(1), at + CLAIM_US);
+            }
+        }
+        (at > now).then_some(at)
+    }
+
+    /// Takes a token, and says in which bucket it is pending.
+    pub(super) fn take(
+        &mut self,
+        mut hash: u64,
+        queue: QueueId,
+        memory: &mut Memory,
+        now: u64,
+    ) -> u64 {
+        self.claims.serve(hash, queue);
+        if !self.buckets.contains_key(&hash) {
+            // The key's own bucket begins with all that it may have counted elsewhere. Pending tokens cannot be copied.
+            let shared = self.bucket(hash);
+            if memory.is_full() || shared.is_some_and(|shared| shared.pending > 0) {
+                self.overflows_since.get_or_insert(now);
+                hash %= OVERFLOW_BUCKETS;
+            } else {
+                let own = shared.cloned().unwrap_or_default();
+                memory.used += own.bytes();
+                self.buckets.insert(hash, own);
+            }
+        }
+        self.buckets.entry(hash).or_default().pending += 1;
+        hash
+    }
+
+    /// A pending token was handed over.
+    pub(super) fn spend(&mut self, hash: u64, memory: &mut Memory, now: u64) {
+        let Some(bucket) = self.buckets.get_mut(&hash) else { return };
+        let before = bucket.bytes();
+        bucket.pending -= 1;
+        bucket.expire(self.keep, now);
+        match bucket.must_grow() {
+            true if memory.is_full() => bucket.coarsen(self.keep),
+            true => bucket.compact(&self.limits, now),
+            false => {}
+        }
+        bucket.stamp(now, 1);
+        memory.used += bucket.bytes() - before;
+    }
+
+    /// A pending token was not used.
+    pub(super) fn give_back(&mut self, hash: u64) {
+        if let Some(bucket) = self.buckets.get_mut(&hash) {
+            bucket.pending -= 1;
+            self.tokens_expired += 1;
+        }
+    }
+
+    /// Counts deliveries from before the start.
+    pub(super) fn restore(&mut self, hash: u64, keep: u64, steps: Vec<(u64, u32)>) {
+        self.keep = self.keep.max(keep);
+        self.buckets.entry(hash).or_default().absorb(steps);
+    }
+
+    /// Forgets what counts no more. Gives the bytes of the rest.
+    pub(super) fn tidy(&mut self, now: u64) -> usize {
+        let (mut bytes, mut overflows) = (0, false);
+        self.buckets.retain(|hash, bucket| {
+            bucket.expire(self.keep, now);
+            if !bucket.is_empty() {
+                bytes += bucket.bytes();
+                overflows |= *hash < OVERFLOW_BUCKETS;
+            }
+            !bucket.is_empty()
+        });
+        self.overflows_since.take_if(|_| !overflows);
+        self.holds.retain(|_, until| *until > now);
+        self.claims.tidy(now);
+        shrink(&mut self.buckets);
+        shrink(&mut self.holds);
+        bytes
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.members.is_empty() && self.buckets.is_empty() && self.holds.is_empty()
+    }
+
+    pub(super) fn view(&self, now: u64) -> Option<ThrottleView> {
+        let counts =
+            |bucket: &&Bucket| self.limits.iter().any(|limit| bucket.counted(*limit, now) > 0);
+        let only_held = self.holds.keys().filter(|hash| !self.buckets.contains_key(hash));
+        let full =
+            self.buckets.keys().chain(only_held).filter(|hash| self.room_at(**hash, 0, now) > now);
+        let mut queues: Vec<_> =
+            self.members.values().map(|of| of.name.as_str().to_owned()).collect();
+        queues.sort_unstable();
+        Some(ThrottleView {
+            active: self.active.clone()?,
+            queues,
+            active_buckets: self.buckets.values().filter(counts).count() as u64,
+            buckets_at_limit: full.count() as u64,
+            waiting: self.members.values().map(|member| member.waiting).sum(),
+            limited: self.limited,
+            tokens_expired: self.tokens_expired,
+            top_buckets: None,
+        })
+    }
+
+    /// Without key and waiting messages, which only the queues know.
+    pub(super) fn bucket_view(&self, hash: u64, now: u64) -> BucketView {
+        let counted = |limit| self.bucket(hash).map_or(0, |bucket| bucket.counted(limit, now));
+        let in_ms = |at: u64| at.saturating_sub(now).div_ceil(1_000);
+        BucketView {
+            limits: self
+                .limits
+                .iter()
+                .map(|&limit| CountedLimit { limit, counted: counted(limit) })
+                .collect(),
+            room_in_ms: in_ms(self.room_at(hash, 0, now)),
+            held_ms: in_ms(self.held_until(hash)),
+            ..BucketView::default()
+        }
+    }
+}

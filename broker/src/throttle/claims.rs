@@ -1,0 +1,51 @@
+//! Queues that share a bucket take turns: a refused queue claims a share of the next tokens. Pure.
+
+use super::{ByHash, shrink};
+use crate::api::QueueId;
+
+#[derive(Debug)]
+struct Claim {
+    queue: QueueId,
+    tokens: u32,
+    until: u64,
+}
+
+/// The claims on each bucket, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Claims(ByHash<Vec<Claim>>);
+
+impl Claims {
+    /// How many tokens a queue must leave to others, and when the first of these claims ends.
+    pub(super) fn before(&mut self, bucket: u64, queue: QueueId, now: u64) -> Option<(u32, u64)> {
+        let claims = self.0.get_mut(&bucket)?;
+        claims.retain(|claim| claim.until > now);
+        let before = claims.iter().take_while(|claim| claim.queue != queue);
+        before
+            .map(|claim| (claim.tokens, claim.until))
+            .reduce(|all, one| (all.0.saturating_add(one.0), all.1.min(one.1)))
+    }
+
+    /// A queue that has a claim keeps its place.
+    pub(super) fn claim(&mut self, bucket: u64, queue: QueueId, tokens: u32, until: u64) {
+        let claims = self.0.entry(bucket).or_default();
+        match claims.iter_mut().find(|claim| claim.queue == queue) {
+            Some(claim) => claim.until = until,
+            None => claims.push(Claim { queue, tokens, until }),
+        }
+    }
+
+    /// The queue got a token.
+    pub(super) fn serve(&mut self, bucket: u64, queue: QueueId) {
+        if let Some(claims) = self.0.get_mut(&bucket) {
+            claims.retain_mut(|claim| {
+                claim.tokens -= u32::from(claim.queue == queue);
+                claim.tokens > 0
+            });
+        }
+    }
+
+    pub(super) fn tidy(&mut self, now: u64) {
+        self.0.retain(|_, claims| claims.iter().any(|claim| claim.until > now));
+        shrink(&mut self.0);
+    }
+}

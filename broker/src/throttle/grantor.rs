@@ -1,0 +1,127 @@
+//! The ledger as all shards share it, and the tokens that it grants.
+
+use super::History;
+use super::ledger::{Ledger, Refusal, Token};
+use crate::api::QueueId;
+use crate::boot::{self, Time};
+use crate::event::BucketId;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// The shortest time between two passes over all buckets.
+const TIDY_US: u64 = 1_000_000;
+
+/// No call waits for a disk. A delivery that draws from no bucket takes no lock.
+#[derive(Debug)]
+pub(crate) struct Grantor {
+    ledger: Mutex<Ledger>,
+    time: Time,
+    /// Names the boot in events. If the machine does not tell, each start counts as another boot.
+    pub(crate) boot: u64,
+    is_used: AtomicBool,
+    tidy_at: AtomicU64,
+}
+
+impl Grantor {
+    pub(crate) fn new(secret: [u8; 16], bytes_max: usize, time: Time) -> Arc<Self> {
+        let boot = if time.boot() == boot::UNKNOWN { time.wall_ms() } else { time.boot() };
+        let ledger = Mutex::new(Ledger::new(secret, bytes_max));
+        Arc::new(Self { ledger, time, boot, is_used: false.into(), tidy_at: 0.into() })
+    }
+
+    /// [`Tokens`] must not be dropped while this is held.
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        let ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_used.store(true, Ordering::Relaxed);
+        ledger
+    }
+
+    /// Why a request would be refused. Takes no token.
+    pub(crate) fn refusal(
+        &self,
+        queue: QueueId,
+        buckets: impl Iterator<Item = BucketId> + Clone,
+        now: u64,
+    ) -> Option<Refusal> {
+        buckets.clone().next()?;
+        self.ledger().refusal(queue, buckets, now)
+    }
+
+    /// A token of each bucket, or none of any.
+    pub(crate) fn request(
+        self: &Arc<Self>,
+        queue: QueueId,
+        buckets: impl Iterator<Item = BucketId> + Clone,
+        now: u64,
+    ) -> Result<Tokens, Refusal> {
+        if buckets.clone().next().is_none() {
+            return Ok(Tokens::default());
+        }
+        let tokens = self.ledger().request(queue, buckets, now)?;
+        Ok(Tokens(Some(Box::new(Granted { grantor: Arc::clone(self), tokens, watched: None }))))
+    }
+
+    /// Counts what a shard has delivered and held before the start.
+    pub(crate) fn restore(&self, history: &History) {
+        self.ledger().restore(history, self.boot, self.time.boot_us(), &self.time.stamp());
+    }
+
+    /// Evicts empty buckets, if that is due.
+    pub(crate) fn tidy(&self, now: u64) {
+        if self.is_used.load(Ordering::Relaxed) && now >= self.tidy_at.load(Ordering::Relaxed) {
+            let mut ledger = self.ledger();
+            let bytes = ledger.tidy(now);
+            self.is_used.store(bytes.is_some(), Ordering::Relaxed);
+            // Many buckets take long, and nothing is granted meanwhile: a second more for each 16 MB.
+            self.tidy_at.store(now + TIDY_US + bytes.unwrap_or(0) as u64 / 16, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Pending tokens. They travel with their deliveries, and give themselves back if they are dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Tokens(Option<Box<Granted>>);
+
+#[derive(Debug)]
+struct Granted {
+    grantor: Arc<Grantor>,
+    tokens: Vec<Token>,
+    watched: Option<Arc<()>>,
+}
+
+impl Tokens {
+    pub(crate) fn add(&mut self, more: Self) {
+        match (&mut self.0, more.0) {
+            (Some(all), Some(mut more)) => all.tokens.append(&mut more.tokens),
+            (None, more) => self.0 = more,
+            (Some(_), None) => {}
+        }
+    }
+
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = BucketId> {
+        self.0.iter().flat_map(|granted| &granted.tokens).map(|token| token.bucket)
+    }
+
+    /// A reference that lives while the tokens are pending; none if there are no tokens.
+    pub(crate) fn watch(&mut self) -> Option<Weak<()>> {
+        Some(Arc::downgrade(self.0.as_mut()?.watched.get_or_insert_default()))
+    }
+
+    /// Their deliveries are handed over now.
+    pub(crate) fn spend(self) {
+        let Some(mut granted) = self.0 else { return };
+        let tokens = std::mem::take(&mut granted.tokens);
+        let mut ledger = granted.grantor.ledger();
+        let now = granted.grantor.time.boot_us();
+        tokens.into_iter().for_each(|token| ledger.spend(token, now));
+    }
+}
+
+impl Drop for Granted {
+    fn drop(&mut self) {
+        if !self.tokens.is_empty() && !planted!("token_kept") {
+            let mut ledger = self.grantor.ledger();
+            self.tokens.iter().for_each(|token| ledger.give_back(*token));
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! What a shard's events say of buckets: all that a start needs to go on counting. Pure.
+//!
+//! A handoff has no event. So a delivery counts from the latest moment at which it can have been handed over: the first event that
+//! says it is not pending any more, or else the start.
+
+use super::window::Bucket;
+use crate::event::{BucketId, Draws, Hold, Stamp, ThrottleEvent};
+use std::collections::{BTreeMap, VecDeque};
+
+/// After so long without a delivery, an event of its own says that the last ones were handed over.
+const OPEN_US: u64 = 1_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// Boot and time of the last event.
+    boot: u64,
+    at: u64,
+    /// Draws that may still be pending, with the times of their events.
+    open: VecDeque<(u64, Vec<Draws>)>,
+    /// Each with its longest window.
+    buckets: BTreeMap<BucketId, (u64, Bucket)>,
+    /// When the last stamp leaves its window.
+    ends: u64,
+    holds: BTreeMap<BucketId, Hold>,
+    tidy_at: u64,
+}
+
+fn tokens(draws: &[Draws]) -> impl Iterator<Item = (BucketId, u64)> {
+    draws.iter().flat_map(|of| {
+        of.buckets.iter().map(|&hash| (BucketId { throttle: of.throttle, hash }, of.keep_us))
+    })
+}
+
+impl History {
+    pub(crate) fn apply(&mut self, event: &ThrottleEvent) {
+        match event {
+            ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws } => {
+                if !self.is_same_boot(*boot, *at_us) {
+                    let old = std::mem::take(self);
+                    for (bucket, keep, steps) in old.at_start(*boot, *at_us) {
+                        self.count(bucket, keep, &steps);
+                    }
+                    self.holds = old.holds;
+                }
+                (self.boot, self.at) = (*boot, *at_us);
+                while let Some((_, done)) =
+                    self.open.pop_front_if(|(at, _)| *at < *pending_since_us)
+                {
+                    tokens(&done)
+                        .for_each(|(bucket, keep)| self.count(bucket, keep, &[(*at_us, 1)]));
+                }
+                if !draws.is_empty() {
+                    self.open.push_back((*at_us, draws.clone()));
+                }
+            }
+            ThrottleEvent::Counted { bucket, keep_us, steps } => {
+                self.count(*bucket, *keep_us, steps)
+            }
+            ThrottleEvent::BucketHeld(bucket, hold) => drop(self.holds.insert(*bucket, *hold)),
+            _ => {}
+        }
+    }
+
+    const fn is_same_boot(&self, boot: u64, now: u64) -> bool {
+        boot == self.boot && now >= self.at
+    }
+
+    fn count(&mut self, id: BucketId, keep: u64, steps: &[(u64, u32)]) {
+        let (kept, bucket) = self.buckets.entry(id).or_default();
+        *kept = keep;
+        for &(at, count) in steps {
+            bucket.expire(keep, at);
+            bucket.stamp(at, count);
+            bucket.coarsen(keep);
+            self.ends = self.ends.max(at.saturating_add(keep));
+        }
+    }
+
+    /// What counts after a start: buckets with their longest windows and their steps. A bucket may come several times.
+    pub(super) fn at_start(
+        &self,
+        boot: u64,
+        now: u64,
+    ) -> impl Iterator<Item = (BucketId, u64, Vec<(u64, u32)>)> {
+        // Nobody knows how long the machine was off.
+        let earliest = if self.is_same_boot(boot, now) { 0 } else { now };
+        let stamped = self.buckets.iter().map(move |(id, (keep, bucket))| {
+            let live = bucket.steps().filter(|(at, _)| at.saturating_add(*keep) >= self.at);
+            (*id, *keep, live.map(|(at, count)| (at.clamp(earliest, now), count)).collect())
+        });
+        stamped.chain(self.open.iter().flat_map(move |(granted, draws)| {
+            let at = if planted!("restart_counts_from_grant") { *granted } else { now };
+            tokens(draws).map(move |(id, keep)| (id, keep, vec![(at, 1)]))
+        }))
+    }
+
+    /// The closed buckets, and for how many more milliseconds.
+    pub(super) fn holds(&self, now: &Stamp) -> impl Iterator<Item = (BucketId, u64)> {
+        self.holds.iter().map(|(id, hold)| (*id, hold.left_ms(now))).filter(|(_, left)| *left > 0)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.buckets.is_empty() && self.holds.is_empty()
+    }
+
+    /// Whether an event without draws would let the next start count less.
+    pub(crate) fn is_behind(&self, boot: u64, now: u64, pending_since: u64) -> bool {
+        let counts = !self.buckets.is_empty() && self.at <= self.ends;
+        if !self.is_same_boot(boot, now) {
+            return counts || !self.open.is_empty();
+        }
+        let is_done = |at: u64| at < pending_since && now - at >= OPEN_US;
+        self.open.front().map_or(counts && now > self.ends, |(at, _)| is_done(*at))
+    }
+
+    /// Forgets what counts no more, if that is due.
+    pub(crate) fn tidy(&mut self, boot: u64, now: u64, stamp: &Stamp) {
+        if now < self.tidy_at {
+            return;
+        }
+        let known = if self.is_same_boot(boot, now) { now } else { self.at };
+        self.buckets.retain(|_, (keep, bucket)| {
+            bucket.expire(*keep, known);
+            !bucket.is_empty()
+        });
+        self.holds.retain(|_, hold| hold.left_ms(stamp) > 0);
+        // The pause grows with the work: a second for each 100,000 entries.
+        self.tidy_at = now + 10 * (self.buckets.len() + self.holds.len()) as u64;
+    }
+
+    /// Events that build this history again.
+    pub(crate) fn snapshot(&self) -> impl Iterator<Item = ThrottleEvent> {
+        let last = (!self.is_empty()).then(|| (self.at, Vec::new()));
+        let drawn = self.open.iter().cloned().chain(last).map(|(at_us, draws)| {
+            ThrottleEvent::Drawn { boot: self.boot, at_us, pending_since_us: 0, draws }
+        });
+        let counted = self.buckets.iter().map(|(id, (keep_us, bucket))| ThrottleEvent::Counted {
+            bucket: *id,
+            keep_us: *keep_us,
+            steps: bucket.steps().collect(),
+        });
+        drawn
+            .chain(counted)
+            .chain(self.holds.iter().map(|(id, hold)| ThrottleEvent::BucketHeld(*id, *hold)))
+    }
+}

@@ -1,0 +1,275 @@
+//! All throttles of a broker. Pure.
+
+use super::account::{Account, Member, Memory};
+use super::rules::bucket_id;
+use super::{ByHash, History, merge};
+use crate::api::{ActiveThrottle, BucketView, Fault, QueueId, Throttle, ThrottleView};
+use crate::event::{BucketId, Stamp};
+use crate::name::QueueName;
+use std::collections::BTreeMap;
+
+const NAMES_MAX: usize = 1_000;
+const HOLDS_MAX: usize = 100_000;
+/// Of more freed buckets a queue hears only that anything may have changed.
+const FREED_MAX: usize = 1_024;
+
+/// A bucket has no room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub(crate) bucket: BucketId,
+    /// It has none before this time, unless [`News`] says so.
+    pub(crate) until: u64,
+}
+
+/// What a queue has not heard yet.
+#[derive(Debug, Default)]
+pub(crate) struct News {
+    /// Its throttles may have changed, and any bucket may have room.
+    pub(crate) changed: bool,
+    /// These buckets may have room earlier than a refusal said.
+    pub(crate) freed: Vec<u64>,
+}
+
+/// A granted token.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Token {
+    pub(super) bucket: BucketId,
+    /// The same hash, or that of an overflow bucket.
+    pending_in: u64,
+}
+
+#[derive(Debug, Default)]
+struct Subscriber {
+    throttles: Vec<u64>,
+    news: News,
+}
+
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    secret: [u8; 16],
+    accounts: ByHash<Account>,
+    queues: BTreeMap<QueueId, Subscriber>,
+    memory: Memory,
+    /// At least as many as there are.
+    holds: usize,
+}
+
+impl Ledger {
+    pub(super) fn new(secret: [u8; 16], bytes_max: usize) -> Self {
+        let memory = Memory { used: 0, max: bytes_max };
+        Self { secret, accounts: ByHash::default(), queues: BTreeMap::new(), memory, holds: 0 }
+    }
+
+    fn id(&self, name: &str) -> u64 {
+        bucket_id(&self.secret, name, &[]).throttle
+    }
+
+    /// Checks a session's set against the other sessions of its queue (`here`), and against other queues.
+    pub(crate) fn check(
+        &self,
+        queue: QueueId,
+        name: &QueueName,
+        here: &[ActiveThrottle],
+        set: &[Throttle],
+    ) -> Result<(), Fault> {
+        let mut names = self.accounts.values().filter(|of| of.active.is_some()).count();
+        for asked in set {
+            let account = self.accounts.get(&self.id(&asked.name)).filter(|of| of.active.is_some());
+            let members = account.iter().flat_map(|of| &of.members).filter(|(id, _)| **id != queue);
+            let mut others: Vec<_> =
+                members.map(|(_, of)| (of.name.as_str(), &of.declared.throttle)).collect();
+            let same = here.iter().find(|of| of.throttle.name == asked.name);
+            others.extend(same.map(|of| (name.as_str(), &of.throttle)));
+            merge::check(asked, &others)?;
+            names += usize::from(account.is_none());
+            if account.is_none() && names > NAMES_MAX {
+                return Err(Fault::ThrottlesFull(
+                    format!("a broker has at most {NAMES_MAX} throttles").into(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces what a queue's sessions declare.
+    pub(crate) fn declare(&mut self, queue: QueueId, name: &QueueName, all: Vec<ActiveThrottle>) {
+        let ids: Vec<_> = all.iter().map(|of| self.id(&of.throttle.name)).collect();
+        let Subscriber { throttles: old, mut news } =
+            self.queues.remove(&queue).unwrap_or_default();
+        for id in &old {
+            self.accounts.entry(*id).or_default().members.remove(&queue);
+        }
+        for (id, declared) in ids.iter().zip(all) {
+            let member = Member { name: name.clone(), declared, waiting: 0 };
+            self.accounts.entry(*id).or_default().members.insert(queue, member);
+        }
+        if !ids.is_empty() {
+            news.changed |= ids != old;
+            self.queues.insert(queue, Subscriber { throttles: ids.clone(), news });
+        }
+        for id in old.into_iter().chain(ids) {
+            if self.accounts.get_mut(&id).is_some_and(Account::merge_members) {
+                self.tell(id, |news| news.changed = true);
+            }
+        }
+    }
+
+    fn tell(&mut self, throttle: u64, note: impl Fn(&mut News)) {
+        for queue in self.accounts.get(&throttle).iter().flat_map(|of| of.members.keys()) {
+            if let Some(subscriber) = self.queues.get_mut(queue) {
+                note(&mut subscriber.news);
+            }
+        }
+    }
+
+    fn tell_freed(&mut self, bucket: BucketId) {
+        self.tell(bucket.throttle, |news| match news.freed.len() {
+            FREED_MAX.. => news.changed = true,
+            _ if news.freed.last() == Some(&bucket.hash) => {}
+            _ => news.freed.push(bucket.hash),
+        });
+    }
+
+    pub(crate) fn news(&mut self, queue: QueueId) -> News {
+        self.queues.get_mut(&queue).map(|of| std::mem::take(&mut of.news)).unwrap_or_default()
+    }
+
+    /// Only that part of the news.
+    pub(crate) fn freed(&mut self, queue: QueueId) -> Vec<u64> {
+        self.queues.get_mut(&queue).map(|of| std::mem::take(&mut of.news.freed)).unwrap_or_default()
+    }
+
+    /// What is in effect for a queue, by name, with its own sessions.
+    pub(crate) fn of_queue(&self, queue: QueueId) -> Vec<ActiveThrottle> {
+        let ids = self.queues.get(&queue).into_iter().flat_map(|of| &of.throttles);
+        let active = |id| {
+            let account = self.accounts.get(id)?;
+            let own = &account.members.get(&queue)?.declared;
+            // Keys differ only if a crash has brought back a session that had just ended.
+            let throttle =
+                Throttle { key: own.throttle.key.clone(), ..account.active.clone()?.throttle };
+            Some(ActiveThrottle { throttle, sessions: own.sessions })
+        };
+        ids.filter_map(active).collect()
+    }
+
+    /// The first of these buckets that has no token for the queue.
+    pub(super) fn refusal(
+        &mut self,
+        queue: QueueId,
+        mut buckets: impl Iterator<Item = BucketId>,
+        now: u64,
+    ) -> Option<Refusal> {
+        buckets.find_map(|bucket| {
+            let until =
+                self.accounts.get_mut(&bucket.throttle)?.refuses(bucket.hash, queue, now)?;
+            Some(Refusal { bucket, until })
+        })
+    }
+
+    /// A token of each bucket, or none of any.
+    pub(super) fn request(
+        &mut self,
+        queue: QueueId,
+        buckets: impl Iterator<Item = BucketId> + Clone,
+        now: u64,
+    ) -> Result<Vec<Token>, Refusal> {
+        if let Some(refusal) = self.refusal(queue, buckets.clone(), now) {
+            return Err(refusal);
+        }
+        let take = |bucket: BucketId| {
+            let account = self.accounts.entry(bucket.throttle).or_default();
+            Token { bucket, pending_in: account.take(bucket.hash, queue, &mut self.memory, now) }
+        };
+        Ok(buckets.map(take).collect())
+    }
+
+    pub(super) fn spend(&mut self, token: Token, now: u64) {
+        if let Some(account) = self.accounts.get_mut(&token.bucket.throttle) {
+            account.spend(token.pending_in, &mut self.memory, now);
+        }
+    }
+
+    pub(super) fn give_back(&mut self, token: Token) {
+        if let Some(account) = self.accounts.get_mut(&token.bucket.throttle) {
+            account.give_back(token.pending_in);
+            self.tell_freed(token.bucket);
+        }
+    }
+
+    pub(crate) fn held_until(&self, bucket: BucketId) -> u64 {
+        self.accounts.get(&bucket.throttle).map_or(0, |account| account.held_until(bucket.hash))
+    }
+
+    /// Replaces a bucket's hold.
+    pub(crate) fn hold(&mut self, bucket: BucketId, until: u64) -> Result<(), Fault> {
+        let before = self.held_until(bucket);
+        if before == 0 && self.holds >= HOLDS_MAX {
+            return Err(Fault::ThrottlesFull(
+                format!("a broker has at most {HOLDS_MAX} holds").into(),
+            ));
+        }
+        self.holds += usize::from(before == 0);
+        self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
+        // Also for a longer hold: who waits there learns until when.
+        self.tell_freed(bucket);
+        Ok(())
+    }
+
+    /// Counts what a shard has delivered and held before the start.
+    pub(super) fn restore(&mut self, history: &History, boot: u64, now: u64, stamp: &Stamp) {
+        for (bucket, keep, steps) in history.at_start(boot, now) {
+            self.accounts.entry(bucket.throttle).or_default().restore(bucket.hash, keep, steps);
+        }
+        for (bucket, left_ms) in history.holds(stamp) {
+            let until = self.held_until(bucket).max(now + left_ms * 1_000);
+            self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
+        }
+    }
+
+    /// Forgets what counts no more. Gives the bytes of the rest, or none if nothing is left.
+    pub(super) fn tidy(&mut self, now: u64) -> Option<usize> {
+        self.memory.used = self.accounts.values_mut().map(|account| account.tidy(now)).sum();
+        self.accounts.retain(|_, account| !account.is_unused());
+        self.holds = self.accounts.values().map(|account| account.holds.len()).sum();
+        (!self.accounts.is_empty()).then_some(self.memory.used)
+    }
+
+    /// A queue says how many of its messages wait for a throttle, and how many began to since its last report.
+    pub(crate) fn report(&mut self, queue: QueueId, throttle: u64, waiting: u64, limited: u64) {
+        let Some(account) = self.accounts.get_mut(&throttle) else { return };
+        account.limited += limited;
+        account.members.entry(queue).and_modify(|member| member.waiting = waiting);
+    }
+
+    /// A declared throttle, and its queues.
+    pub(crate) fn find(&self, name: &str) -> Option<(Throttle, Vec<QueueName>)> {
+        let account = self.accounts.get(&self.id(name))?;
+        let queues = account.members.values().map(|member| member.name.clone());
+        Some((account.active.clone()?.throttle, queues.collect()))
+    }
+
+    /// The names of the declared throttles, each with the time since which its keys share buckets, if they do.
+    pub(crate) fn names(&self) -> BTreeMap<String, Option<u64>> {
+        let name =
+            |of: &Account| Some((of.active.as_ref()?.throttle.name.clone(), of.overflows_since));
+        self.accounts.values().filter_map(name).collect()
+    }
+
+    pub(crate) fn view(&self, name: &str, now: u64) -> Option<ThrottleView> {
+        self.accounts.get(&self.id(name))?.view(now)
+    }
+
+    pub(crate) fn bucket(
+        &self,
+        name: &str,
+        key: Vec<String>,
+        waiting: u64,
+        now: u64,
+    ) -> BucketView {
+        let values: Vec<_> = key.iter().map(String::as_str).collect();
+        let id = bucket_id(&self.secret, name, &values);
+        let view = self.accounts.get(&id.throttle).map(|of| of.bucket_view(id.hash, now));
+        BucketView { key, waiting, ..view.unwrap_or_default() }
+    }
+}
