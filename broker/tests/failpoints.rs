@@ -115,6 +115,10 @@ async fn go_on(broker: Broker) {
         let max_attempts = 1 + u32::from(revision % 2 == 0);
         let other = QueueSettings { max_attempts, ..QueueSettings::default() };
         broker.declare(&often, other, Some(revision)).await.unwrap();
+        // Events are freed only when they have filled a file.
+        for paused in [true, false] {
+            broker.pause(&often, paused).await.unwrap();
+        }
     }
 }
 
