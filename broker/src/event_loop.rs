@@ -17,6 +17,10 @@ use tokio::sync::Notify;
 const QUICK: Duration = Duration::from_millis(1);
 /// So are larger ones: their publisher is likely to have the next batch on its way.
 const SMALL: usize = 32 << 10;
+/// After commits that came together, so many lone ones are left to the committers too: they are part of the same load.
+const CALM: u32 = 8;
+/// So many ready tasks run before offered commits begin. With tokio's 61, a request for many queues is split over several syncs.
+const TASKS_A_TURN: u32 = 400;
 /// How often the standby looks while there are commits. It takes over when it sees the same one twice.
 const LOOK: Duration = Duration::from_millis(3);
 /// How long blocking calls may still take when the work is done.
@@ -79,7 +83,9 @@ impl EventLoop {
         self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> io::Result<T> {
-        let runtime = Arc::new(Builder::new_current_thread().enable_all().build()?);
+        let runtime = Arc::new(
+            Builder::new_current_thread().event_interval(TASKS_A_TURN).enable_all().build()?,
+        );
         self.0.lock().is_running = true;
         let running = Running(Arc::clone(&self.0));
         let work = runtime.spawn(async move {
@@ -117,6 +123,7 @@ impl Shared {
     }
 
     fn serve_and_commit(&self, runtime: &Runtime) {
+        let mut lone = CALM;
         loop {
             // Tasks that are ready run first, so it is known whether a request is alone.
             runtime.block_on(self.offered.notified());
@@ -125,7 +132,12 @@ impl Shared {
                 return;
             }
             // Under load the runner has better things to do than to wait for the disk, and many requests share a hand-over.
-            if !matches!(&turns.offered[..], [one] if one.tickets() <= 1 && one.bytes() < SMALL) {
+            lone = match &turns.offered[..] {
+                [] => continue,
+                [one] if one.tickets() <= 1 && one.bytes() < SMALL => lone.saturating_add(1),
+                _ => 0,
+            };
+            if lone <= CALM {
                 turns.offered.clear();
             }
             let Some(own) = turns.offered.pop() else { continue };

@@ -22,6 +22,8 @@ struct Queues {
     /// Threads that wait for a commit and for a preparation: to wake nobody is a system call too.
     idle_commit: usize,
     idle_prepare: usize,
+    /// A committer was woken and has not looked yet. It wakes the next one, so that the caller of many commits pays for one only.
+    is_waking: bool,
 }
 
 impl Queues {
@@ -61,12 +63,22 @@ impl Hub {
         self.spare_committers.store(queues.spare_committers(), Ordering::Relaxed);
     }
 
+    fn wake_committer(&self, mut queues: std::sync::MutexGuard<'_, Queues>) {
+        if queues.idle_commit > 0 && !queues.commits.is_empty() && !queues.is_waking {
+            queues.is_waking = true;
+            // Or the committer wakes up only to wait for this lock.
+            drop(queues);
+            self.commit.notify_one();
+        }
+    }
+
     /// The next commit; blocks for one. `None` when the node closes.
     pub(super) fn next_commit(&self) -> Option<Arc<Shared>> {
         let mut queues = self.lock();
         loop {
             if let Some(log) = queues.commits.pop_front() {
                 self.note(&queues);
+                self.wake_committer(queues);
                 return Some(log);
             }
             if queues.closing {
@@ -76,6 +88,7 @@ impl Hub {
             self.note(&queues);
             queues = self.commit.wait(queues).unwrap_or_else(PoisonError::into_inner);
             queues.idle_commit -= 1;
+            queues.is_waking = false;
             self.note(&queues);
         }
     }
@@ -159,11 +172,7 @@ impl Helper for Hub {
         if !queues.ended {
             queues.commits.push_back(log);
             self.note(&queues);
-            if queues.idle_commit > 0 {
-                // Or the committer wakes up only to wait for this lock.
-                drop(queues);
-                self.commit.notify_one();
-            }
+            self.wake_committer(queues);
         }
         spare
     }

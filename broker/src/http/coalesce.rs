@@ -108,7 +108,9 @@ impl AsyncWrite for Coalescing {
         if inner.waiting.len() >= ENOUGH {
             ready!(inner.poll_send(cx))?;
         }
-        inner.owes_flush = true;
+        if !std::mem::replace(&mut inner.owes_flush, true) {
+            inner.waiting.reserve(ENOUGH / 2);
+        }
         bufs.iter().for_each(|buf| inner.waiting.extend_from_slice(buf));
         Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum()))
     }

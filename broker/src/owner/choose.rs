@@ -46,6 +46,8 @@ impl Choice {
         self.full = !self.chosen.is_empty() && self.bytes + one.loaded.bytes() > RECEIVE_BYTES_MAX;
         if !self.full {
             self.bytes += one.loaded.bytes();
+            // Most often there is one, and room for four is too large for the allocator's cache.
+            self.chosen.reserve_exact(usize::from(self.chosen.is_empty()));
             self.chosen.push(one);
         }
         !self.full

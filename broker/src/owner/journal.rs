@@ -18,6 +18,8 @@ use std::sync::Arc;
 const BATCH_BYTES: usize = 40 << 10;
 /// See [`BATCH_BYTES`].
 const BATCH_ENTRIES: usize = 4_096;
+/// Room for an event about a few messages, so that it is encoded without growing.
+const USUAL_ENTRY: usize = 96;
 /// About what a record takes beside its entry.
 const RECORD_OVERHEAD: u64 = 32;
 /// Bytes of entries that are not staged yet, from which on the owner takes no more commands.
@@ -139,7 +141,7 @@ impl Journal {
 
     /// Queues an entry; what it says must be applied to memory in the same step.
     pub(super) fn push(&mut self, entry: &Entry, then: Option<Then>) {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(USUAL_ENTRY);
         entry.encode(&mut bytes);
         self.pending_bytes += bytes.len();
         self.written_bytes += bytes.len() as u64;

@@ -20,6 +20,8 @@ use std::time::Duration;
 const CHUNK_BYTES: u64 = 1 << 20;
 /// See [`CHUNK_BYTES`].
 const CHUNK_MESSAGES: usize = 256;
+/// Room for the headers of a record with an idempotency key, so that they are encoded without growing.
+const USUAL_HEADERS: usize = 80;
 /// The hint of a queue that is full: fixed, not computed from how fast it drains.
 const FULL_HINT: Duration = Duration::from_secs(5);
 
@@ -308,7 +310,9 @@ impl Owner {
                         break;
                     }
                     bytes += size + encoding_max(message);
-                    keys.extend(message.key.as_deref());
+                    if at + 1 < job.messages.len() {
+                        keys.extend(message.key.as_deref());
+                    }
                     picks.push((at, hash));
                 }
                 Look::InProgress if picks.is_empty() => {
@@ -390,7 +394,7 @@ impl Owner {
             }
             part.total += message.size();
             let head = MessageHead { seq: next, band, total: part.total };
-            let mut headers = Vec::new();
+            let mut headers = Vec::with_capacity(USUAL_HEADERS);
             message::encode_headers(&head, message, &mut headers);
             if message.ttl_ms.is_some() || message.delay_ms > 0 {
                 message::put_stamp(&at, &mut headers);

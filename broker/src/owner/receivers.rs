@@ -147,6 +147,11 @@ impl Receivers {
         late
     }
 
+    /// Somebody waits, and nobody's time is over.
+    pub(super) fn all_wait_on(&self, now: Duration) -> bool {
+        !self.waiting.is_empty() && self.waiting.iter().all(|waiter| waiter.until > now)
+    }
+
     /// Tells all that wait that they get nothing.
     pub(super) fn refuse(&mut self, fault: &Fault) {
         for waiter in self.waiting.drain(..) {

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// Leases of one queue that are ended in one turn.
 const EXPIRE_A_TURN: usize = 1_000;
+/// How often a queue is looked at whose receivers only wait for a publish.
+const RESTING_EVERY: Duration = Duration::from_millis(250);
 /// Truncations under way at once.
 const TRUNCATIONS_MAX: usize = 4;
 
@@ -48,6 +50,8 @@ pub(super) struct Upkeep {
     emptied: BTreeMap<(QueueId, Band), Emptied>,
     /// When these are looked at.
     emptied_at: Duration,
+    /// When resting queues are looked at.
+    resting_at: Duration,
     truncations: usize,
     pub(super) snapshot: super::snapshot::Snapshot,
 }
@@ -66,7 +70,13 @@ impl Owner {
         let boot_ms = self.time.boot_ms();
         self.watched.extend(self.state.due(boot_ms));
         self.watched.retain(|queue| self.queues.get(queue).is_none_or(|of| of.newer.is_none()));
-        for queue in self.watched.iter().copied().collect::<Vec<_>>() {
+        let mut queues: Vec<_> = self.watched.iter().copied().collect();
+        if now < self.upkeep.resting_at {
+            queues.retain(|queue| !self.is_resting(*queue, now));
+        } else {
+            self.upkeep.resting_at = now + RESTING_EVERY;
+        }
+        for queue in queues {
             self.expire(queue, EXPIRE_A_TURN);
             self.wake(queue, EXPIRE_A_TURN);
             self.sweep(queue);
@@ -88,6 +98,16 @@ impl Owner {
             let wait = Duration::from_millis(at.saturating_sub(boot_ms));
             self.next_tick = self.next_tick.min(now + wait.max(super::TICK));
         }
+    }
+
+    /// Whether a queue is empty, and its receivers go on waiting. Of thousands of queues most are like that.
+    fn is_resting(&self, queue: QueueId, now: Duration) -> bool {
+        let is_empty = |state: &crate::state::Queue| {
+            let counts = state.counts();
+            counts.ready + counts.delayed + counts.in_flight == 0
+        };
+        self.queues.get(&queue).is_some_and(|of| of.receivers.all_wait_on(now))
+            && self.state.queue(queue).is_some_and(is_empty)
     }
 
     /// Drops what was read ahead for nobody, and stops watching a queue in which nothing is to happen by itself.

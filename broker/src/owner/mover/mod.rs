@@ -13,7 +13,8 @@ use super::{Done, Mode, Owner, tell_share};
 use crate::api::{Band, Fault, QueueId};
 use crate::event::{Entry, YoungEntry};
 use copy::{Failure, Round};
-use plimsoll::{Level, Offset, SegmentView};
+use plimsoll::error::AppendError;
+use plimsoll::{Level, Offset, SegmentView, WriteClass};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -219,6 +220,11 @@ impl Owner {
     /// The messages stay where they are. Their queue takes no more, as if its log had refused a publish.
     fn not_moved(&mut self, (queue, band): BandId, failure: Failure, is_first: bool) {
         let fault = match failure {
+            // Publishers get this, and know nothing of moves.
+            Failure::Append(AppendError::Limited(mut limited)) => {
+                limited.class = WriteClass::Publish;
+                limited.into()
+            }
             Failure::Append(error) => self.refusal(error),
             Failure::Other(why) => Fault::Unavailable(why.into()),
         };
