@@ -45,7 +45,7 @@ if [[ $(cat "$CLIENTS/installed" 2>/dev/null) != "$HTTPX" ]]; then
 fi
 
 if [[ -z ${PLIMSOLL:-} ]]; then
-    cargo build --quiet --release -p plimsoll-command
+    cargo build --quiet --release --features scripts
     PLIMSOLL=$TARGET/release/plimsoll
 fi
 PLIMSOLL=$(realpath "$PLIMSOLL")

@@ -61,7 +61,7 @@ pack() {
 
 # Outside the checkout, whose settings would count in it.
 install_command() {
-    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --profile "$PROFILE" --root "$SCRATCH" plimsoll-command)
+    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --profile "$PROFILE" --features scripts --root "$SCRATCH" plimsoll-command)
 }
 
 part "clone" clone

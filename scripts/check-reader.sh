@@ -158,7 +158,7 @@ reader records "$GOLDEN/worked.seg" --json >"$SCRATCH/worked.json" 2>/dev/null
 reader records "$SCRATCH/marked.seg" --json 2>/dev/null | cmp "$SCRATCH/worked.json" -
 
 before=$SECONDS
-cargo build --release
+cargo build --release --features scripts
 SECONDS=$before
 readonly PLIMSOLL=${CARGO_TARGET_DIR:-target}/release/plimsoll
 readonly DATA=$SCRATCH/data

@@ -5,7 +5,7 @@ set -euo pipefail
 
 # tool:package
 readonly TOOLS=(
-    c++:g++                # builds libFuzzer
+    c++:g++                # builds libFuzzer and Luau
     python3:python3        # the independent reader
     strace:strace          # failed and lying system calls
     mkfs.ext4:e2fsprogs    # small loop mounts, one of each file system
@@ -14,6 +14,7 @@ readonly TOOLS=(
     losetup:mount
     mount:mount
     cmp:diffutils
+    faketime:faketime      # sets the wall clock of one broker
     curl:curl              # clients that nobody here wrote
     wrk:wrk
     node:nodejs            # the client for Node

@@ -26,6 +26,7 @@ pub mod message;
 pub mod name;
 mod owner;
 pub mod receipt;
+pub mod script;
 pub mod state;
 pub mod tls;
 mod wire;

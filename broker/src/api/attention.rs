@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `certificate` or `settings`.
+    /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `script`, `certificate` or `settings`.
     pub reason: &'static str,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for a queue that refuses publishes, because it is full or cannot be
     /// read or written, a catalogue that cannot be written, and an expired certificate. `ok` for everything else.

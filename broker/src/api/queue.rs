@@ -39,6 +39,8 @@ pub struct QueueSettings {
     pub message_ttl_ms: u64,
     /// Whether an expired message is kept as dead, and not deleted.
     pub dead_letter_expired: bool,
+    /// A Luau script of at most 16 KiB that computes the attributes of each new message, or null.
+    pub on_enqueue: Option<String>,
     /// When a message is handed over.
     pub delivery: Delivery,
     /// Which of the broker's data directories holds it, from 0; fixed when it is declared.
@@ -64,6 +66,7 @@ impl Default for QueueSettings {
             retry_delay_max_ms: 3_600_000,
             message_ttl_ms: 0,
             dead_letter_expired: false,
+            on_enqueue: None,
             delivery: Delivery::Committed,
             data_dir: 0,
             max_dead: 10_000,
@@ -122,6 +125,9 @@ impl QueueSettings {
         }
         if !(1..=100_000).contains(&self.max_in_flight) {
             return refuse("max_in_flight", "1 to 100000 are allowed");
+        }
+        if self.on_enqueue.as_ref().is_some_and(|source| source.len() > crate::script::SOURCE_MAX) {
+            return refuse("on_enqueue", "at most 16384 bytes are allowed");
         }
         if self.dead_letter_queue.as_deref().is_some_and(|name| QueueName::new(name).is_err()) {
             return refuse("dead_letter_queue", "expected the name of a queue, or null");

@@ -5,6 +5,7 @@ use super::Broker;
 use crate::api::{AttentionItem, FullQueue};
 use crate::audit::{Trimmed, counted};
 use crate::name::QueueName;
+use crate::script::Failing;
 use plimsoll::{Attention, Level, LimitReason, Node};
 
 impl Broker {
@@ -35,11 +36,13 @@ impl Broker {
         let full = self.full().into_iter().map(of_full);
         let letters = self.waiting_letters().into_iter().map(of_letters);
         let trimmed = self.inner.audit.trimmed().into_iter().map(of_trimmed);
+        let scripts = self.inner.registry.failing_scripts(self.inner.time.wall_ms());
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
         storage
             .chain(full)
             .chain(letters)
             .chain(trimmed)
+            .chain(scripts.into_iter().map(of_script))
             .chain(self.inner.kept.attention())
             .collect()
     }
@@ -94,6 +97,13 @@ fn of_full(FullQueue { name, since_ms, limit, max }: FullQueue) -> AttentionItem
 fn of_letters((queue, why, since_ms): (QueueName, String, u64)) -> AttentionItem {
     let detail = format!("dead letters of queue {:?} wait: {why}", queue.as_str());
     of_queue("dead_letter_queue", "ok", &queue, since_ms, detail)
+}
+
+fn of_script((queue, failing): (QueueName, Failing)) -> AttentionItem {
+    let (name, messages) = (queue.as_str(), counted(failing.count, "message"));
+    let detail =
+        format!("on_enqueue of queue {name:?} failed on {messages}: {}", failing.last_error);
+    of_queue("script", "ok", &queue, failing.since_ms, detail)
 }
 
 fn of_trimmed((queue, trimmed): (String, Trimmed)) -> AttentionItem {

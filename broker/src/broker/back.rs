@@ -4,6 +4,7 @@ use super::declare::ask;
 use super::transfer::{Mover, step};
 use crate::api::{Fault, Moved, Redriven, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
+use crate::boot::Time;
 use crate::name::QueueName;
 use crate::owner::{Command, Listed, Movable, Registry, Step, Which};
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ impl Redrive {
         registry: Arc<Registry>,
         source: Arc<Listed>,
         audit: Audit,
+        clock: Time,
     ) -> Result<Moved, Fault> {
         let Self { name, ids, to, prefix, time } = self;
         // To itself nothing moves.
@@ -42,7 +44,7 @@ impl Redrive {
             (None, None) => vec![Which::Letters(None)],
             (None, Some(_)) => vec![Which::Letters(None), Which::Dead(None)],
         };
-        let way = Mover::new(registry, Arc::clone(&source));
+        let way = Mover::new(registry, Arc::clone(&source), clock);
         let (moved, refuse) = (BTreeMap::new(), BTreeMap::new());
         let mut back = Back { way, name, to, prefix, moved, stay: Vec::new(), refuse };
         let until = Instant::now() + time;

@@ -97,7 +97,7 @@ impl Broker {
         let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
         let ask = Redrive { name: name.clone(), ids, to, prefix, time };
         let (registry, audit) = (Arc::clone(&self.inner.registry), self.inner.audit.clone());
-        let work = detached(ask.run(registry, source, audit));
+        let work = detached(ask.run(registry, source, audit, self.inner.time.clone()));
         let answer = in_time(self.inner.answer_max, work).await;
         answer.map_err(|fault| self.or_deleted(name, id, fault))
     }

@@ -12,8 +12,9 @@ use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Records of a compaction that are appended at once: a queue's takes at most some 800 bytes.
+/// Records of a compaction that are appended at once, and their bytes.
 const COMPACTION_PART: usize = 1_000;
+const COMPACTION_PART_BYTES: usize = 800_000;
 
 /// The catalogue with its log.
 #[derive(Debug)]
@@ -87,7 +88,13 @@ impl Keeper {
         let mut begin = None;
         // A part at a time: the log takes no more at once. Nothing else is written between, as this holds the catalogue.
         while !records.is_empty() {
-            let rest = records.split_off(records.len().min(COMPACTION_PART));
+            let mut bytes = 0;
+            let part = records.iter().take(COMPACTION_PART).take_while(|record| {
+                bytes += record.len();
+                bytes <= COMPACTION_PART_BYTES
+            });
+            let len = part.count().max(1);
+            let rest = records.split_off(len);
             match self.append(std::mem::replace(&mut records, rest)).await {
                 Ok(first) => begin = begin.or(Some(first)),
                 Err(error) => {
@@ -107,12 +114,23 @@ impl Keeper {
 }
 
 impl Inner {
+    /// Loads a new script once. The queue's present script passes, so that a program without scripts can change other settings.
+    async fn check_script(&self, name: &QueueName, settings: &QueueSettings) -> Result<(), Fault> {
+        let Some(source) = &settings.on_enqueue else { return Ok(()) };
+        settings.check().map_err(|error| Fault::Invalid(error.to_string().into()))?;
+        match self.registry.find(name).ok().and_then(|listed| listed.script()) {
+            Some(script) if script.source() == source => Ok(()),
+            _ => self.registry.scripts.check(source).await,
+        }
+    }
+
     pub(super) async fn declare(
         self: Arc<Self>,
         name: QueueName,
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
+        self.check_script(&name, &settings).await?;
         let mut keeper = self.keeper.lock().await;
         self.check_running()?;
         let now = self.time.wall_ms();

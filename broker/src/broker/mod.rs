@@ -18,9 +18,9 @@ pub use crate::owner::{Handoff, Received, ShardLog};
 
 use crate::access::Keyring;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX, PUBLISH_MAX,
-    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
-    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Attributes, Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX,
+    PUBLISH_MAX, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals,
+    QueueView, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;
@@ -134,6 +134,10 @@ pub struct BrokerStats {
     pub marks: u64,
     /// See `marks`.
     pub marks_dropped: u64,
+    /// Messages that an `on_enqueue` script got.
+    pub script_runs: u64,
+    /// Those that it failed on.
+    pub script_failures: u64,
     /// How often a shard was loaded again because its event log failed.
     pub reloads: u64,
     /// Messages that were published to a shard's log.
@@ -272,6 +276,8 @@ impl Broker {
         let mut sum = BrokerStats {
             queues: self.inner.registry.len() as u64,
             in_flight: self.inner.in_flight.load(Ordering::Relaxed),
+            script_runs: self.inner.registry.scripts.runs.load(Ordering::Relaxed),
+            script_failures: self.inner.registry.scripts.failures.load(Ordering::Relaxed),
             ..BrokerStats::default()
         };
         for owner in &self.inner.owners {
@@ -321,6 +327,16 @@ impl Broker {
     ) -> Result<T, Fault> {
         self.inner.check_running()?;
         let listed = self.inner.registry.find(name)?;
+        self.ask_listed(name, &listed, time, command).await
+    }
+
+    async fn ask_listed<T>(
+        &self,
+        name: &QueueName,
+        listed: &Listed,
+        time: Duration,
+        command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
+    ) -> Result<T, Fault> {
         let asked = declare::ask(&listed.owner, |answer| command(listed.id, answer));
         let answer = in_time(time, asked).await;
         answer.map_err(|fault| self.or_deleted(name, listed.id, fault))
@@ -404,7 +420,7 @@ impl Broker {
     pub(crate) async fn publish_held(
         &self,
         name: &QueueName,
-        messages: Vec<NewMessage>,
+        mut messages: Vec<NewMessage>,
         held: Held,
     ) -> Result<Vec<PublishAnswer>, Fault> {
         if messages.is_empty() || messages.len() > PUBLISH_MAX {
@@ -412,9 +428,17 @@ impl Broker {
             return Err(Fault::Invalid(said.into()));
         }
         messages.iter().try_for_each(|of| crate::message::check_within(of, self.payload_max()))?;
-        let id = self.inner.registry.find(name)?.id;
-        let answers =
-            self.ask(name, |queue, answer| Command::Publish(queue, messages, held, answer)).await?;
+        let listed = self.inner.registry.find(name)?;
+        messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);
+        listed.classify(&mut messages, &self.inner.time).await?;
+        self.inner.check_running()?;
+        let id = listed.id;
+        // A queue that has taken the name meanwhile may have another script.
+        let answers = self
+            .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {
+                Command::Publish(queue, messages, held, answer)
+            })
+            .await?;
         let answers = answers.into_iter();
         Ok(answers.map(|answer| answer.map_err(|fault| self.or_deleted(name, id, fault))).collect())
     }

@@ -59,7 +59,7 @@ async fn watch(registry: Arc<Registry>, time: Time) {
 
 /// Moves all that a queue has to move.
 async fn transfer(registry: Arc<Registry>, source: Arc<Listed>, time: Time) {
-    let mut way = Mover::new(registry, source);
+    let mut way = Mover::new(registry, source, time.clone());
     loop {
         match way.step().await {
             Ok(true) => way.source.letters.wait(None, 0),
@@ -96,11 +96,12 @@ pub(super) struct Mover {
     pub(super) source: Arc<Listed>,
     /// Who was told to expect something.
     target: Option<Arc<Listed>>,
+    time: Time,
 }
 
 impl Mover {
-    pub(super) fn new(registry: Arc<Registry>, source: Arc<Listed>) -> Self {
-        Self { registry, source, target: None }
+    pub(super) fn new(registry: Arc<Registry>, source: Arc<Listed>, time: Time) -> Self {
+        Self { registry, source, target: None, time }
     }
 
     /// Moves some; `false` if there is nothing to move.
@@ -217,8 +218,7 @@ impl Mover {
             self.forget().await;
             return Ok(given);
         }
-        let answers =
-            ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer)).await;
+        let answers = self.publish(&target, copies).await;
         let answers = answers.unwrap_or_else(|fault| vec![Err(fault); departed.len()]);
         let unknown = answers.iter().any(|one| matches!(one, Err(Fault::Unknown(_))));
         let stored = departed.iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
@@ -252,8 +252,7 @@ impl Mover {
         step!("transfer_begin");
         self.ask_source(|answer| Step::Begin(transfer, answer)).await?;
         step!("transfer_publish");
-        let answers =
-            ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer)).await?;
+        let answers = self.publish(&target, copies).await?;
         // Of one whose outcome is not known the next step finds out, as all of them stay on their way.
         if let Some(Err(fault)) = answers.iter().find(|one| matches!(one, Err(Fault::Unknown(_)))) {
             return Err(fault.clone());
@@ -270,6 +269,15 @@ impl Mover {
         self.ask_source(|answer| Step::Leave(stay, answer)).await?;
         self.forget().await;
         refused.map_or(Ok(true), Err)
+    }
+
+    async fn publish(
+        &self,
+        target: &Listed,
+        mut copies: Vec<NewMessage>,
+    ) -> Result<Vec<PublishAnswer>, Fault> {
+        target.classify(&mut copies, &self.time).await?;
+        ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer)).await
     }
 
     async fn forget(&mut self) {

@@ -1,9 +1,13 @@
 //! Which queues there are, and their counts as their owners last told them: for lists and metrics, which wait for nobody.
 
 use super::Handle;
-use crate::api::{Counts, Fault, FullQueue, QueueId, QueueSettings, QueueSummary, QueueTotals};
+use crate::api::{
+    Counts, Fault, FullQueue, NewMessage, QueueId, QueueSettings, QueueSummary, QueueTotals,
+};
+use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::name::QueueName;
+use crate::script::{Failing, Pool, QueueScript};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,6 +31,7 @@ pub(crate) struct Listed {
     /// Since when it cannot be read or written, in Unix milliseconds, and why.
     trouble: Mutex<Option<(u64, String)>>,
     pub(crate) letters: Letters,
+    script: Mutex<Option<Arc<QueueScript>>>,
 }
 
 /// A queue's dead letters, as far as they go to another queue.
@@ -75,6 +80,32 @@ impl Letters {
 }
 
 impl Listed {
+    pub(crate) fn script(&self) -> Option<Arc<QueueScript>> {
+        hold(&self.script).clone()
+    }
+
+    /// A script that stays the same keeps its failures.
+    fn set_script(&self, pool: &Arc<Pool>, settings: &QueueSettings) {
+        let mut script = hold(&self.script);
+        if script.as_deref().map(QueueScript::source) != settings.on_enqueue.as_deref() {
+            let new = |source| Arc::new(QueueScript::new(Arc::clone(pool), source));
+            *script = settings.on_enqueue.clone().map(new);
+        }
+    }
+
+    /// Runs the queue's script on messages that enter it. Without a script they keep their attributes.
+    pub(crate) async fn classify(
+        &self,
+        messages: &mut [NewMessage],
+        time: &Time,
+    ) -> Result<(), Fault> {
+        match self.script() {
+            // The box keeps the future of every other publish small.
+            Some(script) => Box::pin(script.classify(messages, time.wall_ms())).await,
+            None => Ok(()),
+        }
+    }
+
     /// It cannot be read or written: its counts are not known.
     pub(crate) fn is_troubled(&self) -> bool {
         hold(&self.trouble).is_some()
@@ -89,15 +120,18 @@ struct Queues {
 
 /// All queues.
 #[derive(Debug, Default)]
-pub(crate) struct Registry(RwLock<Queues>);
+pub(crate) struct Registry {
+    queues: RwLock<Queues>,
+    pub(crate) scripts: Arc<Pool>,
+}
 
 impl Registry {
     fn read(&self) -> std::sync::RwLockReadGuard<'_, Queues> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(&self) -> std::sync::RwLockWriteGuard<'_, Queues> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
+        self.queues.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn find(&self, name: &QueueName) -> Result<Arc<Listed>, Fault> {
@@ -110,6 +144,7 @@ impl Registry {
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
             listed.revision.store(meta.revision, Ordering::Relaxed);
             listed.letters.set(&meta.settings);
+            listed.set_script(&self.scripts, &meta.settings);
             return;
         }
         let zero = || AtomicU64::new(0);
@@ -127,8 +162,10 @@ impl Registry {
             totals: Mutex::default(),
             trouble: Mutex::new(None),
             letters: Letters::default(),
+            script: Mutex::new(None),
         });
         listed.letters.set(&meta.settings);
+        listed.set_script(&self.scripts, &meta.settings);
         queues.by_id.insert(meta.id, (meta.name.clone(), Arc::clone(&listed)));
         queues.by_name.insert(meta.name.clone(), listed);
     }
@@ -177,6 +214,15 @@ impl Registry {
         let queues = self.read();
         let totals = queues.by_name.iter().map(|(name, of)| (name.clone(), *hold(&of.totals)));
         totals.collect()
+    }
+
+    /// Queues whose scripts failed lately, by name.
+    pub(crate) fn failing_scripts(&self, now_ms: u64) -> Vec<(QueueName, Failing)> {
+        let queues = self.read();
+        let failing = queues.by_name.iter().filter_map(|(name, listed)| {
+            listed.script()?.failing(now_ms).map(|failing| (name.clone(), failing))
+        });
+        failing.collect()
     }
 
     pub(crate) fn by_id(&self, id: QueueId) -> Option<Arc<Listed>> {

@@ -57,6 +57,12 @@ pub(super) fn write(text: &mut Text, backend: &impl Backend) {
         text.renamed(old, new, "counter", help, value);
     }
     for (name, help, value) in [
+        ("script_runs_total", "Messages that an on_enqueue script got.", stats.script_runs),
+        (
+            "script_failures_total",
+            "Messages that an on_enqueue script failed on.",
+            stats.script_failures,
+        ),
         (
             "shard_log_published_total",
             "Messages published to a shard's log, where queues share a sync.",

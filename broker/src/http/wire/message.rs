@@ -300,6 +300,13 @@ pub(in crate::http) struct MessageOut<'a> {
     /// As it was published.
     #[serde(skip_serializing_if = "Option::is_none")]
     fairness_key: Option<&'a str>,
+    /// What an `on_enqueue` script computed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeMap<String, String>>"))]
+    attributes: Option<PairsOut<'a>>,
+    /// True if the script failed on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unclassified: Option<bool>,
     /// Where it died before, if it was moved here.
     #[serde(skip_serializing_if = "Option::is_none")]
     dead_letter: Option<LetterOut<'a>>,
@@ -354,6 +361,10 @@ impl<'a> MessageOut<'a> {
             headers: PairsOut(&content.headers),
             priority: content.priority.get(),
             fairness_key: content.fairness_key.as_deref(),
+            attributes: Some(content.attributes.pairs())
+                .filter(|all| !all.is_empty())
+                .map(PairsOut),
+            unclassified: content.attributes.is_unclassified().then_some(true),
             dead_letter: content.dead_letter.as_deref().map(Into::into),
             published_ms: message.published_ms,
             expires_ms: message.expires_ms(),
