@@ -80,7 +80,7 @@ pub struct Setting {
 }
 
 impl Client {
-    async fn get(&self, path: &str) -> Result<Reply, Error> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Reply, Error> {
         self.ask(Ask::new(Lane::Other, Method::GET, path.to_owned(), "")).await
     }
 

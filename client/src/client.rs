@@ -243,7 +243,7 @@ impl Client {
         self.shared.publish_timeout
     }
 
-    /// A new idempotency key, unique among all clients.
+    /// A new idempotency key or session id, unique among all clients.
     pub(crate) fn key(&self) -> String {
         let number = self.shared.keys.fetch_add(1, Ordering::Relaxed);
         let mut key = String::with_capacity(self.shared.id.len() + 17);

@@ -38,6 +38,10 @@
 //! Acknowledgements never wait for publishes: they have their own connections, on HTTP/1.1 and on HTTP/2. A delivery's
 //! lease is extended for as long as the [`Delivery`] is held.
 //!
+//! # Rate limits
+//!
+//! A worker that calls an API with a rate limit subscribes with a [`Throttle`], and answers a 429 with [`Nack::hold`].
+//!
 //! # Speed
 //!
 //! Share one [`Client`] between tasks. While one of its publishes is under way, those that come meanwhile go together in the next
@@ -72,6 +76,7 @@ mod receive;
 mod retry;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod transport;
 
 pub use admin::{CreatedToken, Grant, Setting, Token};
@@ -80,10 +85,14 @@ pub use error::{Advice, Error, Refusal};
 pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};
 pub use publish::{Dropped, Published, Publisher, PublisherBuilder, Tally};
 pub use queue::{
-    Audit, AuditEntry, Counts, Dead, DeadPage, Declared, DeliveryMode, Explained, Found, Moved,
-    Overflow, Purged, Queue, QueueSettings, QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
+    Audit, AuditEntry, Counts, Dead, DeadPage, Declared, DeliveryMode, Explained, Found,
+    MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings, QueueSummary, QueueView,
+    Redriven, Stay, Totals, Waits,
 };
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
+pub use throttle::{
+    ActiveThrottle, Bucket, Counted, Key, Limit, Missing, Throttle, ThrottleStats, TopBuckets,
+};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -7,6 +7,7 @@
 )]
 
 mod served;
+mod throttles;
 
 use plimsoll_client::{
     Advice, Client, Message, Queue, QueueSettings, Receive, Settled, Subscription,

@@ -2,7 +2,7 @@
 
 import { once } from 'node:events'
 import { read, readFileSync } from 'node:fs'
-import { Client, type Message, PlimsollError, Reject } from 'plimsoll-client'
+import { Client, Hold, type Message, PlimsollError, Reject } from 'plimsoll-client'
 import { Retry } from './node_modules/plimsoll-client/dist/retry.js'
 
 const rename = (fields: object, pattern: RegExp, to: (found: string) => string) =>
@@ -20,6 +20,10 @@ async function handle(message: Message): Promise<unknown> {
       throw new Error('no luck \ud800' + 'x'.repeat(300_000))
     case 'reject':
       throw new Reject('not a job')
+    case 'limit key':
+      throw new Hold(3_600_000.5)
+    case 'limit queue':
+      throw new Hold(1e12, 'queue')
     case 'hold':
       return released()
     case 'hang':
@@ -52,6 +56,7 @@ try {
       }
       break
     case 'work':
+      options.throttles = options.throttles?.map((one: { limits: object[] }) => camelCase({ ...one, limits: one.limits.map(camelCase) }))
       await queue.worker(handle, options).run()
       break
     case 'retry':

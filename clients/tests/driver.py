@@ -5,7 +5,7 @@ import os
 import sys
 from typing import Any
 
-from plimsoll_client import Client, Message, PlimsollError, Reject
+from plimsoll_client import Client, Hold, Limit, Message, PlimsollError, Reject, Throttle
 from plimsoll_client._retry import Retry
 
 
@@ -22,6 +22,10 @@ def handle(message: Message) -> None:
             raise RuntimeError("no luck \ud800" + "x" * 300_000)
         case "reject":
             raise Reject("not a job")
+        case "limit key":
+            raise Hold(3_600_000.5)
+        case "limit queue":
+            raise Hold(1e12, "queue")
         case "hold":
             os.read(0, 1)
         case "hang":
@@ -51,7 +55,9 @@ def main(job: dict[str, Any]) -> None:
                     content = bytes(payload) if isinstance(payload, list) else payload
                     emit(**vars(queue.publish(content, **job["options"])))
             case "work":
-                queue.worker(handle, **job["options"]).run()
+                declared = job["options"].pop("throttles", [])
+                throttles = [Throttle(**one | {"limits": [Limit(**of) for of in one["limits"]]}) for one in declared]
+                queue.worker(handle, throttles=throttles, **job["options"]).run()
             case "retry":
                 emit(pauses=pauses(job["options"]))
 

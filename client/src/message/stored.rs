@@ -6,6 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
 
 /// A message that the broker holds. As JSON it is written as the broker writes it, without what is not set.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -32,6 +33,10 @@ pub struct Stored {
     pub expires_ms: Option<u64>,
     /// Where it comes from, if another queue gave it up.
     pub dead_letter: Option<Origin>,
+    /// What an `on_enqueue` script computed.
+    pub attributes: BTreeMap<String, String>,
+    /// Whether the script failed on it.
+    pub unclassified: bool,
 }
 
 impl Stored {
@@ -65,6 +70,10 @@ impl Serialize for Stored {
             expires_ms: Option<u64>,
             #[serde(skip_serializing_if = "Option::is_none")]
             dead_letter: &'a Option<Origin>,
+            #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+            attributes: &'a BTreeMap<String, String>,
+            #[serde(skip_serializing_if = "std::ops::Not::not")]
+            unclassified: bool,
         }
         let Self { id, payload, content_type, correlation_id, headers, published_ms, .. } = self;
         Written {
@@ -78,6 +87,8 @@ impl Serialize for Stored {
             fairness_key: &self.fairness_key,
             expires_ms: self.expires_ms,
             dead_letter: &self.dead_letter,
+            attributes: &self.attributes,
+            unclassified: self.unclassified,
         }
         .serialize(to)
     }
@@ -131,6 +142,10 @@ pub(crate) struct Raw {
     expires_ms: Option<u64>,
     dead_letter: Option<Origin>,
     #[serde(default)]
+    attributes: BTreeMap<String, String>,
+    #[serde(default)]
+    unclassified: bool,
+    #[serde(default)]
     pub(crate) receipt: String,
     #[serde(default)]
     pub(crate) attempts: u32,
@@ -175,6 +190,8 @@ impl TryFrom<Raw> for Stored {
             fairness_key: raw.fairness_key,
             expires_ms: raw.expires_ms,
             dead_letter: raw.dead_letter,
+            attributes: raw.attributes,
+            unclassified: raw.unclassified,
         })
     }
 }
@@ -200,6 +217,7 @@ mod tests {
     fn it_is_written_as_it_was_read() {
         for text in [
             r#"{"id":"7","payload":"a","headers":{},"published_ms":5}"#,
+            r#"{"id":"7","payload":"a","headers":{},"published_ms":5,"attributes":{"a":"b"},"unclassified":true}"#,
             r#"{"id":"7","payload_base64":"/wA=","content_type":"t","correlation_id":"c","headers":{"z":"1","a":"2"},"published_ms":5,"priority":4,"fairness_key":"f","expires_ms":9,"dead_letter":{"queue":"jobs","id":"3","reason":"expired","attempts":0,"error":null}}"#,
         ] {
             let stored: Stored = serde_json::from_str(text).unwrap();

@@ -4,7 +4,7 @@ mod change;
 mod settings;
 mod view;
 
-pub use settings::{DeliveryMode, Overflow, QueueSettings};
+pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
     Audit, AuditEntry, Counts, Dead, DeadPage, Declared, Explained, Found, Moved, Purged,

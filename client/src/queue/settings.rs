@@ -1,7 +1,9 @@
 //! The settings of a queue.
 
+use crate::throttle::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
 /// Settings of a queue.
 ///
@@ -45,6 +47,26 @@ pub struct QueueSettings {
     pub delivery: DeliveryMode,
     /// The most dead messages that are kept here; the oldest go. 0 for no bound.
     pub max_dead: u64,
+    /// A Luau script that computes the attributes of each new message.
+    pub on_enqueue: Option<String>,
+    /// A fairness key with weight 3 gets three turns for each turn of a key that is not listed. At most 64 keys, each 1 to 1,000.
+    pub fairness_weights: BTreeMap<String, u32>,
+    /// Messages with the same key are delivered one at a time, in their order. It is fixed when the queue is declared.
+    pub ordering_key: Vec<Key>,
+    /// What happens to a message without that key.
+    pub when_ordering_key_missing: MissingOrderingKey,
+}
+
+/// What an ordered queue does with a message that lacks its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MissingOrderingKey {
+    /// Its publish is refused.
+    #[default]
+    Reject,
+    /// It is delivered as in a plain queue.
+    Unordered,
 }
 
 /// What a delivery waits for.
@@ -90,6 +112,10 @@ impl Default for QueueSettings {
             dead_letter_expired: false,
             delivery: DeliveryMode::Committed,
             max_dead: 10_000,
+            on_enqueue: None,
+            fairness_weights: BTreeMap::new(),
+            ordering_key: Vec::new(),
+            when_ordering_key_missing: MissingOrderingKey::Reject,
         }
     }
 }
@@ -115,6 +141,14 @@ impl QueueSettings {
         let defaults = fields(&Self::default())?;
         let mut wanted = fields(self)?;
         wanted.retain(|name, value| now.get(name).or_else(|| defaults.get(name)) != Some(value));
+        // A merge patch keeps the entries of an object that it does not set to null.
+        for (name, value) in &mut wanted {
+            if let (Value::Object(new), Some(Value::Object(old))) = (value, now.get(name)) {
+                for key in old.keys() {
+                    new.entry(key).or_insert(Value::Null);
+                }
+            }
+        }
         Ok(wanted)
     }
 

@@ -2,6 +2,7 @@
 
 use super::QueueSettings;
 use crate::message::{Stored, as_text, number};
+use crate::throttle::ActiveThrottle;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
@@ -25,6 +26,16 @@ pub struct Counts {
     /// Given up.
     #[serde(deserialize_with = "known")]
     pub dead: u64,
+    /// Of the ready ones, those that a throttle holds. Only a [`QueueView`] counts them.
+    #[serde(deserialize_with = "known", skip_serializing_if = "is_zero")]
+    pub throttled: u64,
+    /// Of the ready ones, those that the queue's script failed on. Only the [`QueueView`] of a throttled queue counts them.
+    #[serde(deserialize_with = "known", skip_serializing_if = "is_zero")]
+    pub unclassified: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// A number that may be null, if the broker does not know it. [`QueueSummary::trouble`] then says why.
@@ -86,6 +97,12 @@ pub struct QueueView {
     /// All that happened to its messages since the broker's start; none from a broker of version 0.1.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub totals: Option<Totals>,
+    /// The throttles that apply to it.
+    #[serde(default)]
+    pub throttles: Vec<ActiveThrottle>,
+    /// Whether [`Counts::throttled`] covers all messages. The broker reads a backlog only as far as receivers need.
+    #[serde(default)]
+    pub throttled_whole: bool,
 }
 
 /// What happened to the messages of a queue since the broker's start.

@@ -5,6 +5,7 @@ use super::keeper::{Held, Keeper};
 use super::settle::{Settled, ack, settle};
 use crate::error::Error;
 use crate::message::{Raw, Stored, millis};
+use crate::throttle::millis_up;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use std::ops::Deref;
@@ -155,6 +156,23 @@ impl Nack {
     pub fn delay(mut self, delay: Duration) -> Self {
         self.body["delay_ms"] = millis(delay).into();
         self
+    }
+
+    /// Passes on the `Retry-After` of an API that answered 429, in place of a [`delay`](Self::delay). This costs no attempt, and
+    /// nothing in the message's buckets is delivered for `time`, 1 ms to a day. Those are its buckets in throttles with a key, or
+    /// else in throttles without one. Without any throttle the queue is held.
+    #[must_use = "nothing is said before it is awaited"]
+    pub fn hold(mut self, time: Duration) -> Self {
+        // The time comes from a third party, and must not make the nack fail.
+        self.body["hold_ms"] = millis_up(time).clamp(1, 86_400_000).into();
+        self
+    }
+
+    /// As [`hold`](Self::hold), for the whole queue.
+    #[must_use = "nothing is said before it is awaited"]
+    pub fn hold_queue(mut self, time: Duration) -> Self {
+        self.body["hold"] = "queue".into();
+        self.hold(time)
     }
 
     /// Why, for those who look at the message when it is dead; at most 256 bytes, what is longer is cut.

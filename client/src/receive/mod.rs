@@ -16,6 +16,7 @@ use crate::client::ANSWER;
 use crate::error::Error;
 use crate::message::{Raw, millis};
 use crate::queue::Queue;
+use crate::throttle::Throttle;
 use crate::transport::{Ask, Lane, queue_path};
 use http::Method;
 use keeper::Keeper;
@@ -32,11 +33,22 @@ pub struct Receive {
     lease_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     consumer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    throttles: Vec<Throttle>,
 }
 
 impl Default for Receive {
     fn default() -> Self {
-        Self { max: 1, wait_ms: 0, lease_ms: None, consumer: None }
+        Self {
+            max: 1,
+            wait_ms: 0,
+            lease_ms: None,
+            consumer: None,
+            session: None,
+            throttles: Vec::new(),
+        }
     }
 }
 
@@ -62,6 +74,13 @@ impl Receive {
         self
     }
 
+    /// Declares a throttle. It applies to the whole queue, until a minute after the last receive that declares it.
+    #[must_use]
+    pub fn throttle(mut self, throttle: Throttle) -> Self {
+        self.throttles.push(throttle);
+        self
+    }
+
     /// Who asks: a name to be seen among the queue's consumers.
     #[must_use]
     pub fn consumer(mut self, name: impl Into<String>) -> Self {
@@ -76,7 +95,7 @@ impl Receive {
 pub struct Received {
     /// The messages, in their order.
     pub deliveries: Vec<Delivery>,
-    /// Why there is none: `empty`, `paused`, `in_flight_cap`, `node_in_flight_cap`.
+    /// Why there is none, such as `empty`, `paused`, `throttled` or `in_flight_cap`.
     pub reason: Option<String>,
 }
 

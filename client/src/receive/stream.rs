@@ -44,7 +44,12 @@ struct Notice {
 
 impl Stream {
     pub(super) async fn open(queue: &Queue, ask: &Receive, credit: usize) -> Result<Self, Error> {
-        let body = json!({ "credit": credit, "lease_ms": ask.lease_ms, "consumer": ask.consumer });
+        let mut body =
+            json!({ "credit": credit, "lease_ms": ask.lease_ms, "consumer": ask.consumer });
+        if !ask.throttles.is_empty() {
+            body["session"] = json!(ask.session);
+            body["throttles"] = json!(ask.throttles);
+        }
         let path = queue_path(queue.name())? + "/stream";
         let request = Ask::new(Lane::Stream, Method::POST, path, body.to_string());
         let transport = queue.client.transport();

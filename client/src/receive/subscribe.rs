@@ -2,7 +2,10 @@
 
 use super::Receive;
 use super::feed::{Delivered, Feed, Shared, unread};
+use crate::client::Client;
+use crate::error::Error;
 use crate::queue::Queue;
+use crate::throttle::{Session, Throttle};
 use futures_core::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,13 +13,22 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
 
-/// Settings of a [`Subscription`].
+/// Settings of a [`Subscription`]. Await them, or call [`start`](Self::start).
 #[derive(Clone, Debug)]
 pub struct Subscribe {
     queue: Queue,
     credit: usize,
     ask: Receive,
+}
+
+impl Client {
+    /// The same as [`Queue::subscribe`].
+    #[must_use]
+    pub fn subscribe(&self, queue: impl Into<String>) -> Subscribe {
+        self.queue(queue).subscribe()
+    }
 }
 
 impl Queue {
@@ -52,17 +64,51 @@ impl Subscribe {
         self
     }
 
-    /// Starts to receive.
+    /// Declares a throttle. It applies to the whole queue while the subscription lives. A message counts when it reaches this
+    /// process, so keep the [`credit`](Self::credit) at the number of messages that you work on at once.
+    #[must_use]
+    pub fn throttle(mut self, throttle: Throttle) -> Self {
+        self.ask = self.ask.throttle(throttle);
+        self
+    }
+
+    /// Starts to receive. If the broker refuses a throttle, that error is the first item.
     ///
     /// # Panics
     /// Outside of a runtime of tokio.
     #[must_use]
     pub fn start(self) -> Subscription {
+        let session = Session::new(&self.queue, &self.ask.throttles);
+        self.start_with(session)
+    }
+
+    fn start_with(mut self, session: Option<Session>) -> Subscription {
+        self.ask.session = session.as_ref().map(|session| session.id.clone());
         let (deliver, deliveries) = mpsc::unbounded_channel();
         let shared = Arc::default();
         let Self { queue, credit, ask } = self;
-        tokio::spawn(Feed::new(queue, ask, credit, deliver, Arc::clone(&shared)).run());
-        Subscription { deliveries, shared }
+        let feed = Feed::new(queue, ask, credit, deliver, Arc::clone(&shared)).run();
+        let task = match session {
+            Some(session) => tokio::spawn(session.keep_during(feed)),
+            None => tokio::spawn(feed),
+        };
+        Subscription { deliveries, shared, task: Some(task) }
+    }
+}
+
+impl IntoFuture for Subscribe {
+    type Output = Result<Subscription, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    /// Declares the throttles in one try, and then starts. `THROTTLE_CONFLICT` means that a name is in use with another key.
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let session = Session::new(&self.queue, &self.ask.throttles);
+            if let Some(session) = &session {
+                session.declare().await?;
+            }
+            Ok(self.start_with(session))
+        })
     }
 }
 
@@ -77,6 +123,7 @@ impl Subscribe {
 pub struct Subscription {
     deliveries: mpsc::UnboundedReceiver<Delivered>,
     shared: Arc<Shared>,
+    task: Option<JoinHandle<()>>,
 }
 
 impl Subscription {
@@ -88,7 +135,16 @@ impl Subscription {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Why nothing came of late: `empty`, `paused`, `in_flight_cap`, `node_in_flight_cap`, or what is wrong with the way to
+    /// Drops the subscription, and waits until its throttles are withdrawn. If a process just ends, they lapse after a minute.
+    pub async fn close(mut self) {
+        let task = self.task.take();
+        drop(self);
+        if let Some(task) = task {
+            let _ = task.await;
+        }
+    }
+
+    /// Why nothing came of late, such as `empty`, `paused`, `throttled` or `in_flight_cap`, or what is wrong with the way to
     /// the broker.
     #[must_use]
     pub fn waits_for(&self) -> Option<String> {

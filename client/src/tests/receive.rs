@@ -215,3 +215,19 @@ async fn case_f8_acks_pass_while_publishes_hang() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_session_is_renewed_while_its_worker_is_busy_and_ended_by_a_drop() {
+    let server = Server::new(broker(1));
+    let throttle = crate::Throttle::named("api").limit(1, Duration::from_micros(1_001));
+    let mut messages = server.client().subscribe("jobs").throttle(throttle).start();
+    let _busy = messages.next().await.unwrap().unwrap();
+    sleep(100 * SECOND).await;
+    drop(messages);
+    sleep(100 * SECOND).await;
+    let first = server.asked_at("/receive")[0].json();
+    assert_eq!(first["throttles"][0]["limits"], json!([{"count": 1, "per_ms": 2}]));
+    let set = |throttles: &Value| json!({"session": first["session"], "throttles": throttles});
+    let sent: Vec<_> = server.asked_at("/throttles").iter().map(Asked::json).collect();
+    assert_eq!(sent, [vec![set(&first["throttles"]); 6], vec![set(&json!([]))]].concat());
+}

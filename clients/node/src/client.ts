@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { PlimsollError, refuseUnknown } from './errors.js'
 import { Retry } from './retry.js'
+import type { KeyPart } from './throttle.js'
 import { type Log, Transport } from './transport.js'
 import { type Handler, Worker, type WorkerOptions } from './worker.js'
 
@@ -36,6 +37,10 @@ export interface QueueSettings {
   dataDir?: number
   maxDead?: number
   deadLetterQueue?: string
+  onEnqueue?: string
+  fairnessWeights?: Record<string, number>
+  orderingKey?: KeyPart[]
+  whenOrderingKeyMissing?: 'reject' | 'unordered'
 }
 
 export interface PublishOptions {

@@ -27,6 +27,25 @@ export class Reject extends Error {
   override name = 'Reject'
 }
 
+/**
+ * A handler throws this after a 429. Its message goes back without losing an attempt.
+ *
+ * The message's throttle buckets, or its whole queue, deliver nothing for `ms`: at least 1, and at most a day.
+ */
+export class Hold extends Error {
+  override name = 'Hold'
+  readonly ms: number
+  readonly scope: 'key' | 'queue'
+
+  constructor(ms: number, scope: 'key' | 'queue' = 'key') {
+    super(`hold the ${scope} for ${ms} ms`)
+    if (typeof ms !== 'number' || Number.isNaN(ms)) throw new TypeError('a hold needs a number of milliseconds')
+    if (scope !== 'key' && scope !== 'queue') throw new TypeError('the scope of a hold must be "key" or "queue"')
+    this.ms = Math.ceil(Math.min(Math.max(ms, 1), 86_400_000))
+    this.scope = scope
+  }
+}
+
 /** JavaScript checks no names, and a misspelt option would silently have its default. */
 export function refuseUnknown(options: object): void {
   const [name] = Object.keys(options)

@@ -1,5 +1,6 @@
 export { Client } from './client.js'
 export type { ClientOptions, Published, PublishOptions, Queue, QueueSettings } from './client.js'
-export { PlimsollError, Reject } from './errors.js'
+export { Hold, PlimsollError, Reject } from './errors.js'
 export type { DeadLetter, Message } from './message.js'
+export type { KeyPart, Limit, Throttle } from './throttle.js'
 export type { Handler, Worker, WorkerOptions } from './worker.js'

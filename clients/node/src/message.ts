@@ -20,6 +20,8 @@ export interface Message {
   correlationId: string | null
   priority: number
   fairnessKey: string | null
+  /** What the queue's script computed. */
+  attributes: Record<string, string>
   publishedMs: number
   deadLetter: DeadLetter | null
   /** Aborted when the lease is no longer extended. Another worker may get the message. */
@@ -41,6 +43,7 @@ export type Delivery = ({ payload: string } | { payload_base64: string }) & {
   correlation_id: string | null
   priority: number
   fairness_key?: string
+  attributes?: Record<string, string>
   published_ms: number
   dead_letter?: DeadLetter
 }
@@ -58,6 +61,7 @@ export function readMessage(delivery: Delivery, leaseLost: AbortSignal): Message
     correlationId: delivery.correlation_id,
     priority: delivery.priority,
     fairnessKey: delivery.fairness_key ?? null,
+    attributes: delivery.attributes ?? {},
     publishedMs: delivery.published_ms,
     deadLetter: delivery.dead_letter ?? null,
     leaseLost,

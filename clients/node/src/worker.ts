@@ -2,9 +2,10 @@
 
 import { setMaxListeners } from 'node:events'
 import { inspect } from 'node:util'
-import { PlimsollError, Reject, refuseUnknown } from './errors.js'
+import { Hold, PlimsollError, Reject, refuseUnknown } from './errors.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { Retry } from './retry.js'
+import { Session, type Throttle } from './throttle.js'
 import { pause, type Request, type Transport } from './transport.js'
 
 // Short, because a stop waits for the poll behind a proxy that ignores a half-closed connection.
@@ -22,6 +23,8 @@ export interface WorkerOptions {
   extendForMs?: number
   /** A name for the broker's list of consumers. */
   consumer?: string
+  /** They apply to the whole queue while the worker runs. A handler throws `Hold` if its API refuses it anyway. */
+  throttles?: Throttle[]
 }
 
 /** Handles the messages of one queue. `Queue.worker` makes one. */
@@ -33,20 +36,23 @@ export class Worker {
   readonly #concurrency: number
   readonly #extendForMs: number
   readonly #receive: Request
+  readonly #session?: Session
   readonly #stop = new AbortController()
 
   constructor(transport: Transport, path: string, settleMs: number, handler: Handler, options: WorkerOptions) {
-    const { concurrency = 1, leaseMs, extendForMs = 3_600_000, consumer, ...unknown } = options
+    const { concurrency = 1, leaseMs, extendForMs = 3_600_000, consumer, throttles = [], ...unknown } = options
     refuseUnknown(unknown)
     if (typeof handler !== 'function') throw new TypeError('the handler must be a function')
     if (!(concurrency >= 1)) throw new TypeError('concurrency must be at least 1')
+    if (!Array.isArray(throttles)) throw new TypeError('throttles must be an array')
     this.#transport = transport
     this.#path = path
     this.#settleMs = settleMs
     this.#handler = handler
     this.#concurrency = concurrency
     this.#extendForMs = extendForMs
-    const body = { wait_ms: POLL_MS, lease_ms: leaseMs, consumer }
+    if (throttles.length > 0) this.#session = new Session(transport, path, throttles)
+    const body = { wait_ms: POLL_MS, lease_ms: leaseMs, consumer, ...this.#session?.fields }
     this.#receive = { path: `${path}/receive`, body, resultField: 'messages' }
     // Each slot listens, and Node warns above ten listeners.
     setMaxListeners(Infinity, this.#stop.signal)
@@ -67,7 +73,8 @@ export class Worker {
       this.#transport.log('stopping after the messages in progress; a second signal stops at once')
     }
     names.forEach((name) => process.on(name, onFirst))
-    const slots = await Promise.allSettled(Array.from({ length: this.#concurrency }, () => this.#runSlot()))
+    const work = Promise.allSettled(Array.from({ length: this.#concurrency }, () => this.#runSlot()))
+    const [slots] = await Promise.all([work, this.#session?.keepDuring(work)])
     release()
     for (const slot of slots) if (slot.status === 'rejected') throw slot.reason
   }
@@ -103,6 +110,7 @@ export class Worker {
         done.abort()
       }
     } catch (error) {
+      if (error instanceof Hold) return this.#settle(delivery, 'nack', '', { hold_ms: error.ms, hold: error.scope })
       if (error instanceof Reject) return this.#settle(delivery, 'reject', error.message)
       this.#transport.log(`the handler failed on message ${delivery.id}`, error)
       return this.#settle(delivery, 'nack', error instanceof Error ? String(error) : inspect(error))
@@ -127,9 +135,9 @@ export class Worker {
     lost.abort(new Error(text))
   }
 
-  async #settle({ id, receipt }: Delivery, verb: 'ack' | 'nack' | 'reject', reason = ''): Promise<void> {
+  async #settle({ id, receipt }: Delivery, verb: 'ack' | 'nack' | 'reject', reason = '', fields = {}): Promise<void> {
     // The broker keeps 256 bytes, and refuses lone surrogates.
-    const body = { receipt, error: Buffer.from(reason.slice(0, 256)).toString() || undefined }
+    const body = { receipt, error: Buffer.from(reason.slice(0, 256)).toString() || undefined, ...fields }
     const request = { path: `${this.#path}/${verb}`, body, resultField: 'result' }
     try {
       await this.#transport.send(request, new Retry(this.#settleMs))

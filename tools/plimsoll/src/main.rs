@@ -31,11 +31,14 @@ mod read;
 mod ready;
 mod remote;
 mod repair;
+#[cfg(feature = "scripts")]
+mod scripts;
 mod serve;
 mod settings;
 mod signals;
 mod store;
 mod table;
+mod throttle;
 mod token;
 mod truncate;
 mod verify;
@@ -45,6 +48,10 @@ use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    #[cfg(feature = "scripts")]
+    if let Some(code) = scripts::run_or_enable() {
+        return code;
+    }
     let cli = match args::Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return args::refuse(&error),

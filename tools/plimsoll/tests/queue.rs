@@ -401,3 +401,35 @@ fn a_queue_that_a_later_version_has_written_to_is_told_at_once() {
         assert!(begun.elapsed() < Duration::from_secs(15), "{:?}", begun.elapsed());
     });
 }
+
+#[test]
+fn throttles_are_listed_shown_and_held() {
+    use plimsoll_client::{Client, Key, Message, Receive, Throttle};
+    let broker = Broker::new();
+    broker.run(r#"declare jobs fairness_weights={"a":2,"b":3}"#).exits(0);
+    let changed = broker.run(r#"declare jobs --change fairness_weights={"a":null} --json"#);
+    assert_eq!(changed.exits(0).json()["settings"]["fairness_weights"], json!({"b": 3}));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let jobs = Client::new(&broker.url).unwrap().queue("jobs");
+        let api = Throttle::named("api").key([Key::header("c")]).limit(1, Duration::from_hours(1));
+        for _ in 0..3 {
+            jobs.publish(Message::new("").header("c", "x\u{1b}")).await.unwrap();
+            jobs.receive(&Receive::default().throttle(api.clone())).await.unwrap();
+        }
+    });
+    let throttle = |line| run(&format!("throttle --url {} {line}", broker.url), Path::new(""));
+    for (ran, says) in [
+        (throttle("list"), "api 2 1 1 per 1h by header c; messages without it share a bucket"),
+        (throttle("show api"), "x\u{fffd} 2 1 of 1 per 1h in "),
+        (throttle("hold api y --for 5min"), "(held)"),
+        (throttle("bucket api y"), "(held)"),
+        (throttle("hold api y --for 0s"), "y 0 0 of 1 per 1h now"),
+        (broker.run("show jobs"), "throttle api: 1 per 1h"),
+    ] {
+        let text = ran.exits(0).text().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.contains(says), "{text}");
+    }
+    assert_eq!(throttle("show api --json").exits(0).json()["queues"], json!(["jobs"]));
+    throttle("show other").exits(3);
+    throttle("bucket api a b").exits(2);
+}

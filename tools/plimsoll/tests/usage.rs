@@ -12,7 +12,7 @@ mod support;
 use std::path::Path;
 use support::{Dir, command, run};
 
-const SUBCOMMANDS: [&str; 18] = [
+const SUBCOMMANDS: [&str; 19] = [
     "serve",
     "queue",
     "append",
@@ -26,6 +26,7 @@ const SUBCOMMANDS: [&str; 18] = [
     "verify",
     "repair",
     "bench",
+    "throttle",
     "token",
     "settings",
     "ready",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import os
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, TypedDict
 from urllib.parse import quote
@@ -13,6 +13,7 @@ from urllib.parse import quote
 from ._errors import PlimsollError
 from ._message import Message
 from ._retry import Retry
+from ._throttle import KeyPart, Throttle
 from ._transport import Request, Transport
 from ._worker import Worker, WorkerOptions
 
@@ -37,6 +38,10 @@ class QueueSettings(TypedDict, total=False):
     data_dir: int
     max_dead: int
     dead_letter_queue: str
+    on_enqueue: str
+    fairness_weights: dict[str, int]
+    ordering_key: Sequence[KeyPart]
+    when_ordering_key_missing: Literal["reject", "unordered"]
 
 
 @dataclass(frozen=True)
@@ -150,11 +155,14 @@ class Queue:
         lease_ms: int | None = None,
         extend_for_ms: float = 3_600_000,
         consumer: str | None = None,
+        throttles: Sequence[Throttle] = (),
     ) -> Worker:
         """Returns a worker that calls `handler` in `concurrency` threads of its own. `Worker.run` starts it.
 
         A return acknowledges the message, `Reject` makes it dead, and any other exception gives it back. The lease is
         extended while the handler runs, for at most `extend_for_ms`, so that a stuck handler loses its message.
+
+        `throttles` apply to the whole queue while the worker runs. A handler raises `Hold` if its API refuses it anyway.
         """
-        options = WorkerOptions(concurrency, lease_ms, extend_for_ms, consumer, self._timeout_ms)
+        options = WorkerOptions(concurrency, lease_ms, extend_for_ms, consumer, self._timeout_ms, tuple(throttles))
         return Worker(self._transport, self._path, handler, options)

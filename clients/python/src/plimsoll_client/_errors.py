@@ -1,6 +1,7 @@
 """The exceptions of this package."""
 
-from typing import Any
+import math
+from typing import Any, Literal
 
 
 class PlimsollError(Exception):
@@ -28,3 +29,17 @@ class PlimsollError(Exception):
 
 class Reject(Exception):
     """A handler raises this to make its message dead at once, without further attempts."""
+
+
+class Hold(Exception):
+    """A handler raises this after a 429. Its message goes back without losing an attempt.
+
+    The message's throttle buckets, or its whole queue, deliver nothing for `ms`: at least 1, and at most a day.
+    """
+
+    def __init__(self, ms: float, scope: Literal["key", "queue"] = "key") -> None:
+        if scope not in ("key", "queue"):
+            raise ValueError('the scope of a hold must be "key" or "queue"')
+        super().__init__(ms, scope)
+        self.ms = math.ceil(min(max(ms, 1), 86_400_000))
+        self.scope = scope

@@ -34,6 +34,8 @@ class Message:
     dead_letter: DeadLetter | None = None
     lease_lost: threading.Event = field(default_factory=threading.Event, repr=False, compare=False)
     """Set when the lease is no longer extended. Another worker may get the message."""
+    attributes: dict[str, str] = field(default_factory=dict)
+    """What the queue's script computed."""
 
     def text(self) -> str:
         """Decodes the payload as UTF-8."""
@@ -55,5 +57,6 @@ def read_message(delivery: dict[str, Any]) -> Message:
         priority=delivery["priority"],
         fairness_key=delivery.get("fairness_key"),
         published_ms=delivery["published_ms"],
+        attributes=delivery.get("attributes", {}),
         dead_letter=delivery.get("dead_letter"),
     )

@@ -5,15 +5,16 @@ import math
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from ._errors import PlimsollError, Reject
+from ._errors import Hold, PlimsollError, Reject
 from ._message import Message, read_message
 from ._retry import Retry
 from ._stop import Stop
+from ._throttle import Throttle, session
 from ._transport import Request, Transport, log
 
 # Short, because a stop waits for the poll behind a proxy that ignores a half-closed connection.
@@ -27,6 +28,7 @@ class WorkerOptions:
     extend_for_ms: float
     consumer: str | None
     settle_ms: float
+    throttles: Sequence[Throttle]
 
 
 class Worker:
@@ -39,6 +41,8 @@ class Worker:
             raise TypeError("the handler must be a function that is not async; it may call asyncio.run")
         if options.concurrency < 1:
             raise ValueError("concurrency must be at least 1")
+        if not all(isinstance(throttle, Throttle) for throttle in options.throttles):
+            raise TypeError("throttles must be a list of Throttle")
         self._transport = transport
         self._path = path
         self._handler = handler
@@ -52,8 +56,11 @@ class Worker:
         A second signal ends the process at once. Signals are handled only in the main thread, and only with `signals`.
         Raises PlimsollError if retries cannot help, for example if the queue is missing or the token is revoked.
         """
-        slots = [threading.Thread(target=self._run_slot) for _ in range(self._options.concurrency)]
-        with _on_signals(self.stop, signals and threading.current_thread() is threading.main_thread()):
+        with (
+            _on_signals(self.stop, signals and threading.current_thread() is threading.main_thread()),
+            session(self._transport, self._path, self._options.throttles) as declared,
+        ):
+            slots = [threading.Thread(target=self._run_slot, args=(declared,)) for _ in range(self._options.concurrency)]
             try:
                 for slot in slots:
                     slot.start()
@@ -71,8 +78,8 @@ class Worker:
         """Asks the worker to stop for good, and returns at once. Any thread may call this."""
         self._stop.set()
 
-    def _run_slot(self) -> None:
-        body = {"wait_ms": POLL_MS, "lease_ms": self._options.lease_ms, "consumer": self._options.consumer}
+    def _run_slot(self, declared: dict[str, Any]) -> None:
+        body = {"wait_ms": POLL_MS, "lease_ms": self._options.lease_ms, "consumer": self._options.consumer, **declared}
         receive = Request(f"{self._path}/receive", body, "messages")
         try:
             while not self._stop.is_set():
@@ -94,6 +101,8 @@ class Worker:
                     raise TypeError("the handler returned a coroutine without running it")
             finally:
                 done.set()
+        except Hold as hold:
+            self._settle(delivery, "nack", hold_ms=hold.ms, hold=hold.scope)
         except Reject as error:
             self._settle(delivery, "reject", str(error))
         except BaseException as error:
@@ -118,9 +127,9 @@ class Worker:
             log.warning("the lease of message %s is no longer extended: %s", message.id, reason)
             message.lease_lost.set()
 
-    def _settle(self, delivery: dict[str, Any], verb: str, reason: str = "") -> None:
+    def _settle(self, delivery: dict[str, Any], verb: str, reason: str = "", **fields: object) -> None:
         # The broker keeps 256 bytes, and refuses lone surrogates.
-        body = {"receipt": delivery["receipt"], "error": reason[:256].encode(errors="replace").decode() or None}
+        body = {"receipt": delivery["receipt"], "error": reason[:256].encode(errors="replace").decode() or None, **fields}
         try:
             self._transport.send(Request(f"{self._path}/{verb}", body, "result"), Retry(self._options.settle_ms))
         except PlimsollError as error:

@@ -6,19 +6,26 @@ use crate::failure::Failure;
 use crate::output;
 use clap::Args;
 use plimsoll::Size;
+use plimsoll_broker::script::SOURCE_MAX;
 use plimsoll_client::{Client, Error, QueueSettings};
 use serde_json::{Map, Value, json};
+use std::fs::File;
+use std::io::{self, Read};
 
 /// Declare a queue, or change the settings of one
 ///
 /// broker/HTTP.md lists all settings; durations are in milliseconds. Settings that you leave out have their defaults; with
-/// --change they stay as they are. Declaring a queue again with the same settings changes nothing.
+/// --change they stay as they are. Declaring a queue again with the same settings changes nothing. Lists and objects are
+/// JSON, and on_enqueue=@FILE reads a script from a file.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   plimsoll queue declare jobs
   plimsoll queue declare jobs max_attempts=3 lease_ms=60000
-  plimsoll queue declare jobs --change max_queue_depth=50000")]
+  plimsoll queue declare jobs --change max_queue_depth=50000
+  plimsoll queue declare jobs --change on_enqueue=@classify.lua
+  plimsoll queue declare jobs --change 'fairness_weights={\"acme\":3}'
+  plimsoll queue declare bookings 'ordering_key=[{\"header\":\"account\"}]'")]
 pub(crate) struct Declare {
     /// The queue
     queue: String,
@@ -91,6 +98,10 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
                 "{setting:?} is not a setting: expected NAME=VALUE, without spaces"
             )));
         };
+        if let ("on_enqueue", Some(path)) = (name, value.strip_prefix('@')) {
+            named.insert(name.to_owned(), script(path)?.into());
+            continue;
+        }
         let text = Value::String(value.to_owned());
         let read = serde_json::from_str(value).unwrap_or_else(|_| text.clone());
         let Some(default) = defaults.get(name) else {
@@ -101,6 +112,8 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
         let fits = |value: &Value| serde_json::from_value::<QueueSettings>(json!({ name: value }));
         let read = match fits(&read) {
             Ok(_) => read,
+            // In a change, null removes an entry. The broker checks that.
+            Err(_) if default.is_object() && read.is_object() => read,
             // A queue's name may look like a number.
             Err(_) if fits(&text).is_ok() => text,
             Err(error) => {
@@ -113,10 +126,20 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(named)
 }
 
+/// Reads no more of a file than shows that it is too long.
+fn script(path: &str) -> Result<String, Failure> {
+    let read =
+        File::open(path).and_then(|file| io::read_to_string(file.take(SOURCE_MAX as u64 + 1)));
+    read.map_err(|error| Failure::io("read", path, &error))
+}
+
 /// What to write in the place of a value that does not fit a setting.
 fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error) -> String {
     if default.is_boolean() {
         return format!("expected true or false; the default is {default}");
+    }
+    if default.is_array() {
+        return format!(r#"expected a JSON list, such as '{name}=[{{"header":"account"}}]'"#);
     }
     if !default.is_u64() {
         return format!("{error}; the default is {default}");
@@ -201,6 +224,8 @@ mod tests {
             ("max_queue_depth=10,000", "max_queue_depth: write max_queue_depth=10000"),
             ("max_attempts=-1", "max_attempts: expected a whole number, such as 5, and not \"-1\""),
             ("dead_letter_expired=yes", "dead_letter_expired: expected true or false"),
+            ("ordering_key=account", "ordering_key: expected a JSON list"),
+            ("on_enqueue=@missing.lua", "missing.lua"),
             ("overflow=drop", "expected `reject` or `drop_oldest`"),
         ] {
             let error = read(&[setting]).unwrap_err();

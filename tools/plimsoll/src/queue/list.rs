@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::numbers::{count, size, thousands};
 use crate::output::{self, BAD, BOLD, GOOD, ODD, styled};
 use crate::table::{self, Cell, Lean};
+use crate::throttle;
 use clap::Args;
 use plimsoll_client::{Client, QueueSettings, QueueSummary, QueueView, Totals, Waits};
 use serde_json::{Map, Value, json};
@@ -80,7 +81,7 @@ fn state(queue: &QueueSummary) -> (anstyle::Style, &'static str) {
 }
 
 /// Text in one line without control characters, which could do anything to a terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|char| if char.is_control() { '\u{fffd}' } else { char }).collect()
 }
 
@@ -116,6 +117,10 @@ impl Show {
             output::line(format_args!("  trouble     {}", printable(trouble)))?;
         }
         about(&view).iter().try_for_each(output::line)?;
+        for active in &view.throttles {
+            let (name, rule) = (printable(&active.throttle.name), throttle::rule(&active.throttle));
+            output::line(format_args!("  throttle    {name}: {rule}"))?;
+        }
         let Some(explained) = explained else { return Ok(()) };
         waits("publishers", &explained.publish)?;
         waits("receivers", &explained.receive)?;
@@ -130,6 +135,11 @@ fn about(view: &QueueView) -> Vec<String> {
     let mut held = format!("{} ready", thousands(messages.ready));
     for (number, what) in [
         (messages.redelivered, "of them delivered before"),
+        (
+            messages.throttled,
+            if view.throttled_whole { "of them throttled" } else { "or more throttled" },
+        ),
+        (messages.unclassified, "unclassified"),
         (messages.delayed, "delayed"),
         (messages.in_flight, "in flight"),
         (messages.dead, "dead"),
@@ -184,6 +194,9 @@ pub(super) fn changed(all: &Value) -> String {
     let fields = all.as_object().into_iter().flatten();
     let changed = fields.filter(|(name, value)| defaults.get(name) != Some(value));
     let written = changed.map(|(name, value)| match value {
+        Value::String(text) if name == "on_enqueue" => {
+            format!("{name}=({})", count(text.lines().count() as u64, "line"))
+        }
         Value::String(text) => format!("{name}={text}"),
         value => format!("{name}={value}"),
     });
@@ -196,7 +209,7 @@ fn waits(who: &str, why: &[Waits]) -> Result<(), Failure> {
         let ends = waits.ends_in_ms.map(|ms| format!("; may end in {:.1} s", ms as f64 / 1000.0));
         // Here it is the other way round.
         let who = if waits.reason == "no_consumer" { "messages" } else { who };
-        let (reason, detail) = (styled(ODD, &waits.reason), &waits.detail);
+        let (reason, detail) = (styled(ODD, &waits.reason), printable(&waits.detail));
         output::line(format_args!("  {who} wait: {reason}: {detail}{}", ends.unwrap_or_default()))
     })
 }

@@ -10,6 +10,8 @@ mod messages;
 mod publish;
 mod receive;
 
+pub(crate) use list::printable;
+
 use crate::failure::Failure;
 use crate::remote::{self, Remote};
 use clap::{Args, Subcommand};
