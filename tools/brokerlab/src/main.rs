@@ -29,6 +29,10 @@ enum Scenario {
     Latency(scenario::latency::Args),
     Small(scenario::small::Args),
     Stuck(scenario::stuck::Args),
+    Windows(scenario::throttles::windows::Args),
+    ThirdParty(scenario::throttles::third_party::Args),
+    ThrottleCost(scenario::throttles::cost::Args),
+    QuietKey(scenario::throttles::quiet_key::Args),
 }
 
 impl Scenario {
@@ -45,6 +49,10 @@ impl Scenario {
             Self::Latency(_) => "latency",
             Self::Small(_) => "small",
             Self::Stuck(_) => "stuck",
+            Self::Windows(_) => "windows",
+            Self::ThirdParty(_) => "third-party",
+            Self::ThrottleCost(_) => "throttle-cost",
+            Self::QuietKey(_) => "quiet-key",
         }
     }
 
@@ -61,6 +69,10 @@ impl Scenario {
             Self::Latency(args) => scenario::latency::run(args, report).await,
             Self::Small(args) => scenario::small::run(args, report).await,
             Self::Stuck(args) => scenario::stuck::run(args, report).await,
+            Self::Windows(args) => scenario::throttles::windows::run(args, report).await,
+            Self::ThirdParty(args) => scenario::throttles::third_party::run(args, report).await,
+            Self::ThrottleCost(args) => scenario::throttles::cost::run(args, report).await,
+            Self::QuietKey(args) => scenario::throttles::quiet_key::run(args, report).await,
         }
     }
 }

@@ -57,6 +57,8 @@ fn build(dir: &Path) -> anyhow::Result<()> {
 /// How a broker is started.
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
+    /// Another program than that of [`binary`].
+    pub program: Option<PathBuf>,
     /// Its data directories.
     pub data: Vec<PathBuf>,
     /// Text of its settings file.
@@ -110,7 +112,7 @@ impl Server {
     pub fn new(setup: Setup) -> anyhow::Result<Self> {
         let home = tempfile::tempdir()?;
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port()?));
-        let binary = binary()?;
+        let binary = setup.program.clone().map_or_else(binary, Ok)?;
         let patience = Duration::from_secs(60);
         Ok(Self { setup, binary, home, addr, child: None, starts: 0, patience })
     }
@@ -325,6 +327,15 @@ impl Server {
         let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
         let number: u64 = line.trim().trim_end_matches("kB").trim().parse().ok()?;
         Some(number * 1024)
+    }
+
+    /// The processor time that it has used since its start.
+    ///
+    /// # Errors
+    /// It does not run.
+    pub fn processor_time(&self) -> anyhow::Result<Duration> {
+        let pid = Pid::from_raw(self.pid().context("it does not run")?.try_into()?);
+        Ok(nix::time::clock_getcpuclockid(pid)?.now()?.into())
     }
 
     /// Paths of deleted files that it holds open.

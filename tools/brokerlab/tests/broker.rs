@@ -7,6 +7,7 @@
 mod skip;
 
 use brokerlab::report::{Report, Verdict};
+use brokerlab::scenario::throttles::{third_party, windows};
 use brokerlab::scenario::{
     backlog, beside, cgroup, fill, hang, latency, million, queues, small, stuck, vanish,
 };
@@ -132,4 +133,14 @@ fn sigterm_answers_what_is_under_way_and_ends_with_0() {
 #[test]
 fn q1_a_backlog_beside_busy_queues_outlives_a_kill() {
     lab("beside", async |report| beside::run(&beside::Args::short(), report).await);
+}
+
+#[test]
+fn t1_no_window_is_too_full_over_kills_a_full_disk_slow_syncs_and_a_set_clock() {
+    lab("windows", async |report| windows::run(&windows::Args::short(), report).await);
+}
+
+#[test]
+fn a_third_party_refuses_50_workers_only_without_a_throttle() {
+    lab("third-party", async |report| third_party::run(&third_party::Args::short(), report).await);
 }

@@ -19,6 +19,7 @@ pub mod slow;
 pub mod small;
 mod straddle;
 pub mod stuck;
+pub mod throttles;
 pub mod vanish;
 mod ways;
 pub mod zero;
