@@ -27,6 +27,7 @@ pub mod name;
 mod owner;
 pub mod receipt;
 mod schedule;
+pub mod script;
 pub mod state;
 mod throttle;
 pub mod tls;
