@@ -17,8 +17,12 @@ mod client;
 #[path = "steps/clock.rs"]
 mod clock;
 mod common;
+#[path = "time/throttles/scene.rs"]
+mod scene;
 #[path = "steps/sharing/checks.rs"]
 mod sharing;
+#[path = "time/throttles/checks.rs"]
+mod throttles;
 
 use common::{declare, disk, message, name, publish, receive, text, way};
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
@@ -240,6 +244,39 @@ async fn each_planted_fault_is_found_by_its_check() {
     finds("move_unconfirmed", sharing::a_refused_publish_reaches_no_log(), "refused").await;
     finds("free_before_move", sharing::a_backlog_survives_moves_that_fail(), "the backlog").await;
     finds("stub_before_ack", sharing::a_lost_ack_leaves_its_message_whole(), "not durable").await;
+    let check = throttles::t2_room_is_back_a_microsecond_after_the_window();
+    finds("open_edge", check, "at the edge").await;
+    let check = throttles::t2_room_is_back_a_microsecond_after_the_window();
+    finds("evicted_early", check, "inside the window").await;
+    let check = throttles::t1_a_delivery_counts_from_its_handoff();
+    finds("stamp_at_grant", check, "is pending").await;
+    let check = throttles::t1_a_delivery_counts_from_its_handoff();
+    finds("pending_forgotten", check, "is pending").await;
+    let check = throttles::t1_merged_stamps_never_leave_early();
+    finds("sub_window_early", check, "first ten").await;
+    let check = throttles::t5_a_token_that_is_not_used_is_given_back_once();
+    finds("token_kept", check, "failed write").await;
+    let check = throttles::t5_an_expired_message_uses_no_token();
+    finds("expired_takes_token", check, "an expired one").await;
+    let check = throttles::t8_a_free_token_wakes_one_class_and_none_is_forgotten();
+    finds("all_woken", check, "one is woken").await;
+    let check = throttles::t8_a_free_token_wakes_one_class_and_none_is_forgotten();
+    finds("baton_dropped", check, "wakes the next").await;
+    let check = throttles::t3_only_a_delivery_is_written_and_its_draw_comes_first();
+    finds("drawn_after_delivered", check, "order of events").await;
+    let check = throttles::t9_t10_a_crash_keeps_sets_and_counts_also_of_a_fast_queue();
+    finds("sets_forgotten", check, "at the start").await;
+    let check = throttles::t9_t10_a_crash_keeps_sets_and_counts_also_of_a_fast_queue();
+    finds("restart_counts_from_grant", check, "after the handoff").await;
+    let check = throttles::t10_a_set_counts_before_its_first_delivery();
+    finds("set_after_delivery", check, "first receive").await;
+    let check =
+        throttles::t14_messages_that_were_passed_stay_over_a_crash_and_the_end_of_their_throttle();
+    finds("cursor_skips_held", check, "were passed").await;
+    let check = throttles::t10_a_new_throttle_covers_the_backlog();
+    finds("index_kept", check, "second throttle").await;
+    let check = throttles::t16_a_failed_script_opens_no_throttle();
+    finds("unclassified_passes", check, "share a bucket").await;
 }
 
 /// What was read ahead is forgotten when nobody receives for two seconds. A read that ended after that took its place, and the next

@@ -10,6 +10,10 @@
 )]
 
 mod common;
+#[path = "time/throttles/scene.rs"]
+mod scene;
+#[path = "lives/throttled.rs"]
+mod throttled;
 
 use bytes::Bytes;
 use common::name;

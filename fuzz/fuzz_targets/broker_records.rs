@@ -280,6 +280,13 @@ fn check_events(log: &[&[u8]]) {
     check_shard(&replay.finish(), &frame);
 }
 
+/// The same bytes behind the fronts of the events of throttles, so that their fields are reached.
+fn check_throttle_events(log: &[&[u8]]) {
+    let front = |(kind, rest): (&u8, &[u8])| [&[0x1f, 2 + kind % 8, 1], rest].concat();
+    let log: Vec<_> = log.iter().filter_map(|bytes| bytes.split_first()).map(front).collect();
+    check_events(&log.iter().map(Vec::as_slice).collect::<Vec<_>>());
+}
+
 /// What is written is read, and is the same when it is written again: in the boot in which it was read.
 fn check_shard(shard: &Shard, frame: &Frame) {
     let again = |parts: &[Vec<u8>]| {
@@ -314,7 +321,10 @@ fuzz_target!(|input: Input<'_>| match input {
         check_receipt(key, QueueId(queue), DeliveryId { seq: Seq(seq), place, attempt }, change);
     }
     Input::Catalogue { first, lines, change } => check_catalogue(first, &lines, change),
-    Input::Events(log) => check_events(&log),
+    Input::Events(log) => {
+        check_events(&log);
+        check_throttle_events(&log);
+    }
     Input::Snapshot(parts) => {
         let frame = Frame { boot: 1, now_ms: 1 << 40, wall_ms: 1 << 41 };
         let parts: Vec<_> = parts.iter().map(|part| part.to_vec()).collect();

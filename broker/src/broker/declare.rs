@@ -147,7 +147,7 @@ impl Inner {
         let owner = self.owner_of(&meta)?.clone();
         // The owner is told before anybody can ask for it, and in the order of the catalogue. Its answer is not waited for with
         // the catalogue in hand: a shard whose disk fails would keep all others from being declared.
-        let told = tell(&owner, |answer| Change::Declare(meta.clone(), answer));
+        let told = tell(&owner, |answer| Change::Declare(Box::new(meta.clone()), answer));
         self.registry.put(&meta, &owner);
         let settings = serde_json::to_string(&meta.settings).unwrap_or_default();
         let said = format!("revision {}: {settings}", meta.revision);

@@ -19,9 +19,9 @@ pub use crate::owner::{Handoff, Received, ShardLog};
 
 use crate::access::Keyring;
 use crate::api::{
-    Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX,
-    PUBLISH_MAX, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals,
-    QueueView, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage,
+    PAYLOAD_MAX, PUBLISH_MAX, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary,
+    QueueTotals, QueueView, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;

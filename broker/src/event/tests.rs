@@ -5,6 +5,36 @@ use crate::event::wire::{Reader, put_number};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+fn declared() -> ThrottleEvent {
+    let throttle = r#"{"name":"t","key":["fairness_key",{"header":"h"},{"attribute":"a"}],"limits":[{"count":10,"per_ms":1000}]}"#;
+    let throttles = vec![serde_json::from_str(throttle).unwrap()];
+    ThrottleEvent::Declared("s".into(), ThrottleSet { throttles, lapse_ms: 60_000 })
+}
+
+fn drawn(boot: u64, at_us: u64, pending_since_us: u64, buckets: Vec<u64>) -> ThrottleEvent {
+    let draws = vec![Draws { throttle: 2, keep_us: 1_000, buckets }];
+    ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws }
+}
+
+fn throttle_events() -> impl Strategy<Value = ThrottleEvent> {
+    let hold = || (stamps(), any::<u32>()).prop_map(|(at, for_ms)| Hold { at, for_ms });
+    let time = || prop_oneof![0..3_000u64, any::<u64>()];
+    let bucket = BucketId { throttle: 2, hash: 1 };
+    prop_oneof![
+        Just(declared()),
+        Just(ThrottleEvent::Declared("s".into(), ThrottleSet::default())),
+        (0..2u64, time(), time(), vec(0..3u64, 0..4))
+            .prop_map(|(boot, at, since, buckets)| drawn(boot, at, since, buckets)),
+        any::<bool>().prop_map(ThrottleEvent::OutOfOrder),
+        hold().prop_map(ThrottleEvent::QueueHeld),
+        hold().prop_map(move |hold| ThrottleEvent::BucketHeld(bucket, hold)),
+        vec(ids(), 0..9).prop_map(ThrottleEvent::Excused),
+        vec(ids(), 0..9).prop_map(ThrottleEvent::NotRedriven),
+        (time(), vec((time(), any::<u32>()), 0..9))
+            .prop_map(move |(keep_us, steps)| ThrottleEvent::Counted { bucket, keep_us, steps }),
+    ]
+}
+
 fn band(band: u8) -> Band {
     Band::stored(band).unwrap()
 }
@@ -150,6 +180,17 @@ fn golden() -> Vec<(Entry, &'static str)> {
         ),
         (Entry::Event(Event::Redriven { queue, items: ids }), "1cac020204d00f904e0104011302"),
         (Entry::Event(Event::Paused { queue, paused: true }), "15ac0201"),
+        (
+            Entry::Event(Event::Throttle { queue, change: declared() }),
+            "1f02ac020173e0d403010174030001016802016100010ae807",
+        ),
+        (
+            Entry::Event(Event::Throttle {
+                queue: NO_QUEUE,
+                change: drawn(1, 1_000, 1_001, vec![3]),
+            }),
+            "1f03000100000000000000e80702010200000000000000e807010300000000000000",
+        ),
         (Entry::SnapshotBegin { parts: 2 }, "1802"),
         (Entry::SnapshotPart(vec![0xab, 0xcd]), "19abcd"),
         (Entry::SnapshotEnd { parts: 2 }, "1a02"),
@@ -304,6 +345,7 @@ pub(crate) fn events() -> impl Strategy<Value = Event> {
     let of_band = ((0..30u8), any::<u64>(), any::<u64>())
         .prop_map(|(number, end, total)| (band(number), Offset(end), total));
     prop_oneof![
+        (queue(), throttle_events()).prop_map(|(queue, change)| Event::Throttle { queue, change }),
         (queue(), stamps(), any::<u64>(), name, any::<u64>(), vec(item, 0..40)).prop_map(
             |(queue, at, lease_ms, consumer, next_seq, items)| Event::Delivered {
                 queue,

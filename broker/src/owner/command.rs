@@ -100,7 +100,7 @@ impl Command {
 #[derive(Debug)]
 pub(crate) enum Change {
     /// There is a new queue, or it has other settings.
-    Declare(QueueMeta, ReplyTo<()>),
+    Declare(Box<QueueMeta>, ReplyTo<()>),
     /// A queue was deleted; forget it, and give its logs up.
     Delete(QueueId, ReplyTo<Deleted>),
 }

@@ -382,7 +382,7 @@ impl Owner {
 
     fn change(&mut self, change: Change) {
         match change {
-            Change::Declare(meta, answer) => self.declare(meta, answer),
+            Change::Declare(meta, answer) => self.declare(*meta, answer),
             Change::Delete(queue, answer) => self.delete(queue, answer),
         }
     }

@@ -89,11 +89,16 @@ impl Schedule {
         band.turn() == Turn::Key || self.index.band(band).hopeful < HOPEFUL
     }
 
-    /// The first tier that has messages which are about to be read. Later tiers wait for them.
-    pub(super) fn awaited(&self, state: &Queue) -> Option<Tier> {
-        let unseen = self.unseen(state).find(|(band, ..)| self.has_room(*band));
-        let unseen = unseen.map(|(band, ..)| Tier::new(band, Stage::New));
-        unseen.into_iter().chain(self.unread.keys().next().copied()).min()
+    /// Messages that go before those of this tier in the index are about to be read.
+    pub(super) fn must_wait(&self, state: &Queue, tier: Tier) -> bool {
+        // Due messages are read in their order. Others that are unread may be the oldest of their tier.
+        self.unread
+            .keys()
+            .next()
+            .is_some_and(|unread| *unread < tier || (*unread == tier && tier.stage() != Stage::Due))
+            || self
+                .unseen(state)
+                .any(|(band, ..)| Tier::new(band, Stage::New) < tier && self.has_room(band))
     }
 
     /// What is to be read now. The last looks must have ended.

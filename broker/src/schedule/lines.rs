@@ -32,6 +32,10 @@ impl Tier {
         Self(Reverse(band.priority()), stage)
     }
 
+    pub(super) const fn stage(self) -> Stage {
+        self.1
+    }
+
     /// Only new messages take turns, and each priority does so by itself.
     fn clock(self) -> Option<usize> {
         (self.1 == Stage::New).then_some(usize::from(self.0.0))

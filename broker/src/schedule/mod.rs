@@ -17,9 +17,9 @@ pub(crate) use budget::Budget;
 pub(crate) use front::{Found, Look};
 pub(crate) use index::Held;
 
-use crate::api::{Band, NewMessage, QueueId};
+use crate::api::{Band, NewMessage, QueueId, Turn};
 use crate::event::Place;
-use crate::state::{Changes, Phase, Queue};
+use crate::state::{Changes, Phase, Queue, Ready};
 use crate::throttle::{Grantor, Label, Refusal, Rules, Tokens};
 use front::Front;
 use groups::Groups;
@@ -62,6 +62,15 @@ pub(crate) struct Schedule {
     /// Messages that came back or are due. Their records must be read before they join the index.
     unread: BTreeMap<Tier, VecDeque<Place>>,
     picked: BTreeSet<Place>,
+}
+
+/// A message may have an entry though it was never delivered: it was read ahead, or moved to the side log. That is no retry.
+const fn stage_of(ready: &Ready) -> Stage {
+    match (ready.id.attempt, ready.id.place.band.turn()) {
+        (1, Turn::Due) => Stage::Due,
+        (1, _) => Stage::New,
+        _ => Stage::Again,
+    }
 }
 
 impl Schedule {
@@ -112,8 +121,8 @@ impl Schedule {
                 Phase::Over | Phase::Fresh => continue,
                 // Any message may belong to the same group.
                 _ if self.rules.is_ordered() && group.is_none() => Tier::FIRST,
-                Phase::Ready(_) if !self.index.has_single(place) => {
-                    Tier::new(place.band, Stage::Again)
+                Phase::Ready(ready) if !self.index.has_single(place) => {
+                    Tier::new(place.band, stage_of(&ready))
                 }
                 _ => continue,
             };
@@ -151,8 +160,13 @@ impl Schedule {
                 continue;
             }
             self.update_group(place, Some(label.group), phase);
-            if let Phase::Ready(_) = phase {
-                self.index.add(&Candidate { place, stage: Stage::Again, label, is_single: true });
+            if let Phase::Ready(ready) = phase {
+                self.index.add(&Candidate {
+                    place,
+                    stage: stage_of(&ready),
+                    label,
+                    is_single: true,
+                });
             }
         }
         self.unread.retain(|_, places| !places.is_empty());
@@ -226,9 +240,8 @@ impl Schedule {
         while self.grantor.refusal(self.queue, self.rules.common(), now).is_none() {
             let indexed = self.next_indexed(state, now);
             let candidate = indexed.or_else(|| self.next_swept(state, now))?;
-            if self
-                .awaited(state)
-                .is_some_and(|tier| tier < candidate.tier() && (can_read || tier == Tier::FIRST))
+            if self.unread.contains_key(&Tier::FIRST)
+                || (can_read && self.must_wait(state, candidate.tier()))
             {
                 return None;
             }

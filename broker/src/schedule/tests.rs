@@ -1,1 +1,48 @@
+//! The parts of the index. `tests/time/throttles` compares the whole scheduler with a plain one.
 
+use super::runs::Runs;
+use super::*;
+use plimsoll::Offset;
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+proptest! {
+    #[test]
+    fn runs_are_a_queue(steps in vec((prop_oneof![Just(1), -99..99i64, 1i64 << 30..1 << 40], 0..3), 1..300)) {
+        let mut at = 1 << 20;
+        let (mut runs, mut plain) = (Runs::new(Offset(at)), VecDeque::from([at]));
+        for (step, pops) in steps.into_iter().chain([(1, 300)]) {
+            at = at.saturating_add_signed(step);
+            if plain.is_empty() { runs = Runs::new(Offset(at)) } else { runs.push(Offset(at)) }
+            plain.push_back(at);
+            for first in (0..pops).map_while(|_| plain.pop_front()) {
+                prop_assert_eq!(runs.first(), Offset(first));
+                runs.pop();
+            }
+            prop_assert_eq!(runs.len(), plain.len() as u64);
+        }
+    }
+}
+
+fn candidate(offset: u64, bucket: u64) -> Candidate {
+    let mut label = Label::default();
+    label.buckets[0] = bucket;
+    let place = Place { band: Band::DEFAULT, offset: Offset(offset) };
+    Candidate { place, stage: Stage::New, label, is_single: false }
+}
+
+#[test]
+fn t7_a_waiting_message_takes_eight_bytes_at_most_and_an_empty_index_none() {
+    let mut index = Index::default();
+    // As far apart as the messages of 100,000 customers.
+    (0..100_000).for_each(|nth| index.add(&candidate(nth * 100, 1 + nth % 1_000)));
+    while let Some(one) = index.first(0) {
+        index.park(Obstacle { line: one.label.buckets[0], throttle: 1, until: Some(9) });
+    }
+    assert_eq!(index.throttled(), 100_000);
+    assert!(index.bytes() <= 8 * 100_000, "{}", index.bytes());
+    while index.first(9).is_some() {
+        index.pop(true);
+    }
+    assert_eq!((index.bytes(), index.throttled(), index.next_timer()), (0, 0, None));
+}

@@ -78,14 +78,21 @@ impl Account {
         each.fold(self.held_until(hash), u64::max)
     }
 
-    /// When a queue should ask again; none if it can have a token now.
-    pub(super) fn refuses(&mut self, hash: u64, queue: QueueId, now: u64) -> Option<u64> {
+    /// When a queue should ask again; none if it can have a token now. A queue that `wants` tokens claims the next ones.
+    pub(super) fn refuses(
+        &mut self,
+        hash: u64,
+        queue: QueueId,
+        wants: bool,
+        now: u64,
+    ) -> Option<u64> {
         let mut at = self.room_at(hash, 0, now);
         if self.members.len() > 1 {
             if let Some((reserved, until)) = self.claims.before(hash, queue, now) {
                 at = at.max(self.room_at(hash, reserved, now).min(until));
             }
             if at > now
+                && wants
                 && let Some(shortest) = self.limits.iter().min_by_key(|limit| limit.per_ms)
             {
                 let share = shortest.count / u32::try_from(self.members.len()).unwrap_or(u32::MAX);

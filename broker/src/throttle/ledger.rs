@@ -42,6 +42,8 @@ pub(super) struct Token {
 struct Subscriber {
     throttles: Vec<u64>,
     news: News,
+    /// Somebody receives from it. Otherwise it is only looked at, and claims nothing.
+    has_receivers: bool,
 }
 
 #[derive(Debug)]
@@ -94,7 +96,7 @@ impl Ledger {
     /// Replaces what a queue's sessions declare.
     pub(crate) fn declare(&mut self, queue: QueueId, name: &QueueName, all: Vec<ActiveThrottle>) {
         let ids: Vec<_> = all.iter().map(|of| self.id(&of.throttle.name)).collect();
-        let Subscriber { throttles: old, mut news } =
+        let Subscriber { throttles: old, mut news, has_receivers } =
             self.queues.remove(&queue).unwrap_or_default();
         for id in &old {
             self.accounts.entry(*id).or_default().members.remove(&queue);
@@ -105,7 +107,7 @@ impl Ledger {
         }
         if !ids.is_empty() {
             news.changed |= ids != old;
-            self.queues.insert(queue, Subscriber { throttles: ids.clone(), news });
+            self.queues.insert(queue, Subscriber { throttles: ids.clone(), news, has_receivers });
         }
         for id in old.into_iter().chain(ids) {
             if self.accounts.get_mut(&id).is_some_and(Account::merge_members) {
@@ -130,8 +132,10 @@ impl Ledger {
         });
     }
 
-    pub(crate) fn news(&mut self, queue: QueueId) -> News {
-        self.queues.get_mut(&queue).map(|of| std::mem::take(&mut of.news)).unwrap_or_default()
+    pub(crate) fn news(&mut self, queue: QueueId, has_receivers: bool) -> News {
+        let Some(subscriber) = self.queues.get_mut(&queue) else { return News::default() };
+        subscriber.has_receivers = has_receivers;
+        std::mem::take(&mut subscriber.news)
     }
 
     /// Only that part of the news.
@@ -160,9 +164,10 @@ impl Ledger {
         mut buckets: impl Iterator<Item = BucketId>,
         now: u64,
     ) -> Option<Refusal> {
+        let wants = self.queues.get(&queue).is_some_and(|of| of.has_receivers);
         buckets.find_map(|bucket| {
             let until =
-                self.accounts.get_mut(&bucket.throttle)?.refuses(bucket.hash, queue, now)?;
+                self.accounts.get_mut(&bucket.throttle)?.refuses(bucket.hash, queue, wants, now)?;
             Some(Refusal { bucket, until })
         })
     }

@@ -16,7 +16,7 @@ mod window;
 
 pub(crate) use grantor::{Grantor, Tokens};
 pub(crate) use history::History;
-pub(crate) use ledger::Refusal;
+pub(crate) use ledger::{News, Refusal};
 pub(crate) use merge::merge;
 pub(crate) use rules::{Buckets, Label, Rules, bucket_id, check_order, key_of};
 

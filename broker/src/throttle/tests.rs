@@ -1,1 +1,127 @@
+//! The ledger against lists of all handoffs.
 
+use super::ledger::Ledger;
+use super::*;
+use crate::api::{Limit, Missing, QueueId, Throttle};
+use crate::event::BucketId;
+use crate::name::QueueName;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use std::collections::VecDeque;
+use std::iter::once;
+
+const QUEUE: QueueId = QueueId(1);
+const SECOND: u64 = 1_000_000;
+
+fn ledger(limits: &[(u32, u64)], bytes: usize) -> Ledger {
+    let limits = limits.iter().map(|&(count, per_ms)| Limit { count, per_ms }).collect();
+    let throttle = Throttle {
+        name: "t".into(),
+        key: Vec::new(),
+        when_key_missing: Missing::default(),
+        limits,
+    };
+    let mut ledger = Ledger::new([0; 16], bytes);
+    ledger.declare(QUEUE, &QueueName::new("q").unwrap(), merge(once(&throttle)));
+    ledger
+}
+
+fn bucket(key: usize) -> BucketId {
+    bucket_id(&[0; 16], "t", &[&key.to_string()])
+}
+
+/// Hands one delivery over, or says when to ask again.
+fn deliver(ledger: &mut Ledger, key: usize, now: u64) -> Result<(), u64> {
+    let tokens = ledger.request(QUEUE, once(bucket(key)), now).map_err(|refusal| refusal.until)?;
+    ledger.spend(tokens[0], now);
+    Ok(())
+}
+
+proptest! {
+    #[test]
+    fn t1_t17_no_closed_window_has_more_than_its_count(
+        limits in vec((prop_oneof![1..9u32, 500..800u32], prop_oneof![1..9u64, Just(2_678_400_000)]), 1..3),
+        bytes in prop_oneof![Just(0), Just(200), Just(usize::MAX)],
+        steps in vec((0..8, 0..3usize, 1..900usize), 1..80),
+    ) {
+        let (mut ledger, window) = (ledger(&limits, bytes), limits[0].1 * 1_000);
+        let (mut now, mut pending, mut handed) = (0, VecDeque::new(), [const { Vec::new() }; 3]);
+        for (step, key, count) in steps {
+            match step {
+                0 => now += window - 1 + key as u64,
+                1 => now += window * count as u64 / 900,
+                2 | 3 => {
+                    let granted = (0..count).map_while(|_| ledger.request(QUEUE, once(bucket(key)), now).ok());
+                    pending.extend(granted.map(|tokens| (key, tokens[0])));
+                }
+                4 | 5 => for (key, token) in pending.drain(..count.min(pending.len())) {
+                    now += u64::from(step == 5);
+                    ledger.spend(token, now);
+                    handed[key].push(now);
+                },
+                6 => pending.pop_back().into_iter().for_each(|(_, token)| ledger.give_back(token)),
+                _ => drop(ledger.tidy(now)),
+            }
+        }
+        for (count, per_ms) in limits {
+            for run in handed.iter().flat_map(|times| times.windows(count as usize + 1)) {
+                prop_assert!(run[count as usize] - run[0] > per_ms * 1_000);
+            }
+        }
+    }
+}
+
+#[test]
+fn t2_a_large_limit_has_room_again_at_most_a_128th_late_and_takes_little_memory() {
+    let (mut ledger, mut now, mut handed) = (ledger(&[(20_000, 1_000)], usize::MAX), 0, Vec::new());
+    while handed.len() < 70_000 {
+        match deliver(&mut ledger, 0, now) {
+            Ok(()) => {
+                handed.push(now);
+                now += 30;
+            }
+            Err(until) => {
+                let exact = handed[handed.len() - 20_000] + SECOND + 1;
+                assert!((exact..=exact + SECOND / 128).contains(&until), "{until} for {exact}");
+                now = until;
+            }
+        }
+    }
+    assert!(ledger.tidy(now).unwrap() < 20_000);
+}
+
+#[test]
+fn t2_a_long_limit_caps_the_total_and_a_short_one_each_burst() {
+    let mut ledger = ledger(&[(60, 60_000), (20, 1_000)], usize::MAX);
+    for (second, count) in (0..).zip([10, 20, 10, 5, 5, 1, 1, 1, 1, 1, 5]) {
+        let now = second * (SECOND + 1);
+        (0..count).for_each(|_| deliver(&mut ledger, 0, now).unwrap());
+        assert!(count < 20 || deliver(&mut ledger, 0, now).is_err());
+    }
+    assert_eq!(deliver(&mut ledger, 0, 12 * SECOND), Err(60 * SECOND + 1));
+    assert_eq!(deliver(&mut ledger, 0, 60 * SECOND + 1), Ok(()));
+}
+
+#[test]
+fn case_g2_no_window_lets_twice_its_count_through() {
+    for (count, per_ms, every_ms) in [(3, 1_000, 100), (17, 30_000, 250)] {
+        let mut ledger = ledger(&[(count, per_ms)], usize::MAX);
+        let tries = (950..950 + 10 * per_ms).step_by(every_ms);
+        let handed: Vec<_> =
+            tries.filter(|ms| deliver(&mut ledger, 0, ms * 1_000).is_ok()).collect();
+        let count = count as usize;
+        assert!(handed.len() >= 9 * count);
+        assert!(handed.windows(count + 1).all(|run| run[count] - run[0] > per_ms));
+    }
+}
+
+#[test]
+fn t7_t17_case_g8_keys_that_are_used_once_stay_in_the_budget_and_are_forgotten() {
+    let mut ledger = ledger(&[(1, 1_000)], 1 << 20);
+    let served: Vec<_> = (0..100_000).filter(|key| deliver(&mut ledger, *key, 0).is_ok()).collect();
+    assert!(served.len() > 5_000 && ledger.names()["t"].is_some());
+    assert!(ledger.tidy(SECOND).unwrap() < (1 << 20) + (64 << 10));
+    assert!(served.iter().all(|key| deliver(&mut ledger, *key, SECOND).is_err()));
+    assert_eq!((ledger.tidy(SECOND + 1), ledger.names()["t"]), (Some(0), None));
+    assert_eq!(deliver(&mut ledger, 99_999, SECOND + 1), Ok(()));
+}

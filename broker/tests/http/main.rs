@@ -27,6 +27,7 @@ mod probes;
 mod rights;
 mod routes;
 mod stream;
+mod throttles;
 mod time;
 mod trouble;
 mod vanish;

@@ -5,12 +5,14 @@ use crate::routes::{body, operations};
 use serde_json::json;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-const ALLOWED: [(&str, &str); 10] = [
+const ALLOWED: [(&str, &str); 12] = [
     ("anybody", "Index Health Ready"),
     ("wpcd", "OpenApi Queues Show Explain Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit"),
     ("w!", "Node Limits"),
-    ("wcd", "Dead"),
+    ("wcd", "Dead Throttles Throttle Bucket"),
+    ("c", "DeclareThrottles"),
+    ("cd", "Hold"),
     ("p", "Publish PublishToQueues"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
@@ -35,14 +37,17 @@ async fn every_route_with_every_right_and_prefix() {
         let row =
             ALLOWED.iter().find(|(_, ids)| ids.split(' ').any(|id| operation["operationId"] == id));
         let (who, _) = *row.unwrap_or_else(|| panic!("{method} {pattern} has no row"));
-        let path =
-            pattern.replace("{queue}", "a.jobs").replace("{id}", "1").replace("{token_id}", "1");
+        let path = pattern
+            .replace("{queue}", "a.jobs")
+            .replace("{id}", "1")
+            .replace("{token_id}", "1")
+            .replace("{throttle}", "a.t");
         for (right, prefix, token) in &holders {
             let expected = match (*right, *prefix) {
                 _ if who == "anybody" => None,
                 ("admin", _) => None,
                 ("nobody", _) => Some(401),
-                (_, "b.") if pattern.contains("{queue}") => Some(403),
+                (_, "b.") if path.contains("/a.") => Some(403),
                 (_, "a." | "b.") if who.contains('!') => Some(403),
                 _ => (!who.contains(&right[..1])).then_some(403),
             };

@@ -11,6 +11,8 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "end" => r#"{"stream":"x"}"#,
         "ack" | "nack" | "reject" => r#"{"receipts":["x"]}"#,
         "extend" => r#"{"receipts":["x"],"lease_ms":1000}"#,
+        "throttles" => r#"{"throttles":[{"name":"a.t","limits":[{"count":99,"per_ms":1}]}]}"#,
+        "hold" => r#"{"for_ms":0}"#,
         "redrive" => r#"{"all":true}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,
         "limits" if method == "PATCH" => r#"{"slow":{"max_delay":"40ms"}}"#,
@@ -45,7 +47,7 @@ async fn every_route_answers_as_it_is_documented() {
             if path.contains("/tokens") && method != "GET" {
                 continue;
             }
-            let mut path = path.replace("{queue}", queue);
+            let mut path = path.replace("{queue}", queue).replace("{throttle}", "a.t");
             if path.contains("{id}") {
                 let id = served.publish(queue, "one").await.json()["id"].clone();
                 path = path.replace("{id}", id.as_str().unwrap());
@@ -83,7 +85,11 @@ async fn case_j4_no_other_spelling_and_no_other_method_reaches_a_route() {
     let operations = operations(&served).await;
     let mut conn = served.connect().await;
     for (method, path, _) in &operations {
-        let path = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
+        let path = path
+            .replace("{queue}", "jobs")
+            .replace("{id}", "1")
+            .replace("{token_id}", "1")
+            .replace("{throttle}", "a.t");
         let variants = [
             format!("{path}/"),
             format!("{path}//"),
@@ -110,7 +116,11 @@ async fn case_j4_no_other_spelling_and_no_other_method_reaches_a_route() {
         let has = |wanted: &str| {
             operations.iter().any(|(method, other, _)| (method.as_str(), other) == (wanted, path))
         };
-        let at = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
+        let at = path
+            .replace("{queue}", "jobs")
+            .replace("{id}", "1")
+            .replace("{token_id}", "1")
+            .replace("{throttle}", "a.t");
         for method in ["GET", "PUT", "POST", "PATCH", "DELETE", "OPTIONS", "TRACE", "X-NEW"] {
             let probed = method == "OPTIONS" && matches!(at.as_str(), "/" | "/healthz" | "/readyz");
             if has(method) || probed {
@@ -254,7 +264,11 @@ async fn no_route_passes_over_a_field_that_it_does_not_know() {
     served.declare("jobs").await;
     served.publish("jobs", "one").await;
     for (method, path, _) in operations(&served).await {
-        let path = path.replace("{queue}", "jobs").replace("{id}", "1").replace("{token_id}", "1");
+        let path = path
+            .replace("{queue}", "jobs")
+            .replace("{id}", "1")
+            .replace("{token_id}", "1")
+            .replace("{throttle}", "a.t");
         // A publish takes any bytes, and health checks look at nothing.
         if path.ends_with("/messages") && method == "POST"
             || matches!(path.as_str(), "/" | "/healthz" | "/readyz")

@@ -29,4 +29,5 @@ mod relocation;
 mod replay;
 mod sharing;
 mod snapshot;
+mod throttle;
 mod transfer;

@@ -13,6 +13,7 @@ mod common;
 mod delays;
 mod leases;
 mod retries;
+mod throttles;
 mod ttl;
 
 use common::options;

@@ -61,21 +61,29 @@ pub(super) async fn room<B: Backend>(front: &Front<B>, bytes: usize) -> Result<H
     }
 }
 
-/// What a receive asks for, and what it declares. The broker checks the bounds of the first.
+/// The broker checks the bounds.
+impl TryFrom<ReceiveRequest> for Receive {
+    type Error = Problem;
+
+    fn try_from(ask: ReceiveRequest) -> Result<Self, Problem> {
+        let consumer = ask.consumer.as_deref().map(ConsumerName::new).transpose();
+        let consumer = consumer.map_err(Fault::Name)?;
+        let (max, wait) = (ask.max.unwrap_or(1), Duration::from_millis(ask.wait_ms));
+        let lease = ask.lease_ms.map(Duration::from_millis);
+        Ok(Self { max, wait, lease, consumer, concurrency: ask.concurrency })
+    }
+}
+
+/// What a receive asks for, and what it declares.
 pub(super) fn asked<B: Backend>(
     call: &Call<'_, B>,
-    ask: ReceiveRequest,
+    mut request: ReceiveRequest,
 ) -> Result<(Receive, Option<Arc<Declaration>>), Problem> {
-    let consumer = ask.consumer.as_deref().map(ConsumerName::new).transpose();
-    let consumer = consumer.map_err(Fault::Name)?;
+    let (session, throttles) = (request.session.take(), request.throttles.take());
+    let ask = Receive::try_from(request)?;
     let declared =
-        ask.throttles.map(|set| call.declaration(ask.session.as_deref(), consumer.as_ref(), set));
-    let (max, wait) = (ask.max.unwrap_or(1), Duration::from_millis(ask.wait_ms));
-    let lease = ask.lease_ms.map(Duration::from_millis);
-    Ok((
-        Receive { max, wait, lease, consumer, concurrency: ask.concurrency },
-        declared.transpose()?.map(Arc::new),
-    ))
+        throttles.map(|set| call.declaration(session.as_deref(), ask.consumer.as_ref(), set));
+    Ok((ask, declared.transpose()?.map(Arc::new)))
 }
 
 pub(super) async fn receive<B: Backend>(mut call: Call<'_, B>) -> Given {

@@ -22,7 +22,7 @@ use crate::api::{
 use crate::event::{Event, ThrottleEvent};
 use crate::schedule::{Pick, Schedule};
 use crate::state::{Queue, QueueMut};
-use crate::throttle::Rules;
+use crate::throttle::{News, Rules};
 use cache::Cache;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -177,7 +177,13 @@ impl Owner {
             self.end_pacing(queue);
             return false;
         }
-        let news = has_sets.then(|| self.shared.grantor.ledger().news(queue)).unwrap_or_default();
+        let has_receivers =
+            self.queues.get(&queue).is_some_and(|of| of.receivers.are_active(self.time.elapsed()));
+        let news = if has_sets {
+            self.shared.grantor.ledger().news(queue, has_receivers)
+        } else {
+            News::default()
+        };
         if news.changed || !is_paced {
             self.load_rules(queue);
         }

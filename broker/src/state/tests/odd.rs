@@ -3,7 +3,7 @@
 use super::bench::{Bench, LOW, QUEUE, SIZE, audit, id, seq_at};
 use crate::api::{QueueId, Seq, Turn};
 use crate::event::tests::events;
-use crate::event::{DeliveryId, End, Event, Place};
+use crate::event::{DeliveryId, End, Event, Place, ThrottleEvent};
 use crate::state::{Frame, Shard};
 use plimsoll::Offset;
 use proptest::collection::vec;
@@ -104,10 +104,12 @@ fn near_events() -> impl Strategy<Value = Event> {
             }
             Event::Moving { queue, items, .. }
             | Event::Moved { queue, items }
+            | Event::Throttle { queue, change: ThrottleEvent::Excused(items) }
             | Event::Redriven { queue, items } => {
                 *queue = QUEUE;
                 *items = ids;
             }
+            Event::Throttle { queue, .. } => *queue = QUEUE,
             Event::Paused { .. } => {}
         }
         event
