@@ -462,6 +462,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         });
         owners.push(handle);
     }
+    grantor.begin_evicting();
     let transfers = Transfers::start(Arc::clone(&registry), time.clone());
     Ok(Inner {
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),

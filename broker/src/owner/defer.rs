@@ -67,13 +67,19 @@ impl Owner {
 
     /// Takes what still waits out of its band's range. The next look copies it.
     pub(super) fn deferred(&mut self, queue: QueueId, waiting: ToDefer) {
+        // With entries the others would pass the message that could not be read.
+        let has_hole =
+            waiting.error.is_some() && self.queues.get(&queue).is_some_and(Runtime::is_ordered);
         self.side.read(waiting.error);
         let Some(state) = self.state.queue(queue).filter(|_| self.mode == Mode::Running) else {
             return;
         };
         let waits = |(item, _): &(DeliveredItem, u32)| !state.was_taken(item.id.place);
         let items: Vec<_> = waiting.found.into_iter().filter(waits).collect();
-        if items.is_empty() {
+        if items.is_empty()
+            || has_hole
+            || state.would_skip(items.iter().map(|(item, _)| item.id.place))
+        {
             return;
         }
         let next_seq = self.next_seq.get(&queue).copied().unwrap_or(Seq(1));

@@ -110,7 +110,7 @@ impl Owner {
         // A crash must not forget a delivery that counts in a bucket, or that holds back its ordering key.
         let fast = runtime.meta.settings.delivery == Delivery::Fast
             && tokens.buckets().next().is_none()
-            && runtime.meta.settings.ordering_key.is_empty();
+            && !runtime.is_ordered();
         let lease =
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);

@@ -130,7 +130,11 @@ impl Owner {
         let Some(Promoted { read, keys }) = read.filter(|_| self.mode == Mode::Running) else {
             return;
         };
-        let ReadDone { found, lost, mut error, .. } = read;
+        let ReadDone { mut found, lost, mut error, .. } = read;
+        if error.is_some() && runtime.is_ordered() {
+            // With entries they would pass the message that could not be read.
+            found.clear();
+        }
         for keys in keys {
             let Some(state) = self.state.queue(queue) else { return };
             let Some(lane) = runtime.lanes.get_mut(&keys.band) else { continue };

@@ -244,6 +244,10 @@ impl Runtime {
         self.meta.settings.overflow == Overflow::DropOldest
     }
 
+    pub(super) const fn is_ordered(&self) -> bool {
+        !self.meta.settings.ordering_key.is_empty()
+    }
+
     /// A scheduler chooses its deliveries.
     pub(super) fn is_scheduled(&self) -> bool {
         self.pacing.as_deref().is_some_and(Pacing::is_scheduling)

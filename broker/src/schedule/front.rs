@@ -1,7 +1,7 @@
 //! How far each band was looked through, and what is to be read next.
 
 use super::Schedule;
-use super::index::Candidate;
+use super::index::{BandCount, Candidate};
 use super::lines::{Stage, Tier};
 use super::sweep::Sweep;
 use crate::api::{Band, Turn};
@@ -26,9 +26,9 @@ const PASS_REST_US: u64 = 20_000;
 pub(super) struct Front {
     /// Nothing is in the index from here on.
     next: Offset,
-    /// The size of the last look, and how many messages were picked since.
+    /// The size of the last look, and how many of the band's messages waited before it.
     records: usize,
-    pub(super) picked: usize,
+    waited: u64,
     pub(super) sweep: Option<Sweep>,
     rests_until: u64,
 }
@@ -106,18 +106,20 @@ impl Schedule {
         let mut looks = Vec::new();
         for (band, from, end) in self.unseen(state).collect::<Vec<_>>() {
             let grows = self.has_room(band) && self.wants_more(band);
-            let sweeps = self.index.band(band).hopeful == 0;
+            let BandCount { all, hopeful } = self.index.band(band);
             let front = self.fronts.entry(band).or_default();
             if grows {
-                front.records = match std::mem::take(&mut front.picked) {
-                    _ if band.turn() == Turn::Key && end.0 - from.0 > LOOK_MIN as u64 => LOOK_MAX,
-                    picked if picked == 0 && sweeps => {
-                        (front.records * 4).clamp(LOOK_MIN, LOOK_MAX)
-                    }
-                    _ => LOOK_MIN,
+                let parked = (all - hopeful)
+                    .saturating_sub(std::mem::replace(&mut front.waited, all - hopeful));
+                front.records = if band.turn() == Turn::Key && end.0 - from.0 > LOOK_MIN as u64 {
+                    LOOK_MAX
+                } else if parked > front.records as u64 / 2 {
+                    (front.records * 4).clamp(LOOK_MIN, LOOK_MAX)
+                } else {
+                    LOOK_MIN
                 };
                 looks.push(Look { band, from, records: front.records, is_sweep: false });
-            } else if sweeps
+            } else if hopeful == 0
                 && now >= front.rests_until
                 && front.sweep.as_ref().is_none_or(|of| of.found.is_empty())
             {

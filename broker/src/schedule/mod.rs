@@ -250,9 +250,7 @@ impl Schedule {
                 || self.grantor.request(self.queue, self.rules.draws(&label.buckets), now);
             // Another shard may have been quicker.
             let Ok(tokens) = candidate.knows_buckets().then(request).transpose() else { continue };
-            let front = self.fronts.entry(place.band).or_default();
-            front.picked += 1;
-            match &mut front.sweep {
+            match self.fronts.get_mut(&place.band).and_then(|front| front.sweep.as_mut()) {
                 Some(sweep) if indexed.is_none() => drop(sweep.found.pop_front()),
                 _ => self.index.pop(true),
             }

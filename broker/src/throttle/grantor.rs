@@ -26,7 +26,7 @@ impl Grantor {
     pub(crate) fn new(secret: [u8; 16], bytes_max: usize, time: Time) -> Arc<Self> {
         let boot = if time.boot() == boot::UNKNOWN { time.wall_ms() } else { time.boot() };
         let ledger = Mutex::new(Ledger::new(secret, bytes_max));
-        Arc::new(Self { ledger, time, boot, is_used: false.into(), tidy_at: 0.into() })
+        Arc::new(Self { ledger, time, boot, is_used: false.into(), tidy_at: u64::MAX.into() })
     }
 
     /// [`Tokens`] must not be dropped while this is held.
@@ -64,6 +64,11 @@ impl Grantor {
     /// Counts what a shard has delivered and held before the start.
     pub(crate) fn restore(&self, history: &History) {
         self.ledger().restore(history, self.boot, self.time.boot_us(), &self.time.stamp());
+    }
+
+    /// All shards are restored. Until now nothing could be evicted: the next one might have declared a longer window.
+    pub(crate) fn begin_evicting(&self) {
+        self.tidy_at.store(0, Ordering::Relaxed);
     }
 
     /// Evicts empty buckets, if that is due.

@@ -9,6 +9,8 @@ use crate::name::QueueName;
 use std::collections::BTreeMap;
 
 const NAMES_MAX: usize = 1_000;
+/// The same with those that nobody declares any more, and whose buckets still count.
+const ACCOUNTS_MAX: usize = 10 * NAMES_MAX;
 const HOLDS_MAX: usize = 100_000;
 /// Of more freed buckets a queue hears only that anything may have changed.
 const FREED_MAX: usize = 1_024;
@@ -83,6 +85,12 @@ impl Ledger {
             let same = here.iter().find(|of| of.throttle.name == asked.name);
             others.extend(same.map(|of| (name.as_str(), &of.throttle)));
             merge::check(asked, &others)?;
+            if self.accounts.len() >= ACCOUNTS_MAX
+                && !self.accounts.contains_key(&self.id(&asked.name))
+            {
+                let why = format!("{ACCOUNTS_MAX} throttles have deliveries in their windows");
+                return Err(Fault::ThrottlesFull(why.into()));
+            }
             names += usize::from(account.is_none());
             if account.is_none() && names > NAMES_MAX {
                 return Err(Fault::ThrottlesFull(

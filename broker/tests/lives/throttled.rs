@@ -2,9 +2,9 @@
 
 use super::{Chance, options};
 use crate::common::{ask, name, text};
-use crate::scene::{WINDOW, each, of, overall, receipts, set};
+use crate::scene::{StillClock, WINDOW, each, of, overall, receipts, set};
 use futures_util::StreamExt;
-use plimsoll::clock::{Clock, ManualClock};
+use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, Seeded, What};
 use plimsoll_broker::api::{Delivery, HoldScope, QueueSettings, Receive, Verb};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
@@ -28,7 +28,7 @@ struct Handoff {
 async fn consume(
     broker: &Broker,
     queue: &'static str,
-    clock: &ManualClock,
+    clock: &StillClock,
     handed: &RefCell<Vec<Handoff>>,
     mut chance: Chance,
 ) {
@@ -76,11 +76,11 @@ async fn fill(broker: &Broker, chance: &mut Chance) {
 /// Crashes five times, and then lets the queues drain.
 async fn live(seed: u64) -> Vec<Handoff> {
     let (mut chance, fs) = (Chance(seed), crate::common::disk(seed));
-    let (clock, handed) = (Arc::new(ManualClock::new(1_700_000_000_000)), RefCell::default());
+    let (clock, handed) = (Arc::new(StillClock::new(1_700_000_000_000)), RefCell::default());
     for life in 0..6 {
         let process = fs.process();
         let clocked = BrokerOptions {
-            clock: Some(Arc::<ManualClock>::clone(&clock)),
+            clock: Some(Arc::<StillClock>::clone(&clock)),
             snapshot_bytes: 300,
             ..options(&process)
         };

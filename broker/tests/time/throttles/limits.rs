@@ -1,8 +1,7 @@
 //! What counts in which bucket, and for how long.
 
-use super::scene::{DAY, Scene, TICK, WINDOW, each, overall, set};
+use super::scene::{DAY, Scene, StillClock, TICK, WINDOW, each, overall, set};
 use crate::common::{ask, receive};
-use plimsoll::clock::ManualClock;
 use plimsoll_broker::api::{Missing, QueueThrottles, Throttle, Verb};
 use plimsoll_broker::event::Event;
 use serde_json::json;
@@ -108,7 +107,7 @@ async fn t9_case_g4_refusals_and_restarts_delay_by_a_window_at_most() {
         // The start knows the handoffs to within two seconds.
         assert_eq!([scene.after(WINDOW / 5).await, scene.after(WINDOW / 5).await], ["", "3 4"]);
         // A reboot, and the wall clock is far ahead.
-        scene.clock = Arc::new(ManualClock::new(1_800_000_000_000));
+        scene.clock = Arc::new(StillClock::new(1_800_000_000_000));
         scene.crash().await;
         assert_eq!([scene.after(WINDOW).await, scene.after(TICK).await], ["", "5 6"]);
     }
@@ -147,4 +146,18 @@ async fn t19_a_queue_without_throttles_has_no_index_and_writes_nothing_new() {
     assert!(
         events.len() >= 3 && !events.iter().any(|event| matches!(event, Event::Throttle { .. }))
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t9_t11_a_start_keeps_the_counts_that_only_another_queues_limit_needs() {
+    let mut scene = Scene::new(&[overall(2)], "1 2 3").await;
+    let mut hourly = overall(2);
+    hourly.limits[0].per_ms = 3_600_000;
+    scene.beside("other", json!({})).await.declare(&[hourly]).await;
+    assert_eq!(
+        [scene.all().await, scene.after(WINDOW).await, scene.after(2 * WINDOW).await],
+        ["1 2", "", ""]
+    );
+    scene.crash().await;
+    assert_eq!(scene.after(WINDOW).await, "");
 }

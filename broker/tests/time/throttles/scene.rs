@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use crate::common::{self, ask, name, text};
-use plimsoll::clock::ManualClock;
+use plimsoll::clock::{Clock, ManualClock};
 use plimsoll::fs::sim::{NothingPersisted, SimFileSystem};
 use plimsoll::{Log, LogName, Node};
 use plimsoll_broker::api::{
@@ -53,11 +53,39 @@ pub(crate) fn receipts(got: &[Delivered]) -> Vec<String> {
     got.iter().map(|one| one.receipt.clone()).collect()
 }
 
+/// A manual clock that the engine's own sleeps do not move: windows are tested to the microsecond.
+#[derive(Debug)]
+pub(crate) struct StillClock(ManualClock);
+
+impl StillClock {
+    pub(crate) fn new(wall_ms: u64) -> Self {
+        Self(ManualClock::new(wall_ms))
+    }
+
+    pub(crate) fn advance(&self, by: Duration) {
+        self.0.advance(by);
+    }
+}
+
+impl Clock for StillClock {
+    fn elapsed(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn unix_millis(&self) -> u64 {
+        self.0.unix_millis()
+    }
+
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Scene {
     pub(crate) broker: Broker,
     pub(crate) queue: QueueName,
-    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) clock: Arc<StillClock>,
     pub(crate) fs: SimFileSystem,
     options: BrokerOptions,
 }
@@ -71,12 +99,13 @@ impl Scene {
     }
 
     pub(crate) async fn with(settings: Value, change: impl FnOnce(&mut BrokerOptions)) -> Self {
-        let (fs, clock) =
-            (common::disk(1).process(), Arc::new(ManualClock::new(1_700_000_000_000)));
+        let (fs, clock) = (common::disk(1).process(), Arc::new(StillClock::new(1_700_000_000_000)));
         let mut options = common::on_disk(&fs);
         options.node.committers = 2;
         options.node.limits.pool.kept_back = plimsoll::Size(256 << 10);
-        options.clock = Some(Arc::<ManualClock>::clone(&clock));
+        options.clock = Some(Arc::<StillClock>::clone(&clock));
+        // After a leap the samples are old, and a publish would wait for a clock that stands.
+        options.node.limits.slow.max_delay = Duration::ZERO;
         change(&mut options);
         let broker = Broker::start(options.clone()).await.unwrap();
         Self { broker, queue: name("jobs"), clock, fs, options }.beside("jobs", settings).await
@@ -98,7 +127,7 @@ impl Scene {
         left.power_cut(&mut NothingPersisted);
         self.fs = left.process();
         self.options.fs = Some(Arc::new(self.fs.clone()));
-        self.options.clock = Some(Arc::<ManualClock>::clone(&self.clock));
+        self.options.clock = Some(Arc::<StillClock>::clone(&self.clock));
         self.broker = Broker::start(self.options.clone()).await.unwrap();
     }
 
@@ -178,6 +207,7 @@ impl Scene {
 
     /// Lets time pass. An owner looks at its clock after each command.
     pub(crate) async fn pass(&self, time: Duration) {
+        self.view().await;
         // This waits for all events. A leap would end the permit of one, and its retry needs a running clock.
         self.broker.settle(&self.queue, Verb::Ack, vec![String::new()]).await.unwrap();
         self.clock.advance(time);
