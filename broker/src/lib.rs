@@ -26,8 +26,10 @@ pub mod message;
 pub mod name;
 mod owner;
 pub mod receipt;
+mod schedule;
 pub mod script;
 pub mod state;
+mod throttle;
 pub mod tls;
 mod wire;
 #[doc(hidden)]

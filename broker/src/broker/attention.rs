@@ -40,6 +40,7 @@ impl Broker {
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
         storage
             .chain(full)
+            .chain(self.overflowing_throttles())
             .chain(letters)
             .chain(trimmed)
             .chain(scripts.into_iter().map(of_script))

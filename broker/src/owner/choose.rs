@@ -46,6 +46,8 @@ impl Choice {
         self.full = !self.chosen.is_empty() && self.bytes + one.loaded.bytes() > RECEIVE_BYTES_MAX;
         if !self.full {
             self.bytes += one.loaded.bytes();
+            // Most often there is one, and room for four is too large for the allocator's cache.
+            self.chosen.reserve_exact(usize::from(self.chosen.is_empty()));
             self.chosen.push(one);
         }
         !self.full
@@ -130,6 +132,9 @@ impl Owner {
         let counts = state.counts();
         if counts.ready == 0 {
             return Err(if counts.delayed > 0 { NoMessages::Delayed } else { NoMessages::Empty });
+        }
+        if state.held_ms(|| self.time.stamp()) > 0 {
+            return Err(NoMessages::Throttled);
         }
         if state.is_held_up() {
             return Err(NoMessages::DelayedCap);
