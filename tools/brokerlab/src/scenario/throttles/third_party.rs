@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 const WORKERS: usize = 50;
 /// The API accepts so many calls in any window.
-const LIMIT: usize = 100;
+const LIMIT: u32 = 100;
 
 /// Lets 50 workers call a mock API that allows 100 calls in a sliding window, without a throttle and with one
 #[derive(Clone, Debug, clap::Args)]
@@ -25,11 +25,14 @@ pub struct Args {
     /// Milliseconds of the API's window
     #[arg(long, default_value_t = 1_000)]
     pub window: u64,
+    /// Let the API count with a token bucket, which tolerates more bursts
+    #[arg(long)]
+    pub token_bucket: bool,
     /// The count that the workers declare
-    #[arg(long, default_value_t = 90)]
+    #[arg(long, default_value_t = 9)]
     pub count: u64,
     /// The window that they declare, in milliseconds
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, default_value_t = 100)]
     pub per_ms: u64,
     /// How many calls they make at least
     #[arg(long, default_value_t = 5_400)]
@@ -40,26 +43,36 @@ impl Args {
     /// A short run. It stays within one window, so a busy machine cannot fail it.
     #[must_use]
     pub fn short() -> Self {
-        Self { window: 3_600_000, count: 90, per_ms: 3_600_000, calls: 90 }
+        Self { window: 3_600_000, token_bucket: false, count: 90, per_ms: 3_600_000, calls: 90 }
     }
 }
 
 #[derive(Default)]
 struct Api {
+    window: Duration,
+    has_token_bucket: bool,
+    /// When that bucket is full again.
+    refilled: Option<Instant>,
     accepted: VecDeque<Instant>,
     calls: u64,
     refused: u64,
 }
 
 impl Api {
-    fn status(&mut self, now: Instant, window: Duration) -> u16 {
+    fn status(&mut self, now: Instant) -> u16 {
         self.calls += 1;
-        self.accepted.retain(|at| now - *at < window);
-        if self.accepted.len() >= LIMIT {
+        self.accepted.retain(|at| now - *at < self.window);
+        let refilled = self.refilled.unwrap_or(now).max(now) + self.window / LIMIT;
+        let is_over = match self.has_token_bucket {
+            true => refilled > now + self.window,
+            false => self.accepted.len() >= LIMIT as usize,
+        };
+        if is_over {
             self.refused += 1;
             return 429;
         }
         self.accepted.push_back(now);
+        self.refilled = Some(refilled);
         200
     }
 }
@@ -86,17 +99,18 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
 }
 
 async fn call(args: &Args, server: &Server, name: &str, set: &[Value]) -> anyhow::Result<Api> {
-    let (listener, api) = (TcpListener::bind("127.0.0.1:0").await?, Arc::<Mutex<Api>>::default());
+    let window = Duration::from_millis(args.window);
+    let api = Api { window, has_token_bucket: args.token_bucket, ..Api::default() };
+    let (listener, api) = (TcpListener::bind("127.0.0.1:0").await?, Arc::new(Mutex::new(api)));
     let (mut workers, mut connections) = (JoinSet::new(), JoinSet::new());
     for worker in 0..WORKERS {
         let ask = json!({ "wait_ms": 200, "session": worker.to_string(), "throttles": set });
         let conn = Conn::new(listener.local_addr()?, Wire::H1);
         workers.spawn(work(Queue::new(server, name), ask, conn, Arc::clone(&api), args.calls));
     }
-    let window = Duration::from_millis(args.window);
     while !workers.is_empty() {
         tokio::select! {
-            accepted = listener.accept() => drop(connections.spawn(serve(accepted?.0, Arc::clone(&api), window))),
+            accepted = listener.accept() => drop(connections.spawn(serve(accepted?.0, Arc::clone(&api)))),
             ended = workers.join_next() => ended.context("no worker")???,
         }
     }
@@ -124,16 +138,12 @@ async fn work(
 }
 
 /// Requests have no body, so an empty line ends each.
-async fn serve(
-    mut stream: TcpStream,
-    api: Arc<Mutex<Api>>,
-    window: Duration,
-) -> anyhow::Result<()> {
+async fn serve(mut stream: TcpStream, api: Arc<Mutex<Api>>) -> anyhow::Result<()> {
     let (requests, mut responses) = stream.split();
     let mut lines = BufReader::new(requests).lines();
     while let Some(line) = lines.next_line().await? {
         if line.is_empty() {
-            let status = api.lock().await.status(Instant::now(), window);
+            let status = api.lock().await.status(Instant::now());
             responses
                 .write_all(format!("HTTP/1.1 {status} \r\nContent-Length: 0\r\n\r\n").as_bytes())
                 .await?;

@@ -54,7 +54,7 @@ impl Args {
     /// A short run.
     #[must_use]
     pub fn short() -> Self {
-        Self { keys: 400, total: 520, window: 400, calm: 300, seed: 1 }
+        Self { keys: 160, total: 200, window: 300, calm: 100, seed: 1 }
     }
 
     fn of_key(&self) -> [(u64, u64); 2] {
