@@ -4,7 +4,8 @@ use super::{Fault, bounds};
 use crate::name::{ConsumerName, QueueName};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::Value;
 use siphasher::sip::SipHasher24;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -23,7 +24,7 @@ const LAPSE_MIN: Duration = Duration::from_secs(1);
 const LAPSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A property of a message that is part of a key.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum KeyPart {
@@ -33,6 +34,22 @@ pub enum KeyPart {
     Attribute(String),
     /// The fairness key.
     FairnessKey,
+}
+
+/// By hand, so that the error shows the three forms.
+impl<'de> Deserialize<'de> for KeyPart {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        const FORMS: &str =
+            r#"a part of a key is {"header":"NAME"}, {"attribute":"NAME"} or "fairness_key""#;
+        let value = Value::deserialize(from)?;
+        let only = value.as_object().filter(|of| of.len() == 1).and_then(|of| of.iter().next());
+        match only.and_then(|(kind, name)| Some((kind.as_str(), name.as_str()?))) {
+            Some(("header", name)) => Ok(Self::Header(name.to_owned())),
+            Some(("attribute", name)) => Ok(Self::Attribute(name.to_owned())),
+            _ if value == "fairness_key" => Ok(Self::FairnessKey),
+            _ => Err(de::Error::custom(FORMS)),
+        }
+    }
 }
 
 impl KeyPart {

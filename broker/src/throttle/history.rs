@@ -25,9 +25,13 @@ pub(crate) struct History {
     tidy_at: u64,
 }
 
-fn tokens(draws: &[Draws]) -> impl Iterator<Item = (BucketId, u64)> {
+/// Each run of tokens of one bucket: the bucket, its longest window, and how many.
+fn tokens(draws: &[Draws]) -> impl Iterator<Item = (BucketId, u64, u32)> {
     draws.iter().flat_map(|of| {
-        of.buckets.iter().map(|&hash| (BucketId { throttle: of.throttle, hash }, of.keep_us))
+        of.buckets.chunk_by(u64::eq).map(|run| {
+            let count = u32::try_from(run.len()).unwrap_or(u32::MAX);
+            (BucketId { throttle: of.throttle, hash: run[0] }, of.keep_us, count)
+        })
     })
 }
 
@@ -46,8 +50,9 @@ impl History {
                 while let Some((_, done)) =
                     self.open.pop_front_if(|(at, _)| *at < *pending_since_us)
                 {
-                    tokens(&done)
-                        .for_each(|(bucket, keep)| self.count(bucket, keep, &[(*at_us, 1)]));
+                    tokens(&done).for_each(|(bucket, keep, count)| {
+                        self.count(bucket, keep, &[(*at_us, count)])
+                    });
                 }
                 if !draws.is_empty() {
                     self.open.push_back((*at_us, draws.clone()));
@@ -90,7 +95,7 @@ impl History {
         });
         stamped.chain(self.open.iter().flat_map(move |(granted, draws)| {
             let at = if planted!("restart_counts_from_grant") { *granted } else { now };
-            tokens(draws).map(move |(id, keep)| (id, keep, vec![(at, 1)]))
+            tokens(draws).map(move |(id, keep, count)| (id, keep, vec![(at, count)]))
         }))
     }
 
