@@ -7,7 +7,7 @@
 #   MAINTAINER          "Name <address>" (the author of the last commit)
 #   SOURCE_DATE_EPOCH   the date of all files (that of the last commit)
 #
-# Needs dpkg-dev, but not root.
+# Needs cargo and dpkg-dev, but not root.
 set -euo pipefail
 if (($# != 2)); then
     echo "usage: $0 PROGRAM DIRECTORY" >&2
@@ -49,6 +49,7 @@ for page in README.md docs/*.* broker/HTTP.md limits.example.toml; do
     install -D -m 644 "$page" "$tree/usr/share/doc/plimsoll/$page"
 done
 cat packaging/debian/copyright LICENSE-MIT | put usr/share/doc/plimsoll/copyright
+packaging/crate-licences.sh | put usr/share/doc/plimsoll/crate-licences.gz
 put usr/share/doc/plimsoll/changelog.gz <CHANGELOG.md
 tee "$scratch/debian/changelog" <<END | put usr/share/doc/plimsoll/changelog.Debian.gz
 plimsoll ($version) unstable; urgency=medium

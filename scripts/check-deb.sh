@@ -12,6 +12,7 @@ trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
 
 package=$(packaging/build-deb.sh "$program" "$tree")
 dpkg-deb --extract "$package" "$tree"
+zgrep -A 9 '^==== tokio-[0-9]' "$tree/usr/share/doc/plimsoll/crate-licences.gz" | grep Copyright >/dev/null
 scripts/main-job.sh "$tree/usr/bin/plimsoll"
 
 if command -v systemd-analyze >/dev/null; then

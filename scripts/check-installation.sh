@@ -115,6 +115,7 @@ build_image() {
     buildah add --quiet "$base" "$scratch/debian.tar" /
     buildah commit --quiet --rm "$base" "$(sed -n 's/^FROM //p' "$file" | tail -n 1)"
     install -D "$program" "$scratch/build/installed/bin/plimsoll"
+    packaging/crate-licences.sh >"$scratch/build/installed/crate-licences"
     tac "$file" | sed '/^FROM /q' | tac >"$scratch/last-stage"
     buildah build --quiet --pull-never --isolation chroot --format docker --build-context "build=$scratch/build" \
         -f "$scratch/last-stage" -t plimsoll .

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Prints the licence texts of all crates in the program. Fails if a crate has none.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+export LC_ALL=C
+
+manifests=$(cargo metadata --quiet --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+    grep -o '"manifest_path":"[^"]*' | cut -d '"' -f 4)
+# Plimsoll's own crates are listed with their paths.
+crates=$(cargo tree --quiet --locked -p plimsoll-command --edges normal,no-proc-macro --prefix none |
+    awk '!/ \(\// { print $1 "-" substr($2, 2) }' | sort -u)
+for crate in $crates; do
+    directory=$(dirname "$(grep -m 1 -F "/$crate/Cargo.toml" <<<"$manifests")")
+    files=$(find "$directory" -type f -regextype posix-extended \
+        -iregex '.*/((un)?licen[cs]e|copying|copyright|notice)[^/]*' ! -name '*.rs' -printf '%P\n' | sort)
+    if [[ $directory != */"$crate" || -z $files ]]; then
+        echo "found no licence text of the crate $crate" >&2
+        exit 1
+    fi
+    while read -r file; do
+        printf '==== %s: %s\n\n%s\n\n' "$crate" "$file" "$(<"$directory/$file")"
+    done <<<"$files"
+done
