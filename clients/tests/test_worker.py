@@ -144,11 +144,15 @@ class Worker(Case):
 
     def test_the_example_of_the_readme(self):
         readme = (Path(__file__).parent.parent / LANGUAGE / "README.md").read_text()
-        example = self.program(self.file(re.search(r"```(?:python|js)\n(.*?)```", readme, re.S)[1], DRIVER.suffix))
-        self.assertEqual(example.line(), "hello\n")
-        example.process.terminate()
-        self.assertEqual(example.exit_code(), 0)
-        self.assertHas(self.broker.ask("GET", "queue/jobs")["totals"], acked=1)
+        suffix, text = re.search(r"Save this as `\w+(\.\w+)`.*?```\w+\n(.*?)```", readme, re.S).groups()
+        # As the main README has left it.
+        self.broker.ask("PUT", "queue/jobs")
+        for _ in range(2):
+            example = self.program(self.file(text, suffix))
+            self.assertEqual(example.line(), "hello\n")
+            example.process.terminate()
+            self.assertEqual(example.exit_code(), 0)
+        self.assertHas(self.broker.ask("GET", f"queue/{LANGUAGE}-jobs")["totals"], acked=2)
 
     def test_https_to_a_plain_port_ends_the_worker(self):
         worker = self.start("work", client={"url": self.broker.url.replace("http:", "https:")})
