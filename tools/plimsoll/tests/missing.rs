@@ -198,3 +198,25 @@ fn a_broker_starts_without_an_event_log_that_is_given_up() {
         run("serve --listen 127.0.0.1:0 --data {}", &data).exits(3).says(&[said]);
     }
 }
+
+#[test]
+fn a_repair_fails_if_the_broker_needs_the_lost_records() {
+    for (log, text) in [
+        ("catalogue", "first"),
+        ("catalogue", "second"),
+        ("catalogue", "receipt_key"),
+        ("directory", "directory"),
+    ] {
+        let (dir, log) = (Dir::new(), format!("broker/{log}"));
+        let data = dir.data();
+        served(&data, &["declare first", "declare second"]);
+        let file = &support::segments(&data, &log)[0];
+        let mut bytes = std::fs::read(file).unwrap();
+        let at = memchr::memmem::rfind(&bytes, text.as_bytes()).unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(file, bytes).unwrap();
+        for line in [&format!("repair {{}} {log} --yes"), "repair {} --yes", "verify {}"] {
+            run(line, &data).exits(1).says(&[&log, "from a backup"]);
+        }
+    }
+}

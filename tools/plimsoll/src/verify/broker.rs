@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::view::{self, Records, Store};
+use plimsoll::error::ReadError;
 use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{Finding, Outcome};
 use plimsoll::segment::Found;
@@ -14,6 +15,9 @@ use plimsoll_broker::state::{Frame, Replay};
 use plimsoll_broker::young::YoungReplay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+
+const LOST: &str =
+    "records are lost, and the broker needs all of this log: bring it back from a backup";
 
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
 pub(crate) fn findings(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
@@ -145,13 +149,22 @@ fn take_all(
     let head = view.head();
     let mut records = Records::new(view, head).map_err(|_| None)?;
     let mut taken = |record: &Found<'_>| take(record).map_err(|why| (record.offset, why));
-    while let Some(taken) = records.next_with(&mut taken).map_err(|_| None)? {
-        taken.map_err(|(offset, why)| {
-            let detail = format!("the broker does not start with this record: {why}");
-            Some(Finding { offset: Some(offset), ..damaged(file.clone(), detail) })
-        })?;
-    }
-    Ok(())
+    let (offset, detail) = loop {
+        match records.next_with(&mut taken) {
+            Ok(None) => return Ok(()),
+            Ok(Some(Ok(()))) => {}
+            Ok(Some(Err((offset, why)))) => {
+                break (offset, format!("the broker does not start with this record: {why}"));
+            }
+            Err(ReadError::Gone { wanted, .. }) if !name.starts_with(EVENTS) => {
+                break (wanted, LOST.to_owned());
+            }
+            // As the broker does.
+            Err(ReadError::Gone { next, .. }) => records.skip_to(next),
+            Err(_) => return Err(None),
+        }
+    };
+    Err(Some(Finding { offset: Some(offset), ..damaged(file, detail) }))
 }
 
 /// Whether a log is not there, or never had a record. One that is damaged says so itself.
