@@ -164,7 +164,7 @@ impl Certificate {
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
         let state = self.lock();
         let refused = state.refused.as_ref().map(|(since_ms, why)| {
-            ("ok", *since_ms, format!("has changed, but the old one stays in use: {why}"))
+            ("soft", *since_ms, format!("has changed, but the old one stays in use: {why}"))
         });
         let item = |(level, since_ms, what)| {
             let detail = format!("the certificate {} {what}", self.name);
@@ -193,7 +193,7 @@ fn ending(expires_ms: u64, now_ms: u64) -> Option<(&'static str, u64, String)> {
         1..=DAY_MS => "a day".to_owned(),
         left => format!("{} days", left.div_ceil(DAY_MS)),
     };
-    Some(("ok", expires_ms.saturating_sub(WARNING_MS), format!("expires within {within}")))
+    Some(("soft", expires_ms.saturating_sub(WARNING_MS), format!("expires within {within}")))
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
     fn the_end_is_told_two_weeks_before() {
         let on = |day| ending(20 * DAY_MS, day * DAY_MS);
         assert_eq!(on(5), None);
-        assert_eq!(on(6), Some(("ok", 6 * DAY_MS, "expires within 14 days".to_owned())));
+        assert_eq!(on(6), Some(("soft", 6 * DAY_MS, "expires within 14 days".to_owned())));
         assert_eq!(on(21), Some(("hard", 20 * DAY_MS, "has expired".to_owned())));
     }
 }

@@ -1,6 +1,7 @@
 //! The tokens that count now. A lookup never waits for the disk.
 
 use super::{Digest, Grant, Right, Token};
+use crate::api::AttentionItem;
 use crate::boot::Time;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,6 +60,8 @@ struct Passes {
     stored: BTreeMap<Digest, (Token, Arc<Pass>)>,
     /// The admin token of the settings.
     configured: Option<(Digest, Arc<Pass>)>,
+    /// Since when a newer one cannot be used, and why.
+    refused: Option<(u64, String)>,
 }
 
 /// See the top of the file.
@@ -121,13 +124,31 @@ impl Keyring {
 
     /// Sets the admin token of the settings, and ends the one before it.
     pub(crate) fn configure(&self, digest: Digest) {
-        let configured = &mut self.lock().configured;
+        let Passes { configured, refused, .. } = &mut *self.lock();
+        *refused = None;
         if let Some((_, old)) = configured.take_if(|(old, _)| *old != digest) {
             old.revoke();
         }
         configured
             .get_or_insert_with(|| (digest, Pass::new(Grant::new([Right::Admin]), &self.time)));
         self.require_tokens();
+    }
+
+    /// Notes why the admin token of the settings stays the old one. Returns whether that is news.
+    pub(crate) fn keep_configured(&self, why: &str) -> bool {
+        let refused = &mut self.lock().refused;
+        let is_news = refused.as_ref().is_none_or(|(_, before)| before != why);
+        if is_news {
+            *refused = Some((self.time.wall_ms(), why.to_owned()));
+        }
+        is_news
+    }
+
+    pub(crate) fn attention(&self) -> Option<AttentionItem> {
+        let (since_ms, why) = self.lock().refused.clone()?;
+        let detail = format!("the old admin token is still valid: {why}");
+        let (reason, level) = ("admin_token", "soft");
+        Some(AttentionItem { reason, level, device: None, queue: None, since_ms, detail })
     }
 
     /// The stored tokens, the oldest first.

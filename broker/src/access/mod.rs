@@ -5,6 +5,7 @@ mod keyring;
 mod logins;
 mod secret;
 mod sessions;
+mod strangers;
 mod token;
 
 pub use address::{Network, Proxies};
@@ -12,4 +13,5 @@ pub(crate) use keyring::{Keyring, Pass};
 pub(crate) use logins::FailedLogins;
 pub use secret::{Digest, Secret};
 pub(crate) use sessions::Sessions;
+pub(crate) use strangers::{StrangerId, Strangers};
 pub use token::{Grant, Right, Token};

@@ -8,10 +8,11 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `certificate` or `settings`.
+    /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `certificate`, `admin_token` or `settings`.
     pub reason: &'static str,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for a queue that refuses publishes, because it is full or cannot be
-    /// read or written, a catalogue that cannot be written, and an expired certificate. `ok` for everything else.
+    /// read or written, a catalogue that cannot be written, and an expired certificate. `soft` for other trouble with a certificate, the
+    /// admin token or settings. `ok` for everything else.
     pub level: &'static str,
     /// The data directory on that disk, or that of the catalogue. Null for memory and queues.
     pub device: Option<String>,

@@ -1,29 +1,53 @@
 //! The bounds of requests for messages, and their errors, for every protocol.
 
-use super::{Fault, LEASE_MAX, LEASE_MIN, RECEIVE_MAX, Receive, WAIT_MAX};
+use super::{
+    Fault, LEASE_MAX, LEASE_MIN, PAYLOAD_MAX, PUBLISH_MAX, RECEIVE_MAX, Receive, WAIT_MAX,
+};
 use std::time::Duration;
+
+/// The bounds that are settings.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    pub(crate) payload_max: usize,
+    pub(crate) publish_max: usize,
+    pub(crate) receive_max: usize,
+    pub(crate) wait_max: Duration,
+}
+
+impl Bounds {
+    pub(crate) const DEFAULT: Self = Self {
+        payload_max: PAYLOAD_MAX,
+        publish_max: PUBLISH_MAX,
+        receive_max: RECEIVE_MAX,
+        wait_max: WAIT_MAX,
+    };
+}
 
 impl Receive {
     /// Names the first field that is out of bounds.
-    pub(crate) fn check(&self) -> Result<(), Fault> {
-        max(self.max)?;
+    pub(crate) fn check(&self, bounds: Bounds) -> Result<(), Fault> {
+        count(self.max, bounds.receive_max)?;
         if self.concurrency.is_some() && self.consumer.is_none() {
             return Err(Fault::Invalid("concurrency needs consumer: it is counted by name".into()));
         }
         if self.concurrency == Some(0) {
             return Err(Fault::Invalid("concurrency is 0; at least 1 is needed".into()));
         }
-        duration("wait_ms", self.wait, Duration::ZERO, WAIT_MAX)?;
+        duration("wait_ms", self.wait, Duration::ZERO, bounds.wait_max)?;
         self.lease.map(lease).transpose().map(drop)
     }
 }
 
-/// Checks how many messages a receive or a peek asks for.
+/// Checks how many messages a peek asks for.
 pub(crate) fn max(asked: usize) -> Result<(), Fault> {
-    if (1..=RECEIVE_MAX).contains(&asked) {
+    count(asked, RECEIVE_MAX)
+}
+
+fn count(asked: usize, most: usize) -> Result<(), Fault> {
+    if (1..=most).contains(&asked) {
         return Ok(());
     }
-    Err(Fault::Invalid(format!("max is {asked}; 1 to {RECEIVE_MAX} are allowed").into()))
+    Err(Fault::Invalid(format!("max is {asked}; 1 to {most} are allowed").into()))
 }
 
 pub(crate) fn lease(asked: Duration) -> Result<Duration, Fault> {

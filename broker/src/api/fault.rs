@@ -178,6 +178,19 @@ impl Fault {
 }
 
 impl FaultKind {
+    /// The message for a token with a prefix, if the real one may tell of the machine: its paths, disks and memory.
+    pub(crate) const fn concealed(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Limited => {
+                "refused: the broker is short of disk space or memory; try again later"
+            }
+            Self::Unavailable => "not done: the broker cannot do this now; try again later",
+            Self::NotServed => "the queue is not served; a token without a prefix sees why",
+            Self::Unknown => "it is not known whether this was done",
+            _ => return None,
+        })
+    }
+
     /// The status that the HTTP interface gives it.
     #[deprecated(
         since = "0.2.0",

@@ -43,19 +43,23 @@ pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 pub const HEADERS_MAX: usize = 4_096;
 /// The most bytes of an idempotency key.
 pub const KEY_MAX: usize = 255;
-/// How long an idempotency key is remembered from its publish on, in milliseconds.
+/// How long an idempotency key is remembered from its publish on, in milliseconds, by default and at least.
 pub const KEY_WINDOW_MS: u64 = 5 * 60 * 1_000;
-/// The most messages of one publish.
+/// The most messages of one publish, by default.
 pub const PUBLISH_MAX: usize = 1_000;
+/// No setting allows more: other requests wait while a publish is parsed.
+pub const PUBLISH_CEILING: usize = 10_000;
 /// The most receipts of one ack, nack, reject or extend.
 pub const SETTLE_MAX: usize = 1_000;
-/// The most messages of one receive or peek.
+/// The most messages of one peek, and by default of one receive.
 pub const RECEIVE_MAX: usize = 32;
+/// No setting allows more: a queue may have read no more messages ahead.
+pub const RECEIVE_CEILING: usize = 128;
 /// The most bytes of payloads of one receive or peek; one message always fits.
 pub const RECEIVE_BYTES_MAX: usize = 1 << 20;
 /// The most messages that one stream may have in flight.
 pub const CREDIT_MAX: usize = 10_000;
-/// The longest wait of one receive.
+/// The longest wait of one receive, by default.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The shortest and the longest lease.
 pub const LEASE_MIN: Duration = Duration::from_millis(100);
@@ -170,9 +174,9 @@ pub struct Published {
 /// Asks for messages.
 #[derive(Clone, Debug)]
 pub struct Receive {
-    /// At most so many, 1 to [`RECEIVE_MAX`].
+    /// At most so many, by default 1 to [`RECEIVE_MAX`].
     pub max: usize,
-    /// How long to wait while there is none, at most [`WAIT_MAX`].
+    /// How long to wait while there is none, by default at most [`WAIT_MAX`].
     pub wait: Duration,
     /// How long they are leased, from handoff; the queue's lease by default.
     pub lease: Option<Duration>,

@@ -41,6 +41,7 @@ impl Broker {
             .chain(letters)
             .chain(trimmed)
             .chain(self.inner.kept.attention())
+            .chain(self.inner.keyring.attention())
             .collect()
     }
 

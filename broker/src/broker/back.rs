@@ -68,13 +68,21 @@ impl Redrive {
         match own {
             Ok(own) => done.redriven += own.redriven,
             Err(fault) if moved == 0 || matches!(fault, Fault::Unknown(_)) => return Err(fault),
-            Err(fault) => done.stay.push(Stay { messages: done.dead, why: fault.to_string() }),
+            Err(fault) => {
+                done.stay.push(Stay { messages: done.dead, why: reason(&fault, &back.prefix) })
+            }
         }
         match ended {
             Err(fault) if done.redriven == 0 || matches!(fault, Fault::Unknown(_)) => Err(fault),
             _ => Ok(done),
         }
     }
+}
+
+/// Why messages stay, as the holder of this prefix may know it.
+fn reason(fault: &Fault, prefix: &str) -> String {
+    let concealed = fault.kind().concealed().filter(|_| !prefix.is_empty());
+    concealed.map_or_else(|| fault.to_string(), str::to_owned)
 }
 
 /// Some queue sends its dead letters here.
@@ -137,14 +145,14 @@ impl Back {
         for (name, messages) in targets {
             let count = messages.len() as u64;
             if let Some(fault) = self.refuse.get(&name) {
-                let why = fault.to_string();
+                let why = reason(fault, &self.prefix);
                 self.stays(count, &why);
                 continue;
             }
             let target = match self.way.willing(&name).await {
                 Ok(target) => target,
                 Err(fault) => {
-                    self.stays(count, &fault.to_string());
+                    self.stays(count, &reason(&fault, &self.prefix));
                     self.refuse.insert(name, fault);
                     continue;
                 }
@@ -153,7 +161,7 @@ impl Back {
                 Ok(given) => given,
                 Err(fault @ Fault::Unknown(_)) => return Err(fault),
                 Err(fault) => {
-                    self.stays(count, &fault.to_string());
+                    self.stays(count, &reason(&fault, &self.prefix));
                     self.refuse.insert(name, fault);
                     continue;
                 }
@@ -163,7 +171,7 @@ impl Back {
             }
             self.stays(given.missed, "they were delivered or finished meanwhile");
             for fault in given.refused {
-                self.stays(1, &fault.to_string());
+                self.stays(1, &reason(&fault, &self.prefix));
                 // One that is too large says nothing of the others.
                 if !matches!(fault, Fault::LargerThanQueue { .. }) {
                     self.refuse.insert(name.clone(), fault);

@@ -36,7 +36,7 @@ impl Kept {
         let since_ms = self.started_ms;
         Some(AttentionItem {
             reason: "settings",
-            level: "ok",
+            level: "soft",
             device: None,
             queue: None,
             since_ms,

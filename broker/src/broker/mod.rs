@@ -17,10 +17,11 @@ pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
 
 use crate::access::Keyring;
+use crate::api::bounds::Bounds;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, Fault, FullQueue, NewMessage, PAYLOAD_MAX, PUBLISH_MAX,
-    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
-    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Consumer, Declared, Deleted, Explained, Fault, FullQueue, KEY_WINDOW_MS, NewMessage, Paused,
+    PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView, Receive,
+    SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;
@@ -51,6 +52,14 @@ pub struct BrokerOptions {
     pub node: NodeOptions,
     /// The most bytes of a payload: 256 KiB by default, and never more than [`PAYLOAD_CEILING`](crate::api::PAYLOAD_CEILING).
     pub payload_max: usize,
+    /// The most messages of one publish: 1,000 by default and at least, and at most [`PUBLISH_CEILING`](crate::api::PUBLISH_CEILING).
+    pub publish_max: usize,
+    /// The most messages of one receive: 32 by default and at least, and at most [`RECEIVE_CEILING`](crate::api::RECEIVE_CEILING).
+    pub receive_max: usize,
+    /// The longest wait of one receive: 60 s by default and at least.
+    pub wait_max: Duration,
+    /// How long an idempotency key counts: 5 minutes by default and at least.
+    pub key_window: Duration,
     /// The most queues: 100,000 by default, and never more.
     pub queues_max: usize,
     /// The most messages in flight in all queues together; 1,000,000 by default.
@@ -72,10 +81,15 @@ impl BrokerOptions {
     /// Defaults over these directories.
     #[must_use]
     pub fn new(data: Vec<PathBuf>) -> Self {
+        let Bounds { payload_max, publish_max, receive_max, wait_max } = Bounds::DEFAULT;
         Self {
             data,
             node: NodeOptions::default(),
-            payload_max: PAYLOAD_MAX,
+            payload_max,
+            publish_max,
+            receive_max,
+            wait_max,
+            key_window: Duration::from_millis(KEY_WINDOW_MS),
             queues_max: QUEUES_MAX,
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,
@@ -84,6 +98,21 @@ impl BrokerOptions {
             fs: None,
             clock: None,
         }
+    }
+
+    /// Clients and streams ask for as much as the defaults allow, so only the payload's bound can be lower.
+    fn bounds(&self) -> Bounds {
+        let least = Bounds::DEFAULT;
+        Bounds {
+            payload_max: self.payload_max.min(crate::api::PAYLOAD_CEILING),
+            publish_max: self.publish_max.clamp(least.publish_max, crate::api::PUBLISH_CEILING),
+            receive_max: self.receive_max.clamp(least.receive_max, crate::api::RECEIVE_CEILING),
+            wait_max: self.wait_max.max(least.wait_max),
+        }
+    }
+
+    fn key_window_ms(&self) -> u64 {
+        u64::try_from(self.key_window.as_millis()).unwrap_or(u64::MAX).max(KEY_WINDOW_MS)
     }
 }
 
@@ -148,7 +177,7 @@ pub struct BrokerStats {
 struct Inner {
     keyring: Arc<Keyring>,
     kept: kept::Kept,
-    payload_max: usize,
+    bounds: Bounds,
     queues_max: usize,
     nodes: Vec<Node>,
     registry: Arc<Registry>,
@@ -208,8 +237,8 @@ impl Broker {
         Ok(broker)
     }
 
-    pub(crate) fn payload_max(&self) -> usize {
-        self.inner.payload_max
+    pub(crate) fn bounds(&self) -> Bounds {
+        self.inner.bounds
     }
 
     /// Takes no new work, answers what is under way, closes the storage clean. Calls made from now on are answered with
@@ -407,11 +436,12 @@ impl Broker {
         messages: Vec<NewMessage>,
         held: Held,
     ) -> Result<Vec<PublishAnswer>, Fault> {
-        if messages.is_empty() || messages.len() > PUBLISH_MAX {
-            let said = format!("{} messages, 1 to {PUBLISH_MAX} are allowed", messages.len());
+        let Bounds { payload_max, publish_max, .. } = self.bounds();
+        if messages.is_empty() || messages.len() > publish_max {
+            let said = format!("{} messages, 1 to {publish_max} are allowed", messages.len());
             return Err(Fault::Invalid(said.into()));
         }
-        messages.iter().try_for_each(|of| crate::message::check_within(of, self.payload_max()))?;
+        messages.iter().try_for_each(|of| crate::message::check_within(of, payload_max))?;
         let id = self.inner.registry.find(name)?.id;
         let answers =
             self.ask(name, |queue, answer| Command::Publish(queue, messages, held, answer)).await?;
@@ -434,7 +464,7 @@ impl Broker {
         ask: Receive,
         credit: Option<Arc<Credit>>,
     ) -> Result<Received, Fault> {
-        ask.check()?;
+        ask.check(self.bounds())?;
         // Given up, it is undone: nothing stays leased.
         let time = self.inner.answer_max + ask.wait;
         self.ask_within(name, time, |queue, answer| Command::Receive(queue, ask, credit, answer))

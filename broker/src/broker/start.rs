@@ -412,7 +412,12 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         let present = Arc::new(present);
         let files = Files { given_up, ..files(&fs, node) };
         for shard in 0..format.shards {
-            let layout = Layout { dir, shard, key: format.receipt_key };
+            let layout = Layout {
+                dir,
+                shard,
+                key: format.receipt_key,
+                key_window_ms: options.key_window_ms(),
+            };
             let catalogue = &keeper.catalogue;
             let listed: Vec<(QueueMeta, _)> = catalogue
                 .iter()
@@ -456,7 +461,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     Ok(Inner {
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time),
-        payload_max: options.payload_max.min(crate::api::PAYLOAD_CEILING),
+        bounds: options.bounds(),
         queues_max: options.queues_max,
         nodes,
         registry,

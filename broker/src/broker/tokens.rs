@@ -37,6 +37,13 @@ impl Broker {
         self.inner.keyring.configure(secret.digest());
     }
 
+    /// Says why a new admin token cannot be read. Attention shows it until one is set again.
+    pub fn keep_admin_token(&self, why: &str) {
+        if self.inner.keyring.keep_configured(why) {
+            tracing::warn!(why, "the old admin token stays in use");
+        }
+    }
+
     /// The stored tokens, the oldest first. Reads memory only.
     #[must_use]
     pub fn tokens(&self) -> Vec<Token> {

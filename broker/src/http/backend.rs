@@ -2,6 +2,7 @@
 
 use super::answer::PendingHandoff;
 use crate::access::{Grant, Keyring, Secret, Token};
+use crate::api::bounds::Bounds;
 use crate::api::{
     AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declared, Deleted,
     Delivered, Explained, Fault, MessageView, Moved, NewMessage, NoMessages, Paused, PublishAnswer,
@@ -37,7 +38,7 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
     fn limits(&self) -> Limits;
     fn change_limits(&self, patch: &Value) -> Result<Limits, Fault>;
     fn keyring(&self) -> Arc<Keyring>;
-    fn payload_max(&self) -> usize;
+    fn bounds(&self) -> Bounds;
     fn changed_limits(&self) -> Vec<Setting>;
     fn keep_limits(&self, patch: Value) -> impl Future<Output = Result<Limits, Fault>> + Send;
     fn create_token(
@@ -175,8 +176,8 @@ impl Backend for Broker {
         Self::keyring(self)
     }
 
-    fn payload_max(&self) -> usize {
-        Self::payload_max(self)
+    fn bounds(&self) -> Bounds {
+        Self::bounds(self)
     }
 
     fn changed_limits(&self) -> Vec<Setting> {

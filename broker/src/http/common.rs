@@ -1,6 +1,7 @@
 //! What all connections share, whether or not there is a broker yet.
 
 use super::host::Hosts;
+use super::lobby::Lobby;
 use super::options::{AccessOptions, HttpOptions, Timers};
 use crate::api::Setting;
 use crate::tls::Certificate;
@@ -17,6 +18,7 @@ pub(super) struct Common {
     pub(super) timers: Timers,
     pub(super) connections_max: usize,
     pub(super) hosts: Hosts,
+    pub(super) lobby: Arc<Lobby>,
     pub(super) access: AccessOptions,
     /// As they were at the start.
     pub(super) settings: Vec<Setting>,
@@ -51,6 +53,7 @@ impl Common {
             timers: options.timers,
             connections_max: options.connections,
             hosts,
+            lobby: Lobby::new(options.connections),
             access,
             settings,
             publishers_max: options.connections.saturating_sub(options.connections_kept),

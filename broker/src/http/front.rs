@@ -108,6 +108,11 @@ impl<B: Backend> Entry<B> {
         self.opened.notify_waiters();
     }
 
+    /// Not while the broker starts: nobody can show a token yet.
+    pub(super) fn needs_tokens(&self) -> bool {
+        self.front.get().is_some_and(|front| front.gate.needs_tokens())
+    }
+
     /// The broker. While it starts it is waited for, so that whoever sees the process healthy can use it.
     pub(super) async fn started(&self) -> Result<&Arc<Front<B>>, Problem> {
         // Before the look: what comes after it is not missed.
@@ -213,6 +218,7 @@ impl<B: Backend> Entry<B> {
             None => Box::pin(self.started()).await?,
         };
         let (pass, token) = (&front.gate.admit(link, parts)?, named.token);
+        link.seat.leave();
         rights::check_route(&pass.grant, route.endpoint)?;
         queue.iter().try_for_each(|queue| rights::check_queue(&pass.grant, queue.as_str()))?;
         let call = Call { front, peer, link, pass, parts, body, route, queue, message, token, id };

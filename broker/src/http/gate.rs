@@ -37,11 +37,12 @@ const fn cookie_name(is_secure: bool) -> &'static str {
     if is_secure { "__Host-plimsoll=" } else { "plimsoll=" }
 }
 
-fn cookie(parts: &Parts, is_secure: bool) -> Option<Digest> {
+/// A browser sends several of one name if they were set for different paths (RFC 6265, 4.2.2).
+fn cookies(parts: &Parts, is_secure: bool) -> Vec<Digest> {
     let lines = parts.headers.get_all(COOKIE).iter();
-    let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     let name = cookie_name(is_secure).as_bytes();
-    pairs.find_map(|pair| pair.trim_ascii().strip_prefix(name)).map(Digest::of)
+    pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name)).map(Digest::of).collect()
 }
 
 fn set_cookie(value: &str, life: Duration, is_secure: bool) -> String {
@@ -84,14 +85,18 @@ impl Gate {
             return self.keyring.find(token).ok_or_else(|| self.refuse(link, parts, why));
         }
         let is_secure = self.is_secure(link, parts);
-        let session = cookie(parts, is_secure).ok_or_else(no_token)?;
+        let sessions = cookies(parts, is_secure);
+        if sessions.is_empty() {
+            return Err(no_token());
+        }
         // That an origin names this host was checked before.
         let is_own = |origin: &HeaderValue| !is_secure || origin.as_bytes().starts_with(b"https:");
         if !parts.method.is_safe() && !parts.headers.get(ORIGIN).is_some_and(is_own) {
             let why = "with a cookie, a change needs the header Origin with this server's origin";
             return Err(Problem::new(Code::ForeignOrigin, why));
         }
-        let pass = lock(&self.sessions).find(&session, self.begun.elapsed());
+        let pass =
+            sessions.iter().find_map(|of| lock(&self.sessions).find(of, self.begun.elapsed()));
         pass.ok_or_else(|| self.refuse(link, parts, "the session has ended"))
     }
 
@@ -114,8 +119,11 @@ impl Gate {
 
     /// Whether the client speaks TLS, with this server or with a trusted proxy.
     fn is_secure(&self, link: &Link, parts: &Parts) -> bool {
-        match parts.headers.get_all("x-forwarded-proto").iter().next_back() {
-            Some(scheme) if self.proxies.trusts(link.remote) => scheme == "https",
+        let line = parts.headers.get_all("x-forwarded-proto").iter().next_back();
+        match line.and_then(|line| line.as_bytes().rsplit(|byte| *byte == b',').next()) {
+            Some(scheme) if self.proxies.trusts(link.remote) => {
+                scheme.trim_ascii().eq_ignore_ascii_case(b"https")
+            }
             _ => link.listen.tls.is_some(),
         }
     }
@@ -144,7 +152,7 @@ impl Gate {
     /// Ends the request's session, and returns the value of `Set-Cookie`.
     pub(super) fn log_out(&self, link: &Link, parts: &Parts) -> String {
         let is_secure = self.is_secure(link, parts);
-        if let Some(session) = cookie(parts, is_secure) {
+        for session in cookies(parts, is_secure) {
             lock(&self.sessions).end(&session);
         }
         set_cookie("", Duration::ZERO, is_secure)

@@ -1,6 +1,7 @@
 //! The way by which a connection has come, and its TLS handshake.
 
 use super::host;
+use super::lobby::Seat;
 use super::options::Listen;
 use super::socket::Socket;
 use super::watch::Peer;
@@ -24,6 +25,7 @@ pub(super) struct Link {
     pub(super) remote: IpAddr,
     /// Which of the machine's addresses was called.
     pub(super) local: IpAddr,
+    pub(super) seat: Seat,
 }
 
 impl Link {

@@ -20,6 +20,7 @@ mod handlers;
 mod host;
 mod limits;
 mod link;
+mod lobby;
 mod metrics;
 mod node_view;
 #[cfg(all(test, feature = "schema"))]
@@ -43,5 +44,6 @@ mod tests;
 mod watch;
 mod wire;
 
+pub use host::is_host;
 pub use options::{AccessOptions, HttpOptions, Listen, Timers};
 pub use server::{ListenError, Listener, Server, Starting};

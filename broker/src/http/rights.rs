@@ -45,7 +45,9 @@ pub(super) fn check_queue(grant: &Grant, queue: &str) -> Result<(), Problem> {
     if grant.covers(queue) {
         return Ok(());
     }
+    let prefix = &grant.prefix;
+    let hint = if prefix.contains('*') { "; in a prefix, * is not a wildcard" } else { "" };
     let why =
-        format!("the token covers only names that begin with {:?}, not {queue:?}", grant.prefix);
+        format!("the token covers only names that begin with {prefix:?}, not {queue:?}{hint}");
     Err(Problem::new(Code::Forbidden, why))
 }

@@ -1,7 +1,7 @@
 //! The broker as the holder of a token sees it: what the prefix does not cover does not exist.
 
 use super::backend::Backend;
-use super::error::Problem;
+use super::error::{Code, Problem};
 use crate::access::Grant;
 use crate::api::{
     AttentionItem, AuditEntry, Declared, Explained, Fault, QueueSettings, QueueSummary, QueueView,
@@ -10,6 +10,21 @@ use crate::name::QueueName;
 
 /// In place of a sentence that may name another queue.
 const LETTERS_WAIT: &str = "the dead-letter queue does not take the dead letters";
+
+/// In place of a sentence that may name a path, or say how much space there is.
+const STORAGE: &str = "the broker's storage cannot do this now; a token without a prefix sees why";
+
+/// Takes paths and the numbers of disks and memory out of an error, unless the token covers the whole broker.
+pub(super) fn conceal(grant: &Grant, mut problem: Problem) -> Problem {
+    if let Code::Fault(kind) = problem.code
+        && let Some(message) = kind.concealed()
+        && !grant.covers_all()
+        && !problem.orderly
+    {
+        (problem.message, problem.details) = (message.into(), None);
+    }
+    problem
+}
 
 pub(super) struct Scope<'a, B> {
     pub(super) backend: &'a B,
@@ -28,16 +43,24 @@ pub(super) fn before(prefix: &str) -> Option<String> {
 }
 
 impl<B: Backend> Scope<'_, B> {
+    fn conceal_storage(&self, sentence: &mut String) {
+        if !self.grant.covers_all() {
+            STORAGE.clone_into(sentence);
+        }
+    }
+
     pub(super) fn list(&self, after: Option<&str>, max: usize) -> Vec<QueueSummary> {
         let first = before(&self.grant.prefix);
         let mut queues = self.backend.list(after.max(first.as_deref()), max);
         queues.retain(|queue| self.grant.covers(queue.name.as_str()));
+        queues.iter_mut().flat_map(|of| &mut of.trouble).for_each(|of| self.conceal_storage(of));
         queues
     }
 
     pub(super) async fn show(&self, name: &QueueName) -> Result<QueueView, Fault> {
         let mut view = self.backend.show(name).await?;
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
+        view.summary.trouble.iter_mut().for_each(|of| self.conceal_storage(of));
         Ok(view)
     }
 
@@ -69,6 +92,11 @@ impl<B: Backend> Scope<'_, B> {
         for waits in explained.dead_letters.iter_mut().filter(|_| !self.grant.covers_all()) {
             LETTERS_WAIT.clone_into(&mut waits.detail);
         }
+        for waits in explained.publish.iter_mut().chain(&mut explained.receive) {
+            if matches!(waits.reason, "disk" | "memory" | "storage" | "unreadable") {
+                self.conceal_storage(&mut waits.detail);
+            }
+        }
         Ok(explained)
     }
 
@@ -87,6 +115,8 @@ impl<B: Backend> Scope<'_, B> {
         for item in &mut items {
             if item.reason == "dead_letter_queue" && !self.grant.covers_all() {
                 LETTERS_WAIT.clone_into(&mut item.detail);
+            } else if item.reason == "storage" {
+                self.conceal_storage(&mut item.detail);
             }
         }
         items

@@ -303,7 +303,12 @@ async fn accept<B: Backend>(
         };
         failing = false;
         let (counted, count) = entry.common.count();
-        if count > options.connections {
+        let are_many = entry.common.are_many();
+        let made_room = are_many && entry.needs_tokens() && entry.common.lobby.make_room();
+        if made_room {
+            // Lets that connection close before more descriptors are taken.
+            tokio::task::yield_now().await;
+        } else if count > options.connections {
             // Best effort: a fresh connection takes so little.
             if listen.tls.is_none() {
                 let _ = stream.try_write(full().as_bytes());
@@ -311,11 +316,16 @@ async fn accept<B: Backend>(
             continue;
         }
         let local = stream.local_addr().unwrap_or(listen.address).ip();
-        let link = Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local });
-        let kept = entry.common.are_many();
+        let (seat, evicted) = entry.common.lobby.enter(remote.ip());
+        let link = Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local, seat });
+        let kept = are_many && !made_room;
         let (entry, builder) = (Arc::clone(&entry), Arc::clone(&builder));
         connections.spawn(async move {
-            connection(stream, link, entry, &builder, kept).await;
+            tokio::select! {
+                biased;
+                Ok(()) = evicted => tracing::debug!(%remote, "closed a connection without a token"),
+                () = connection(stream, link, entry, &builder, kept) => {}
+            }
             drop(counted);
         });
     }

@@ -2,8 +2,9 @@
 //! done with it.
 
 use super::watch::Peer;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -106,12 +107,9 @@ impl AsyncWrite for Socket {
 /// Whether the client has ended its side, or the connection is broken. The socket itself is asked: on a busy machine the runtime
 /// hears of that only later, and messages would be sent to nobody.
 pub(super) fn has_left(stream: &TcpStream) -> bool {
-    match socket2::SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
-        Ok(len) => len == 0,
-        Err(error) => {
-            !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
-        }
-    }
+    // Unlike a read, this also sees an end behind unread bytes, such as the close_notify of TLS: poll(2).
+    let ended = PollFlags::from_bits_retain(nix::libc::POLLRDHUP);
+    poll(&mut [PollFd::new(stream.as_fd(), ended)], PollTimeout::ZERO) == Ok(1)
 }
 
 /// Reads and throws away what a client still sends, until it ends or `until`: to close with bytes unread would reset the
@@ -131,5 +129,26 @@ pub(super) async fn linger(stream: &TcpStream, until: Instant) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(_) => return,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+
+    #[tokio::test]
+    async fn an_end_is_seen_behind_unread_bytes() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        client.write_all(b"close_notify").await.unwrap();
+        server.peek(&mut [0]).await.unwrap();
+        assert!(!has_left(&server));
+        drop(client);
+        while !server.ready(Interest::READABLE).await.unwrap().is_read_closed() {
+            tokio::task::yield_now().await;
+        }
+        assert!(has_left(&server));
     }
 }

@@ -2,7 +2,6 @@
 //! messages are freed.
 
 use super::job::Job;
-use super::load::DEDUP_WINDOW_MS;
 use super::upkeep::append_all;
 use super::{Done, Owner};
 use crate::api::{Band, QueueId};
@@ -115,7 +114,7 @@ impl Owner {
         keys.old_at = now + OLD_EVERY;
         keys.index.expire(self.time.boot_ms());
         keys.ends.push_back((now, keys.log.durable()));
-        let window = Duration::from_millis(DEDUP_WINDOW_MS);
+        let window = Duration::from_millis(self.layout.key_window_ms);
         let mut to = None;
         while keys.ends.front().is_some_and(|(then, _)| now.saturating_sub(*then) > window) {
             to = keys.ends.pop_front().map(|(_, end)| end);

@@ -27,8 +27,6 @@ use std::time::Duration;
 
 /// Bytes of idempotency keys of all shards of a node.
 pub(super) const DEDUP_BYTES: usize = 64 << 20;
-/// How long a key is remembered.
-pub(super) const DEDUP_WINDOW_MS: u64 = crate::api::KEY_WINDOW_MS;
 /// The most records of one log that are read for their keys: more dedup entries than this the index does not hold.
 const DEDUP_READ: u64 = 600_000;
 
@@ -39,6 +37,8 @@ pub(crate) struct Layout {
     pub(crate) shard: u8,
     /// The key of the hashes of idempotency keys.
     pub(crate) key: [u8; 16],
+    /// How long an idempotency key is remembered.
+    pub(crate) key_window_ms: u64,
 }
 
 impl fmt::Display for Layout {
@@ -130,7 +130,7 @@ pub(crate) fn load(
             })?;
         }
     }
-    let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, DEDUP_WINDOW_MS);
+    let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
     let (mut state, mut young) = replay(&events, &listed, time, &mut dedup)?;
     let (Files { fs, dir, .. }, name) = (&known.files, events.name().as_str());
     if let Some(why) =
@@ -196,7 +196,8 @@ pub(crate) fn load(
             next = next.max(confirm(&mut state, id, band, &log, last_head(&log), &side_log));
             restore_waiting(&mut state, id, band, found);
             let now = time.stamp();
-            published(&log, band, dedup.digests(), since(&log.own, time), |key, entry, millis| {
+            let keys_from = since(&log.own, time, layout.key_window_ms);
+            published(&log, band, dedup.digests(), keys_from, |key, entry, millis| {
                 dedup.restore_message(id, key, entry, millis, &now);
             });
             let total = state.queue(id).map_or(0, |queue| super::publish::total(queue, band));
@@ -452,8 +453,8 @@ pub(super) fn confirm(
 }
 
 /// From where on a log holds keys that still count.
-pub(super) fn since(log: &Log, time: &Time) -> Offset {
-    let since = time.wall_ms().saturating_sub(DEDUP_WINDOW_MS);
+pub(super) fn since(log: &Log, time: &Time, window_ms: u64) -> Offset {
+    let since = time.wall_ms().saturating_sub(window_ms);
     // Not to be told where, it reads more.
     let from = log.offset_for_time(since).unwrap_or(Offset(0)).max(log.head());
     from.max(Offset(log.durable().0.saturating_sub(DEDUP_READ)))

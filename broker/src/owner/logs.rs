@@ -78,7 +78,7 @@ impl Owner {
         let range = self.state.queue(queue).and_then(|state| state.band(band));
         let (cursor, known) =
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
-        let digests = self.idempotency.index.digests();
+        let (digests, window_ms) = (self.idempotency.index.digests(), self.layout.key_window_ms);
         let notes = self.notes(queue, band);
         let lane = self.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
         let young = lane.map(|lane| lane.young.clone()).unwrap_or_default();
@@ -88,7 +88,7 @@ impl Owner {
             let waiting = waiting(&log, band, cursor, &time)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();
-            let from = since(&log.own, &time).max(known);
+            let from = since(&log.own, &time, window_ms).max(known);
             published(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.to_owned(), entry, millis));
             });

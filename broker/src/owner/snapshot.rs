@@ -97,7 +97,7 @@ impl Owner {
     fn write_snapshot(&mut self) {
         self.upkeep.snapshot.running = true;
         let now = self.time.boot_ms();
-        self.state.forget_buried(now, |queue| {
+        self.state.forget_buried(now.saturating_sub(self.layout.key_window_ms), |queue| {
             // The keys of a log that is not open are unknown.
             self.idempotency.index.has_recent_keys(queue, now)
                 || self.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())

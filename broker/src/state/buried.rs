@@ -4,7 +4,7 @@
 //! A message's key is in its record, and a start takes it for one that counts. So these are remembered as long as keys are, and
 //! are part of snapshots. Version 0.1.0 cannot read that part, so those of queues without keys are forgotten before a snapshot.
 
-use crate::api::{KEY_WINDOW_MS, QueueId, Seq};
+use crate::api::{QueueId, Seq};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The most that are remembered. When there are more, the keys of the oldest count again, until their time is over.
@@ -24,13 +24,13 @@ impl Buried {
         if self.all.insert((queue, seq)) {
             self.order.push_back((now_ms, queue, seq));
         }
-        self.expire(now_ms);
+        // Only the owner knows how long keys count. It has the old ones forgotten before each snapshot.
+        self.expire(0);
     }
 
-    /// Forgets those that are too old, or too many.
-    pub(super) fn expire(&mut self, now_ms: u64) {
-        let is_over =
-            |(since, ..): &(u64, QueueId, Seq)| now_ms.saturating_sub(*since) > KEY_WINDOW_MS;
+    /// Forgets those from before `from_ms`, and those that are too many.
+    pub(super) fn expire(&mut self, from_ms: u64) {
+        let is_over = |(since, ..): &(u64, QueueId, Seq)| *since < from_ms;
         while self.order.front().is_some_and(is_over) || self.order.len() > BURIED_MAX {
             let oldest = self.order.pop_front();
             oldest.map(|(_, queue, seq)| self.all.remove(&(queue, seq)));
@@ -65,14 +65,16 @@ mod tests {
         let mut buried = Buried::default();
         let (one, other) = (QueueId(1), QueueId(2));
         buried.add(1_000, one, Seq(5));
-        buried.add(1_000 + KEY_WINDOW_MS, other, Seq(5));
+        buried.add(2_000, other, Seq(5));
+        buried.expire(1_000);
         assert!(buried.contains(one, Seq(5)) && !buried.contains(one, Seq(6)));
-        buried.add(1_001 + KEY_WINDOW_MS, one, Seq(6));
+        buried.add(2_001, one, Seq(6));
+        buried.expire(1_001);
         assert_eq!(buried.iter().collect::<Vec<_>>(), [(other, Seq(5)), (one, Seq(6))]);
         buried.remove_queue(other);
         assert!(!buried.contains(other, Seq(5)) && buried.contains(one, Seq(6)));
         for seq in 0..BURIED_MAX as u64 {
-            buried.add(1_001 + KEY_WINDOW_MS, other, Seq(seq));
+            buried.add(2_001, other, Seq(seq));
         }
         assert_eq!((buried.order.len(), buried.all.len()), (BURIED_MAX, BURIED_MAX));
         assert!(!buried.contains(one, Seq(6)) && buried.contains(other, Seq(0)));

@@ -215,9 +215,9 @@ impl Shard {
         is_dead || self.buried.contains(id, seq)
     }
 
-    /// Forgets the dead messages that are gone, unless a remembered key can be theirs.
-    pub(crate) fn forget_buried(&mut self, now_ms: u64, may_have_keys: impl Fn(QueueId) -> bool) {
-        self.buried.expire(now_ms);
+    /// Forgets the dead messages that are gone, unless a remembered key can be theirs. Keys are remembered from `from_ms` on.
+    pub(crate) fn forget_buried(&mut self, from_ms: u64, may_have_keys: impl Fn(QueueId) -> bool) {
+        self.buried.expire(from_ms);
         self.buried.retain(may_have_keys);
     }
 

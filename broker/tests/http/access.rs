@@ -120,7 +120,7 @@ async fn failed_logins_count_by_the_address_that_only_a_trusted_proxy_can_name()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
-    const HTTPS: &str = "X-Forwarded-Proto: https\r\n";
+    const HTTPS: &str = "X-Forwarded-Proto: https, HTTPS\r\n";
     let mut served = Served::new().await;
     let admin = served.admin().await;
     for (proxy, name, scheme) in
@@ -133,7 +133,7 @@ async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
             let (pair, rules) = reply.header("set-cookie").unwrap().split_once(';').unwrap();
             assert!(pair.starts_with(name) && rules.contains("HttpOnly; SameSite=Strict"));
             assert_eq!(rules.contains("Secure"), scheme == "https");
-            format!("Cookie: a=b; {pair}\r\n{HTTPS}")
+            format!("Cookie: a=b; {name}stale; {pair}\r\n{HTTPS}")
         };
         let (cookie, second) = (log_in().await, log_in().await);
         let own = format!("Origin: {scheme}://localhost\r\n");
@@ -179,5 +179,23 @@ async fn a_slow_body_does_not_outlive_its_token() {
         served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.is(200, "");
         conn.send("}").await;
         assert_eq!(conn.reply().await.code(), "UNAUTHORIZED", "{method}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_without_a_token_make_room_for_those_with_one() {
+    let served = Served::with(|of| (of.connections, of.connections_kept) = (16, 4)).await;
+    served.declare("jobs").await;
+    let (admin, path) = (served.admin().await, "/api/v1/queue/jobs/messages");
+    let (mut early, mut strangers) = (served.connect().await, Vec::new());
+    early.ask_with("POST", path, &admin, "a").await.is(201, "");
+    for path in ["/healthz", "/metrics"].repeat(10) {
+        let (silent, mut asking) = (served.connect().await, served.connect().await);
+        assert_ne!(asking.ask("GET", path, "").await.status, 503);
+        strangers.extend([asking, silent]);
+    }
+    assert!(strangers[0].ends().await);
+    for mut conn in [early, served.connect().await] {
+        conn.ask_with("POST", path, &admin, "b").await.is(201, "");
     }
 }

@@ -148,3 +148,29 @@ async fn q3_who_publishes_before_it_was_told_to_is_refused_slowly() {
     let ack = json!({ "receipt": receipts[0] }).to_string();
     assert_eq!(conn.ask("POST", ACK, ack).await.json()["result"], "done");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_with_a_prefix_learns_nothing_about_the_disk() {
+    const LINES: &str = "Content-Type: application/x-ndjson\r\n";
+    let served = Served::new().await;
+    served.declare("jobs2").await;
+    let receipt = at_hard(&served, 1).await.remove(0);
+    served.ask_as("", "POST /queue/jobs/reject", &json!({ "receipt": receipt }).to_string()).await;
+    let admin = served.admin().await;
+    let grant = json!({ "rights": ["publish", "declare"], "prefix": "j" });
+    let (narrow, _) = served.token(&admin, grant).await;
+    for (line, media, body, kept) in [
+        ("POST /queue/jobs/messages", "", "a", "retry_after_ms"),
+        ("POST /queue/jobs/messages", LINES, r#"{"payload":"a"}"#, "retry_after_ms"),
+        ("POST /messages", LINES, r#"{"queue":"jobs","payload":"a"}"#, "retry_after_ms"),
+        ("GET /queue/jobs/explain", "", "", "disk"),
+        ("POST /queue/jobs/redrive", "", r#"{"all":true,"to":"jobs2"}"#, "stay"),
+    ] {
+        for (token, sees) in [(&admin, true), (&narrow, false)] {
+            let said =
+                served.ask_as(&format!("{token}{media}"), line, body).await.json().to_string();
+            let has = ["/data", "free", kept].map(|text| said.contains(text));
+            assert_eq!(has, [sees, sees, true], "{line}: {said}");
+        }
+    }
+}

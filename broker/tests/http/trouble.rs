@@ -48,3 +48,18 @@ async fn a_queue_whose_files_are_missing_is_not_shown_as_empty() {
         assert_eq!((reply.status, reply.json()), (200, json!({ "messages": messages })));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_with_a_prefix_sees_trouble_without_the_names_of_files() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    served.publish("jobs", "a").await;
+    let lost = "logs/broker/queue/0000000000000001";
+    let served = served.again(|data| std::fs::remove_dir_all(data.join(lost)).unwrap()).await;
+    let grant = json!({ "rights": ["watch", "consume"], "prefix": "j" });
+    let (token, _) = served.token(&served.admin().await, grant).await;
+    for path in ["queue/jobs/messages", "queue/jobs", "queue/jobs/explain", "queue", "attention"] {
+        let said = served.ask_as(&token, &format!("GET /{path}"), "").await.json().to_string();
+        assert!(said.contains("sees why") && !said.contains("broker/"), "{path}: {said}");
+    }
+}

@@ -41,7 +41,7 @@ impl Default for Receive {
 }
 
 impl Receive {
-    /// At most so many messages, 1 to 32; 1 by default. A mebibyte of payloads is the most in any case.
+    /// At most so many messages, 1 to 32 or to `broker.receive_max`; 1 by default. A mebibyte of payloads is the most in any case.
     #[must_use]
     pub fn max(mut self, max: usize) -> Self {
         self.max = max;

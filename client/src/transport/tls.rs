@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use std::fmt::Debug;
 use std::io;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,8 +31,19 @@ pub(crate) struct TlsFiles {
 }
 
 /// All items of a file; at least one.
+#[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
 fn read<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
-    let why = match T::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+    /// Some editors write a byte-order mark.
+    const MARK: &[u8] = "\u{feff}".as_bytes();
+    let open = || -> std::io::Result<_> {
+        let mut file = BufReader::new(std::fs::File::open(path)?);
+        if file.fill_buf()?.starts_with(MARK) {
+            file.consume(MARK.len());
+        }
+        Ok(T::pem_reader_iter(file))
+    };
+    let why = match open().map_err(pem::Error::Io).and_then(Iterator::collect::<Result<Vec<_>, _>>)
+    {
         Ok(items) if !items.is_empty() => return Ok(items),
         Err(pem::Error::Io(error)) => error.to_string(),
         _ => format!("it holds no {what} in PEM format"),

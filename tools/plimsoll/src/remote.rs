@@ -1,7 +1,7 @@
 //! The options of commands that speak to a running broker.
 
 use crate::failure::Failure;
-use clap::Args;
+use clap::{Args, Subcommand};
 use plimsoll_client::{Client, ClientBuilder};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -26,6 +26,15 @@ pub(crate) struct Remote {
     /// Speak HTTP/1.1, for proxies and port forwarders that do not know HTTP/2
     #[arg(long, global = true)]
     http1: bool,
+}
+
+// A group of such commands. A doc comment here would replace the help of `C`.
+#[derive(Args, Debug)]
+pub(crate) struct Group<C: Subcommand> {
+    #[command(flatten)]
+    pub(crate) remote: Remote,
+    #[command(subcommand)]
+    pub(crate) command: C,
 }
 
 impl Remote {

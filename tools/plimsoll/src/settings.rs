@@ -118,11 +118,23 @@ fn wrong(path: &Path, what: impl Display) -> Failure {
     Failure::usage(format!("{file}: {what}")).with("file", file.to_string())
 }
 
+/// Names what copying from a page has left in a wrong line, which parsers do not.
+fn pasted(text: &str, line: usize) -> &'static str {
+    match text.lines().nth(line.saturating_sub(1)).unwrap_or_default().trim_ascii_start() {
+        line if line.starts_with("```") => "; remove the code fence of Markdown",
+        line if line.starts_with("//") => "; comments with // are not allowed",
+        line if line.contains('\u{a0}') => "; the line has a no-break space (U+00A0)",
+        line if line.contains(['“', '”', '‘', '’']) => "; the line has curly quotes",
+        _ => "",
+    }
+}
+
 fn from_toml(path: &Path, text: &str) -> Result<Sections, Failure> {
     let all: toml::Table = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
-        wrong(path, format_args!("line {line}: {}", error.message())).with("line", line)
+        let hint = pasted(text, line);
+        wrong(path, format_args!("line {line}: {}{hint}", error.message())).with("line", line)
     })?;
     let others = others(path, all.keys())?;
     let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
@@ -133,8 +145,10 @@ fn from_toml(path: &Path, text: &str) -> Result<Sections, Failure> {
 
 fn from_json(path: &Path, text: &str) -> Result<Sections, Failure> {
     let all: Result<serde_json::Map<_, _>, _> = serde_json::from_str(text);
-    let all = all
-        .map_err(|error| wrong(path, json::plain(&error.to_string())).with("line", error.line()))?;
+    let all = all.map_err(|error| {
+        let what = format!("{}{}", json::plain(&error.to_string()), pasted(text, error.line()));
+        wrong(path, what).with("line", error.line())
+    })?;
     let others = others(path, all.keys())?;
     let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
     let limits = limits.map_err(|error| refused(path, error.to_string().trim_end()))?;
@@ -234,6 +248,10 @@ mod tests {
             ("a.toml", "[limits.disk\n", "a.toml: line 1: "),
             ("a.toml", "[limits]\n\nx = = 1\n", "a.toml: line 3: "),
             ("a.json", "{\n\"limits\": {\n,", "at line 3 column 1"),
+            ("a.toml", "[broker]\nthreads =\u{a0}1", "no-break space"),
+            ("a.toml", "[broker]\nshard_log = “auto”", "curly quotes"),
+            ("a.json", "```json\n{}\n```", "code fence"),
+            ("a.json", "{\n  // none\n}", "comments"),
             ("a.json", "[]", "a.json: invalid type: an array, expected an object"),
             (
                 "a.toml",

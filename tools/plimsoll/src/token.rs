@@ -1,7 +1,7 @@
 //! `plimsoll token`: the access tokens of a running broker.
 
 use crate::failure::Failure;
-use crate::remote::{self, Remote};
+use crate::remote;
 use crate::table::{self, Cell, Lean};
 use crate::{duration, output};
 use clap::{Args, Subcommand};
@@ -14,22 +14,14 @@ use serde_json::json;
 ///
 /// A broker without tokens allows everything, on loopback only. Its first token must have the right admin. From then on every
 /// request needs a token, except /, /healthz and /readyz. docs/access.md explains the rights.
-#[derive(Args, Debug)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
   export PLIMSOLL_TOKEN=$(plimsoll token create --rights admin)
   plimsoll token create --rights publish,consume --prefix shop. --expires 90d
   plimsoll token list
   plimsoll token revoke 9f86d081884c7d65")]
-pub(crate) struct Token {
-    #[command(flatten)]
-    remote: Remote,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// Create a token and print it; it cannot be shown again
     #[command(after_help = "Example:\n  plimsoll token create --rights watch --name prometheus")]
     Create(Create),
@@ -45,11 +37,11 @@ enum Command {
 }
 
 #[derive(Args, Debug)]
-struct Create {
+pub(crate) struct Create {
     /// What it may do; several are separated by commas
     #[arg(long, required = true, value_delimiter = ',', value_parser = ["watch", "publish", "consume", "declare", "admin"])]
     rights: Vec<String>,
-    /// Cover only the queues whose names begin with this
+    /// Cover only the queues whose names begin with this text; it has no wildcards
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
     /// A note for people
@@ -78,6 +70,8 @@ fn end(text: &str, now_ms: u64) -> Result<u64, &'static str> {
         .ok_or("expected a time such as 90d, or a future day such as 2031-01-01")
 }
 
+pub(crate) type Token = remote::Group<Command>;
+
 impl Token {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         remote::run(self.remote.client(), async |client| match &self.command {
@@ -95,6 +89,19 @@ impl Token {
     }
 }
 
+/// A name may hold any of these signs, so such a prefix is allowed.
+fn pattern_hint(prefix: &str) -> Option<String> {
+    let bare = prefix.trim_start_matches('^').split(['*', '?']).next()?;
+    let meant = match bare.trim_end_matches(['#', '>', '%']) {
+        bare if bare == prefix => return None,
+        "" => "no --prefix".to_owned(),
+        bare => format!("--prefix {bare:?}"),
+    };
+    Some(format!(
+        "a prefix has no wildcards: this token covers only names that begin with exactly {prefix:?}; did you mean {meant}?"
+    ))
+}
+
 impl Create {
     async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let mut grant = Grant::new(&self.rights);
@@ -104,6 +111,9 @@ impl Create {
         grant.tier.clone_from(&self.tier);
         grant.expires_ms = self.expires;
         let created = client.create_token(&grant).await?;
+        if let Some(hint) = pattern_hint(&grant.prefix) {
+            output::note(hint);
+        }
         if created.first {
             output::note(
                 "from now on every program needs a token, on this machine too; /healthz and /readyz need none",
@@ -150,5 +160,14 @@ mod tests {
         let texts = ["2s", "1970-01-02", "1970-01-01T01:00:01+01:00", "1970-01-01", "soon"];
         let ends = [Some(2_005), Some(86_400_000), Some(1_000), None, None];
         assert_eq!(texts.map(|text| super::end(text, 5).ok()), ends);
+    }
+
+    #[test]
+    fn a_prefix_that_looks_like_a_pattern_gets_a_hint() {
+        for prefix in ["s.*", "^s.", "s.#", "s.>", "s.*.eu"] {
+            assert!(super::pattern_hint(prefix).unwrap().ends_with("--prefix \"s.\"?"), "{prefix}");
+        }
+        assert!(super::pattern_hint("*").unwrap().ends_with("no --prefix?"));
+        assert_eq!(["", "s.", "c#."].map(super::pattern_hint), [None, None, None]);
     }
 }

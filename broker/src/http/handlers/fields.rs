@@ -4,10 +4,9 @@ use super::Call;
 use super::queue::held;
 use crate::api::FaultKind;
 use crate::http::backend::Backend;
-use crate::http::body::{self, Takes};
+use crate::http::body::Takes;
 use crate::http::condition::IfMatch;
 use crate::http::error::{Code, Problem};
-use crate::http::front::Front;
 use crate::http::route::{Endpoint, ROUTES, Route};
 use crate::http::wire::request;
 use crate::json;
@@ -52,9 +51,8 @@ pub(super) fn check_names(headers: &HeaderMap, endpoint: Endpoint) -> Result<(),
 /// Reads the body of a route that takes none, and refuses what it asks for: passed over in silence, the request would do something else
 /// than its sender wants.
 pub(super) async fn check_no_body<B: Backend>(call: &mut Call<'_, B>) -> Result<(), Problem> {
-    let Front { budget, common, .. } = &**call.front;
-    match body::read(call.body, Takes::Json, budget, &common.timers).await {
-        Ok((sent, _)) => call.check_pass().and_then(|()| no_fields(call.route, &sent)),
+    match call.read(Takes::Json).await {
+        Ok((sent, _)) => no_fields(call.route, &sent),
         Err(problem) if problem.code == Code::BodyTooLarge => Err(no_body()),
         Err(problem) => Err(problem),
     }

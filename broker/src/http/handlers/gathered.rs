@@ -4,11 +4,10 @@ use super::{Call, publish, queue};
 use crate::api::{FaultKind, NewMessage, Verb};
 use crate::http::answer::{Answer, Sequel};
 use crate::http::backend::Backend;
-use crate::http::body::{self, Takes};
+use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
-use crate::http::front::Front;
 use crate::http::rights;
-use crate::http::scope::Scope;
+use crate::http::scope::{Scope, conceal};
 use crate::http::watch::Peer;
 use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
 use crate::json;
@@ -27,14 +26,12 @@ const TOGETHER: Duration = Duration::from_millis(20);
 /// Similar names are suggested in requests for at most so many queues: each search compares up to 2,000 names.
 const NEAR_MAX: usize = 4;
 
-pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Result<Answer, Problem> {
+pub(super) async fn publish<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
     publish::check_taken(&call)?;
     publish::check_no_single(&call)?;
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
-    let Front { budget, common, .. } = &**call.front;
-    let (body, mut hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
-    call.check_pass()?;
-    let queues = messages_by_queue(&body, encoding, call.front.backend.payload_max())?;
+    let (body, mut hold) = call.read(Takes::Lines).await?;
+    let queues = messages_by_queue(&body, encoding, call.front.backend.bounds())?;
     drop(body);
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, messages)| {
@@ -48,7 +45,7 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Result<Answer, Pro
             }
             match publish::store(&front, &name, messages, hold).await {
                 Ok(answers) => {
-                    let (status, response) = publish::results(&answers, &id);
+                    let (status, response) = publish::results(&answers, &pass.grant, &id);
                     let mut line = QueueLine::new(&name, status, response.results);
                     line.problem = response.problem;
                     line
@@ -98,7 +95,7 @@ pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pro
 fn explained<B: Backend>(scope: &Scope<'_, B>, problem: Problem, queues: usize) -> Problem {
     match problem.code == Code::Fault(FaultKind::NoQueue) && queues <= NEAR_MAX {
         true => queue::with_near(scope, problem),
-        false => problem,
+        false => conceal(scope.grant, problem),
     }
 }
 

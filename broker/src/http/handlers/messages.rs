@@ -163,7 +163,7 @@ mod tests {
     fn ask(value: Value) -> Result<Receive, u16> {
         let ask: ReceiveRequest = serde_json::from_value(value).map_err(|_| 400u16)?;
         let ask = Receive::try_from(ask).map_err(|problem| problem.code.status())?;
-        ask.check().map_err(|fault| Problem::from(fault).code.status())?;
+        ask.check(bounds::Bounds::DEFAULT).map_err(|fault| Problem::from(fault).code.status())?;
         Ok(ask)
     }
 

@@ -18,11 +18,12 @@ use super::error::{Code, Problem};
 use super::front::Front;
 use super::link::Link;
 use super::route::{Endpoint, Route};
-use super::scope::Scope;
+use super::scope::{self, Scope};
 use super::watch::Peer;
 use super::wire::request;
 use crate::access::Pass;
 use crate::api::{FaultKind, Seq};
+use crate::door::Hold;
 use crate::json;
 use crate::name::QueueName;
 use bytes::Bytes;
@@ -133,14 +134,14 @@ impl<B: Backend> Call<'_, B> {
     /// The body, all of it. Its memory is given back at once: JSON is small.
     async fn bytes(&mut self) -> Result<Bytes, Problem> {
         self.check_body()?;
-        let Front { budget, common, .. } = &**self.front;
-        let (bytes, _) = body::read(self.body, Takes::Json, budget, &common.timers).await?;
-        self.check_pass().map(|()| bytes)
+        Ok(self.read(Takes::Json).await?.0)
     }
 
-    /// Follows each read of a body: a slow one must not carry a request past the end of its token.
-    fn check_pass(&self) -> Result<(), Problem> {
-        self.pass.is_valid().then_some(()).ok_or_else(Problem::pass_ended)
+    /// Every body is read here, so that a slow one cannot carry a request past the end of its token.
+    async fn read(&mut self, takes: Takes) -> Result<(Bytes, Hold), Problem> {
+        let Front { budget, common, .. } = &**self.front;
+        let read = body::read(self.body, takes, budget, &common.timers).await?;
+        self.pass.is_valid().then_some(read).ok_or_else(Problem::pass_ended)
     }
 
     async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
@@ -179,7 +180,7 @@ pub(super) async fn handle<B: Backend>(call: Call<'_, B>) -> Result<Answer, Prob
     let scope = call.front.scope(call.pass);
     answer(call).await.map_err(|problem| match problem.code {
         Code::Fault(FaultKind::NoQueue) => queue::with_near(&scope, problem),
-        _ => problem,
+        _ => scope::conceal(scope.grant, problem),
     })
 }
 

@@ -1,15 +1,17 @@
 //! Publishes, of one and of many.
 
 use super::{Call, gathered};
+use crate::access::Grant;
 use crate::api::{
     Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PublishAnswer, TTL_MAX_MS,
 };
 use crate::door::Hold;
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
-use crate::http::body::{self, Takes};
+use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
 use crate::http::front::{Front, with_hints};
+use crate::http::scope::conceal;
 use crate::http::watch::Peer;
 use crate::http::wire::{LinesResponse, StoredResponse, headers_from_json, lines, message, millis};
 use crate::name::QueueName;
@@ -123,12 +125,11 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
     Ok(message)
 }
 
-async fn one<B: Backend>(call: Call<'_, B>) -> Given {
+async fn one<B: Backend>(mut call: Call<'_, B>) -> Given {
     let mut message = message(&call)?;
-    let Front { budget, common, backend, .. } = &**call.front;
-    let takes = Takes::Payload(backend.payload_max());
-    let (payload, hold) = body::read(call.body, takes, budget, &common.timers).await?;
-    call.check_pass()?;
+    let backend = &call.front.backend;
+    let takes = Takes::Payload(backend.bounds().payload_max);
+    let (payload, hold) = call.read(takes).await?;
     message.payload = payload;
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
     let answers = backend.publish(name, vec![message], hold).await?;
@@ -166,15 +167,13 @@ pub(super) fn check_no_single<B: Backend>(call: &Call<'_, B>) -> Result<(), Prob
     Ok(())
 }
 
-async fn many<B: Backend>(call: Call<'_, B>) -> Given {
+async fn many<B: Backend>(mut call: Call<'_, B>) -> Given {
     check_no_single(&call)?;
-    let Front { budget, common, .. } = &**call.front;
-    let (body, hold) = body::read(call.body, Takes::Lines, budget, &common.timers).await?;
-    call.check_pass()?;
-    let messages = lines(&body, call.front.backend.payload_max())?;
+    let (body, hold) = call.read(Takes::Lines).await?;
+    let messages = lines(&body, call.front.backend.bounds())?;
     drop(body);
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
-    Ok(summary(&store(call.front, name, messages, hold).await?, call.id))
+    Ok(summary(&store(call.front, name, messages, hold).await?, &call.pass.grant, call.id))
 }
 
 /// Publishes the lines for one queue, and counts those that are refused.
@@ -198,22 +197,23 @@ fn faults(answers: &[PublishAnswer]) -> impl Iterator<Item = &Fault> {
 }
 
 /// The status is the one that all lines share, 200 where all are stored, else 207.
-pub(super) fn results(answers: &[PublishAnswer], id: &str) -> (u16, LinesResponse) {
-    let results = answers.iter().map(Into::into).collect();
+pub(super) fn results(answers: &[PublishAnswer], grant: &Grant, id: &str) -> (u16, LinesResponse) {
+    let shown = |fault: &Fault| conceal(grant, fault.into());
+    let results = answers.iter().map(|answer| answer.as_ref().map_err(shown).into()).collect();
     let status = |fault: &Fault| Code::Fault(fault.kind()).status();
     let alike = |first| faults(answers).filter(|fault| status(fault) == status(first)).count();
     let (status, problem) = match faults(answers).next() {
         None => (200, None),
         Some(first) if alike(first) < answers.len() => (207, None),
         // The first one says why; the others were refused with it.
-        Some(first) => (status(first), Some(Problem::from(first).body(id))),
+        Some(first) => (status(first), Some(shown(first).body(id))),
     };
     (status, LinesResponse { results, problem })
 }
 
 /// The results, with the longest of their hints.
-fn summary(answers: &[PublishAnswer], id: &str) -> Answer {
-    let (status, response) = results(answers, id);
+fn summary(answers: &[PublishAnswer], grant: &Grant, id: &str) -> Answer {
+    let (status, response) = results(answers, grant, id);
     let answer = Answer::json(status, &response);
     let problems = faults(answers).map(Problem::from);
     match problems.max_by_key(|problem| problem.refusal.map(|refusal| refusal.retry_after)) {
@@ -241,7 +241,7 @@ mod tests {
     }
 
     fn answered(answers: &[PublishAnswer]) -> (u16, Option<String>, Value) {
-        let answer = summary(answers, "r1");
+        let answer = summary(answers, &Grant::default(), "r1");
         let hint = answer.headers.get(RETRY_AFTER).map(|hint| hint.to_str().unwrap().to_owned());
         (answer.status.as_u16(), hint, serde_json::from_slice(&answer.body).unwrap())
     }

@@ -9,6 +9,7 @@ use crate::http::answer::{Answer, Sequel};
 use crate::http::backend::{Backend, Got};
 use crate::http::error::Problem;
 use crate::http::front::Front;
+use crate::http::scope::conceal;
 use crate::http::streams::Listed;
 use crate::http::wire::{
     Encoding, EndStreamRequest, EndedResponse, ReceiveRequest, StreamNotice, StreamRequest,
@@ -43,7 +44,8 @@ pub(super) async fn open<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pr
     }
     let max = Some(RECEIVE_MAX);
     let ask = Receive::try_from(ReceiveRequest { max, lease_ms, consumer, ..Default::default() })?;
-    let encoding = Encoding::of(call.parts.headers.get(ACCEPT).and_then(|of| of.to_str().ok()));
+    let accept = call.parts.headers.get_all(ACCEPT).iter().filter_map(|of| of.to_str().ok());
+    let encoding = Encoding::accepted(accept);
     let (front, queue, credit) = (Arc::clone(call.front), call.queue()?, Credit::new(credit));
     // Before the response begins, so that a queue that cannot deliver gets its usual status.
     let first = front.backend.receive(queue, ask.clone(), Some(Arc::clone(&credit))).await?;
@@ -84,7 +86,7 @@ impl<B: Backend> Stream<B> {
         };
         drop(listed);
         let status = problem.as_ref().map(|problem| problem.code.status());
-        let problem = problem.map(|problem| Box::new(problem.body(&request)));
+        let problem = problem.map(|problem| Box::new(conceal(&pass.grant, problem).body(&request)));
         self.sequel.send(self.encoding.notice(&StreamNotice::End { end, status, problem })).await;
     }
 

@@ -172,7 +172,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         method: RouteMethod::Post,
         path: "/api/v1/messages",
         endpoint: Endpoint::PublishToQueues,
-        summary: "Publishes lines or frames that name their queues, at most 1,000 and 4 MiB.",
+        summary: "Publishes lines or frames that name their queues, at most 1,000 (`broker.publish_max`) and 4 MiB.",
         query: NO_QUERY,
         headers: NO_HEADERS,
         body: &[lines(schema!(LineIn)), Content { media: frames::MEDIA_TYPE, schema: None }],
@@ -284,12 +284,12 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         path: "/api/v1/queue/{queue}/messages",
         endpoint: Endpoint::Publish,
         summary: "Publishes the body as one message. With `application/x-ndjson`, `application/ndjson` or \
-                  `application/jsonl` each line is a message, at most 1,000 lines and 4 MiB.",
+                  `application/jsonl` each line is a message, at most 1,000 lines (`broker.publish_max`) and 4 MiB.",
         query: NO_QUERY,
         headers: &[
             field(
                 "Idempotency-Key",
-                "For a single message: 1 to 255 bytes. The same key and content within 5 minutes is stored once.",
+                "For a single message: 1 to 255 bytes. The same key and content within 5 minutes (`broker.key_window`) is stored once.",
             ),
             field("Plimsoll-Correlation-Id", "For a single message: returned with it as it came."),
             field("Plimsoll-Headers", "For a single message: a JSON object of strings."),

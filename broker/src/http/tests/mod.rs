@@ -4,6 +4,7 @@ use super::answer::PendingHandoff;
 use super::backend::{Backend, Got};
 use super::{HttpOptions, Listener, Server};
 use crate::access::{Grant, Keyring, Secret, Token};
+use crate::api::bounds::Bounds;
 use crate::api::{
     AttentionItem, AuditEntry, Cancelled, Consumer, DeadMessages, DeadPage, Declared, Deleted,
     Explained, Fault, MessageView, Moved, NewMessage, Paused, PublishAnswer, Purged, QueueSettings,
@@ -125,8 +126,8 @@ impl Backend for Odd {
         Keyring::new(crate::boot::Time::new(Arc::new(plimsoll::clock::SystemClock))).into()
     }
 
-    fn payload_max(&self) -> usize {
-        crate::api::PAYLOAD_MAX
+    fn bounds(&self) -> Bounds {
+        Bounds::DEFAULT
     }
 
     fn changed_limits(&self) -> Vec<Setting> {

@@ -2,6 +2,7 @@
 
 use super::message::{LineIn, each_frame, each_line};
 use super::stream::Encoding;
+use crate::api::bounds::Bounds;
 use crate::api::{Fault, NewMessage, SETTLE_MAX};
 use crate::http::error::{Problem, ProblemBody};
 use crate::name::QueueName;
@@ -17,12 +18,12 @@ pub(in crate::http) type ByQueue<T> = BTreeMap<QueueName, Vec<T>>;
 pub(in crate::http) fn messages_by_queue(
     body: &[u8],
     encoding: Encoding,
-    payload_max: usize,
+    bounds: Bounds,
 ) -> Result<ByQueue<NewMessage>, Problem> {
     let mut all = ByQueue::new();
     let mut take = |mut line: LineIn, payload: Option<&[u8]>| {
         let queue = line.queue.take().ok_or_else(|| Problem::invalid("queue is missing"))?;
-        let message = line.into_checked(payload, payload_max)?;
+        let message = line.into_checked(payload, bounds.payload_max)?;
         match all.get_mut(queue.as_str()) {
             Some(messages) => messages.push(message),
             None => drop(all.insert(QueueName::new(&queue).map_err(Fault::Name)?, vec![message])),
@@ -30,8 +31,8 @@ pub(in crate::http) fn messages_by_queue(
         Ok(())
     };
     match encoding {
-        Encoding::Lines => each_line(body, &mut take)?,
-        Encoding::Frames => each_frame(body, &mut take)?,
+        Encoding::Lines => each_line(body, bounds.publish_max, &mut take)?,
+        Encoding::Frames => each_frame(body, bounds.publish_max, &mut take)?,
     }
     Ok(all)
 }

@@ -1,7 +1,8 @@
 //! Messages, as they come and as they go.
 
 use super::dead::LetterOut;
-use crate::api::{Band, Delivered, HEADERS_MAX, KEY_MAX, NewMessage, PUBLISH_MAX, StoredMessage};
+use crate::api::bounds::Bounds;
+use crate::api::{Band, Delivered, HEADERS_MAX, KEY_MAX, NewMessage, StoredMessage};
 use crate::http::error::Problem;
 use crate::{frames, json};
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
@@ -192,15 +193,15 @@ impl LineIn {
 ///
 /// # Errors
 /// The first line that is none, by its number.
-pub(in crate::http) fn lines(body: &[u8], payload_max: usize) -> Result<Vec<NewMessage>, Problem> {
+pub(in crate::http) fn lines(body: &[u8], bounds: Bounds) -> Result<Vec<NewMessage>, Problem> {
     let mut messages = Vec::new();
-    each_line(body, &mut |line, _| {
+    each_line(body, bounds.publish_max, &mut |line, _| {
         if line.queue.is_some() {
             return Err(Problem::invalid(
                 "queue is for POST /api/v1/messages; here the path names it",
             ));
         }
-        messages.push(line.into_checked(None, payload_max)?);
+        messages.push(line.into_checked(None, bounds.payload_max)?);
         Ok(())
     })?;
     Ok(messages)
@@ -209,39 +210,39 @@ pub(in crate::http) fn lines(body: &[u8], payload_max: usize) -> Result<Vec<NewM
 /// Takes a line, and the payload of its frame.
 type Take<'a> = &'a mut dyn FnMut(LineIn, Option<&[u8]>) -> Result<(), Problem>;
 
-pub(super) fn each_line(body: &[u8], take: Take<'_>) -> Result<(), Problem> {
+pub(super) fn each_line(body: &[u8], max: usize, take: Take<'_>) -> Result<(), Problem> {
     let body = super::request::text(body)?;
     let (mut start, mut count) = (0, 0);
     for (at, end) in memchr::memchr_iter(b'\n', body).chain([body.len()]).enumerate() {
         let line = &body[start..end];
         start = end + 1;
         if !line.iter().all(u8::is_ascii_whitespace) {
-            count = counted(count + 1)?;
+            count = counted(count + 1, max)?;
             // Files that were put together have one before the first line of each.
             let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
             read_line(at + 1, line, None, take)?;
         }
     }
-    counted(count).map(drop)
+    counted(count, max).map(drop)
 }
 
-pub(super) fn each_frame(mut body: &[u8], take: Take<'_>) -> Result<(), Problem> {
+pub(super) fn each_frame(mut body: &[u8], max: usize, take: Take<'_>) -> Result<(), Problem> {
     let mut count = 0;
     while !body.is_empty() {
-        count = counted(count + 1)?;
+        count = counted(count + 1, max)?;
         let cut = || Problem::invalid(format!("the body ends within frame {count}"));
         let (frame, rest) = frames::split(body).ok_or_else(cut)?;
         read_line(count, frame.json, Some(frame.payload), take)?;
         body = rest;
     }
-    counted(count).map(drop)
+    counted(count, max).map(drop)
 }
 
-fn counted(count: usize) -> Result<usize, Problem> {
+fn counted(count: usize, max: usize) -> Result<usize, Problem> {
     match count {
         0 => Err(Problem::invalid("the body has no lines")),
-        1..=PUBLISH_MAX => Ok(count),
-        _ => Err(Problem::invalid(format!("more than {PUBLISH_MAX} messages"))),
+        _ if count <= max => Ok(count),
+        _ => Err(Problem::invalid(format!("more than {max} messages"))),
     }
 }
 
@@ -390,7 +391,7 @@ mod tests {
     use crate::api::Seq;
 
     fn lines(body: &[u8]) -> Result<Vec<NewMessage>, Problem> {
-        super::lines(body, crate::api::PAYLOAD_MAX)
+        super::lines(body, Bounds::DEFAULT)
     }
 
     fn read(text: &str) -> Result<Vec<NewMessage>, String> {

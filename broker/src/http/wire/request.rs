@@ -13,9 +13,9 @@ use serde::de::DeserializeOwned;
 #[serde(default, deny_unknown_fields)]
 #[cfg_attr(feature = "schema", schemars(rename = "Receive"))]
 pub(in crate::http) struct ReceiveRequest {
-    /// The most messages, 1 to 32; 1 by default.
+    /// The most messages, 1 to 32 or to `broker.receive_max`; 1 by default.
     pub(in crate::http) max: Option<usize>,
-    /// How long to wait for a message, 0 to 60000; 0 by default.
+    /// How long to wait for a message, 0 to 60000 or to `broker.wait_max`; 0 by default.
     pub(in crate::http) wait_ms: u64,
     /// How long the messages are leased, 100 to 43200000; the queue's lease by default.
     pub(in crate::http) lease_ms: Option<u64>,

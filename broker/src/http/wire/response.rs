@@ -3,7 +3,7 @@
 use super::MessageOut;
 use crate::api::{
     AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained, NoMessages,
-    PublishAnswer, QueueSettings, QueueSummary, QueueTotals, QueueView, Settled, Waits,
+    Published, QueueSettings, QueueSummary, QueueTotals, QueueView, Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 #[cfg(feature = "schema")]
@@ -197,8 +197,8 @@ pub(in crate::http) struct StoredResponse {
     duplicate: bool,
 }
 
-impl From<&crate::api::Published> for StoredResponse {
-    fn from(of: &crate::api::Published) -> Self {
+impl From<&Published> for StoredResponse {
+    fn from(of: &Published) -> Self {
         Self { id: of.seq.to_string(), bytes: of.bytes, duplicate: of.duplicate }
     }
 }
@@ -237,15 +237,14 @@ struct LineProblem {
     details: Option<serde_json::Value>,
 }
 
-impl From<&PublishAnswer> for LineResponse {
-    fn from(answer: &PublishAnswer) -> Self {
+impl From<Result<&Published, Problem>> for LineResponse {
+    fn from(answer: Result<&Published, Problem>) -> Self {
         match answer {
             Ok(published) => {
                 let status = if published.duplicate { 200 } else { 201 };
                 Self { status, stored: Some(published.into()), problem: None }
             }
-            Err(fault) => {
-                let problem = Problem::from(fault);
+            Err(problem) => {
                 let status = problem.code.status();
                 let ProblemBody { code, error, reason, message, retry_after_ms, details, .. } =
                     problem.body("");

@@ -81,11 +81,21 @@ pub(in crate::http) enum Encoding {
 }
 
 impl Encoding {
-    /// By a `Content-Type`, or by the list of `Accept`.
-    pub(in crate::http) fn of(types: Option<&str>) -> Self {
-        let mut types = types.unwrap_or_default().split([',', ';']);
-        let frames = types.any(|media| media.trim().eq_ignore_ascii_case(frames::MEDIA_TYPE));
-        if frames { Self::Frames } else { Self::Lines }
+    /// By a `Content-Type`.
+    pub(in crate::http) fn of(media: Option<&str>) -> Self {
+        if media.is_some_and(|of| Self::Frames.is_named(of)) { Self::Frames } else { Self::Lines }
+    }
+
+    /// By the lines of `Accept`. Frames must be named, with a weight above 0 and not below that of lines (RFC 9110, 12.4.2).
+    pub(in crate::http) fn accepted<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
+        let types: Vec<_> = lines.flat_map(|line| line.split(',')).collect();
+        let [frames, lines] = [Self::Frames, Self::Lines]
+            .map(|of| types.iter().find(|media| of.is_named(media)).map_or(0.0, |of| weight(of)));
+        if frames > 0.0 && frames >= lines { Self::Frames } else { Self::Lines }
+    }
+
+    fn is_named(self, media: &str) -> bool {
+        media.split(';').next().is_some_and(|of| of.trim().eq_ignore_ascii_case(self.media_type()))
     }
 
     pub(in crate::http) const fn media_type(self) -> &'static str {
@@ -119,5 +129,29 @@ impl Encoding {
             }
         }
         out
+    }
+}
+
+fn weight(media: &str) -> f32 {
+    let mut parameters = media.split(';').filter_map(|of| of.split_once('='));
+    let weight = parameters.find(|(name, _)| name.trim().eq_ignore_ascii_case("q"));
+    weight.map_or(1.0, |(_, value)| value.trim().parse().unwrap_or(0.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_are_sent_only_to_a_client_that_prefers_them() {
+        let of = |text: &str| {
+            Encoding::accepted(text.replace('F', frames::MEDIA_TYPE).replace('L', LINES).lines())
+        };
+        for text in ["F", "L, F", "L;q=0.1\nF; q=0.2", "F;v=0"] {
+            assert_eq!(of(text), Encoding::Frames, "{text}");
+        }
+        for text in ["", "*/*", "F;q=0", "F;v=1; Q=0.000", "F;q=0.5, L", "F;q=x", "text/plain;F"] {
+            assert_eq!(of(text), Encoding::Lines, "{text}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Which messages have lost their idempotency keys.
 
 use super::bench::{Bench, LOW, QUEUE, id, seq_at};
-use crate::api::{KEY_WINDOW_MS, Verb};
+use crate::api::Verb;
 use crate::event::{Entry, Event};
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ fn a_dead_message_loses_its_key_and_one_that_was_finished_otherwise_does_not() {
 
 #[test]
 fn one_that_is_gone_is_forgotten_when_no_key_can_be_its_own() {
-    for (later, has_keys, left) in [(0, true, 1), (0, false, 0), (KEY_WINDOW_MS + 1, true, 0)] {
+    for (later, has_keys, left) in [(0, true, 1), (0, false, 0), (1, true, 0)] {
         let mut bench = Bench::with(1);
         let ids = bench.take(1);
         bench.settle(Verb::Reject, ids[0]);

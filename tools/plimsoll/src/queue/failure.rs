@@ -3,6 +3,9 @@
 use crate::failure::{Exit, Failure};
 use plimsoll_client::{Advice, Error};
 
+/// Follows the refusal of a payload that was not sent.
+pub(super) const LARGER: &str = "; --payload-max allows more, up to the setting broker.payload_max";
+
 /// The error of a request that this option needs: an older broker refuses the whole request for a field that it does not know.
 pub(super) fn needs(option: &str, error: Error) -> Failure {
     let is_old =
@@ -35,6 +38,7 @@ impl From<Error> for Failure {
             Some("MESSAGE_IN_FLIGHT") => {
                 failure.and("; `plimsoll queue message` says when its lease ends")
             }
+            None if error.to_string().contains("the payload has") => failure.and(LARGER),
             None if error.advice() == Advice::Retry => {
                 failure.and("; `plimsoll serve` runs one, and --url says where it is")
             }

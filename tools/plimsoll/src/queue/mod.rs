@@ -11,30 +11,22 @@ mod publish;
 mod receive;
 
 use crate::failure::Failure;
-use crate::remote::{self, Remote};
-use clap::{Args, Subcommand};
+use crate::remote;
+use clap::Subcommand;
 use plimsoll_client::Client;
 
 /// Work with the queues of a running broker: declare, publish, receive, look, repair
 ///
 /// Speaks HTTP to a broker that `plimsoll serve` runs. If a publish is refused for lack of space or because the queue is full,
 /// the command tries again until --timeout is over. Then it ends with exit code 75, and the message is not stored.
-#[derive(Args, Debug)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
   plimsoll queue declare jobs max_attempts=3
   plimsoll queue publish jobs 'hello'
   plimsoll queue receive jobs
   plimsoll queue list --url http://127.0.0.1:8080 --json")]
-pub(crate) struct Queue {
-    #[command(flatten)]
-    remote: Remote,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     List(list::List),
     Declare(declare::Declare),
     Show(list::Show),
@@ -51,6 +43,8 @@ enum Command {
     Redrive(dead::Redrive),
     Delete(admin::Delete),
 }
+
+pub(crate) type Queue = remote::Group<Command>;
 
 impl Queue {
     /// Runs it.

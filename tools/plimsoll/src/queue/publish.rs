@@ -1,5 +1,6 @@
 //! `plimsoll queue publish`.
 
+use super::failure::LARGER;
 use super::input::{Form, Input};
 use crate::duration;
 use crate::failure::Failure;
@@ -214,10 +215,14 @@ fn payload_max(text: &str) -> Result<usize, String> {
 
 fn all_input(payload_max: usize) -> Result<Vec<u8>, Failure> {
     let mut payload = Vec::new();
-    // Not all of it: it may have no end, and what is longer is refused by its length.
+    // Not all of it: it may have no end.
     let most = payload_max as u64 + 1;
     let read = std::io::stdin().lock().take(most).read_to_end(&mut payload);
     read.map_err(|error| Failure::io("read", "standard input", &error))?;
+    if payload.len() > payload_max {
+        let why = format!("not stored: the payload has more than {payload_max} bytes{LARGER}");
+        return Err(Failure::usage(why));
+    }
     Ok(payload)
 }
 

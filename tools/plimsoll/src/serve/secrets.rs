@@ -1,12 +1,14 @@
 //! The files with certificates and the admin token. They are read at the start, every 10 s, and on SIGHUP.
 
+use crate::encoding;
 use crate::failure::Failure;
 use crate::settings::{BrokerSettings, TlsFiles};
 use plimsoll_broker::access::Secret;
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::tls::{Certificate, Pem};
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,23 +22,53 @@ const LEN_MAX: u64 = 4 << 20;
 pub(super) struct Secrets {
     certificates: Vec<(TlsFiles, Arc<Certificate>)>,
     admin: Option<(PathBuf, Secret)>,
+    reader: Reader,
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(LEN_MAX).read_to_end(&mut bytes));
-    read.map(|_| bytes).map_err(|error| format!("cannot read {}: {error}", path.display()))
+/// Reads files. A pipe, as from `<(…)` in a shell, can be read only once, so its bytes are kept.
+#[derive(Debug, Default)]
+struct Reader {
+    pipes: BTreeMap<PathBuf, Vec<u8>>,
+    /// From then on no pipe is opened: it may never get a writer.
+    has_started: bool,
 }
 
-fn pem(files: &TlsFiles) -> Result<Pem, String> {
-    let client_ca = files.client_ca.as_deref().map(read).transpose()?;
-    Ok(Pem { cert: read(&files.cert)?, key: read(&files.key)?, client_ca })
-}
+impl Reader {
+    fn bytes(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        if let Some(bytes) = self.pipes.get(path).filter(|_| !path.is_file()) {
+            return Ok(bytes.clone());
+        }
+        let is_pipe = !path.metadata()?.is_file();
+        if is_pipe && self.has_started {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let mut bytes = Vec::new();
+        File::open(path)?.take(LEN_MAX).read_to_end(&mut bytes)?;
+        if is_pipe {
+            self.pipes.insert(path.to_owned(), bytes.clone());
+        }
+        Ok(bytes)
+    }
 
-fn token(path: &Path) -> Result<Secret, String> {
-    String::from_utf8_lossy(&read(path)?)
-        .parse()
-        .map_err(|why| format!("{}: {why}", path.display()))
+    fn text(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+        let name = path.display();
+        let bytes = self.bytes(path).map_err(|error| format!("cannot read {name}: {error}"))?;
+        match encoding::marked(&bytes) {
+            Some(other) => Err(format!("{name}: {}", encoding::way_out(other))),
+            None => Ok(encoding::without_mark(&bytes).to_vec()),
+        }
+    }
+
+    fn pem(&mut self, files: &TlsFiles) -> Result<Pem, String> {
+        let client_ca = files.client_ca.as_deref().map(|path| self.text(path)).transpose()?;
+        Ok(Pem { cert: self.text(&files.cert)?, key: self.text(&files.key)?, client_ca })
+    }
+
+    fn token(&mut self, path: &Path) -> Result<Secret, String> {
+        String::from_utf8_lossy(&self.text(path)?)
+            .parse()
+            .map_err(|why| format!("{}: {why}", path.display()))
+    }
 }
 
 fn wrong(field: &str, why: &str) -> Failure {
@@ -46,20 +78,23 @@ fn wrong(field: &str, why: &str) -> Failure {
 impl Secrets {
     /// Reads the files, and gives the addresses their certificates.
     pub(super) fn read(settings: &mut BrokerSettings) -> Result<Self, Failure> {
-        let mut certificates = Vec::new();
+        let (mut certificates, mut reader) = (Vec::new(), Reader::default());
         for (at, (listen, files)) in
             settings.access.listen.iter_mut().zip(&settings.tls).enumerate()
         {
             let Some(files) = files else { continue };
-            let new =
-                pem(files).and_then(|pem| Certificate::new(files.cert.to_string_lossy(), pem));
+            let new = reader
+                .pem(files)
+                .and_then(|pem| Certificate::new(files.cert.to_string_lossy(), pem));
             let certificate = new.map_err(|why| wrong(&format!("listen.{at}.tls"), &why))?;
             listen.tls = Some(Arc::clone(&certificate));
             certificates.push((files.clone(), certificate));
         }
-        let admin = settings.admin_token_file.clone().map(|path| token(&path).map(|of| (path, of)));
+        let admin =
+            settings.admin_token_file.clone().map(|path| reader.token(&path).map(|of| (path, of)));
         let admin = admin.transpose().map_err(|why| wrong("access.admin_token_file", &why))?;
-        Ok(Self { certificates, admin })
+        reader.has_started = true;
+        Ok(Self { certificates, admin, reader })
     }
 
     pub(super) fn admin_token(&self) -> Option<&Secret> {
@@ -67,32 +102,26 @@ impl Secrets {
     }
 
     /// Keeps the broker up to date with the files.
-    pub(super) async fn watch(self, broker: Broker, hangup: Arc<Notify>) {
-        let (secrets, mut trouble) = (Arc::new(self), None);
-        while secrets.admin.is_some() || !secrets.certificates.is_empty() {
+    pub(super) async fn watch(mut self, broker: Broker, hangup: Arc<Notify>) {
+        while self.admin.is_some() || !self.certificates.is_empty() {
             let _ = tokio::time::timeout(EVERY, hangup.notified()).await;
-            let (secrets, broker) = (Arc::clone(&secrets), broker.clone());
-            let read = tokio::task::spawn_blocking(move || secrets.read_again(&broker)).await;
-            let why = read.ok().and_then(Result::err);
-            if why.is_some() && why != trouble {
-                tracing::warn!(why, "the old admin token stays in use");
-            }
-            trouble = why;
+            let broker = broker.clone();
+            let read = tokio::task::spawn_blocking(move || self.read_again(&broker));
+            let Ok(secrets) = read.await else { return };
+            self = secrets;
         }
     }
 
-    /// The error is about the token: a certificate reports its own.
-    fn read_again(&self, broker: &Broker) -> Result<(), String> {
-        // A pipe, as from `<(…)` in a shell, can be read only once.
-        let is_pipe = |path: &Path| path.exists() && !path.is_file();
+    fn read_again(mut self, broker: &Broker) -> Self {
         for (files, certificate) in &self.certificates {
-            if !is_pipe(&files.cert) && !is_pipe(&files.key) {
-                certificate.replace(pem(files));
+            certificate.replace(self.reader.pem(files));
+        }
+        if let Some((path, _)) = &self.admin {
+            match self.reader.token(path) {
+                Ok(token) => broker.set_admin_token(&token),
+                Err(why) => broker.keep_admin_token(&why),
             }
         }
-        if let Some((path, _)) = self.admin.as_ref().filter(|(path, _)| !is_pipe(path)) {
-            broker.set_admin_token(&token(path)?);
-        }
-        Ok(())
+        self
     }
 }

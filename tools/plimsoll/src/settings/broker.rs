@@ -4,10 +4,13 @@ use super::layers::Layers;
 use crate::failure::Failure;
 use plimsoll::Limits;
 use plimsoll_broker::access::Proxies;
-use plimsoll_broker::api::{PAYLOAD_CEILING, PAYLOAD_MAX, Setting};
+use plimsoll_broker::api::{
+    PAYLOAD_CEILING, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX, RECEIVE_CEILING, RECEIVE_MAX,
+    Setting,
+};
 use plimsoll_broker::broker::BrokerOptions;
 use plimsoll_broker::catalogue::QUEUES_MAX;
-use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
+use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, is_host};
 use plimsoll_broker::json;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -51,23 +54,33 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     let http = http(&mut from)?;
     let admin_token_file = from.file("access.admin_token_file")?;
     let mut access = access(&mut from)?;
+    let has_addresses = from.check_addresses();
     let listeners = (0..from.listeners()).map(|at| listen(&mut from, at, http.listen));
     let (listen, files): (_, Vec<_>) = listeners.collect::<Result<_, _>>()?;
     access.listen = listen;
     broker.node.limits = limits(&mut from)?;
     // Before anything is missed, as it may only be misspelt.
     from.check_all_taken()?;
+    from.check_other_variables()?;
+    has_addresses?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
     Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, shown: from.shown })
 }
 
 fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
-    let data = from.list(DATA, &[DEFAULT_DATA], "the path of a directory")?;
+    let data = from.list(DATA, &[DEFAULT_DATA], "the path of a directory", |text| {
+        (!text.is_empty()).then(|| text.into())
+    })?;
     let mut broker = BrokerOptions::new(data.unwrap_or_else(|| vec![DEFAULT_DATA.into()]));
     // Clients gather smaller messages into one request, which a single one would spoil.
     let allowed = 32 << 10..=PAYLOAD_CEILING as u64;
     let payload_max = from.size("broker.payload_max", allowed, Some(PAYLOAD_MAX as u64))?;
     broker.payload_max = payload_max.and_then(|max| max.try_into().ok()).unwrap_or(PAYLOAD_MAX);
+    // Clients rely on the defaults of these four, so they can only grow.
+    from.number("broker.publish_max", PUBLISH_MAX..=PUBLISH_CEILING, &mut broker.publish_max)?;
+    from.number("broker.receive_max", RECEIVE_MAX..=RECEIVE_CEILING, &mut broker.receive_max)?;
+    from.time("broker.wait_max", ["1m", "1h"], &mut broker.wait_max)?;
+    from.time("broker.key_window", ["5m", "1h"], &mut broker.key_window)?;
     from.number("broker.queues_max", 1..=QUEUES_MAX, &mut broker.queues_max)?;
     from.number("broker.in_flight_max", 1..=u64::MAX, &mut broker.in_flight_max)?;
     // Clients wait 35 s.
@@ -82,7 +95,8 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
 }
 
 fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
-    let hosts = from.list("broker.hosts", &[], "a name such as \"queue.example.com\"")?;
+    let what = "a name such as \"queue.example.com\", without a scheme, a path or a wildcard";
+    let hosts = from.list("broker.hosts", &[], what, |text| is_host(text).then(|| text.into()))?;
     let mut http = HttpOptions { hosts: hosts.unwrap_or_default(), ..HttpOptions::default() };
     from.number("http.connections", 32..=1_000_000, &mut http.connections)?;
     http.connections_kept = http.connections_kept.min(http.connections / 4);
@@ -108,7 +122,8 @@ fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
 
 fn access(from: &mut Layers) -> Result<AccessOptions, Failure> {
     let mut access = AccessOptions::default();
-    let proxies = from.list("access.trusted_proxies", &[], "a network such as \"10.0.0.0/8\"")?;
+    let what = "a network such as \"10.0.0.0/8\"";
+    let proxies = from.list("access.trusted_proxies", &[], what, |text| text.parse().ok())?;
     access.trusted_proxies = Proxies(proxies.unwrap_or_default());
     from.time("access.session", ["1m", "30d"], &mut access.session)?;
     from.number("access.failed_logins", 1..=10_000, &mut access.failed_logins)?;
@@ -210,6 +225,19 @@ mod tests {
             ("HTTP__IDLE_TIMEOUT", "5", "a time from 35s to 1h"),
             ("LISTEN__PLAIN", "yes", "listen.0.plain: found \"yes\", expected true or false"),
             ("LISTEN__1__ADRESS", "", "did you mean listen.1.address?"),
+            ("LISTEN__2__ADDRESS", "127.0.0.1:0", "listen.0.address: is missing"),
+            ("LISTEN__1__PLAIN", "true", "listen.0.address: is missing"),
+            ("ACCESS__ADMIN_TOKEN_FILE", "", "expected the path of a file, or"),
+            ("LISTEN__TLS__CLIENT_CA", "", "expected the path of a file, or"),
+            ("ACCESS_ADMIN_TOKEN_FILE", "a", "PLIMSOLL_ACCESS__ADMIN_TOKEN_FILE"),
+            ("ADMIN_TOKEN", &secret, "PLIMSOLL_ACCESS__ADMIN_TOKEN_FILE"),
+            ("LISTEN_0_TLS_CLIENT_CA", "a", "PLIMSOLL_LISTEN__0__TLS__CLIENT_CA"),
+            ("TLS_CERT", "a", "PLIMSOLL_LISTEN__0__TLS__CERT"),
+            ("BROKER_DATA", "a", "PLIMSOLL_BROKER__DATA"),
+            ("BROKER__HOSTS", "a.example:80,https://b.example", "b.example\", expected a name"),
+            ("BROKER__HOSTS", "*.example", "expected a name"),
+            ("BROKER__HOSTS", "a.example;b.example", "expected a name"),
+            ("BROKER__KEY_WINDOW", "4m", "a time from 5m to 1h"),
             ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
             ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
@@ -239,5 +267,15 @@ mod tests {
         ] {
             assert!(address(text).unwrap_err().ends_with(says), "{text}: {:?}", address(text));
         }
+    }
+
+    #[test]
+    fn variables_of_clients_kubernetes_and_scripts_are_left_alone() {
+        let mut layers = Layers::default();
+        layers.set_variable("PLIMSOLL_ACCESS__ADMIN_TOKEN_FILE", "none");
+        for name in ["TOKEN", "CA_FILE", "SERVICE_HOST", "BROKER_PORT", "DATA", "ADMIN_TOKEN"] {
+            layers.set_variable(&format!("PLIMSOLL_{name}"), "a");
+        }
+        assert_eq!(take(layers).unwrap().admin_token_file, None);
     }
 }

@@ -6,9 +6,11 @@ use super::{SECTIONS, SettingsFile, is_near};
 use crate::failure::Failure;
 use crate::output;
 use clap::Args;
+use plimsoll_broker::json::leaves;
 use serde_json::{Value, json};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const DEFAULT_FILE: &str = "/etc/plimsoll/plimsoll.toml";
 
@@ -52,7 +54,7 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 impl BrokerFlags {
     pub(crate) fn read(&self) -> Result<BrokerSettings, Failure> {
         let mut layers = Layers::default();
-        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
+        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| !is_absent(path));
         if let Some(path) = self.settings.clone().or_else(default) {
             read_file(path, &mut layers)?;
         }
@@ -94,10 +96,33 @@ impl BrokerFlags {
     }
 }
 
+/// A broken link or a directory that may not be read is not the same as no settings.
+fn is_absent(path: &Path) -> bool {
+    path.symlink_metadata()
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+}
+
+/// Refuses an unknown section with a setting that protects the broker.
+fn check_harmless(path: &Path, name: &str, section: &Value) -> Result<(), Failure> {
+    let items = section.as_array().map_or(std::slice::from_ref(section), Vec::as_slice);
+    for (field, _) in items.iter().flat_map(|item| leaves(name, item)) {
+        for (part, home) in
+            [("admin_token", "[access]"), ("tls.cert", "[[listen]]"), ("client_ca", "[[listen]]")]
+        {
+            if field.to_lowercase().contains(part) {
+                let why = format!("{}: this belongs in {home}", field.escape_debug());
+                return Err(super::wrong(path, why).with("field", field));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn read_file(path: PathBuf, layers: &mut Layers) -> Result<(), Failure> {
     let (_, sections) = SettingsFile { path: Some(path.clone()) }.sections()?;
     // 0.1.0 passes over other sections, so a file that has one still works.
     for name in &sections.others {
+        check_harmless(&path, name, &sections.all[name])?;
         let near = SECTIONS.iter().find(|section| is_near(name, section));
         let hint =
             near.map_or("it is ignored".to_owned(), |near| format!("did you mean `{near}`?"));
@@ -112,4 +137,16 @@ fn read_file(path: PathBuf, layers: &mut Layers) -> Result<(), Failure> {
         layers.set(name, value, &source);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_broken_link_is_not_an_absent_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("plimsoll.toml");
+        assert!(super::is_absent(&path));
+        std::os::unix::fs::symlink("gone", &path).unwrap();
+        assert!(!super::is_absent(&path));
+    }
 }

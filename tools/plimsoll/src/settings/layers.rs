@@ -45,6 +45,8 @@ impl Source {
 #[derive(Debug, Default)]
 pub(super) struct Layers {
     given: BTreeMap<String, (Value, Source)>,
+    /// The names of variables that begin like ours, and are not settings.
+    other_variables: Vec<String>,
     pub(super) shown: Vec<Setting>,
 }
 
@@ -55,7 +57,8 @@ fn listener(path: &str) -> Option<usize> {
 
 /// Variables and flags are always text, so each kind of value is also read from text.
 fn parse<T: FromStr>(value: &Value) -> Option<T> {
-    value.as_str().map_or_else(|| value.to_string().parse(), str::parse).ok()
+    // Some programs write whole numbers with a point.
+    value.as_str().map_or_else(|| value.to_string().trim_end_matches(".0").parse(), str::parse).ok()
 }
 
 fn expected(found: &Value, what: impl Display) -> String {
@@ -66,6 +69,17 @@ fn expected(found: &Value, what: impl Display) -> String {
         shown.replace_range(end.., "…");
     }
     format!("found {shown}, expected {what}")
+}
+
+/// Whether a variable has the words of a setting, or of its last parts. One word is too little: `PLIMSOLL_DATA` may be a script's.
+fn resembles(variable: &str, setting: &str) -> bool {
+    let is_word = |of: &&str| !of.bytes().all(|byte| byte.is_ascii_digit());
+    let words: Vec<_> = variable.split(['_', '.']).skip(1).filter(is_word).collect();
+    let parts: Vec<_> = setting.split('.').filter(is_word).collect();
+    let meant = words.join("_").to_lowercase();
+    let mut ends = (0..parts.len()).map(|from| parts[from..].join("_"));
+    words.len() > 1
+        && ends.any(|end| end.trim_end_matches("_file") == meant.trim_end_matches("_file"))
 }
 
 impl Layers {
@@ -91,12 +105,25 @@ impl Layers {
         if let Some(path) = name.strip_prefix("PLIMSOLL_").filter(|path| path.contains("__")) {
             let path = path.to_lowercase().replace("__", ".");
             self.set(&path, &text.into(), &Source::Variable(name.to_owned()));
+        } else if name.to_uppercase().starts_with("PLIMSOLL_") {
+            self.other_variables.push(name.to_owned());
         }
     }
 
     /// How many addresses there are; at least one.
     pub(super) fn listeners(&self) -> usize {
         self.given.keys().filter_map(|path| listener(path)).max().unwrap_or(0) + 1
+    }
+
+    /// Only a single listener has a default address. Otherwise a gap in the numbers would open a port that nobody asked for.
+    pub(super) fn check_addresses(&self) -> Result<(), Failure> {
+        let last = self.listeners() - 1;
+        let mut paths = (0..=last).map(|at| format!("listen.{at}.address"));
+        let missing = paths.find(|path| last > 0 && !self.given.contains_key(path));
+        let cause = self.given.iter().find(|(path, _)| listener(path) == Some(last));
+        let Some((missing, (_, (_, source)))) = missing.zip(cause) else { return Ok(()) };
+        let why = format!("is missing; with listen.{last}, each one from 0 on needs an address");
+        Err(source.wrong(&missing, why))
     }
 
     pub(super) fn keep_listeners(&mut self, count: usize) {
@@ -188,7 +215,7 @@ impl Layers {
         })
     }
 
-    /// Empty text takes back the file of an earlier layer.
+    /// `none` takes back the file of an earlier layer. Empty text does not: a shell gives that for a variable that is not set.
     pub(super) fn file(&mut self, path: &str) -> Result<Option<PathBuf>, Failure> {
         let file = self.take(path, Value::Null, |value| match value.as_str() {
             // It would be shown and logged.
@@ -198,18 +225,21 @@ impl Layers {
             {
                 Err("found a secret, expected the path of a file that holds it".to_owned())
             }
-            Some(text) => Ok(((!text.is_empty()).then(|| text.into()), value.clone())),
-            None => Err(expected(value, "the path of a file")),
+            Some(text) if !text.is_empty() => {
+                Ok(((text != "none").then(|| text.into()), value.clone()))
+            }
+            _ => Err(expected(value, "the path of a file, or \"none\"")),
         });
         Ok(file?.flatten())
     }
 
     /// A list; in a variable or a flag, text with commas.
-    pub(super) fn list<T: FromStr>(
+    pub(super) fn list<T>(
         &mut self,
         path: &str,
         default: &[&str],
         what: &str,
+        read: impl Fn(&str) -> Option<T>,
     ) -> Result<Option<Vec<T>>, Failure> {
         let is_text = !matches!(self.given.get(path), Some((_, Source::File(_))));
         self.take(path, json!(default), |value| {
@@ -220,9 +250,8 @@ impl Layers {
                 }
                 _ => return Err(expected(value, format_args!("a list, each item {what}"))),
             };
-            let one = |item: &Value| {
-                item.as_str().and_then(|of| of.parse().ok()).ok_or_else(|| expected(item, what))
-            };
+            let one =
+                |item: &Value| item.as_str().and_then(&read).ok_or_else(|| expected(item, what));
             Ok((items.iter().map(one).collect::<Result<_, _>>()?, items.into()))
         })
     }
@@ -236,5 +265,20 @@ impl Layers {
         let field = path.rsplit('.').next().unwrap_or_default().escape_debug();
         let near = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
         Err(source.wrong(path, format_args!("unknown field `{field}`{near}")))
+    }
+
+    /// Refuses a variable that was probably meant for a setting, unless something else has set that.
+    pub(super) fn check_other_variables(&self) -> Result<(), Failure> {
+        for variable in &self.other_variables {
+            let meant = || self.shown.iter().filter(|of| resembles(variable, &of.name));
+            if let Some(Setting { name, .. }) = meant().next()
+                && meant().all(|of| of.source == Setting::BUILT_IN)
+            {
+                let right = name.to_uppercase().replace('.', "__");
+                let why = format!("its variable is PLIMSOLL_{right}; use that, or unset this one");
+                return Err(Source::Variable(variable.clone()).wrong(name, why));
+            }
+        }
+        Ok(())
     }
 }

@@ -27,7 +27,8 @@ pub(crate) struct ShowSettings {
 
 impl ShowSettings {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
-        let settings = if self.remote.url().is_some() && self.flags == BrokerFlags::default() {
+        let url = self.remote.url().filter(|_| self.flags == BrokerFlags::default());
+        let settings = if url.is_some() {
             let all = remote::run(self.remote.client(), async |of| Ok(of.settings().await?))?;
             all.into_iter()
                 .map(|of| Setting { name: of.name, value: of.value, source: of.source })
@@ -36,8 +37,12 @@ impl ShowSettings {
             self.flags.read()?.shown
         };
         if as_json {
-            return output::line(json!({ "settings": settings }));
+            return output::line(json!({ "url": url, "settings": settings }));
         }
+        output::line(match url {
+            Some(url) => format!("The settings of the running broker at {url}:"),
+            None => "What a start here would use (--url alone asks a running broker):".to_owned(),
+        })?;
         let row = |Setting { name, value, source }| {
             let value = match value {
                 Value::Null => "-".to_owned(),

@@ -4,6 +4,8 @@ use crate::mounted::{Mount, or_skip};
 use crate::support::served::Running;
 use crate::support::{Dir, remember, run, until};
 use nix::sys::signal::Signal;
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use plimsoll_client::{Advice, Client, Grant};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -118,7 +120,18 @@ fn changed_files_are_read_again_and_a_wrong_certificate_keeps_the_old_one() {
     let end: u64 = get("b.pem", "/metrics").split_whitespace().last().unwrap().parse().unwrap();
     assert_eq!((end - UNIX_EPOCH.elapsed().unwrap().as_secs()).div_ceil(3_600), 72);
 
-    scratch.file("token", format!("{ADMIN}2").as_bytes());
+    let warned = r#""reason":"admin_token","level":"soft""#;
+    for (text, warns) in [("", true), (ADMIN, false)] {
+        scratch.file("token", text.as_bytes());
+        broker.signal(Signal::SIGHUP);
+        until("attention follows", || get("b.pem", "/api/v1/attention").contains(warned) == warns);
+    }
+    std::fs::remove_file(dir.join("a.key")).unwrap();
+    mkfifo(&dir.join("a.key"), Mode::S_IRWXU).unwrap();
+    broker.signal(Signal::SIGHUP);
+    until("a new pipe is refused", || get("b.pem", "/api/v1/attention").contains("regular file"));
+
+    scratch.file("token", format!("\u{feff}{ADMIN}2\r\n").as_bytes());
     broker.signal(Signal::SIGHUP);
     until("the old token has ended", || get("b.pem", "/metrics").contains("UNAUTHORIZED"));
     run(&format!("queue list --ca-file {{}}/b.pem --url {url} --token {ADMIN}2"), dir).exits(0);
@@ -158,4 +171,25 @@ async fn the_client_streams_and_connects_directly_with_a_token_and_a_certificate
     for _ in 0..12 {
         assert_eq!(jobs.publish("x").await.unwrap_err().advice(), Advice::Fix);
     }
+}
+
+#[test]
+fn a_pipe_is_read_once_and_the_files_beside_it_again() {
+    let scratch = Dir::new();
+    let dir = &scratch.path("");
+    certificate(dir, "a", 90);
+    certificate(dir, "client", 90);
+    let (pipe, authority) = (dir.join("pipe"), std::fs::read(dir.join("client.pem")).unwrap());
+    mkfifo(&pipe, Mode::S_IRWXU).unwrap();
+    std::thread::spawn(move || std::fs::write(pipe, authority));
+    let broker = Running::new(&format!("{TLS} --set listen.tls.client_ca={{}}/pipe"), dir, &[]);
+    certificate(dir, "a", 90);
+    // As an editor on Windows saves it.
+    let saved = std::fs::read_to_string(dir.join("a.pem")).unwrap().replace('\n', "\r\n");
+    scratch.file("a.pem", format!("\u{feff}{saved}").as_bytes());
+    broker.signal(Signal::SIGHUP);
+    let files = "--ca-file {}/a.pem --client-cert {}/client.pem --client-key {}/client.key";
+    let mut ready =
+        crate::support::command(&format!("ready {files} --url {}", broker.urls[0]), dir);
+    until("the new certificate is in use", || ready.output().unwrap().status.success());
 }

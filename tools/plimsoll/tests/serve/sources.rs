@@ -11,6 +11,9 @@ fn ask(broker: &Running, method: &str, path: &str, body: &str) -> String {
 /// The value and the kind of source.
 fn shown(flags: &str, name: &str) -> String {
     let table = run(&format!("settings {flags}"), Path::new("")).exits(0);
+    let title =
+        if flags.contains("--url") { "The settings of the running" } else { "What a start" };
+    assert!(table.text().starts_with(title));
     let row = table.text().lines().find_map(|row| row.strip_prefix(&format!("{name} "))).unwrap();
     row.split_whitespace().take(2).collect::<Vec<_>>().join(" ")
 }
@@ -78,6 +81,8 @@ fn payloads_and_queues_are_bounded_as_set() {
     // What is stored outlives a lower bound, as a dead letter too.
     let broker = start("32768");
     queue(&broker, "publish jobs -", 32_769).exits(2).says(&["32768"]);
+    queue(&broker, "publish jobs -", 300_000).exits(2).says(&["more than 262144", "--payload-max"]);
+    queue(&broker, "publish jobs --lines", 300_000).exits(2).says(&["300000", "--payload-max"]);
     for name in ["jobs", "jobs", "letters", "letters"] {
         let got = ask(
             &broker,
@@ -86,5 +91,46 @@ fn payloads_and_queues_are_bounded_as_set() {
             r#"{"wait_ms":30000,"lease_ms":100}"#,
         );
         assert!(got.len() > MAX, "{name}: {got}");
+    }
+}
+
+#[test]
+fn batches_and_waits_are_bounded_as_set() {
+    for way in ["never", "always"] {
+        let dir = Dir::new();
+        let text = format!(
+            "[broker]\npublish_max = 10000\nreceive_max = 128.0\nwait_max = '1h'\nshard_log = '{way}'"
+        );
+        dir.file("s.toml", text.as_bytes());
+        let start =
+            || Running::new("--listen 127.0.0.1:0 --settings {}/s.toml", &dir.path(""), &[]);
+        let broker = start();
+        ask(&broker, "PUT", "queue/jobs", r#"{"lease_ms":3600000,"max_in_flight":1000}"#);
+        let line = "{\"queue\":\"jobs\",\"payload\":\"a\"}\n";
+        let receive = |body| ask(&broker, "POST", "queue/jobs/receive", body);
+        assert!(ask(&broker, "POST", "messages", &line.repeat(10_001)).contains("more than 10000"));
+        ask(&broker, "POST", "messages", &line.repeat(10_000));
+        assert!(receive(r#"{"max":129}"#).contains("1 to 128 "));
+        assert!(receive(r#"{"wait_ms":3600001}"#).contains("0 to 3600000 "));
+        assert_eq!(receive(r#"{"max":128,"wait_ms":61000}"#).matches("\"receipt\"").count(), 128);
+        broker.stop();
+        let shown = ask(&start(), "GET", "queue/jobs", "");
+        assert!(shown.contains(r#""ready":9872,"in_flight":128"#), "{shown}");
+    }
+}
+
+#[test]
+fn a_slip_does_not_drop_a_setting_that_protects_the_broker() {
+    let dir = Dir::new();
+    for flag in ["--admin-token-file", "--tls-cert"] {
+        run(&format!("settings {flag}="), &dir.data()).exits(2).says(&[flag, "path of a file"]);
+    }
+    for text in [
+        "admin_token_file = 'a'",
+        "[acess]\nadmin_token_file = 'a'",
+        "[[listener]]\ntls.cert = 'a'",
+    ] {
+        let file = dir.file("s.toml", format!("{text}\n[broker]").as_bytes());
+        run("settings --settings {}", &file).exits(2).says(&["this belongs in ["]);
     }
 }
