@@ -407,7 +407,12 @@ pub(super) fn last_head(log: &BandLog) -> Option<message::MessageHead> {
 
 fn restore_carried(dedup: &mut DedupIndex, log: &Log, time: &Time) -> Result<(), LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
-    let mut reader = log.read_from(log.head()).map_err(read)?;
+    let reader = match log.read_from(log.head()) {
+        // A repair has declared the first records lost.
+        Err(ReadError::Gone { next, .. }) => log.read_from(next),
+        other => other,
+    };
+    let mut reader = reader.map_err(read)?;
     let now = time.stamp();
     while let Some(record) = reader.next().map_err(read)? {
         match dedup::decode(&record.payload) {

@@ -210,13 +210,29 @@ fn a_repair_fails_if_the_broker_needs_the_lost_records() {
         let (dir, log) = (Dir::new(), format!("broker/{log}"));
         let data = dir.data();
         served(&data, &["declare first", "declare second"]);
-        let file = &support::segments(&data, &log)[0];
-        let mut bytes = std::fs::read(file).unwrap();
-        let at = memchr::memmem::rfind(&bytes, text.as_bytes()).unwrap();
-        bytes[at] ^= 1;
-        std::fs::write(file, bytes).unwrap();
+        damage(&data, &log, text);
         for line in [&format!("repair {{}} {log} --yes"), "repair {} --yes", "verify {}"] {
             run(line, &data).exits(1).says(&[&log, "from a backup"]);
         }
     }
+}
+
+/// Changes a bit in the last record with this text.
+fn damage(data: &Path, log: &str, text: &str) {
+    let file = &support::segments(data, log)[0];
+    let mut bytes = std::fs::read(file).unwrap();
+    let at = memchr::memmem::rfind(&bytes, text.as_bytes()).unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
+#[test]
+fn the_broker_starts_after_a_repair_of_the_first_idempotency_keys() {
+    let (dir, log) = (Dir::new(), "broker/marks/01");
+    let data = dir.data();
+    served(&data, &["declare jobs"]);
+    support::feed(&format!("append {{}} {log}"), &data, b"first\nsecond\n").exits(0);
+    damage(&data, log, "first");
+    assert!(run("repair {} --yes", &data).exits(0).text().contains("offsets 0 to 0"));
+    served(&data, &["publish jobs one"]);
 }

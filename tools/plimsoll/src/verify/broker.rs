@@ -16,8 +16,7 @@ use plimsoll_broker::young::YoungReplay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-const LOST: &str =
-    "records are lost, and the broker needs all of this log: bring it back from a backup";
+const LOST: &str = "records that the broker needs are lost: bring this log back from a backup";
 
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
 pub(crate) fn findings(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
@@ -156,7 +155,7 @@ fn take_all(
             Ok(Some(Err((offset, why)))) => {
                 break (offset, format!("the broker does not start with this record: {why}"));
             }
-            Err(ReadError::Gone { wanted, .. }) if !name.starts_with(EVENTS) => {
+            Err(ReadError::Gone { wanted, .. }) if wanted == head || !name.starts_with(EVENTS) => {
                 break (wanted, LOST.to_owned());
             }
             // As the broker does.
