@@ -171,7 +171,11 @@ pub(super) const BROKER: House = House {
         (&["plimsoll", "segment"], &[], "the broker stores through the engine's front door"),
         (&["plimsoll", "recovery"], &["logs"], "the broker stores through the engine's front door"),
         (&["plimsoll", "format"], &[], "the broker stores through the engine's front door"),
-        (&["nix"], &[], "system calls are the engine's and the command's"),
+        (
+            &["nix"],
+            &["http"],
+            "system calls are the engine's and the command's; http polls its sockets",
+        ),
         (&["libc"], &[], "system calls are the engine's and the command's"),
         (
             &["std", "fs"],
