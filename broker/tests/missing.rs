@@ -239,8 +239,9 @@ fn copy(from: &Path, to: &Path) {
         let to = to.join(file.file_name().unwrap());
         if file.is_dir() {
             copy(&file, &to);
-        } else {
-            fs::copy(&file, to).unwrap();
+        } else if let Err(error) = fs::copy(&file, to) {
+            // A running broker renames its spares.
+            assert!(error.kind() == std::io::ErrorKind::NotFound, "{file:?}: {error}");
         }
     }
 }
