@@ -37,14 +37,8 @@ fn configured(text: &str) -> Option<String> {
     }
     let authority: Authority = text.parse().ok()?;
     let host = authority.host();
-    let named = !host.is_empty() && !text.contains(['@', '*', ',', ';']);
-    (named && (text == host || authority.port().is_some())).then(|| host.to_owned())
-}
-
-/// Whether this can be one of [`HttpOptions::hosts`](super::HttpOptions::hosts): a name or an address, with or without a port.
-#[must_use]
-pub fn is_host(text: &str) -> bool {
-    configured(text).is_some()
+    let named = !host.is_empty() && !authority.as_str().contains(['@', '*']);
+    named.then(|| host.to_owned())
 }
 
 impl Hosts {

@@ -44,6 +44,5 @@ mod tests;
 mod watch;
 mod wire;
 
-pub use host::is_host;
 pub use options::{AccessOptions, HttpOptions, Listen, Timers};
 pub use server::{ListenError, Listener, Server, Starting};

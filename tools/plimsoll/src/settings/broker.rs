@@ -10,7 +10,7 @@ use plimsoll_broker::api::{
 };
 use plimsoll_broker::broker::BrokerOptions;
 use plimsoll_broker::catalogue::QUEUES_MAX;
-use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, is_host};
+use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
 use plimsoll_broker::json;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -95,8 +95,8 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
 }
 
 fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
-    let what = "a name such as \"queue.example.com\", without a scheme, a path or a wildcard";
-    let hosts = from.list("broker.hosts", &[], what, |text| is_host(text).then(|| text.into()))?;
+    let what = "a name such as \"queue.example.com\"";
+    let hosts = from.list("broker.hosts", &[], what, |text| Some(text.into()))?;
     let mut http = HttpOptions { hosts: hosts.unwrap_or_default(), ..HttpOptions::default() };
     from.number("http.connections", 32..=1_000_000, &mut http.connections)?;
     http.connections_kept = http.connections_kept.min(http.connections / 4);
@@ -234,9 +234,6 @@ mod tests {
             ("LISTEN_0_TLS_CLIENT_CA", "a", "PLIMSOLL_LISTEN__0__TLS__CLIENT_CA"),
             ("TLS_CERT", "a", "PLIMSOLL_LISTEN__0__TLS__CERT"),
             ("BROKER_DATA", "a", "PLIMSOLL_BROKER__DATA"),
-            ("BROKER__HOSTS", "a.example:80,https://b.example", "b.example\", expected a name"),
-            ("BROKER__HOSTS", "*.example", "expected a name"),
-            ("BROKER__HOSTS", "a.example;b.example", "expected a name"),
             ("BROKER__KEY_WINDOW", "4m", "a time from 5m to 1h"),
             ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),

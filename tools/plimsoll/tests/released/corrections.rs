@@ -7,7 +7,6 @@
 //! | input | reason | instead |
 //! |---|---|---|
 //! | `in_flight_max = 0` in the settings file | it reads like "no limit", and nobody could receive anything | leave it out, or pause the queues |
-//! | a URL or a wildcard in `hosts` | no request could match it | the name alone |
 //! | a duration such as `--ttl 5M` | it meant five months, and looks like five minutes | `5m`, or a number of days |
 //! | `X-Idempotency-Key` and similar headers | they were ignored, so a retry stored the message twice | `Idempotency-Key` |
 //! | a misspelt `Plimsoll-` header | it was ignored, so a delay or a time to live had no effect | the name that the error suggests |
