@@ -45,6 +45,7 @@ impl Broker {
             .chain(trimmed)
             .chain(scripts.into_iter().map(of_script))
             .chain(self.inner.kept.attention())
+            .chain(self.inner.keyring.attention())
             .collect()
     }
 

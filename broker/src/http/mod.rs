@@ -20,6 +20,7 @@ mod handlers;
 mod host;
 mod limits;
 mod link;
+mod lobby;
 mod metrics;
 mod node_view;
 #[cfg(all(test, feature = "schema"))]

@@ -3,7 +3,7 @@
 use super::MessageOut;
 use crate::api::{
     ActiveThrottle, AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained,
-    NoMessages, PublishAnswer, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
+    NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
     Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
@@ -218,8 +218,8 @@ pub(in crate::http) struct StoredResponse {
     duplicate: bool,
 }
 
-impl From<&crate::api::Published> for StoredResponse {
-    fn from(of: &crate::api::Published) -> Self {
+impl From<&Published> for StoredResponse {
+    fn from(of: &Published) -> Self {
         Self { id: of.seq.to_string(), bytes: of.bytes, duplicate: of.duplicate }
     }
 }
@@ -258,15 +258,14 @@ struct LineProblem {
     details: Option<serde_json::Value>,
 }
 
-impl From<&PublishAnswer> for LineResponse {
-    fn from(answer: &PublishAnswer) -> Self {
+impl From<Result<&Published, Problem>> for LineResponse {
+    fn from(answer: Result<&Published, Problem>) -> Self {
         match answer {
             Ok(published) => {
                 let status = if published.duplicate { 200 } else { 201 };
                 Self { status, stored: Some(published.into()), problem: None }
             }
-            Err(fault) => {
-                let problem = Problem::from(fault);
+            Err(problem) => {
                 let status = problem.code.status();
                 let ProblemBody { code, error, reason, message, retry_after_ms, details, .. } =
                     problem.body("");
