@@ -4,11 +4,13 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export LC_ALL=C
 
-manifests=$(cargo metadata --quiet --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+manifests=$(cargo metadata --quiet --locked --features scripts --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
     grep -o '"manifest_path":"[^"]*' | cut -d '"' -f 4)
 # Plimsoll's own crates are listed with their paths.
-crates=$(cargo tree --quiet --locked -p plimsoll-command --edges normal,no-proc-macro --prefix none |
-    awk '!/ \(\// { print $1 "-" substr($2, 2) }' | sort -u)
+tree=(cargo tree --quiet --locked -p plimsoll-command --features scripts --prefix none)
+# A build dependency brings Luau's source. The package mlua-sys lacks the licence file of its repository, which is mlua's.
+crates=$({ "${tree[@]}" --edges normal,no-proc-macro && "${tree[@]}" | grep '^luau0-src '; } |
+    awk '!/ \(\/|^mlua-sys / { print $1 "-" substr($2, 2) }' | sort -u)
 for crate in $crates; do
     directory=$(dirname "$(grep -m 1 -F "/$crate/Cargo.toml" <<<"$manifests")")
     files=$(find "$directory" -type f -regextype posix-extended \

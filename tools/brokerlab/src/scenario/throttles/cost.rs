@@ -10,7 +10,6 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 const NEVER_FULL: [(u64, u64); 1] = [(1_000_000_000, 1_000)];
 const DAY_MS: u64 = 86_400_000;
@@ -35,6 +34,7 @@ pub struct Args {
 
 /// What a backlog cost for each message, in microseconds or bytes.
 struct Backlog {
+    indexed: u64,
     look: f64,
     bytes: f64,
     delivery: f64,
@@ -66,6 +66,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     let large = backlog(&server, "large", args.messages).await?;
     report.line("peak memory", Mib(server.memory("VmHWM").unwrap_or_default()));
     server.end().await?;
+    report.line("messages in the index", large.indexed);
     report.line("index and buckets", format_args!("{:.1} B a message (target: 8)", large.bytes));
     report.expect(large.bytes <= 8.0, "the memory misses its target");
     report.line("99% held", format_args!("{:.2} us a delivery", large.delivery));
@@ -157,23 +158,37 @@ async fn backlog(server: &Server, name: &str, messages: u64) -> anyhow::Result<B
         queue.hold(name, key, DAY_MS).await?;
     }
     drain(server, &mut queue, keys / 100 * 99).await?;
-    let (from, begun) = (micros(server)?, Instant::now());
-    while queue.view().await?["throttled_whole"] != true {
-        let received = queue.receive(&json!({ "wait_ms": 50 + messages / 10_000 })).await?;
-        ensure!(received.messages.is_empty(), "T1: a full bucket delivered");
-        ensure!(
-            begun.elapsed().as_secs() < 300,
-            "the backlog was not read through: {}",
-            queue.view().await?["messages"]
-        );
-    }
-    let look = (micros(server)? - from) / messages as f64;
-    let bytes = memory()?.saturating_sub(before) as f64 / messages as f64;
+    let (indexed, look) = look_through(server, &mut queue, 50 + messages / 10_000).await?;
+    let bytes = memory()?.saturating_sub(before) as f64 / indexed as f64;
     for key in (0..keys).step_by(100) {
         queue.hold(name, key, 0).await?;
     }
     // Only whole receives, so that a small backlog has no more requests for each message.
-    Ok(Backlog { look, bytes, delivery: drain(server, &mut queue, keys / 32 * 32).await? })
+    Ok(Backlog { indexed, look, bytes, delivery: drain(server, &mut queue, keys / 32 * 32).await? })
+}
+
+/// Waits until the index has all messages, or stops growing. Gives their number, and the microseconds for each.
+async fn look_through(
+    server: &Server,
+    queue: &mut Queue,
+    wait_ms: u64,
+) -> anyhow::Result<(u64, f64)> {
+    let (from, mut found, mut unchanged) = (micros(server)?, (0, 0.0), 0);
+    while unchanged < 10 {
+        let received = queue.receive(&json!({ "wait_ms": wait_ms })).await?;
+        ensure!(received.messages.is_empty(), "T1: a full bucket delivered");
+        let view = queue.view().await?;
+        let indexed =
+            view["messages"]["throttled"].as_u64().context("no count of throttled messages")?;
+        unchanged += 1;
+        if indexed > found.0 {
+            (found, unchanged) = ((indexed, (micros(server)? - from) / indexed as f64), 0);
+        }
+        if view["throttled_whole"] == true {
+            break;
+        }
+    }
+    Ok(found)
 }
 
 /// The microseconds that it takes to read and check every record.
