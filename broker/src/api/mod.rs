@@ -48,6 +48,8 @@ pub const PAYLOAD_MAX: usize = 262_144;
 pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
+/// The most bytes of a script.
+pub const SCRIPT_MAX: usize = 16 << 10;
 /// The most bytes of an idempotency key.
 pub const KEY_MAX: usize = 255;
 /// How long an idempotency key is remembered from its publish on, in milliseconds, by default and at least.

@@ -158,7 +158,7 @@ impl QueueSettings {
         if !(1..=100_000).contains(&self.max_in_flight) {
             return refuse("max_in_flight", "1 to 100000 are allowed");
         }
-        if self.on_enqueue.as_ref().is_some_and(|source| source.len() > crate::script::SOURCE_MAX) {
+        if self.on_enqueue.as_ref().is_some_and(|source| source.len() > super::SCRIPT_MAX) {
             return refuse("on_enqueue", "at most 16384 bytes are allowed");
         }
         if self.dead_letter_queue.as_deref().is_some_and(|name| QueueName::new(name).is_err()) {

@@ -68,7 +68,7 @@ pub struct BrokerOptions {
     pub in_flight_max: u64,
     /// Bytes of events after which a shard writes a snapshot, so that older events can be freed; 4 MiB by default.
     pub snapshot_bytes: u64,
-    /// The most bytes of the indexes of waiting messages, in all queues together; a quarter of the memory limit by default.
+    /// The most bytes of the indexes of waiting messages, in all queues together; a third of the memory limit by default.
     pub index_bytes: Option<usize>,
     /// When the queues of a shard share its log, and so their syncs.
     pub shard_log: ShardLog,

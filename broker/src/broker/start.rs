@@ -393,7 +393,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     let memory =
         usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
     let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone());
-    let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 4));
+    let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 3));
     let mut loading = Vec::new();
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;

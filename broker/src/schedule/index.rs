@@ -211,8 +211,11 @@ impl Index {
 
     /// Removes the first message. If it `is_served`, its flow has had a turn.
     pub(super) fn pop(&mut self, is_served: bool) {
-        let Some(seat) = self.order.pop(READY) else { return };
+        let Some(seat) = self.order.first(READY) else { return };
         let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        if class.offsets.len() == 1 {
+            self.order.pop(READY);
+        }
         if is_served {
             self.order.serve(seat.flow);
         }
@@ -226,7 +229,7 @@ impl Index {
         let woken_from = std::mem::replace(&mut class.woken_from, READY);
         if class.offsets.len() > 0 {
             self.offset_bytes += class.offsets.bytes();
-            self.order.push(Seat { first: class.offsets.first(), ..seat });
+            self.order.advance(seat, class.offsets.first());
         } else {
             self.classes.remove(&seat.class);
             shrink(&mut self.classes);

@@ -99,7 +99,9 @@ impl Lines {
 
     /// A flow has had its turn.
     pub(super) fn serve(&mut self, flow: u64) {
-        if let Some(of) = self.flows.get_mut(&flow)
+        // A single flow takes turns with nobody.
+        if self.flows.len() > 1
+            && let Some(of) = self.flows.get_mut(&flow)
             && let Some(clock) = of.tier.clock()
         {
             self.clocks[clock] = self.clocks[clock].max(of.tag);
@@ -144,6 +146,12 @@ impl Lines {
             self.turns.remove(&turn);
         }
         Some(seat)
+    }
+
+    /// The first class of a line has another first message. Its flow stays in the line.
+    pub(super) fn advance(&mut self, seat: Seat, first: Offset) {
+        self.seats.remove(&seat);
+        self.seats.insert(Seat { first, ..seat });
     }
 
     /// About what it takes. Nodes and tables are two thirds full on average.

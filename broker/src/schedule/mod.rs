@@ -20,12 +20,12 @@ pub(crate) use index::Held;
 use crate::api::{Band, NewMessage, QueueId, Turn};
 use crate::event::Place;
 use crate::state::{Changes, Phase, Queue, Ready};
-use crate::throttle::{Grantor, Label, Refusal, Rules, Tokens};
+use crate::throttle::{Grantor, Label, Mixed, Refusal, Rules, Tokens};
 use front::Front;
 use groups::Groups;
 use index::{Candidate, Index, Obstacle};
 use lines::{Stage, Tier};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 /// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
@@ -61,7 +61,7 @@ pub(crate) struct Schedule {
     fronts: BTreeMap<Band, Front>,
     /// Messages that came back or are due. Their records must be read before they join the index.
     unread: BTreeMap<Tier, VecDeque<Place>>,
-    picked: BTreeSet<Place>,
+    picked: HashSet<Place, Mixed>,
 }
 
 /// A message may have an entry though it was never delivered: it was read ahead, or moved to the side log. That is no retry.
@@ -91,7 +91,7 @@ impl Schedule {
             groups: Groups::default(),
             fronts: BTreeMap::new(),
             unread: BTreeMap::new(),
-            picked: BTreeSet::new(),
+            picked: HashSet::default(),
         }
     }
 

@@ -17,9 +17,6 @@ pub(crate) use queue::{Failing, QueueScript};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The most bytes of a script.
-pub const SOURCE_MAX: usize = 16 << 10;
-
 static RUNNER: OnceLock<fn() -> Command> = OnceLock::new();
 
 /// Tells the brokers that this process starts from now on how to start a runner: a program that calls [`protocol::serve`]. Only

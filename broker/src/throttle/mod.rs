@@ -23,7 +23,9 @@ pub(crate) use rules::{Buckets, Label, Rules, bucket_id, check_order, key_of};
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A map whose keys are hashes with the broker's secret, so that they need no second hashing.
-pub(crate) type ByHash<V> = std::collections::HashMap<u64, V, BuildHasherDefault<Mixer>>;
+pub(crate) type ByHash<V> = std::collections::HashMap<u64, V, Mixed>;
+
+pub(crate) type Mixed = BuildHasherDefault<Mixer>;
 
 /// A quick hasher for numbers that no client can choose.
 #[derive(Clone, Copy, Debug, Default)]

@@ -2,7 +2,8 @@
 
 use crate::event::Place;
 use crate::owner::queue::{AHEAD_BYTES, IN_ORDER_MESSAGES, Loaded};
-use std::collections::{BTreeMap, VecDeque};
+use crate::throttle::Mixed;
+use std::collections::{HashMap, VecDeque};
 
 const MESSAGES_MAX: usize = 3 * IN_ORDER_MESSAGES;
 const BYTES_MAX: usize = 3 * AHEAD_BYTES;
@@ -10,7 +11,7 @@ const BYTES_MAX: usize = 3 * AHEAD_BYTES;
 /// The oldest give way: they are the ones that have to wait.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    messages: BTreeMap<Place, Box<Loaded>>,
+    messages: HashMap<Place, Box<Loaded>, Mixed>,
     order: VecDeque<Place>,
     bytes: usize,
 }

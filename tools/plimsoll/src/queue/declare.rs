@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::output;
 use clap::Args;
 use plimsoll::Size;
-use plimsoll_broker::script::SOURCE_MAX;
+use plimsoll_broker::api::SCRIPT_MAX;
 use plimsoll_client::{Client, Error, QueueSettings};
 use serde_json::{Map, Value, json};
 use std::fs::File;
@@ -129,7 +129,7 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
 /// Reads no more of a file than shows that it is too long.
 fn script(path: &str) -> Result<String, Failure> {
     let read =
-        File::open(path).and_then(|file| io::read_to_string(file.take(SOURCE_MAX as u64 + 1)));
+        File::open(path).and_then(|file| io::read_to_string(file.take(SCRIPT_MAX as u64 + 1)));
     read.map_err(|error| Failure::io("read", path, &error))
 }
 
