@@ -49,10 +49,10 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Prob
         let hint = json::hint(name, &known);
         return Err(Problem::invalid(format!("there is no setting {name:?}; {hint}")));
     }
-    if value.is_null() {
-        return Ok(());
-    }
-    let read = serde_json::from_value::<QueueSettings>(json!({ name: value }));
+    // The merge drops each null, also one that removes an entry of an object.
+    let mut alone = Value::Null;
+    json::merge(&mut alone, &json!({ name: value }));
+    let read = serde_json::from_value::<QueueSettings>(alone);
     read.map(drop)
         .map_err(|error| Problem::invalid(format!("{name}: {}", json::plain(&error.to_string()))))
 }
