@@ -36,7 +36,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
             server.restart().await?;
         }
         let from = server.processor_time()?;
-        let place = place(&server, &mut queue).await?;
+        let place = place(&mut queue).await?;
         let (time, memory) =
             (server.processor_time()? - from, Mib(server.memory("RssAnon").unwrap_or_default()));
         match place {
@@ -48,26 +48,13 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     server.kill9().await
 }
 
-async fn place(server: &Server, queue: &mut Queue) -> anyhow::Result<Option<u64>> {
+/// A slow worker, because the broker reads a backlog through only while somebody receives.
+async fn place(queue: &mut Queue) -> anyhow::Result<Option<u64>> {
     for place in 1..=100 {
         if queue.take(1).await?[0].fairness_key.as_deref() == Some("quiet") {
             return Ok(Some(place));
         }
-        if place == 1 {
-            until_idle(server).await?;
-        }
+        sleep(Duration::from_millis(500)).await;
     }
     Ok(None)
-}
-
-/// The broker has read its backlog through when it uses less than 1% of a core.
-async fn until_idle(server: &Server) -> anyhow::Result<()> {
-    for _ in 0..300 {
-        let from = server.processor_time()?;
-        sleep(Duration::from_secs(2)).await;
-        if server.processor_time()? - from < Duration::from_millis(20) {
-            return Ok(());
-        }
-    }
-    anyhow::bail!("the broker stays busy")
 }
