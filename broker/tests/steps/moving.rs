@@ -56,7 +56,9 @@ impl Rule for Moving {
     }
 
     async fn go_on(&self, life: &Life) -> Done {
-        life.few_files(SHARD, 1, STEP).await
+        // If its first message failed, the log has healed into a second file and holds only events. These wait for the usual snapshot.
+        let is_unused = life.view("jobs").await?.bytes == 0;
+        life.few_files(SHARD, 1 + usize::from(is_unused), STEP).await
     }
 }
 
