@@ -145,7 +145,10 @@ impl AnswerBody {
     }
 
     fn check_client(&self) -> io::Result<()> {
-        match self.part.hand_off.is_some() && self.socket.as_deref().is_some_and(socket::has_left) {
+        let (Some(socket), Some((peer, _))) = (&self.socket, &self.part.watched) else {
+            return Ok(());
+        };
+        match self.part.hand_off.is_some() && peer.has_left(|| socket::has_left(socket)) {
             true => Err(io::ErrorKind::ConnectionAborted.into()),
             false => Ok(()),
         }

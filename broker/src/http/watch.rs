@@ -7,6 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long a look at the socket counts for other streams of its connection. Their messages leave in one write.
+const SEEN: Duration = Duration::from_micros(100);
+
 /// One connection, as its tasks share it.
 #[derive(Debug)]
 pub(super) struct Peer {
@@ -36,6 +39,8 @@ struct Activity {
     /// Whether it keeps to what refusals tell it, since the connection began.
     pace: Pace,
     begun: Instant,
+    /// When the client was last found to be there.
+    seen: Option<Instant>,
 }
 
 /// What is to be done with a connection.
@@ -75,6 +80,7 @@ impl Peer {
             lingers: false,
             pace: Pace::default(),
             begun: Instant::now(),
+            seen: None,
         };
         Self { kept, state: Mutex::new(state) }
     }
@@ -99,6 +105,15 @@ impl Peer {
     pub(super) fn has_many_requests(&self) -> bool {
         let state = self.lock();
         state.multiplexed && state.running > 1
+    }
+
+    /// Whether the client has left. `look` asks the socket, unless another request of the connection has just done so.
+    pub(super) fn has_left(&self, look: impl FnOnce() -> bool) -> bool {
+        let (mut state, now) = (self.lock(), Instant::now());
+        if state.running <= 1 || state.seen.is_none_or(|seen| now >= seen + SEEN) {
+            state.seen = (!look()).then_some(now);
+        }
+        state.seen.is_none()
     }
 
     /// Bytes came.
@@ -227,6 +242,17 @@ mod tests {
         assert_eq!(peer.verdict(&timers), Verdict::Cut);
         drop(peer.request(false));
         assert_eq!(peer.verdict(&timers), Verdict::Keep);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_concurrent_requests_share_a_look_at_the_socket() {
+        let (peer, _) = peer();
+        let _first = peer.request(true);
+        assert_eq!([false, true].map(|gone| peer.has_left(|| gone)), [false, true]);
+        let _second = peer.request(true);
+        assert_eq!([true, false, true].map(|gone| peer.has_left(|| gone)), [true, false, false]);
+        advance(SEEN).await;
+        assert!(peer.has_left(|| true));
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use super::sweep::until_ms;
 use super::{Mode, Owner};
 use crate::api::{Declaration, Delivered, Delivery, Fault, NoMessages, QueueId, Receive, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event};
+use crate::state::Queue;
 use crate::throttle::Tokens;
 use plimsoll::Offset;
 use std::sync::Arc;
@@ -62,6 +63,10 @@ impl Owner {
         }
         if self.pace(queue) {
             return self.dispatch_paced(queue);
+        }
+        // The usual case after an ack, when consumers keep up.
+        if self.state.queue(queue).map(Queue::counts).is_some_and(|of| of.ready + of.delayed == 0) {
+            return;
         }
         let mut at = 0;
         loop {
