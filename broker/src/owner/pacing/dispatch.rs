@@ -104,6 +104,18 @@ impl Owner {
         }
     }
 
+    /// Whether a receiver waits that may have messages, or is likely to ask again. Otherwise the queue's claims would only delay others.
+    pub(super) fn could_use_tokens(&mut self, queue: QueueId) -> bool {
+        let now = self.time.elapsed();
+        let Some(receivers) = self.receivers(queue).filter(|of| of.are_active(now)) else {
+            return false;
+        };
+        match receivers.get_mut(0) {
+            Some(_) => self.next_receiver(queue, &mut 0).is_some(),
+            None => self.state.queue(queue).is_some_and(|state| !state.paused()),
+        }
+    }
+
     /// Moves `at` to the next receiver that may have messages, and says how many.
     fn next_receiver(&mut self, queue: QueueId, at: &mut usize) -> Option<usize> {
         loop {

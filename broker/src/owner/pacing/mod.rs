@@ -177,9 +177,8 @@ impl Owner {
             self.end_pacing(queue);
             return false;
         }
-        let has_receivers =
-            self.queues.get(&queue).is_some_and(|of| of.receivers.are_active(self.time.elapsed()));
         let news = if has_sets {
+            let has_receivers = self.could_use_tokens(queue);
             self.shared.grantor.ledger().news(queue, has_receivers)
         } else {
             News::default()

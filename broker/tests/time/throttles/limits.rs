@@ -62,6 +62,18 @@ async fn t13_a_queue_that_always_asks_first_leaves_the_other_its_share() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn t13_a_paused_queue_claims_nothing() {
+    let busy = Scene::new(&[overall(2)], "1 2 3 4").await;
+    let paused = busy.beside("paused", json!({})).await;
+    paused.declare(&[overall(2)]).await;
+    paused.publish("9").await;
+    paused.broker.pause(&paused.queue, true).await.unwrap();
+    let first = busy.take(2).await;
+    assert_eq!((first.len(), paused.ask(1).await.messages.len()), (2, 0));
+    assert_eq!(busy.after(WINDOW + TICK).await, "3 4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn t13_a_queue_without_receivers_claims_nothing() {
     let busy = Scene::new(&[overall(2)], "1 2 3 4").await;
     let idle = busy.beside("idle", json!({})).await;
