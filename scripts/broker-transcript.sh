@@ -119,7 +119,7 @@ VARIES = [
 
 
 # HTTP.md has every setting: here they would only be long, and change with each new one.
-SETTINGS = re.compile(r'"settings":\{[^{}]*\}')
+SETTINGS = re.compile(r'"settings":\{(?:[^{}]|\{[^{}]*\})*\}')
 
 
 def shortened(line):

@@ -1,6 +1,6 @@
 //! What a broker and a runner send each other.
 //!
-//! A request is a length (u64) and so many bytes of [frames](crate::frames): the script, and then the messages. The runner answers
+//! A request is a length (u64) and so many bytes of [`frames`]: the script, and then the messages. The runner answers
 //! with lines of JSON. The first says whether the script loads. If it does, one follows for each message.
 
 use crate::api::NewMessage;
