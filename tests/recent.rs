@@ -174,3 +174,20 @@ fn a_log_that_is_read_no_more_gives_up_what_it_kept() {
     publish(&log, 3000);
     assert_eq!(node.stats().recent_bytes, 0);
 }
+
+#[test]
+fn a_reader_goes_on_where_the_last_one_stopped_and_any_other_finds_its_record() {
+    let (fs, node) = node(0);
+    let log = open(&node, "a");
+    let all: Vec<_> = (0..3_000_usize).map(|nth| publish(&log, nth * 37 % 1_500)).collect();
+    let read = |from: usize, count: usize| {
+        let mut reader = log.read_from(Offset(from as u64)).unwrap();
+        for expected in all.iter().skip(from).take(count) {
+            assert_eq!(&reader.next().unwrap().unwrap().payload, expected, "from {from}");
+        }
+    };
+    fs.record(true);
+    (0..3_000).step_by(5).for_each(|from| read(from, 2));
+    assert!(reads(&fs) <= 620, "each reader reads once, and not {} times in all", reads(&fs));
+    (0..3_000).for_each(|nth| read(nth * nth % 2_999, nth % 4));
+}

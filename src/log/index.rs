@@ -1,12 +1,38 @@
-//! Where records stand in a segment: a sparse index, built by one walk on first use and kept in a node-wide cache.
+//! Where records stand in a segment: a sparse index, built by one walk on first use and kept in a node-wide cache. Readers that
+//! follow one another need only a [`Bookmark`].
 
-use crate::segment::{FileId, Found, Sought};
+use crate::format::record::RecordHeader;
+use crate::segment::{FileId, Sought};
 use crate::types::Offset;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One entry for so many bytes of records.
-const STEP: u64 = 64 * 1024;
+const STEP: u64 = 32 * 1024;
+
+/// A walk begins at a bookmark if it has about so many bytes to go at most.
+const NEAR: u64 = 128 * 1024;
+
+/// Where the last reader of a segment has stopped: the record's number in the segment, and its position. Zero for none.
+#[derive(Debug, Default)]
+pub(crate) struct Bookmark(AtomicU64);
+
+impl Bookmark {
+    pub(crate) fn set(&self, nth: u64, position: u64) {
+        if let (Ok(nth), Ok(position)) = (u32::try_from(nth), u32::try_from(position)) {
+            self.0.store(u64::from(nth) << 32 | u64::from(position), Ordering::Relaxed);
+        }
+    }
+
+    /// Its number and position, if it is at the record `wanted` or a little before it. Records have `average` bytes.
+    pub(crate) fn near(&self, wanted: u64, average: u64) -> Option<(u64, u64)> {
+        let word = self.0.load(Ordering::Relaxed);
+        let (nth, position) = (word >> 32, word & u64::from(u32::MAX));
+        let bytes = wanted.checked_sub(nth)?.saturating_mul(average);
+        (word != 0 && bytes <= NEAR).then_some((nth, position))
+    }
+}
 
 /// A record's place, and the largest stamp before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,11 +70,11 @@ impl Index {
     }
 
     /// Takes the record at which the walk goes on.
-    pub(crate) fn push(&mut self, found: &Found<'_>) {
+    pub(crate) fn push(&mut self, header: &RecordHeader) {
         self.reached = Place {
-            offset: found.offset.plus(1),
-            position: found.position + found.header.record_len(),
-            millis_before: self.reached.millis_before.max(found.header.millis),
+            offset: self.reached.offset.plus(1),
+            position: self.reached.position + header.record_len(),
+            millis_before: self.reached.millis_before.max(header.millis),
         };
         let last = self.places.last().map_or(0, |place| place.position);
         if self.reached.position >= last + STEP {

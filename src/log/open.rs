@@ -132,6 +132,7 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, durable: u64) -> Segmen
         failed: AtomicBool::new(info.failed),
         committed: AtomicBool::new(true),
         durable: AtomicU64::new(durable),
+        bookmark: Default::default(),
     }
 }
 

@@ -129,7 +129,7 @@ impl Segments for Arc<Shared> {
         Ok(Some(Range { segment, end, end_position, then }))
     }
 
-    /// From the index of the segment, which is walked on until it holds the place.
+    /// From the bookmark of the segment, or else from its index, which is walked on until it holds the place.
     fn start(
         &self,
         range: &Range<Arc<Segment>>,
@@ -144,6 +144,14 @@ impl Segments for Arc<Shared> {
         if sought == Sought::Offset(segment.base) {
             return Ok((first.position, first.offset));
         }
+        if let Sought::Offset(wanted) = sought {
+            let records = range.end.0.saturating_sub(segment.base.0);
+            let average = range.end_position / records.max(1);
+            let wanted = wanted.0.saturating_sub(segment.base.0);
+            if let Some((nth, position)) = segment.bookmark.near(wanted, average) {
+                return Ok((position, segment.base.plus(nth)));
+            }
+        }
         let index = self.indexes.get(segment.id, first);
         let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
         let lacks = |reached: Place| {
@@ -154,7 +162,7 @@ impl Segments for Arc<Shared> {
             let Place { offset, position, .. } = index.reached();
             let mut walker = RangeWalker::open(self, range.clone(), (position, offset), offset)?;
             while lacks(index.reached()) {
-                walker.step(self, offset, |found| index.push(found))?;
+                index.push(&walker.skip(self, offset)?);
             }
         }
         let place = index.before(sought);
@@ -183,6 +191,9 @@ impl Segments for Arc<Shared> {
 
 impl Drop for Reader {
     fn drop(&mut self) {
+        if let Some((segment, position, next)) = self.walker.place() {
+            segment.bookmark.set(next.0 - segment.base.0, position);
+        }
         let log = self.walker.log();
         log.recent.leave(log.clock.elapsed());
     }

@@ -449,6 +449,7 @@ impl Shared {
             failed: AtomicBool::new(false),
             committed: AtomicBool::new(false),
             durable: AtomicU64::new(RECORDS_POSITION),
+            bookmark: Default::default(),
         })
     }
 

@@ -2,6 +2,7 @@
 
 use super::buffer::Buffer;
 use super::gather::Gather;
+use super::index::Bookmark;
 use super::reserve::Lack;
 use super::reserved::Reserved;
 use super::tail_block::TailBlock;
@@ -38,6 +39,7 @@ pub(crate) struct Segment {
     pub(crate) committed: AtomicBool,
     /// Below this position all is durable; in a file that was sealed in an earlier life, all of it.
     pub(crate) durable: AtomicU64,
+    pub(crate) bookmark: Bookmark,
 }
 
 impl Segment {

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
-/// How many sparse indexes a node keeps, of at most 1,024 entries each in a file of 64 MiB.
+/// How many sparse indexes a node keeps, of at most 2,048 entries each in a file of 64 MiB.
 const INDEXES: usize = 256;
 /// Builds a [`Node`].
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use super::{Found, Memory, READ_AHEAD, Step, Walker};
 use crate::error::{Damage, DiskError, ReadError};
 use crate::format::Key;
 use crate::format::header::InUse;
-use crate::format::record::RecordError;
+use crate::format::record::{RecordError, RecordHeader};
 use crate::fs::File;
 use crate::types::{Generation, Offset};
 use std::fmt::Debug;
@@ -174,6 +174,21 @@ impl<S: Segment> RangeWalker<S> {
         Err(self.stopped(log, wanted, why))
     }
 
+    /// Passes over the next record on the way to `wanted`, and gives its header. Damage to its body is not looked for.
+    #[inline]
+    pub(crate) fn skip(
+        &mut self,
+        log: &impl Segments<Segment = S>,
+        wanted: Offset,
+    ) -> Result<RecordHeader, ReadError> {
+        let why = match self.walker.skip() {
+            Ok(Ok(header)) => return Ok(header),
+            Ok(Err(why)) => Ok(why),
+            Err(error) => Err(error),
+        };
+        Err(self.stopped(log, wanted, why))
+    }
+
     /// Why a record that was there is not: its log has given up the file, which serves another use now, or it is damaged.
     #[cold]
     fn stopped<L: Segments<Segment = S>>(
@@ -238,6 +253,12 @@ impl<L: Segments> LogWalker<L> {
     #[must_use]
     pub fn position(&self) -> Offset {
         self.next
+    }
+
+    /// The segment that it is in, with the position and the offset of the next record there.
+    pub(crate) fn place(&self) -> Option<(&L::Segment, u64, Offset)> {
+        let RangeWalker { range, walker } = self.open.as_ref()?;
+        Some((&range.segment, walker.position(), walker.next_offset()))
     }
 
     /// Goes on at `next`, and leaves the file.
@@ -337,7 +358,7 @@ impl<L: Segments> LogWalker<L> {
         let memory = std::mem::take(&mut self.memory);
         open.walker = open.walker.read_ahead(self.read_ahead).with_memory(memory);
         while open.walker.next_offset() < wanted {
-            open.step(&self.log, wanted, |_| ())?;
+            open.skip(&self.log, wanted)?;
         }
         self.open = Some(open);
         Ok(())
@@ -360,7 +381,7 @@ pub fn offset_for_time<L: Segments>(log: &L, millis: u64) -> Result<Option<Offse
     let mut open = RangeWalker::open(log, range, start, base)?;
     while open.walker.next_offset() < open.range.end {
         let offset = open.walker.next_offset();
-        if open.step(log, offset, |found| found.header.millis >= millis)? {
+        if open.skip(log, offset)?.millis >= millis {
             return Ok(Some(offset));
         }
     }

@@ -1,6 +1,6 @@
 //! Walks the records of a segment file, one after the other, from a position where one is expected.
 
-use crate::format::record::{self, HEADER_LEN, RecordError, RecordHeader};
+use crate::format::record::{self, HEADER_LEN, Parsed, RecordError, RecordHeader};
 use crate::format::{Key, header::Header};
 use crate::fs::File;
 use crate::types::{Generation, LogId, Offset};
@@ -250,18 +250,11 @@ where
     /// # Errors
     /// Of reading the file.
     pub fn step(&mut self) -> io::Result<Step<'_>> {
-        let left = self.end.saturating_sub(self.position);
-        let (key, position, generation) = (self.key, self.position, self.generation);
-        let head = self.bytes(HEADER_LEN as u64)?;
-        let parsed = match record::parse(head, left, key, position, generation) {
+        let (key, position) = (self.key, self.position);
+        let parsed = match self.header()? {
             Ok(parsed) => parsed,
             Err(error) => return Ok(Step::Stop(error)),
         };
-        let expected = self.next.0.saturating_sub(self.base.0);
-        if u64::from(parsed.header.relative) != expected {
-            let found = parsed.header.relative;
-            return Ok(Step::Stop(RecordError::Offset { found, expected }));
-        }
         let len = parsed.header.record_len();
         let whole = self.bytes(len)?.len();
         if (whole as u64) < len {
@@ -278,6 +271,34 @@ where
         let (headers, rest) = body.split_at(usize::from(header.headers_len));
         let payload = &rest[..header.payload_len as usize];
         Ok(Step::Record(Found { position, offset, header, headers, payload }))
+    }
+
+    /// Passes over the next record. Only its header is checked, which has a checksum of its own and says where the record ends.
+    #[inline]
+    pub(super) fn skip(&mut self) -> io::Result<Result<RecordHeader, RecordError>> {
+        Ok(self.header()?.map(|Parsed { header, .. }| {
+            let len = header.record_len();
+            let buffered = self.filled - self.start;
+            self.start += usize::try_from(len).map_or(buffered, |len| len.min(buffered));
+            self.position += len;
+            self.next = self.next.plus(1);
+            header
+        }))
+    }
+
+    /// The header of the next record, if it is the one that is expected.
+    #[inline]
+    fn header(&mut self) -> io::Result<Result<Parsed, RecordError>> {
+        let left = self.end.saturating_sub(self.position);
+        let (key, position, generation) = (self.key, self.position, self.generation);
+        let expected = self.next.0.saturating_sub(self.base.0);
+        let head = self.bytes(HEADER_LEN as u64)?;
+        Ok(record::parse(head, left, key, position, generation).and_then(|parsed| {
+            match parsed.header.relative {
+                found if u64::from(found) == expected => Ok(parsed),
+                found => Err(RecordError::Offset { found, expected }),
+            }
+        }))
     }
 }
 

@@ -168,3 +168,17 @@ fn memory_of_one_walk_serves_the_next() {
     second.rest();
     assert_eq!(second.buffer.len(), 0, "all of it was walked");
 }
+
+#[test]
+fn a_skip_checks_the_header_only_and_need_not_read_the_body() {
+    let mut file = file([10, 1_000_000, 10, 10]);
+    let third = (RECORDS_POSITION + record_len(0, 10) + record_len(0, 1_000_000)) as usize;
+    file.bytes[RECORDS_POSITION as usize + HEADER_LEN] ^= 1;
+    file.bytes[third + record_len(0, 10) as usize] ^= 1;
+    let mut walker = walker(&file, file.bytes.len() as u64);
+    let skipped = [(); 2].map(|()| walker.skip().unwrap().unwrap().payload_len);
+    assert_eq!(skipped, [10, 1_000_000]);
+    assert!(matches!(walker.step().unwrap(), Step::Record(found) if found.offset == Offset(2)));
+    assert!(matches!(walker.skip().unwrap(), Err(RecordError::HeaderCrc { .. })));
+    assert!(walker.bytes_read() < 100_000);
+}
