@@ -37,9 +37,16 @@ impl Candidate {
         Tier::new(self.place.band, self.stage)
     }
 
-    /// An ordering group is one class, whatever its messages draw from. So only their records tell their buckets for sure.
+    /// An ordering group is one class, whatever its messages draw from. If they differ in that, its label names no bucket. So only
+    /// their records tell their buckets for sure.
     pub(super) const fn knows_buckets(&self) -> bool {
         self.label.group == 0
+    }
+
+    /// The buckets of its label, without the unused places at the end.
+    fn buckets(&self) -> &[u64] {
+        let all = &self.label.buckets;
+        &all[..all.iter().rposition(|hash| *hash != 0).map_or(0, |last| last + 1)]
     }
 
     fn flow(&self) -> u64 {
@@ -90,17 +97,13 @@ struct Class {
 
 impl Class {
     fn new(of: &Candidate) -> Self {
-        let Label { buckets, group, flow, weight, is_unclassified } = of.label;
-        let last = buckets
-            .iter()
-            .rposition(|hash| *hash != 0)
-            .filter(|_| of.is_single || of.knows_buckets());
+        let Label { group, flow, weight, is_unclassified, .. } = of.label;
         Self {
             offsets: Runs::new(of.place.offset),
             band: of.place.band,
             stage: of.stage,
             is_single: of.is_single,
-            buckets: buckets[..last.map_or(0, |last| last + 1)].into(),
+            buckets: of.buckets().into(),
             group,
             flow,
             weight,
@@ -161,6 +164,9 @@ impl Index {
         let class = match self.classes.get_mut(&id) {
             Some(_) if one.is_single => return,
             Some(class) => {
+                if !one.knows_buckets() && *class.buckets != *one.buckets() {
+                    class.buckets = Box::default();
+                }
                 self.offset_bytes -= class.offsets.bytes();
                 class.offsets.push(one.place.offset);
                 self.offset_bytes += class.offsets.bytes();
@@ -207,6 +213,14 @@ impl Index {
             self.wake(line);
         }
         Some(self.classes.get(&self.order.first(READY)?.class)?.first())
+    }
+
+    /// Wakes a class that waits at a bucket of the first one, and goes before it. Says whether there was one. A bucket can have
+    /// room before its line has heard of that.
+    pub(super) fn wake_earlier(&mut self, first: &Candidate) -> bool {
+        let mut lines = first.buckets().iter().filter(|hash| self.lines.contains_key(hash));
+        let earlier = lines.find(|line| self.order.goes_before(**line, READY)).copied();
+        earlier.map(|line| self.wake(line)).is_some()
     }
 
     /// Removes the first message. If it `is_served`, its flow has had a turn.

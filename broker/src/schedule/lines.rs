@@ -139,6 +139,12 @@ impl Lines {
         self.next(line).map(|(_, seat)| seat)
     }
 
+    /// Whether the first class of a line would go before that of another.
+    pub(super) fn goes_before(&mut self, line: u64, other: u64) -> bool {
+        let mut rank = |line| self.next(line).map(|(turn, seat)| (turn.tier, turn.tag, seat.first));
+        rank(line).is_some_and(|first| rank(other).is_none_or(|second| first < second))
+    }
+
     pub(super) fn pop(&mut self, line: u64) -> Option<Seat> {
         let (turn, seat) = self.next(line)?;
         self.seats.remove(&seat);

@@ -196,11 +196,21 @@ impl Schedule {
             if self.is_stale(state, &one) {
                 self.index.pop(false);
             } else if let Some(obstacle) = self.obstacle(&one, now) {
-                self.index.park(obstacle);
-            } else {
+                self.park(&one, obstacle);
+            } else if !self.index.wake_earlier(&one) {
                 return Some(one);
             }
         }
+    }
+
+    fn park(&mut self, first: &Candidate, obstacle: Obstacle) {
+        if obstacle.throttle == 0 || first.is_single || first.knows_buckets() {
+            return self.index.park(obstacle);
+        }
+        // It waits for the bucket as a member of its group. If it leaves meanwhile, the group goes on.
+        self.index.pop(false);
+        self.update_group(first.place, Some(first.label.group), Phase::Fresh);
+        self.index.add(&Candidate { is_single: true, ..*first });
     }
 
     /// Passes over swept messages until the first one can go.

@@ -46,3 +46,20 @@ fn t7_a_waiting_message_takes_eight_bytes_at_most_and_an_empty_index_none() {
     }
     assert_eq!((index.bytes(), index.throttled(), index.next_timer()), (0, 0, None));
 }
+
+#[test]
+fn t14_no_message_passes_an_older_one_whose_line_has_not_heard_of_room() {
+    let mut index = Index::default();
+    index.add(&Candidate { is_single: true, ..candidate(5, 1) });
+    index.park(Obstacle { line: 1, throttle: 1, until: Some(9) });
+    index.add(&candidate(7, 1));
+    index.add(&candidate(3, 1 << 9));
+    let mut order = Vec::new();
+    while let Some(one) = index.first(0) {
+        if !index.wake_earlier(&one) {
+            order.push(one.place.offset.0);
+            index.pop(true);
+        }
+    }
+    assert_eq!(order, [3, 5, 7]);
+}

@@ -100,7 +100,7 @@ impl History {
     }
 
     /// The closed buckets, and for how many more milliseconds.
-    pub(super) fn holds(&self, now: &Stamp) -> impl Iterator<Item = (BucketId, u64)> {
+    pub(crate) fn holds(&self, now: &Stamp) -> impl Iterator<Item = (BucketId, u64)> {
         self.holds.iter().map(|(id, hold)| (*id, hold.left_ms(now))).filter(|(_, left)| *left > 0)
     }
 

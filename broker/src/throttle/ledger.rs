@@ -56,12 +56,21 @@ pub(crate) struct Ledger {
     memory: Memory,
     /// At least as many as there are.
     holds: usize,
+    /// How often a hold was replaced by a shorter one.
+    pub(crate) holds_shortened: u64,
 }
 
 impl Ledger {
     pub(super) fn new(secret: [u8; 16], bytes_max: usize) -> Self {
         let memory = Memory { used: 0, max: bytes_max };
-        Self { secret, accounts: ByHash::default(), queues: BTreeMap::new(), memory, holds: 0 }
+        Self {
+            secret,
+            accounts: ByHash::default(),
+            queues: BTreeMap::new(),
+            memory,
+            holds: 0,
+            holds_shortened: 0,
+        }
     }
 
     fn id(&self, name: &str) -> u64 {
@@ -223,6 +232,7 @@ impl Ledger {
             ));
         }
         self.holds += usize::from(before == 0);
+        self.holds_shortened += u64::from(until < before);
         self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
         // Also for a longer hold: who waits there learns until when.
         self.tell_freed(bucket);

@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The ledger and the events read their clocks apart, so one hold may end a little earlier in one of them.
+const HOLD_SLACK_MS: u64 = 100;
+
 /// A nack with a hold.
 #[derive(Debug)]
 pub(in crate::owner) struct HeldNack {
@@ -117,6 +120,31 @@ impl Owner {
         drop(ledger);
         self.throttle_event(NO_QUEUE, ThrottleEvent::BucketHeld(bucket, hold));
         Ok(())
+    }
+
+    /// Stores that holds were shortened. A shard hears of that at once only if one of its queues still declares the throttle.
+    pub(super) fn shorten_stored_holds(&mut self) {
+        let (now, stamp) = (self.time.boot_us(), self.time.stamp());
+        let mut stored = self.state.history.holds(&stamp).peekable();
+        if stored.peek().is_none() {
+            return;
+        }
+        let ledger = self.shared.grantor.ledger();
+        if std::mem::replace(&mut self.paced.holds_shortened, ledger.holds_shortened)
+            == ledger.holds_shortened
+        {
+            return;
+        }
+        let shortened = stored.filter_map(|(bucket, stored_ms)| {
+            let left_ms = ledger.held_until(bucket).saturating_sub(now).div_ceil(1_000);
+            (left_ms + HOLD_SLACK_MS < stored_ms)
+                .then_some((bucket, Duration::from_millis(left_ms)))
+        });
+        let shortened: Vec<_> = shortened.collect();
+        drop(ledger);
+        for (bucket, left) in shortened {
+            self.throttle_event(NO_QUEUE, ThrottleEvent::BucketHeld(bucket, self.hold_for(left)));
+        }
     }
 
     /// Messages that have their tokens already must ask again.

@@ -66,6 +66,8 @@ pub(super) struct Paced {
     upkeep_at: Duration,
     /// The number of the last scheduler.
     epoch: u64,
+    /// What the ledger's count of shortened holds was at the last look.
+    holds_shortened: u64,
 }
 
 /// What it keeps for one.
@@ -304,6 +306,7 @@ impl Owner {
             self.pace(queue);
             self.survey(queue);
         }
+        self.shorten_stored_holds();
         self.tidy_buckets();
     }
 }

@@ -58,3 +58,19 @@ async fn a_message_that_was_held_still_expires_after_a_snapshot() {
     scene.crash().await;
     assert_eq!(scene.after(2 * WINDOW).await, "");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_that_was_ended_stays_so_though_its_queue_had_left_the_throttle() {
+    let mut scene = Scene::new(&[each(9)], "a1 b1").await;
+    let left = scene.beside("left", json!({})).await;
+    left.declare(&[each(9)]).await;
+    left.publish("a2 b2").await;
+    hold(&left, &left.take(2).await, HoldScope::Key, 9 * WINDOW).await;
+    left.declare(&[]).await;
+    scene.broker.hold_bucket("each", &["a".into()], Duration::ZERO).await.unwrap();
+    // The second one waits for what the first has led to.
+    left.pass(WINDOW).await;
+    left.pass(WINDOW).await;
+    scene.crash().await;
+    assert_eq!(scene.all().await, "a1");
+}

@@ -1,6 +1,7 @@
 //! The order of what can go, and ordered queues.
 
 use super::scene::{Scene, TICK, WINDOW, each, of, overall, texts};
+use plimsoll::fs::sim::OpKind;
 use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, QueueSettings, Seq, Verb};
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -125,4 +126,26 @@ async fn an_ordered_queue_refuses_what_it_cannot_keep_in_order() {
     let lenient = scene.beside("lenient", settings).await;
     lenient.publish("1 a1 2 a2").await;
     assert_eq!(lenient.all().await, "1 a1 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_ordering_keys_are_passed_without_reading_their_messages_again() {
+    let scene = ordered("").await;
+    scene.declare(&[each(1)]).await;
+    let round = |nth| (0..3_000).map(move |key| of(&format!("{key}x{nth}")));
+    scene.publish_all(round(1).chain(round(2)).collect()).await;
+    let first = scene.take(usize::MAX).await;
+    assert_eq!(first.len(), 3_000);
+    scene.publish("free1").await;
+    scene.fs.record(true);
+    scene.settle(Verb::Ack, &first).await;
+    assert_eq!(texts(&scene.take(1).await), "free1");
+    let reads = scene.fs.trace().iter().filter(|op| op.kind == OpKind::Read).count();
+    assert!(reads < 100, "{reads}");
+    // A held message that leaves lets its key go on.
+    scene.publish("0x3").await;
+    scene.broker.cancel(&scene.queue, Seq(3_001)).await.unwrap();
+    scene.pass(WINDOW + TICK).await;
+    let second = scene.take(usize::MAX).await;
+    assert_eq!((second.len(), texts(&second[2_999..])), (3_000, "0x3".into()));
 }

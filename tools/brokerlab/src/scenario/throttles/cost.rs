@@ -37,6 +37,8 @@ struct Backlog {
     indexed: u64,
     look: f64,
     bytes: f64,
+    /// For each bucket.
+    bucket_bytes: f64,
     delivery: f64,
 }
 
@@ -67,7 +69,8 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     report.line("peak memory", Mib(server.memory("VmHWM").unwrap_or_default()));
     server.end().await?;
     report.line("messages in the index", large.indexed);
-    report.line("index and buckets", format_args!("{:.1} B a message (target: 8)", large.bytes));
+    report.line("buckets", format_args!("{:.0} B each", large.bucket_bytes));
+    report.line("index", format_args!("{:.1} B a message (target: 8)", large.bytes));
     report.expect(large.bytes <= 8.0, "the memory misses its target");
     report.line("99% held", format_args!("{:.2} us a delivery", large.delivery));
     target(report, "99% held / plain", plain / large.delivery, 0.2);
@@ -140,31 +143,35 @@ fn header(name: &str, key: u64) -> String {
     format!(r#""headers":{{"{name}":"{key}"}}"#)
 }
 
-/// The keys' messages alternate. 99% of the keys may have one delivery a day. The others are held until the broker has read the whole
-/// backlog, so their messages come out of its index.
+/// The keys' messages alternate. 99% of the keys may have one delivery a day, which another queue uses up. The others are held until
+/// the broker has read the whole backlog, so their messages come out of its index.
 async fn backlog(server: &Server, name: &str, messages: u64) -> anyhow::Result<Backlog> {
     let keys = messages / 100;
     let fields = |number| header(if number % 100 == 0 { "free" } else { "full" }, number % keys);
     let mut queue = Queue::filled(server, name, messages, fields).await?;
     let memory = || server.memory("RssAnon").context("the broker has ended");
-    let (before, full) = (memory()?, format!("{name}-full"));
-    queue
-        .declare(&[
-            throttle(name, Some("free"), &NEVER_FULL),
-            throttle(&full, Some("full"), &[(1, DAY_MS)]),
-        ])
-        .await?;
+    let full = format!("{name}-full");
+    let throttles =
+        [throttle(name, Some("free"), &NEVER_FULL), throttle(&full, Some("full"), &[(1, DAY_MS)])];
+    let mut other = Queue::filled(server, &full, keys, fields).await?;
+    let without_buckets = memory()?;
+    other.declare(&throttles).await?;
+    drain(server, &mut other, keys).await?;
+    other.ask::<serde_json::Value>(hyper::Method::DELETE, "", &json!({})).await?;
+    let before = memory()?;
+    let bucket_bytes = before.saturating_sub(without_buckets) as f64 / keys as f64;
+    queue.declare(&throttles).await?;
     for key in (0..keys).step_by(100) {
         queue.hold(name, key, DAY_MS).await?;
     }
-    drain(server, &mut queue, keys / 100 * 99).await?;
     let (indexed, look) = look_through(server, &mut queue, 50 + messages / 10_000).await?;
     let bytes = memory()?.saturating_sub(before) as f64 / indexed as f64;
     for key in (0..keys).step_by(100) {
         queue.hold(name, key, 0).await?;
     }
     // Only whole receives, so that a small backlog has no more requests for each message.
-    Ok(Backlog { indexed, look, bytes, delivery: drain(server, &mut queue, keys / 32 * 32).await? })
+    let delivery = drain(server, &mut queue, keys / 32 * 32).await?;
+    Ok(Backlog { indexed, look, bytes, bucket_bytes, delivery })
 }
 
 /// Waits until the index has all messages, or stops growing. Gives their number, and the microseconds for each.
