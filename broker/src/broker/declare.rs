@@ -134,7 +134,13 @@ impl Inner {
         let mut keeper = self.keeper.lock().await;
         self.check_running()?;
         let now = self.time.wall_ms();
-        let (declared, record) = keeper.catalogue.plan_declare(&name, &settings, if_match, now)?;
+        let (declared, record) = keeper.catalogue.plan_declare_among(
+            self.shards_used,
+            &name,
+            &settings,
+            if_match,
+            now,
+        )?;
         let Some(record) = record else { return Ok(declared) };
         if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
             let why =

@@ -72,6 +72,9 @@ pub struct BrokerOptions {
     pub index_bytes: Option<usize>,
     /// When the queues of a shard share its log, and so their syncs.
     pub shard_log: ShardLog,
+    /// Over how many shards of their data directory new queues are spread; all by default. Queues of one shard share their syncs,
+    /// and different shards can work on different threads.
+    pub shards_used: u8,
     /// How long an owner may take to answer, beside what a receive waits; 30 s by default. A disk that hangs, or has no
     /// space for an event, answers nobody.
     pub answer_max: Duration,
@@ -99,6 +102,7 @@ impl BrokerOptions {
             snapshot_bytes: 4 << 20,
             index_bytes: None,
             shard_log: ShardLog::default(),
+            shards_used: crate::logs::SHARDS,
             answer_max: Duration::from_secs(30),
             fs: None,
             clock: None,
@@ -194,6 +198,7 @@ struct Inner {
     /// By directory, then shard.
     owners: Vec<Handle>,
     shards: u8,
+    shards_used: u8,
     keeper: tokio::sync::Mutex<declare::Keeper>,
     time: Time,
     stopping: AtomicBool,

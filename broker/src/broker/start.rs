@@ -479,6 +479,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         grantor,
         owners,
         shards: format.shards,
+        shards_used: options.shards_used,
         keeper: tokio::sync::Mutex::new(keeper),
         time,
         stopping: AtomicBool::new(false),

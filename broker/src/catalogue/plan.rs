@@ -1,7 +1,7 @@
 //! What a declaration and a deletion are answered, and what is to be written for them.
 
 use super::{Catalogue, QUEUES_MAX, QueueMeta, Record};
-use crate::api::{Declared, Fault, QueueSettings};
+use crate::api::{Declared, Fault, QueueId, QueueSettings};
 use crate::name::QueueName;
 
 impl Catalogue {
@@ -19,6 +19,18 @@ impl Catalogue {
         if_match: Option<u64>,
         now_ms: u64,
     ) -> Result<(Declared, Option<Record>), Fault> {
+        self.plan_declare_among(u8::MAX, name, settings, if_match, now_ms)
+    }
+
+    /// The same, where a new queue must belong to one of so many shards.
+    pub(crate) fn plan_declare_among(
+        &self,
+        shards: u8,
+        name: &QueueName,
+        settings: &QueueSettings,
+        if_match: Option<u64>,
+        now_ms: u64,
+    ) -> Result<(Declared, Option<Record>), Fault> {
         settings.check().map_err(|error| invalid(error.to_string()))?;
         let queue = self.get(name);
         let at = queue.map_or(0, |queue| queue.revision);
@@ -26,7 +38,7 @@ impl Catalogue {
         if if_match.is_some_and(|wanted| queue.is_none() || wanted != at) {
             return Err(Fault::OtherRevision { queue: name.clone(), revision: at });
         }
-        let Some(queue) = queue else { return self.plan_new(name, settings, now_ms) };
+        let Some(queue) = queue else { return self.plan_new(shards, name, settings, now_ms) };
         // Its settings are not all known: these would take their place.
         if let Some(newer) = self.newer(queue.id) {
             return Err(Fault::NotServed(newer.why().into()));
@@ -57,6 +69,7 @@ impl Catalogue {
 
     fn plan_new(
         &self,
+        shards: u8,
         name: &QueueName,
         settings: &QueueSettings,
         now_ms: u64,
@@ -74,7 +87,14 @@ impl Catalogue {
             return Err(invalid(format!("there are {QUEUES_MAX} queues, and no more are allowed")));
         }
         self.check_letters(name, settings)?;
-        Ok((Declared::Created, Some(declare(self.next_id(), name, settings, 1, now_ms))))
+        Ok((Declared::Created, Some(declare(self.free_id(shards), name, settings, 1, now_ms))))
+    }
+
+    /// The next number that belongs to one of so many shards. They are counted from that of queue 1.
+    fn free_id(&self, shards: u8) -> QueueId {
+        let (next, all) = (self.next_id().0, u64::from(self.format().shards));
+        let nth = next.saturating_sub(1) % all;
+        QueueId(if nth < u64::from(shards.max(1)) { next } else { next.saturating_add(all - nth) })
     }
 
     /// Dead letters must go to a queue that is there, and never come back to this one: each would go round for ever. By names, so
@@ -117,7 +137,7 @@ impl Catalogue {
 }
 
 fn declare(
-    id: crate::api::QueueId,
+    id: QueueId,
     name: &QueueName,
     settings: &QueueSettings,
     revision: u64,

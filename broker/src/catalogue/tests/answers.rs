@@ -176,3 +176,18 @@ fn case_j1_a_dead_letter_queue_has_a_name_that_can_be_one() {
         assert_eq!(planned.unwrap_err().kind(), FaultKind::Invalid, "{letters:?}");
     }
 }
+
+#[test]
+fn new_queues_are_spread_over_the_shards_in_use() {
+    let mut written = Written::new();
+    let mut declare = |shards| {
+        let name = name(&format!("q{}", written.log.len()));
+        let planned =
+            written.catalogue.plan_declare_among(shards, &name, &settings(1_000), None, 0);
+        written.write(&planned.unwrap().1.unwrap());
+        written.catalogue.get(&name).unwrap().id.0
+    };
+    assert_eq!([2, 2, 2, 2, 1, 1, 8, 8, 0].map(&mut declare), [1, 2, 9, 10, 17, 25, 26, 27, 33]);
+    let records = (0..).map(Offset).zip(&written.log);
+    assert_eq!(Catalogue::load(records).unwrap(), written.catalogue);
+}

@@ -12,6 +12,7 @@ use plimsoll_broker::broker::BrokerOptions;
 use plimsoll_broker::catalogue::QUEUES_MAX;
 use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
 use plimsoll_broker::json;
+use plimsoll_broker::logs::SHARDS;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,8 +50,11 @@ pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
-    let (mut broker, mut threads) = (broker(&mut from)?, 1);
+    let (mut broker, mut threads) = (broker(&mut from)?, 1_usize);
     from.number("broker.threads", 1..=256, &mut threads)?;
+    // More shards than threads would only sync more often.
+    broker.shards_used = SHARDS.min(threads.try_into().unwrap_or(SHARDS));
+    from.number("broker.shards_used", 1..=SHARDS, &mut broker.shards_used)?;
     let http = http(&mut from)?;
     let admin_token_file = from.file("access.admin_token_file")?;
     let mut access = access(&mut from)?;
