@@ -2,15 +2,17 @@
 # What people install: packs the crates, builds each from what its package holds, installs the command from a clone as
 # `cargo install --git` does, and runs the README's first example with both programs.
 #
-# Looks at what is committed, and at nothing else. CARGO_TARGET_DIR is honoured: what a release build made there is used
-# again. Needs git, curl, and crates.io for what the crates depend on; they themselves need not be there.
-#
-#   PROFILE   the profile that the command is installed with (release)
+# Looks at what is committed, and at nothing else. Nothing is optimised, which would take minutes and show no more.
+# CARGO_TARGET_DIR is honoured. Needs git, curl, and crates.io for what the crates depend on; they themselves need not be there.
 set -Eeuo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly CRATES=(plimsoll plimsoll-broker plimsoll-client plimsoll-command)
-readonly PROFILE=${PROFILE:-release}
+readonly UNOPTIMISED=(
+    --config profile.dev.debug=false
+    --config profile.dev.package.plimsoll.opt-level=0
+    --config profile.dev.package.plimsoll-broker.opt-level=0
+)
 mkdir -p "${CARGO_TARGET_DIR:-target}"
 CARGO_TARGET_DIR=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 export CARGO_TARGET_DIR
@@ -56,12 +58,12 @@ pack() {
     done
     # Cargo builds each package to verify it, and leaves the program here. An older one must not pass for it.
     rm -f "$PACKED"
-    (cd "$CLONE" && CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo package --locked "${CRATES[@]/#/--package=}")
+    (cd "$CLONE" && cargo package --locked --config profile.dev.debug=false "${CRATES[@]/#/--package=}")
 }
 
 # Outside the checkout, whose settings would count in it.
 install_command() {
-    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --profile "$PROFILE" --features scripts --root "$SCRATCH" plimsoll-command)
+    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --debug "${UNOPTIMISED[@]}" --root "$SCRATCH" plimsoll-command)
 }
 
 part "clone" clone

@@ -8,7 +8,9 @@ install() {
     if [[ $found == "$name $version" ]]; then
         echo "$found is there"
     else
-        cargo install --locked "$name" --version "$version"
+        # They run for seconds, and optimising them takes minutes.
+        CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+            cargo install --locked "$name" --version "$version"
     fi
 }
 
