@@ -165,7 +165,7 @@ fn verify_says_of_an_older_catalogue_what_the_start_says() {
     std::fs::rename(&catalogue, &newer).unwrap();
     copy_files(&older, &catalogue);
     let said =
-        "broker/queue/0000000000000002/4 belongs to a queue that the catalogue does not know yet";
+        "broker/queue/0000000000000009/4 belongs to a queue that the catalogue does not know yet";
     run("serve --listen 127.0.0.1:0 --data {}", &data).exits(3).says(&[said]);
     run("verify {}", &data).exits(1).says(&[said]);
     std::fs::remove_dir_all(&catalogue).unwrap();

@@ -184,7 +184,9 @@ fn new_queues_are_spread_over_the_shards_in_use() {
         let name = name(&format!("q{}", written.log.len()));
         let planned =
             written.catalogue.plan_declare_among(shards, &name, &settings(1_000), None, 0);
-        written.write(&planned.unwrap().1.unwrap());
+        let record = planned.unwrap().1.unwrap();
+        written.catalogue.apply(&record).unwrap();
+        written.write(&record);
         written.catalogue.get(&name).unwrap().id.0
     };
     assert_eq!([2, 2, 2, 2, 1, 1, 8, 8, 0].map(&mut declare), [1, 2, 9, 10, 17, 25, 26, 27, 33]);
