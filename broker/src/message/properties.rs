@@ -44,6 +44,12 @@ impl<'a> Properties<'a> {
         })
     }
 
+    /// Whether it has a time to live.
+    #[must_use]
+    pub fn expires(mut self) -> bool {
+        self.0.any(|field| matches!(field, Ok(Field::Ttl(_))))
+    }
+
     /// Whether the queue's script failed on this message.
     #[must_use]
     pub fn is_unclassified(mut self) -> bool {

@@ -4,6 +4,7 @@
 //! a redrive, or when its oldest messages got entries of their own.
 
 use super::index::{Candidate, Obstacle};
+use crate::api::Seq;
 use crate::event::Place;
 use plimsoll::Offset;
 use std::cmp::Reverse;
@@ -16,10 +17,21 @@ enum Rank {
     Waits(Reverse<u8>, Offset),
 }
 
+/// When a member expires, in boot time, and what the event of that needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expiry {
+    pub(crate) at_ms: u64,
+    pub(crate) seq: Seq,
+    pub(crate) bytes: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     members: BTreeMap<Place, (u64, Rank)>,
     order: BTreeSet<(u64, Rank, Option<Place>)>,
+    /// The state knows only when the first message of a band expires, and a member may wait behind that one.
+    expiries: BTreeMap<Place, Expiry>,
+    expiry_order: BTreeSet<(u64, Place)>,
 }
 
 /// The line of messages that wait to join a group, or of one member. Each member has its own, so the right one can be woken.
@@ -54,7 +66,29 @@ impl Groups {
     pub(super) fn remove(&mut self, place: Place) -> Option<[u64; 2]> {
         let (group, rank) = self.members.remove(&place)?;
         self.order.remove(&(group, rank, Some(place)));
+        self.forget_expiry(place);
         Some([line(group, Some(place)), line(group, self.first(group))])
+    }
+
+    /// Notes when a member expires, if it holds a group up.
+    pub(super) fn expires(&mut self, place: Place, expiry: Expiry) {
+        if self.group_of(place).is_some_and(|group| group != 0) {
+            self.forget_expiry(place);
+            self.expiries.insert(place, expiry);
+            self.expiry_order.insert((expiry.at_ms, place));
+        }
+    }
+
+    fn forget_expiry(&mut self, place: Place) -> Option<Expiry> {
+        let expiry = self.expiries.remove(&place)?;
+        self.expiry_order.remove(&(expiry.at_ms, place));
+        Some(expiry)
+    }
+
+    /// A member whose time is over. Each is given once.
+    pub(super) fn next_expired(&mut self, now_ms: u64) -> Option<(Place, Expiry)> {
+        let &(_, place) = self.expiry_order.first().filter(|(at_ms, _)| *at_ms <= now_ms)?;
+        Some((place, self.forget_expiry(place)?))
     }
 
     pub(super) fn obstacle(&self, one: &Candidate) -> Option<Obstacle> {
@@ -69,5 +103,6 @@ impl Groups {
     /// About what it takes.
     pub(super) fn bytes(&self) -> usize {
         self.members.len() * 3 * size_of::<(Place, u64, Rank)>()
+            + self.expiries.len() * 3 * size_of::<(Place, Expiry)>()
     }
 }

@@ -43,8 +43,11 @@ impl Candidate {
         self.label.group == 0
     }
 
-    /// The buckets of its label, without the unused places at the end.
+    /// The buckets that its class keeps. A message that expires must be read before it holds its group up, to learn when.
     fn buckets(&self) -> &[u64] {
+        if self.label.expires && !self.is_single {
+            return &[];
+        }
         let all = &self.label.buckets;
         &all[..all.iter().rposition(|hash| *hash != 0).map_or(0, |last| last + 1)]
     }
@@ -118,7 +121,7 @@ impl Class {
         let Self { band, stage, is_single, group, flow, weight, is_unclassified, .. } = *self;
         let mut buckets = Buckets::default();
         buckets[..self.buckets.len()].copy_from_slice(&self.buckets);
-        let label = Label { buckets, group, flow, weight, is_unclassified };
+        let label = Label { buckets, group, flow, weight, is_unclassified, expires: false };
         Candidate { place: Place { band, offset: self.offsets.first() }, stage, label, is_single }
     }
 }

@@ -15,6 +15,7 @@ mod tests;
 
 pub(crate) use budget::Budget;
 pub(crate) use front::{Found, Look};
+pub(crate) use groups::Expiry;
 pub(crate) use index::Held;
 
 use crate::api::{Band, NewMessage, QueueId, Turn};
@@ -298,6 +299,23 @@ impl Schedule {
             one.label = self.rules.label(message);
         }
         self.index.add(&Candidate { is_single: true, ..one });
+    }
+
+    /// A message that was put back has a time to live.
+    pub(crate) fn expires(&mut self, place: Place, expiry: Expiry) {
+        self.groups.expires(place, expiry);
+    }
+
+    /// Messages that were never delivered, hold their groups up, and have expired.
+    pub(crate) fn expired(
+        &mut self,
+        state: &Queue,
+        now_ms: u64,
+        max: usize,
+    ) -> Vec<(Place, Expiry)> {
+        let due = std::iter::from_fn(|| self.groups.next_expired(now_ms));
+        let waits = |place| state.phase(place) == Phase::Fresh && !self.picked.contains(&place);
+        due.filter(|(place, _)| waits(*place)).take(max).collect()
     }
 
     /// The message of a pick is not ready any more.

@@ -23,6 +23,8 @@ pub(crate) struct Label {
     pub(crate) flow: u64,
     pub(crate) weight: u16,
     pub(crate) is_unclassified: bool,
+    /// It has a time to live. Only ordered queues ask.
+    pub(crate) expires: bool,
 }
 
 /// Keyed with the broker's secret, so that nobody can aim at another's bucket. The top bit is always set.
@@ -120,17 +122,20 @@ impl Rules {
     }
 
     pub(crate) fn label(&self, message: &NewMessage) -> Label {
-        self.label_by(message.attributes.is_unclassified(), |part| value_of(message, part))
+        let label =
+            self.label_by(message.attributes.is_unclassified(), |part| value_of(message, part));
+        Label { expires: label.group != 0 && message.ttl_ms.is_some(), ..label }
     }
 
     /// The same from the headers of its record.
     pub(crate) fn label_record(&self, headers: &[u8]) -> Label {
         let of = Properties::of(headers).ok();
-        self.label_by(of.is_some_and(Properties::is_unclassified), |part| match part {
+        let label = self.label_by(of.is_some_and(Properties::is_unclassified), |part| match part {
             KeyPart::Header(name) => of?.header(name),
             KeyPart::Attribute(name) => of?.attribute(name),
             KeyPart::FairnessKey => of?.fairness_key(),
-        })
+        });
+        Label { expires: label.group != 0 && of.is_some_and(Properties::expires), ..label }
     }
 
     fn label_by<'a>(

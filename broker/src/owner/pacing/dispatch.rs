@@ -7,7 +7,8 @@ use crate::owner::Owner;
 use crate::owner::choose::Chosen;
 use crate::owner::queue::{AHEAD_MESSAGES, Loaded};
 use crate::owner::receivers::Waiter;
-use crate::schedule::Pick;
+use crate::owner::sweep::until_ms;
+use crate::schedule::{Expiry, Pick};
 use crate::state::{Phase, Queue};
 use crate::throttle::Tokens;
 use std::time::Duration;
@@ -32,9 +33,21 @@ impl Scheduler {
     }
 
     pub(super) fn put_back(&mut self, state: &Queue) {
-        for (pick, loaded) in self.picks.drain(..) {
+        while let Some((pick, loaded)) = self.picks.pop_front() {
             self.schedule.put_back(state, pick, loaded.as_ref().map(|of| &of.message.content));
-            loaded.into_iter().for_each(|loaded| self.cache.put(loaded));
+            if let Some(loaded) = loaded {
+                self.note_expiry(&loaded);
+                self.cache.put(loaded);
+            }
+        }
+    }
+
+    /// For a message that was put back.
+    fn note_expiry(&mut self, loaded: &Loaded) {
+        if let Some(life) = &loaded.life {
+            let (at_ms, seq) = (until_ms(Some(life), &self.time), loaded.message.seq);
+            let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
+            self.schedule.expires(loaded.place, Expiry { at_ms, seq, bytes });
         }
     }
 
@@ -68,6 +81,8 @@ impl Scheduler {
                 bytes += loaded.bytes();
                 batch.tokens.add(tokens);
                 batch.chosen.push(Chosen { loaded, attempt, attempts, first_delivered_ms });
+            } else {
+                self.note_expiry(&loaded);
             }
         }
         batch
@@ -205,6 +220,20 @@ impl Owner {
                 scheduler.schedule.discard(&state, pick);
             }
         }
+    }
+
+    /// Removes expired messages that wait for a bucket and hold their ordering keys up.
+    pub(super) fn expire_held(&mut self, queue: QueueId) {
+        let now_ms = self.time.boot_ms();
+        let expired = self
+            .scheduler(queue)
+            .map(|(of, state)| of.schedule.expired(&state, now_ms, AHEAD_MESSAGES));
+        let Some(expired) = expired.filter(|all| !all.is_empty()) else { return };
+        self.allow_passing(queue, expired.iter().map(|(place, _)| *place));
+        self.remove_expired(
+            queue,
+            expired.iter().map(|(place, of)| (of.seq, *place, of.bytes)).collect(),
+        );
     }
 
     /// Comes before an event that takes these messages, so that it leaves those in front of them alone.

@@ -19,6 +19,7 @@ use super::queue::Loaded;
 use crate::api::{
     ActiveThrottle, Declaration, Fault, HoldScope, QueueId, QueueThrottles, Settled, Turn,
 };
+use crate::boot::Time;
 use crate::event::{Event, ThrottleEvent};
 use crate::schedule::{Pick, Schedule};
 use crate::state::{Queue, QueueMut};
@@ -97,6 +98,7 @@ struct Scheduler {
     /// A receiver that could take a message got none.
     is_awaited: bool,
     used_at: Duration,
+    time: Time,
 }
 
 impl Pacing {
@@ -258,6 +260,7 @@ impl Owner {
                 is_looking: false,
                 is_awaited: false,
                 used_at: now,
+                time: self.time.clone(),
             }
         });
         scheduler.used_at = now;
@@ -303,6 +306,7 @@ impl Owner {
             if is_useless {
                 self.drop_scheduler(queue);
             }
+            self.expire_held(queue);
             self.pace(queue);
             self.survey(queue);
         }

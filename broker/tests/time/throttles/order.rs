@@ -149,3 +149,33 @@ async fn held_ordering_keys_are_passed_without_reading_their_messages_again() {
     let second = scene.take(usize::MAX).await;
     assert_eq!((second.len(), texts(&second[2_999..])), (3_000, "0x3".into()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_message_that_expires_lets_its_ordering_key_go_on() {
+    for is_read_from_disk in [false, true] {
+        let mut scene = Scene::with(json!({ "ordering_key": ["fairness_key"] }), |_| ()).await;
+        scene.declare(&[each(9)]).await;
+        scene.broker.hold_bucket("each", &["a".into()], 9 * WINDOW).await.unwrap();
+        assert_eq!(scene.all().await, "");
+        let keyed = |(key, text, ttl_ms): (&str, _, _)| NewMessage {
+            fairness_key: Some(key.into()),
+            ttl_ms,
+            ..of(text)
+        };
+        let all = [
+            ("x", "a1", None),
+            ("y", "a2", Some(1_000)),
+            ("y", "b1", None),
+            ("z", "a3", Some(1_000)),
+        ];
+        scene.publish_all(all.map(keyed).into()).await;
+        if is_read_from_disk {
+            scene.crash().await;
+        }
+        assert_eq!(scene.all().await, "");
+        assert_eq!(scene.after(WINDOW).await, "b1");
+        assert_eq!(scene.broker.totals()[0].1.outlived, 2);
+        scene.crash().await;
+        assert_eq!(scene.after(9 * WINDOW).await, "a1");
+    }
+}
