@@ -12,8 +12,8 @@ use bytes::Bytes;
 use plimsoll::error::ReadError;
 use plimsoll::{Log, Offset};
 
-/// The most that are looked at, and deferred, at once.
-const MAX: usize = 10_000;
+/// The most that are deferred at once.
+pub(super) const MAX: usize = 10_000;
 
 /// What was read: each message, and how many milliseconds it still waits.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) fn keeping(state: &Queue, band: Band) -> impl Iterator<Item = Kept> {
     let size = state.band(band).map_or(0, |of| of.fresh_bytes() / of.fresh().max(1));
     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
     // In order of arrival, what was never delivered is behind all that was.
-    let most = if state.is_in_order(band) { 0 } else { MAX };
+    let most = if state.is_in_order(band) { 0 } else { usize::MAX };
     let waiting = state.untaken(band).take(most).map(move |at| {
         let id = DeliveryId { seq: Seq(0), place: Place { band, offset: at }, attempt: 0 };
         Kept { id, at, bytes }

@@ -4,7 +4,7 @@
 //! durable before an event says where it is, and that event before the file goes: a crash leaves the one or the other. The
 //! side log is kept small in the same way, by copying to its own end.
 
-use super::defer::keeping;
+use super::defer::{self, keeping};
 use super::read::message_of;
 use super::{Done, Mode, Owner, upkeep};
 use crate::api::{Band, QueueId};
@@ -25,6 +25,8 @@ const TURN_BYTES: u64 = 8 << 20;
 const APPEND_BYTES: u64 = 1 << 20;
 /// Logs that are looked at in one turn.
 const LOGS_A_TURN: usize = 16;
+/// The most messages that one look counts. It is more than can be worth a copy in a file of the default size.
+const LOOK_MAX: usize = 1 << 18;
 /// What goes must be so many times as large as what is copied.
 const TIMES: u64 = 8;
 /// The same while space runs short.
@@ -82,6 +84,7 @@ impl Copied {
 
 /// How many of the messages that keep a log's first files are worth a copy: so many that the files that go are `times` as
 /// large as what is copied. None if it is not worth it. `files` are bases and sizes; the last one takes appends and stays.
+/// `kept` must have all of them: files behind its end count as free.
 fn worth(
     files: &[(Offset, u64)],
     end: Offset,
@@ -101,7 +104,7 @@ fn worth(
         if freed > 0 && cost * times <= freed {
             best = count;
         }
-        if whole.peek().is_none() || cost * times > all {
+        if whole.peek().is_none() || cost * times > all || count == LOOK_MAX {
             return best;
         }
         cost += u64::from(one.bytes) + OVERHEAD;
@@ -135,8 +138,8 @@ impl Owner {
         if self.free_side_log() {
             return;
         }
-        let pressed = self.shared.node.pressure().level > Level::Ok;
-        let times = if pressed { TIMES_PRESSED } else { TIMES };
+        let pressure = self.shared.node.pressure();
+        let times = if pressure.level > Level::Ok { TIMES_PRESSED } else { TIMES };
         if self.tidy_side_log(times) {
             return;
         }
@@ -163,10 +166,13 @@ impl Owner {
             if count > 0 {
                 let (items, log) = (turn(keeping(state, band), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
-                let waiting: Vec<_> = waiting.map(|one| one.at).collect();
+                let waiting: Vec<_> = waiting.map(|one| one.at).take(defer::MAX).collect();
                 if waiting.is_empty() {
                     let items = items.into_iter().map(|one| (queue, one));
                     self.copy_to_side_log(log, items.collect(), false);
+                } else if count > defer::MAX && pressure.memory.level > Level::Ok {
+                    // Each would get an entry in memory.
+                    continue;
                 } else {
                     self.side.busy = true;
                     self.read_waiting(queue, band, log, waiting);
@@ -404,5 +410,11 @@ mod tests {
         // Files before the first message go by themselves: nothing is won by copying it.
         assert_eq!(count(3_500, &[(2_900, 20_000)]), 0);
         assert_eq!(count(3_500, &[(2_900, 12_000)]), 1);
+    }
+
+    #[test]
+    fn a_look_that_ends_early_takes_no_further_file_for_free() {
+        let files: Vec<_> = (0..100).map(|nth| (Offset(nth << 20), 160 << 20)).collect();
+        assert_eq!(worth(&files, Offset(99 << 20), (0..).map(|at| kept(at, 32)), 8), 0);
     }
 }

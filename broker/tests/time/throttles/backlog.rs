@@ -4,6 +4,7 @@ use super::scene::{DAY, Scene, TICK, WINDOW, each, of, overall, texts};
 use crate::common::text;
 use plimsoll::fs::sim::{Fault, OpKind, What};
 use plimsoll_broker::api::{NewMessage, Verb};
+use plimsoll_broker::event::Event;
 use serde_json::json;
 use std::time::Duration;
 
@@ -111,4 +112,22 @@ async fn q3_a_waiting_message_does_not_keep_the_files_of_those_that_passed_it() 
     scene.crash().await;
     scene.broker.hold_bucket("each", &["a".into()], Duration::ZERO).await.unwrap();
     assert_eq!(scene.all().await, "a1 a2");
+}
+
+/// Messages that are copied get entries in memory. The first 10,000 of a backlog would seem worth it, if the others were not counted.
+#[tokio::test(flavor = "multi_thread")]
+async fn t7_a_long_backlog_that_was_passed_stays_in_its_files() {
+    let scene = Scene::with(json!({}), |options| options.node.segment_size = 1 << 20).await;
+    scene.declare(&[each(1)]).await;
+    scene
+        .publish_all(vec![NewMessage { payload: vec![b'x'; 400].into(), ..of("a") }; 120_000])
+        .await;
+    scene.publish("b1").await;
+    scene.until(STEP, async || texts(&scene.take(9).await).contains("b1")).await;
+    for _ in 0..20 {
+        scene.pass(WINDOW / 10).await;
+        tokio::time::sleep(STEP).await;
+    }
+    let is_deferred = |event: &Event| matches!(event, Event::PutOff { .. });
+    assert!(!scene.events().await.iter().any(is_deferred));
 }
