@@ -1,0 +1,53 @@
+//! What forms do. Nothing else calls a route that changes something.
+
+mod access;
+mod queue;
+
+use crate::client::Problem;
+use crate::params::{Params, own_page};
+use crate::response::redirect;
+use crate::view::View;
+use bytes::Bytes;
+use http::header::SET_COOKIE;
+use http::{HeaderValue, Response};
+
+type Outcome = Result<Response<Bytes>, Problem>;
+
+pub(crate) async fn run(view: &mut View, form: &Params) -> Outcome {
+    match view.path.as_str() {
+        "/ui/theme" => return Ok(theme(view, form)),
+        "/ui/login" => return Ok(access::log_in(view, form).await),
+        "/ui/logout" => return access::log_out(view).await,
+        _ => {}
+    }
+    view.grant = view.client.get("/session").await?;
+    match view.path.as_str() {
+        "/ui/tokens" => access::create_token(view, form).await,
+        "/ui/tokens/revoke" => access::revoke_token(view).await,
+        "/ui/queues" => queue::declare(view, form).await,
+        path => match path.strip_prefix("/ui/queue/") {
+            Some(action) => queue::run(view, action, form).await,
+            None => Err(Problem::no_page()),
+        },
+    }
+}
+
+fn theme(view: &View, form: &Params) -> Response<Bytes> {
+    let cookie = match form.get("theme") {
+        "dark" => "plimsoll-theme=dark; Max-Age=31536000; Path=/ui; SameSite=Lax",
+        _ => "plimsoll-theme=light; Max-Age=31536000; Path=/ui; SameSite=Lax",
+    };
+    let mut response = redirect(own_page(view.query.get("next")));
+    response.headers_mut().insert(SET_COOKIE, HeaderValue::from_static(cookie));
+    response
+}
+
+/// The number in a field that may be left empty.
+fn optional_number(form: &Params, name: &str) -> Result<Option<u64>, Problem> {
+    match form.number(name) {
+        None if !form.get(name).trim().is_empty() => {
+            Err(Problem::invalid(&format!("The field “{name}” needs a whole number.")))
+        }
+        number => Ok(number),
+    }
+}

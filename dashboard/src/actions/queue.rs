@@ -1,0 +1,111 @@
+//! Changes a queue or its messages.
+
+use super::{Outcome, optional_number};
+use crate::client::{Problem, parse};
+use crate::json::{Fields, bare};
+use crate::params::{Params, queue_api, queue_page, segment, url};
+use crate::response::redirect;
+use crate::text::visible;
+use crate::view::View;
+use http::{Method, StatusCode};
+use serde_json::{Map, Value, json};
+
+fn done(name: &str, what: &str, number: &Value) -> Outcome {
+    Ok(redirect(&url(&queue_page(name), &[("done", what), ("n", &bare(number))])))
+}
+
+pub(super) async fn declare(view: &View, form: &Params) -> Outcome {
+    let name = form.get("name");
+    if matches!(name, "" | "." | "..") {
+        return Err(Problem::invalid("A queue needs a name other than “.” and “..”."));
+    }
+    view.client.change(Method::PUT, &queue_api(name, ""), &Value::Null).await?;
+    done(name, "declared", &Value::Null)
+}
+
+pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
+    let (name, id) = (view.query.get("name"), view.query.get("id"));
+    if matches!(action, "purge" | "purge-dead" | "delete") {
+        check_typed(name, form.get("typed"))?;
+    }
+    let (method, rest, body) = match action {
+        "send" => return send(view, name, form).await,
+        "pause" | "resume" => (Method::POST, format!("/{action}"), Value::Null),
+        "purge" => (Method::POST, "/purge".into(), json!({ "dead": form.has("dead") })),
+        "purge-dead" => {
+            let body = json!({ "only": "dead", "filter": filter(&view.query)? });
+            (Method::POST, "/purge".into(), body)
+        }
+        "redrive" => (Method::POST, "/redrive".into(), json!({ "filter": filter(&view.query)? })),
+        "redrive-one" => (Method::POST, "/redrive".into(), json!({ "ids": [id] })),
+        "redrive-all" => (Method::POST, "/redrive".into(), json!({ "all": true })),
+        "cancel" => (Method::DELETE, format!("/messages/{}", segment(id)), Value::Null),
+        "delete" => (Method::DELETE, String::new(), Value::Null),
+        _ => return Err(Problem::no_page()),
+    };
+    let said = view.client.change(method, &queue_api(name, &rest), &body).await?;
+    match action {
+        "pause" => done(name, "paused", &Value::Null),
+        "resume" => done(name, "resumed", &Value::Null),
+        "purge" | "purge-dead" => done(name, "purged", &said["purged"]),
+        "cancel" => done(name, "cancelled", &said["id"]),
+        "delete" => Ok(redirect("/ui/queues?done=deleted")),
+        _ if said.flag("more") || !said.list("stay").is_empty() => {
+            done(name, "redriven-some", &said["redriven"])
+        }
+        _ => done(name, "redriven", &said["redriven"]),
+    }
+}
+
+/// Nobody can type a hidden character, so the name also counts as the page shows it.
+fn check_typed(name: &str, typed: &str) -> Result<(), Problem> {
+    if typed == name || typed == visible(name) {
+        return Ok(());
+    }
+    Err(Problem::invalid("What you typed is not the name of the queue. Nothing was deleted."))
+}
+
+/// The filter that the page showed. It always has an end, so that it spares what died since.
+fn filter(query: &Params) -> Result<Value, Problem> {
+    let until =
+        query.number("until_ms").ok_or_else(|| Problem::invalid("The filter has no end."))?;
+    let mut filter = json!({ "until_ms": until });
+    if let Some(since) = optional_number(query, "since_ms")? {
+        filter["since_ms"] = since.into();
+    }
+    for name in ["error", "reason"] {
+        if !query.get(name).is_empty() {
+            filter[name] = query.get(name).into();
+        }
+    }
+    Ok(filter)
+}
+
+/// A line of JSON carries any text in its headers, which a header of HTTP does not.
+async fn send(view: &View, name: &str, form: &Params) -> Outcome {
+    // Browsers send each line end of a text area as CR LF.
+    let mut line = json!({ "payload": form.get("payload").replace("\r\n", "\n") });
+    if !form.get("type").is_empty() {
+        line["content_type"] = form.get("type").into();
+    }
+    if let Some(priority) = optional_number(form, "priority")? {
+        line["priority"] = priority.into();
+    }
+    if let Some(seconds) = optional_number(form, "delay")?.filter(|seconds| *seconds > 0) {
+        line["delay_ms"] = seconds.saturating_mul(1000).into();
+    }
+    let mut headers = Map::new();
+    for header in form.get("headers").lines().filter(|header| !header.trim().is_empty()) {
+        let wrong = || Problem::invalid("Write each header on its own line, as “name: value”.");
+        let (name, value) = header.split_once(':').ok_or_else(wrong)?;
+        headers.insert(name.trim().to_owned(), value.trim().into());
+    }
+    line["headers"] = headers.into();
+    let body = Some(("application/x-ndjson", format!("{line}\n")));
+    let response = view.client.call(Method::POST, &queue_api(name, "/messages"), body).await?;
+    let result = &parse(response.body())?["results"][0];
+    if result["id"].is_null() {
+        return Err(Problem::new(StatusCode::BAD_GATEWAY, result.text("message")));
+    }
+    done(name, "sent", &result["id"])
+}

@@ -1,0 +1,57 @@
+//! Numbers as people read them.
+
+/// `12,345`.
+pub(crate) fn count(number: u64) -> String {
+    let digits = number.to_string();
+    let mut text = String::with_capacity(digits.len() + 6);
+    for (at, digit) in digits.char_indices() {
+        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// `1 message`, `2 messages`.
+pub(crate) fn counted(number: u64, noun: &str) -> String {
+    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+}
+
+/// `0`, `0.5`, `1,200`.
+#[allow(clippy::cast_possible_truncation, reason = "the cast saturates, and only people read it")]
+pub(crate) fn rate(rate: f64) -> String {
+    if (0.05..9.95).contains(&rate) { format!("{rate:.1}") } else { count(rate.round() as u64) }
+}
+
+/// `512 B`, `1.5 GiB`, `77 GiB`.
+pub(crate) fn bytes(bytes: u64) -> String {
+    let (mut size, mut unit) = (bytes as f64, "B");
+    for larger in ["KiB", "MiB", "GiB", "TiB", "PiB"] {
+        if size >= 1024.0 {
+            (size, unit) = (size / 1024.0, larger);
+        }
+    }
+    let decimals = usize::from(size < 9.95 && unit != "B");
+    format!("{size:.decimals$} {unit}")
+}
+
+/// `250 ms`, `12 s`, `3 min 5 s`, `2 d 4 h`: the two largest units.
+pub(crate) fn duration(ms: u64) -> String {
+    let two = |large: u64, unit: &str, small: u64, next: &str| match small {
+        0 => format!("{large} {unit}"),
+        _ => format!("{large} {unit} {small} {next}"),
+    };
+    match ms / 1000 {
+        0 => format!("{ms} ms"),
+        s @ 1..60 => format!("{s} s"),
+        s @ 60..3_600 => two(s / 60, "min", s % 60, "s"),
+        s @ 3_600..86_400 => two(s / 3_600, "h", s / 60 % 60, "min"),
+        s => two(s / 86_400, "d", s / 3_600 % 24, "h"),
+    }
+}
+
+/// A duration, or a dash if there is none.
+pub(crate) fn maybe_duration(ms: &serde_json::Value) -> String {
+    ms.as_u64().map_or_else(|| "–".to_owned(), duration)
+}

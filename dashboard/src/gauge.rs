@@ -1,0 +1,69 @@
+//! The load line: how full a device or the memory is, against the marks of its levels.
+
+use crate::format::{bytes, duration};
+use crate::json::{Fields, joined};
+use crate::text::line;
+use maud::{Markup, html};
+use serde_json::Value;
+
+/// Sizes are attributes of an SVG, because the content security policy forbids `style`.
+fn bar(level: &str, used: u64, total: u64, marks: &[(&str, u64)]) -> Markup {
+    let share = |of: u64| format!("{:.2}%", (100.0 * of as f64 / total.max(1) as f64).min(100.0));
+    html! {
+        svg.gauge width="100%" height="30" role="img" aria-label={ (share(used)) " used" } {
+            rect.track y="6" width="100%" height="18" rx="3" {}
+            @for (level, from) in marks {
+                rect class={ "zone " (level) } x=(share(*from)) y="6" width="100%" height="18" {}
+            }
+            rect class={ "load " (level) } y="6" width=(share(used)) height="18" rx="3" {}
+            @for (level, from) in marks {
+                line class={ "mark " (level) } x1=(share(*from)) x2=(share(*from)) y1="0" y2="30" {}
+            }
+        }
+    }
+}
+
+pub(crate) fn disk(disk: &Value, largest: &Markup) -> Markup {
+    let (level, total) = (disk.text("level"), disk.number("total_bytes"));
+    let free = disk.number("free_bytes");
+    let lines = ["soft", "hard", "reserve"].map(|of| (of, disk.number(&format!("{of}_bytes"))));
+    let marks = lines.map(|(level, free)| (level, total.saturating_sub(free)));
+    html! {
+        section.card.device {
+            header {
+                h2 { "Disk " span.quiet { (line(&joined(disk.list("dirs")))) } }
+                span class={ "badge " (level) } { (level) }
+            }
+            p {
+                strong.large { (bytes(free)) } " free of " (bytes(total)) " · "
+                @match (level, disk["hard_in_ms"].as_u64()) {
+                    ("hard" | "reserve", _) => strong { "full" },
+                    (_, Some(ms)) => strong { "full in " (duration(ms)) },
+                    (_, None) => span.quiet { "not filling up" },
+                }
+            }
+            (bar(level, total.saturating_sub(free), total, &marks))
+            ul.legend {
+                @for (level, free) in lines { li class=(level) { (level) " below " (bytes(free)) } }
+            }
+            (largest)
+        }
+    }
+}
+
+pub(crate) fn memory(memory: &Value) -> Markup {
+    let (used, limit) = (memory.number("used_bytes"), memory.number("limit_bytes"));
+    let level = memory.text("level");
+    let marks = [("soft", memory.number("soft_bytes")), ("hard", memory.number("hard_bytes"))];
+    html! {
+        section.card {
+            header { h2 { "Memory" } span class={ "badge " (level) } { (level) } }
+            p { strong.large { (bytes(used)) } " used of " (bytes(limit)) }
+            (bar(level, used, limit, &marks))
+            ul.legend {
+                @for (level, from) in marks { li class=(level) { (level) " above " (bytes(from)) } }
+            }
+            p.largest { "Limit: " (line(memory.text("limit_from"))) }
+        }
+    }
+}

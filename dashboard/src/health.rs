@@ -1,0 +1,173 @@
+//! How the broker is: what every page needs for its banner, title and icon.
+
+use crate::client::Problem;
+use crate::format::{bytes, counted, duration};
+use crate::json::{Fields, joined};
+use crate::pages::parts::queue_link;
+use crate::params::queue_api;
+use crate::text::{line, sentence};
+use crate::view::View;
+use maud::{Markup, html};
+use serde_json::Value;
+
+/// The levels from best to worst, each with what it means and with the colour of its icon.
+const LEVELS: [(&str, &str, &str); 4] = [
+    ("ok", "Publishes are accepted", "1a7f5a"),
+    ("soft", "Publishes are slowed", "d08700"),
+    ("hard", "Publishes are refused", "d1342b"),
+    ("reserve", "Publishes are refused, and only what frees space is written", "a3195b"),
+];
+
+/// How many of the largest queues a device names.
+const LARGEST_SHOWN: usize = 3;
+
+pub(crate) fn rank(level: &str) -> usize {
+    LEVELS.iter().position(|(name, _, _)| *name == level).unwrap_or(0)
+}
+
+#[derive(Default)]
+pub(crate) struct Health {
+    /// Null for a viewer who may not see the node.
+    pub(crate) node: Value,
+    pub(crate) attention: Vec<Value>,
+    /// The largest queues, each with the number of its data directory.
+    largest: Vec<(u64, Value)>,
+}
+
+impl Health {
+    pub(crate) async fn read(view: &View) -> Result<Self, Problem> {
+        let node = view.get_if(view.sees_node(), "/node").await.transpose()?.unwrap_or_default();
+        let attention = view.get_if(view.may("watch"), "/attention").await.transpose()?;
+        let attention = attention.unwrap_or_default().list("items").to_vec();
+        let mut health = Self { node, attention, largest: Vec::new() };
+        if view.sees_node() && (view.path == "/ui/" || health.level() != "ok") {
+            health.largest = largest(view, health.node.list("data").len()).await;
+        }
+        Ok(health)
+    }
+
+    /// What attention says about disks and memory, for viewers who do not see the node.
+    fn shortages(&self) -> Vec<&Value> {
+        let is_shortage = |item: &&Value| matches!(item.text("reason"), "disk" | "memory");
+        self.attention.iter().filter(is_shortage).collect()
+    }
+
+    fn rank(&self) -> usize {
+        match self.node["level"].as_str() {
+            Some(level) => rank(level),
+            None => self.shortages().iter().map(|of| rank(of.text("level"))).max().unwrap_or(0),
+        }
+    }
+
+    pub(crate) fn level(&self) -> &'static str {
+        LEVELS[self.rank()].0
+    }
+
+    /// The mark on a ship's hull, in the colour of the level.
+    pub(crate) fn icon(&self) -> String {
+        format!(
+            "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 32 32' \
+             fill='none' stroke='%23{}' stroke-width='5'%3E%3Ccircle cx='16' cy='16' r='11'/%3E\
+             %3Cpath d='M0 16h32'/%3E%3C/svg%3E",
+            LEVELS[self.rank()].2
+        )
+    }
+
+    /// What a screen reader is told when it changes.
+    pub(crate) fn summary(&self) -> String {
+        let (level, meaning, _) = LEVELS[self.rank()];
+        let items = counted(self.attention.len() as u64, "item");
+        format!("Level {level}. {meaning}. {items} for attention.")
+    }
+
+    /// Each device with the number of its data directory.
+    pub(crate) fn disks(&self) -> Vec<(u64, &Value)> {
+        let data = (0..).zip(self.node.list("data"));
+        data.flat_map(|(dir, of)| of.list("disks").iter().map(move |disk| (dir, disk))).collect()
+    }
+
+    /// All data directories share one memory. This is its worst reading.
+    pub(crate) fn memory(&self) -> Option<&Value> {
+        let readings = self.node.list("data").iter().map(|of| &of["memory"]);
+        readings.max_by_key(|memory| rank(memory.text("level")))
+    }
+
+    pub(crate) fn largest_in(&self, dir: u64) -> Markup {
+        let rows = self.largest.iter().filter(|(had, _)| *had == dir).take(LARGEST_SHOWN);
+        let rows: Vec<&Value> = rows.map(|(_, row)| row).collect();
+        html! {
+            @if !rows.is_empty() {
+                p.largest {
+                    "Most space: "
+                    @for (at, row) in rows.iter().enumerate() {
+                        @if at > 0 { ", " }
+                        (queue_link(row.text("name"))) " "
+                        span.whole { (bytes(row["figures"].number("bytes_on_disk"))) }
+                    }
+                }
+            }
+        }
+    }
+
+    /// The overview always has a banner. Other pages have one above the level ok.
+    pub(crate) fn banner(&self, view: &View) -> Markup {
+        let (level, meaning, _) = LEVELS[self.rank()];
+        let is_shown = level != "ok" || (view.path == "/ui/" && !self.node.is_null());
+        let is_short = |of: &Value| of.text("level") != "ok";
+        html! {
+            div #banner data-live data-level=(level) {
+                @if is_shown {
+                    section class={ "banner " (level) } aria-label="Level of the broker" {
+                        p.headline { span class={ "badge " (level) } { (level) } " " strong { (meaning) "." } }
+                        @if self.node.flag("stopping") { p { "The broker is stopping." } }
+                        @for (dir, disk) in self.disks() {
+                            @if is_short(disk) { (short_disk(disk)) (self.largest_in(dir)) }
+                        }
+                        @if let Some(memory) = self.memory().filter(|memory| is_short(memory)) {
+                            p {
+                                "Memory is at " (memory.text("level")) ": "
+                                (bytes(memory.number("used_bytes"))) " of "
+                                (bytes(memory.number("limit_bytes"))) " are used."
+                            }
+                        }
+                        @if self.node.is_null() {
+                            @for item in self.shortages() { p { (sentence(item.text("detail"))) } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn short_disk(disk: &Value) -> Markup {
+    html! {
+        p {
+            "The device of " (line(&joined(disk.list("dirs")))) " is at " (disk.text("level")) ": "
+            (bytes(disk.number("free_bytes"))) " of " (bytes(disk.number("total_bytes")))
+            " are free. " (sentence(disk.text("reason")))
+            @if let Some(ms) = disk["hard_in_ms"].as_u64().filter(|ms| *ms > 0) {
+                " It is full in " (duration(ms)) "."
+            }
+        }
+    }
+}
+
+/// A banner without the largest queues is better than none, so errors end here.
+async fn largest(view: &View, dirs: usize) -> Vec<(u64, Value)> {
+    let limit = (LARGEST_SHOWN * dirs * dirs).clamp(1, 24);
+    let list = view.client.get(&format!("/queue?sort=size&limit={limit}")).await;
+    let mut largest = Vec::new();
+    for row in list.unwrap_or_default().list("queues") {
+        if row["figures"].number("bytes_on_disk") == 0 {
+            break;
+        }
+        // A row does not say where its queue is.
+        match view.get_if(dirs > 1, &queue_api(row.text("name"), "")).await {
+            None => largest.push((0, row.clone())),
+            Some(Ok(queue)) => largest.push((queue["settings"].number("data_dir"), row.clone())),
+            Some(Err(_)) => {}
+        }
+    }
+    largest
+}

@@ -1,0 +1,25 @@
+//! Says what a form has done. The address carries only a word of this list and a number, so that
+//! nobody can make a link that puts a text of their own on a page.
+
+use crate::format::counted;
+use crate::params::Params;
+
+pub(crate) fn text(query: &Params) -> Option<String> {
+    let number = query.number("n").unwrap_or(0);
+    let messages = counted(number, "message");
+    Some(match query.get("done") {
+        "declared" => "The queue is declared.".to_owned(),
+        "paused" => "Delivery was paused. Publishes go on.".to_owned(),
+        "resumed" => "Delivery was resumed.".to_owned(),
+        "sent" => format!("Message {number} was stored."),
+        "purged" => format!("Purged {messages}."),
+        "redriven" => format!("Redrove {messages}."),
+        "redriven-some" => format!(
+            "Redrove {messages}. Others stay: there was no room or no time for them. Try again."
+        ),
+        "cancelled" => format!("Message {number} was deleted."),
+        "deleted" => "The queue was deleted.".to_owned(),
+        "revoked" => "The token was revoked.".to_owned(),
+        _ => return None,
+    })
+}

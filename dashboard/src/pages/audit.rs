@@ -1,0 +1,54 @@
+//! What was done, newest first.
+
+use super::parts::{queue_link, table};
+use crate::client::Problem;
+use crate::json::{Fields, bare};
+use crate::layout::Page;
+use crate::params::url;
+use crate::text::{line, start};
+use crate::time::moment;
+use crate::view::View;
+use maud::html;
+
+pub(super) const TITLE: &str = "Audit";
+
+/// A longer detail, such as all settings of a queue, is folded.
+const DETAIL_SHOWN: usize = 90;
+
+pub(super) async fn render(view: &View) -> Result<Page, Problem> {
+    let after = view.query.get("after");
+    let said = view.client.get(&url("/audit?order=newest&limit=100", &[("after", after)])).await?;
+    let rows = html! {
+        @for entry in said.list("entries") {
+            @let detail = entry.text("detail");
+            @let short = start(detail, DETAIL_SHOWN);
+            tr {
+                th scope="row" { (moment(entry.number("at_ms"))) }
+                td { (entry.text("action")) }
+                td.name { @if let Some(queue) = entry["queue"].as_str() { (queue_link(queue)) } }
+                td.words {
+                    @if short.len() < detail.len() {
+                        details { summary { (line(short)) "…" } (line(detail)) }
+                    } @else { (line(detail)) }
+                }
+            }
+        }
+    };
+    let content = html! {
+        h1 { (TITLE) }
+        section.card {
+            @if said.list("entries").is_empty() {
+                p.quiet { "There are no entries." }
+            } @else {
+                (table("What was done, newest first", &["When", "Action", "Queue", "Detail"], &rows))
+            }
+            nav.pager aria-label="More entries" {
+                @if !after.is_empty() { a href="/ui/audit" { "Newest" } }
+                @if !said["next"].is_null() {
+                    a rel="next" href=(url("/ui/audit", &[("after", &bare(&said["next"]))])) { "Older" }
+                }
+            }
+        }
+    };
+    Ok(Page::new(TITLE, content))
+}

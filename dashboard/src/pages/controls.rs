@@ -1,0 +1,69 @@
+//! The forms that change a queue.
+
+use crate::params::url;
+use crate::text::line;
+use maud::{Markup, html};
+
+/// Where a form is sent. Names travel in the address, because browsers alter line ends in fields.
+pub(super) fn action(name: &str, action: &str) -> String {
+    url(&format!("/ui/queue/{action}"), &[("name", name)])
+}
+
+/// The field for the queue's name, which the server checks before it deletes anything.
+pub(super) fn typed(name: &str) -> Markup {
+    html! {
+        label {
+            span { "Type " strong { (line(name)) } " to confirm" }
+            input name="typed" required autocomplete="off" autocapitalize="off" spellcheck="false";
+        }
+    }
+}
+
+pub(super) fn pause(name: &str, is_paused: bool) -> Markup {
+    let (to, label) =
+        if is_paused { ("resume", "Resume delivery") } else { ("pause", "Pause delivery") };
+    html! { form method="post" action=(action(name, to)) { button { (label) } } }
+}
+
+pub(super) fn send(name: &str) -> Markup {
+    html! {
+        details #send.card {
+            summary { "Send a message" }
+            form.fields method="post" action=(action(name, "send")) {
+                label.wide { "Payload" textarea name="payload" rows="4" spellcheck="false" {} }
+                label.wide { "Headers, one “name: value” a line" textarea name="headers" rows="2" spellcheck="false" {} }
+                label { "Content type" input name="type" value="text/plain"; }
+                label { "Priority" input type="number" name="priority" min="0" max="9" placeholder="4"; }
+                label { "Delay in seconds" input type="number" name="delay" min="0" placeholder="0"; }
+                button { "Send" }
+            }
+        }
+    }
+}
+
+pub(super) fn purge(name: &str) -> Markup {
+    html! {
+        details #purge.card {
+            summary { "Purge the messages" }
+            p { "This deletes the ready and the delayed messages for good. The queue and its messages in flight stay." }
+            form.fields method="post" action=(action(name, "purge")) {
+                label.check.wide { input type="checkbox" name="dead"; "Delete the dead messages too" }
+                (typed(name))
+                button.danger { "Purge messages" }
+            }
+        }
+    }
+}
+
+pub(super) fn delete(name: &str) -> Markup {
+    html! {
+        details #delete.card.apart {
+            summary { "Delete the queue" }
+            p { "This deletes the queue itself, with its settings and all its messages. Publishes to it fail afterwards." }
+            form.fields method="post" action=(action(name, "delete")) {
+                (typed(name))
+                button.danger { "Delete queue" }
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The dead messages of a queue, their filter, and what can be done with those that it shows.
+
+use super::controls::{action, typed};
+use super::message;
+use super::parts::{shown, table};
+use crate::client::Problem;
+use crate::format::{bytes, count, counted};
+use crate::json::{Fields, bare};
+use crate::params::{queue_api, queue_page, url};
+use crate::text::line;
+use crate::time::{self, moment};
+use crate::view::View;
+use maud::{Markup, html};
+use serde_json::Value;
+
+const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
+/// The fields of the filter in the page's address.
+const FIELDS: [&str; 4] = ["error", "reason", "since", "until"];
+
+/// Adds the filter to an address as the API takes it. The list and its buttons get the same one.
+fn filtered(view: &View, address: &str) -> Result<String, Problem> {
+    let read = |name: &str| match view.query.get(name) {
+        "" => Ok(None),
+        text => time::parse(text)
+            .map(Some)
+            .ok_or_else(|| Problem::invalid("Write a time as 2026-03-01T14:05.")),
+    };
+    let since = read("since")?.map(|ms| ms.to_string()).unwrap_or_default();
+    // The list shows whole seconds, so the last one counts to its end. What dies later than this
+    // view was not seen, and no button may touch it.
+    let until = read("until")?.map_or(u64::MAX, |ms| ms + 999).min(view.now_ms).to_string();
+    let (error, reason) = (view.query.get("error"), view.query.get("reason"));
+    Ok(url(
+        address,
+        &[("error", error), ("reason", reason), ("since_ms", &since), ("until_ms", &until)],
+    ))
+}
+
+pub(super) async fn render(view: &View, name: &str) -> Markup {
+    let path = url(&queue_api(name, "/dead?limit=20"), &[("after", view.query.get("after"))]);
+    let said = match filtered(view, &path) {
+        Ok(path) => view.client.get(&path).await,
+        Err(problem) => Err(problem),
+    };
+    let is_filtered = FIELDS.iter().any(|field| !view.query.get(field).is_empty());
+    let has_none = said.as_ref().is_ok_and(|said| said.number("total") == 0);
+    html! {
+        section #dead.card {
+            h2 { "Dead letters " span.quiet { "when the page was loaded" } }
+            @if has_none && !is_filtered {
+                p.quiet { "No message is dead." }
+            } @else {
+                (filter(view, name, is_filtered))
+                (shown(Some(&said), "Dead letters", &|said| list(view, name, said)))
+            }
+        }
+    }
+}
+
+fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
+    let value = |field| view.query.get(field);
+    html! {
+        form.fields action="/ui/queue#dead" role="search" {
+            input type="hidden" name="name" value=(name);
+            label { "Error contains" input type="search" name="error" value=(value("error")) aria-keyshortcuts="/"; }
+            label {
+                "Reason"
+                select name="reason" {
+                    option value="" { "any" }
+                    @for reason in REASONS { option selected[reason == value("reason")] { (reason) } }
+                }
+            }
+            label { "Died from (UTC)" input type="datetime-local" step="1" name="since" value=(value("since")); }
+            label { "Died until (UTC)" input type="datetime-local" step="1" name="until" value=(value("until")); }
+            button { "Filter" }
+            @if is_filtered { a href={ (queue_page(name)) "#dead" } { "Show all" } }
+        }
+    }
+}
+
+fn list(view: &View, name: &str, said: &Value) -> Markup {
+    let total = said.number("total");
+    let matching = said["matching"].as_u64().unwrap_or(total);
+    let first = url(&queue_page(name), &FIELDS.map(|field| (field, view.query.get(field))));
+    let rows = html! {
+        @for dead in said.list("dead") {
+            @let id = bare(&dead["id"]);
+            tr {
+                th scope="row" { @if view.may("consume") { (message::link(name, &id)) } @else { (id) } }
+                td { (moment(dead.number("died_ms"))) }
+                td { (dead.text("reason")) }
+                td.number { (dead.number("attempts")) }
+                td.number { (bytes(dead.number("bytes"))) }
+                td.words { (line(dead.text("error"))) }
+            }
+        }
+    };
+    html! {
+        p #matching { "The filter shows " (count(matching)) " of " (counted(total, "dead message")) "." }
+        @if !said.list("dead").is_empty() {
+            (table("Dead messages", &["Id", "Died", "Reason", "#Attempts", "#Size", "Error"], &rows))
+        }
+        nav.pager aria-label="More dead messages" {
+            @if !view.query.get("after").is_empty() { a href={ (first) "#dead" } { "First" } }
+            @if !said["next"].is_null() {
+                a rel="next" href={ (url(&first, &[("after", &bare(&said["next"]))])) "#dead" } { "Next" }
+            }
+        }
+        @if view.may("declare") && matching > 0 { (buttons(view, name, matching)) }
+    }
+}
+
+fn buttons(view: &View, name: &str, matching: u64) -> Markup {
+    let to = |what| filtered(view, &action(name, what)).unwrap_or_default();
+    let messages = counted(matching, "dead message");
+    html! {
+        form.fields method="post" action=(to("redrive")) {
+            button { "Redrive " (messages) }
+            span.quiet { "They become ready again, with new attempts." }
+        }
+        details #purge-dead {
+            summary { "Purge what the filter shows" }
+            form.fields method="post" action=(to("purge-dead")) {
+                (typed(name))
+                button.danger { "Purge " (messages) }
+            }
+        }
+    }
+}

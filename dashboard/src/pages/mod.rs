@@ -1,0 +1,72 @@
+//! The pages. Each asks the API, and returns its content.
+
+mod audit;
+mod controls;
+mod dead;
+pub(crate) mod login;
+mod message;
+mod overview;
+pub(crate) mod parts;
+mod queue;
+mod queue_tables;
+mod queues;
+mod settings;
+mod throttles;
+pub(crate) mod tokens;
+
+use crate::client::Problem;
+use crate::health::Health;
+use crate::layout::Page;
+use crate::params::queue_page;
+use crate::text::sentence;
+use crate::view::View;
+use http::StatusCode;
+use maud::html;
+
+/// A path that has only the banner. Pages without an address of their own refresh from it.
+const BANNER: &str = "/ui/banner";
+
+pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem> {
+    match view.path.as_str() {
+        "/ui/" => overview::render(view, health).await,
+        "/ui/queues" => queues::render(view).await,
+        "/ui/queue" => queue::render(view).await,
+        "/ui/throttles" => throttles::render(view).await,
+        // These stand still while somebody reads them. Only their banner is refreshed.
+        "/ui/message" if !view.is_page() => Ok(Page::new(message::TITLE, html! {})),
+        "/ui/audit" if !view.is_page() => Ok(Page::new(audit::TITLE, html! {})),
+        "/ui/tokens" if !view.is_page() => Ok(Page::new(tokens::TITLE, html! {})),
+        "/ui/settings" if !view.is_page() => Ok(Page::new(settings::TITLE, html! {})),
+        "/ui/message" => message::render(view).await,
+        "/ui/audit" => audit::render(view).await,
+        "/ui/tokens" => tokens::render(view).await,
+        "/ui/settings" => settings::render(view).await,
+        BANNER => Ok(Page::new("", html! { p { a href="/ui/" { "Go to the overview" } } })),
+        _ => Err(Problem::no_page()),
+    }
+}
+
+pub(crate) fn problem(view: &View, problem: &Problem, is_post: bool) -> Page {
+    let title = match problem.status {
+        StatusCode::NOT_FOUND => "Not found",
+        StatusCode::FORBIDDEN => "Not allowed",
+        status if is_post && status.is_client_error() => "Nothing was done",
+        _ if is_post => "This may not have been done",
+        _ => "This page cannot be shown",
+    };
+    let queue = if view.path == "/ui/queue" { "" } else { view.query.get("name") };
+    let content = html! {
+        h1 { (title) }
+        section.card {
+            p #problem { (sentence(&problem.message)) }
+            p {
+                @if queue.is_empty() {
+                    a href="/ui/" { "Go to the overview" }
+                } @else {
+                    a href=(queue_page(queue)) { "Back to the queue" }
+                }
+            }
+        }
+    };
+    Page { home: Some(BANNER), ..Page::new(title, content) }
+}

@@ -1,0 +1,121 @@
+//! Pieces that several pages have.
+
+use crate::client::Answer;
+use crate::format::{count, counted, maybe_duration, rate};
+use crate::json::Fields;
+use crate::params::{queue_page, url};
+use crate::text::{line, sentence};
+use maud::{Markup, html};
+use serde_json::Value;
+
+pub(crate) fn queue_link(name: &str) -> Markup {
+    html! { a href=(queue_page(name)) { (line(name)) } }
+}
+
+/// Renders an answer. A part that the viewer may not see is left out, and one that failed says why.
+pub(super) fn shown(
+    answer: Option<&Answer>,
+    what: &str,
+    render: &dyn Fn(&Value) -> Markup,
+) -> Markup {
+    match answer {
+        None => html! {},
+        Some(Ok(value)) => render(value),
+        Some(Err(problem)) => html! {
+            p.card.quiet.failed { (what) " cannot be shown. " (sentence(&problem.message)) }
+        },
+    }
+}
+
+/// A table that scrolls by itself on a narrow screen. A head that begins with `#` is of numbers.
+pub(super) fn table(caption: &str, heads: &[&str], rows: &Markup) -> Markup {
+    html! {
+        div.scroll tabindex="0" role="group" aria-label=(caption) {
+            table {
+                caption.unseen { (caption) }
+                thead { tr {
+                    @for head in heads {
+                        th.number[head.starts_with('#')] scope="col" { (head.trim_start_matches('#')) }
+                    }
+                } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+pub(super) fn tile(label: &str, value: &str) -> Markup {
+    html! { div { dt { (label) } dd { (value) } } }
+}
+
+/// Links to the pages before and after `page`, which counts from 1.
+pub(super) fn pager(address: &str, page: u64, size: u64, total: u64) -> Markup {
+    let last = total.div_ceil(size).max(1);
+    let to = |page: u64| url(address, &[("page", &page.to_string())]);
+    html! {
+        @if last > 1 || page > 1 {
+            nav.pager aria-label="More of this list" {
+                @if page > 1 { a data-key="previous" rel="prev" href=(to((page - 1).min(last))) { "Previous" } }
+                span.quiet { "Page " (count(page)) " of " (count(last)) }
+                @if page < last { a data-key="next" rel="next" href=(to(page + 1)) { "Next" } }
+            }
+        }
+    }
+}
+
+/// What is wrong with a queue, worst first: the level of its colour, a label, and why.
+pub(super) fn concerns(row: &Value) -> Vec<(&'static str, &str, String)> {
+    let figures = &row["figures"];
+    let names = figures.list("concerns").iter().filter_map(Value::as_str);
+    let concerns = names.map(|name| match name {
+        "storage" => {
+            let why = row["trouble"].as_str().unwrap_or("It cannot be read or written.");
+            ("hard", "storage", why.to_owned())
+        }
+        "full" => ("hard", "full", "It refuses publishes.".to_owned()),
+        "dying" => ("soft", "dying", "A message died in the last hour.".to_owned()),
+        "no_consumer" => {
+            let ready = counted(row["messages"].number("ready"), "ready message");
+            ("soft", "no consumer", format!("Nobody receives its {ready}."))
+        }
+        "falling_behind" => ("soft", "falling behind", "The backlog does not shrink.".to_owned()),
+        "paused" => ("idle", "paused", "It delivers nothing until it is resumed.".to_owned()),
+        other => ("idle", other, String::new()),
+    });
+    concerns.collect()
+}
+
+/// The cells that every table of queues has.
+pub(super) const QUEUE_HEADS: [&str; 9] = [
+    "Queue",
+    "State",
+    "#Ready",
+    "#Oldest",
+    "#In flight",
+    "#Dead",
+    "#Consumers",
+    "#In/s",
+    "#Acked/s",
+];
+
+pub(super) fn queue_cells(row: &Value) -> Markup {
+    let (figures, concerns) = (&row["figures"], concerns(row));
+    // What a queue in trouble holds is unknown, which is not the same as nothing.
+    let held = |state: &str| row["messages"][state].as_u64().map_or_else(|| "?".to_owned(), count);
+    html! {
+        th.name scope="row" { (queue_link(row.text("name"))) }
+        td.state {
+            @for (level, label, why) in &concerns {
+                div { span class={ "badge " (level) } { (label) } " " (sentence(why)) }
+            }
+            @if concerns.is_empty() { span.quiet { "fine" } }
+        }
+        td.number { (held("ready")) }
+        td.number { (maybe_duration(&figures["oldest_ready_ms"])) }
+        td.number { (held("in_flight")) }
+        td.number { (held("dead")) }
+        td.number { (count(figures.number("consumers"))) }
+        td.number { (rate(figures.real("published_per_second"))) }
+        td.number { (rate(figures.real("acked_per_second"))) }
+    }
+}
