@@ -216,8 +216,13 @@ function listen() {
   if (socket || !("events" in document.body.dataset) || performance.now() - socketAt < 10_000) return;
   socketAt = performance.now();
   socket = new WebSocket(`${location.origin.replace("http", "ws")}/ws/events?kinds=level`);
-  socket.onclose = () => (socket = undefined);
   socket.onopen = () => (root.dataset.listening = "");
+  socket.onclose = () => {
+    // A hidden tab would go on showing the last level of a broker that is gone.
+    if (document.hidden && "listening" in root.dataset) refresh();
+    delete root.dataset.listening;
+    socket = undefined;
+  };
   socket.onmessage = ({ data }) => {
     eventMs = Math.max(eventMs, JSON.parse(data).at_ms ?? 0);
     refresh();

@@ -14,9 +14,9 @@ pub(crate) fn text(query: &Params) -> Option<String> {
         "sent" => format!("Message {number} was stored."),
         "purged" => format!("Purged {messages}."),
         "redriven" => format!("Redrove {messages}."),
-        "redriven-some" => format!(
-            "Redrove {messages}. Others stay: there was no room or no time for them. Try again."
-        ),
+        "redriven-some" => {
+            format!("Redrove {messages}. Others could not move, or time ran out. They stay dead.")
+        }
         "cancelled" => format!("Message {number} was deleted."),
         "deleted" => "The queue was deleted.".to_owned(),
         "revoked" => "The token was revoked.".to_owned(),

@@ -14,7 +14,9 @@ use serde_json::Value;
 const CONSUMERS_SHOWN: usize = 50;
 
 pub(super) fn consumers(said: &Value) -> Markup {
-    let all = said.list("consumers");
+    let mut all: Vec<&Value> = said.list("consumers").iter().collect();
+    // Rows that change places at each refresh cannot be read.
+    all.sort_by_key(|consumer| consumer.text("name"));
     let rows = html! {
         @for consumer in all.iter().take(CONSUMERS_SHOWN) {
             tr data-key=[consumer["name"].as_str()] {

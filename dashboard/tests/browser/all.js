@@ -1,0 +1,6 @@
+// All tests, one after the other. scripts/check-dashboard.sh runs this file.
+
+import "./pages.js";
+import "./forms.js";
+import "./live.js";
+import "./access.js";
