@@ -71,7 +71,7 @@ fn drawing(view: &View, history: &Value, unit: &str, series: &[Series]) -> Marku
         points
     };
     html! {
-        div.scale { span { (rate(top)) (unit) } }
+        div.scale { span { (rate(top).trim_end_matches(".0")) (unit) } }
         svg viewBox="0 0 600 100" preserveAspectRatio="none" role="img"
             aria-label="A chart. Its latest numbers follow." {
             @for (field, _) in series { polyline class=(field) points=(line(field)) {} }

@@ -123,6 +123,9 @@ impl Health {
                         @for (dir, disk) in self.disks() {
                             @if is_short(disk) { (short_disk(disk)) (self.largest_in(dir)) }
                         }
+                        @if level != "ok" && self.node.list("data").iter().any(|dir| !is_short(dir)) {
+                            p { "Queues in other data directories are not affected." }
+                        }
                         @if let Some(memory) = self.memory().filter(|memory| is_short(memory)) {
                             p {
                                 "Memory is at " (memory.text("level")) ": "

@@ -71,6 +71,7 @@ fn explain(said: &Value, row: &Value) -> Markup {
     let concerns = concerns(row);
     let has_ready = row["messages"].number("ready") > 0;
     let is_unattended = concerns.iter().any(|(_, label, _)| *label == "no consumer");
+    let is_told = said.list("receive").iter().any(|item| item.text("reason") == "no_consumer");
     let reasons = |list: &str, level: &str| {
         html! {
             @for item in said.list(list) {
@@ -99,10 +100,11 @@ fn explain(said: &Value, row: &Value) -> Markup {
                 }
                 dt { "Consumers" }
                 dd {
-                    @if is_unattended {
-                        div { span.badge.soft { "no consumer" } " Messages are ready, but nobody receives them. Start a worker for this queue." }
-                    }
                     (reasons("receive", "soft"))
+                    @if is_unattended && !is_told {
+                        div { span.badge.soft { "no consumer" } " Messages are ready, but nobody receives them." }
+                    }
+                    @if is_unattended { div.quiet { "Start a worker for this queue." } }
                     @if said.list("receive").is_empty() && !is_unattended {
                         "Nothing holds them up." @if has_ready { " A receive gets a message at once." }
                     }

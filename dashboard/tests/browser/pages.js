@@ -11,7 +11,7 @@ const PAGES = [
   ["/ui/", "#trouble", "Nobody receives"],
   ["/ui/?kiosk", "#banner", "Publishes are"],
   ["/ui/queues", "#queues", "3 queues"],
-  [queuePage("idle"), "#explain", "nobody receives them"],
+  [queuePage("idle"), "#explain", "Start a worker"],
   [queuePage(ODD), "#dead", "rejected"],
   ["/ui/message?name=idle&id=1", "pre", "job 0"],
   ["/ui/throttles", "#throttles tbody", "acme"],
