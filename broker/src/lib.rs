@@ -8,6 +8,7 @@
 pub mod failpoints;
 
 pub mod access;
+mod activity;
 pub mod api;
 mod audit;
 pub mod boot;
@@ -17,6 +18,7 @@ pub mod dedup;
 mod door;
 pub mod event;
 pub mod event_loop;
+mod feed;
 pub mod frames;
 pub mod http;
 pub mod json;
@@ -24,6 +26,7 @@ pub mod logs;
 pub mod machine;
 pub mod message;
 pub mod name;
+mod outcome;
 mod owner;
 pub mod receipt;
 mod schedule;

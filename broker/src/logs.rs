@@ -21,6 +21,9 @@ pub const DIRECTORY: &str = "broker/directory";
 /// The log of what was done to queues, in the first data directory.
 pub const AUDIT: &str = "broker/audit";
 
+/// The log of the outcomes and results that queues keep, in the first data directory.
+pub const RESULTS: &str = "broker/results";
+
 /// What the names of all queues' logs begin with.
 pub const QUEUES: &str = "broker/queue/";
 

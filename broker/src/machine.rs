@@ -26,6 +26,10 @@ pub struct Usage {
     pub memory_available: Option<u64>,
     /// This process's part of [`Usage::cpu_percent`], of all processors as well.
     pub own_cpu_percent: Option<f64>,
+    /// The processor time that this process has taken since its start.
+    pub own_cpu_time: Option<Duration>,
+    /// When this process started, Unix seconds.
+    pub started: Option<u64>,
     /// Memory that this process has in RAM, files that it maps included.
     pub resident: Option<u64>,
     /// File descriptors that this process has open.
@@ -106,6 +110,8 @@ impl Look {
             memory_total: known(system.total_memory()),
             memory_available: known(system.available_memory()),
             own_cpu_percent: own,
+            own_cpu_time: taken.map(Duration::from_millis),
+            started: process.map(sysinfo::Process::start_time),
             resident: process.and_then(|process| known(process.memory())),
             open_files: process.and_then(|process| count(process.open_files())),
             open_files_max: process.and_then(|process| count(process.open_files_limit())),

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::transport::{Ask, Lane, Reply};
 use http::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fmt;
@@ -99,6 +100,29 @@ impl Client {
     /// The broker does not answer, or the token lacks the right `watch`.
     pub async fn node(&self) -> Result<Value, Error> {
         self.get("/api/v1/node").await?.read()
+    }
+
+    /// What an operator should know now: the JSON of `GET /api/v1/attention`.
+    ///
+    /// # Errors
+    /// As [`Client::node`].
+    pub async fn attention(&self) -> Result<Value, Error> {
+        self.get("/api/v1/attention").await?.read()
+    }
+
+    /// The first `limit` queues with their rates, ages and concerns: the JSON of `GET /api/v1/queue?sort=`. `sort` is `trouble`,
+    /// `ready`, `oldest`, `rate`, `size` or `name`. Only queues whose names have the text `part` are listed.
+    ///
+    /// # Errors
+    /// The broker does not answer, does not know the order, or `limit` is not 1 to 1,000.
+    pub async fn queue_figures(
+        &self,
+        sort: &str,
+        part: &str,
+        limit: usize,
+    ) -> Result<Value, Error> {
+        let [sort, part] = [sort, part].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        self.get(&format!("/api/v1/queue?sort={sort}&q={part}&limit={limit}")).await?.read()
     }
 
     /// The limits in force, as a settings file has them.

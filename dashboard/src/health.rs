@@ -4,7 +4,6 @@ use crate::client::Problem;
 use crate::format::{bytes, counted, duration};
 use crate::json::{Fields, joined};
 use crate::pages::parts::queue_link;
-use crate::params::queue_api;
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
@@ -158,19 +157,10 @@ fn short_disk(disk: &Value) -> Markup {
 
 /// A banner without the largest queues is better than none, so errors end here.
 async fn largest(view: &View, dirs: usize) -> Vec<(u64, Value)> {
-    let limit = (LARGEST_SHOWN * dirs * dirs).clamp(1, 24);
-    let list = view.client.get(&format!("/queue?sort=size&limit={limit}")).await;
-    let mut largest = Vec::new();
-    for row in list.unwrap_or_default().list("queues") {
-        if row["figures"].number("bytes_on_disk") == 0 {
-            break;
-        }
-        // A row does not say where its queue is.
-        match view.get_if(dirs > 1, &queue_api(row.text("name"), "")).await {
-            None => largest.push((0, row.clone())),
-            Some(Ok(queue)) => largest.push((queue["settings"].number("data_dir"), row.clone())),
-            Some(Err(_)) => {}
-        }
-    }
-    largest
+    // With several devices the largest queues may all be on one of them.
+    let limit = if dirs > 1 { 200 } else { LARGEST_SHOWN };
+    let list =
+        view.client.get(&format!("/queue?sort=size&limit={limit}")).await.unwrap_or_default();
+    let rows = list.list("queues").iter().filter(|row| row["figures"].number("bytes_on_disk") > 0);
+    rows.map(|row| (row["figures"].number("data_dir"), row.clone())).collect()
 }

@@ -33,6 +33,11 @@ impl DeadReason {
             Self::Dropped => "dropped",
         }
     }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let all = [Self::Rejected, Self::Attempts, Self::Unreadable, Self::Expired, Self::Dropped];
+        all.into_iter().find(|reason| reason.name() == name)
+    }
 }
 
 /// A dead message, without its payload.
@@ -50,6 +55,28 @@ pub struct DeadMessage {
     pub died_ms: u64,
     /// What a consumer last said went wrong with it.
     pub error: Option<String>,
+}
+
+/// Chooses dead messages. All that is given must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DeadFilter {
+    /// A part of the error, in capitals. Lower case would not do: a final sigma has a letter of its own.
+    pub(crate) error: Option<String>,
+    pub(crate) reason: Option<DeadReason>,
+    /// The earliest and the latest time of death, Unix milliseconds.
+    pub(crate) since_ms: Option<u64>,
+    pub(crate) until_ms: Option<u64>,
+}
+
+impl DeadFilter {
+    pub(crate) fn takes(&self, dead: &DeadMessage) -> bool {
+        let says =
+            |part: &str| dead.error.as_ref().is_some_and(|of| of.to_uppercase().contains(part));
+        self.reason.is_none_or(|reason| reason == dead.reason)
+            && self.since_ms.is_none_or(|since| dead.died_ms >= since)
+            && self.until_ms.is_none_or(|until| dead.died_ms <= until)
+            && self.error.as_deref().is_none_or(says)
+    }
 }
 
 /// Some dead messages of a queue, by number.

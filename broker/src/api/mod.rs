@@ -17,6 +17,7 @@ pub use attention::AttentionItem;
 pub use attributes::Attributes;
 pub use audit::AuditEntry;
 pub use band::{Band, Turn};
+pub(crate) use dead::DeadFilter;
 pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
 };
@@ -48,6 +49,8 @@ pub const PAYLOAD_MAX: usize = 262_144;
 pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
+/// The most bytes of the result that an ack carries, as JSON.
+pub const RESULT_MAX: usize = 64 << 10;
 /// The most bytes of a script.
 pub const SCRIPT_MAX: usize = 16 << 10;
 /// The most bytes of an idempotency key.

@@ -56,6 +56,9 @@ pub struct QueueSettings {
     pub max_dead: u64,
     /// The queue to which its dead messages are moved, or null.
     pub dead_letter_queue: Option<String>,
+    /// How long the outcome of a finished message is kept, with the result of its ack, in milliseconds, at most 31,536,000,000
+    /// (365 days). 0 keeps none.
+    pub result_retention_ms: u64,
 }
 
 impl Default for QueueSettings {
@@ -81,6 +84,7 @@ impl Default for QueueSettings {
             when_ordering_key_missing: OrderingKeyMissing::Reject,
             max_dead: 10_000,
             dead_letter_queue: None,
+            result_retention_ms: 0,
         }
     }
 }
@@ -173,6 +177,9 @@ impl QueueSettings {
         }
         if self.message_ttl_ms > super::TTL_MAX_MS {
             return refuse("message_ttl_ms", "0 to 31536000000 are allowed");
+        }
+        if self.result_retention_ms > super::TTL_MAX_MS {
+            return refuse("result_retention_ms", "0 to 31536000000 are allowed");
         }
         Ok(())
     }

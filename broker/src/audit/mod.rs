@@ -218,6 +218,11 @@ impl Audit {
         self.shared.hold().after(id, max)
     }
 
+    /// The id of the newest entry.
+    pub(crate) fn last(&self) -> u64 {
+        self.shared.hold().last
+    }
+
     /// Ends the writer when it has written what it can, or after a moment.
     pub(crate) async fn stop(&self, mut writer: JoinHandle<()>) {
         self.shared.stopping.store(true, Ordering::Release);

@@ -11,6 +11,10 @@ impl Broker {
     pub fn audit(&self, after: u64, max: usize) -> Vec<AuditEntry> {
         self.inner.audit.after(after, max)
     }
+
+    pub(crate) fn last_audit_id(&self) -> u64 {
+        self.inner.audit.last()
+    }
 }
 
 impl Inner {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The most messages that are redriven by name.
 pub(crate) const REDRIVE_MAX: usize = 1_000;
 /// The most dead messages of one page.
-const PAGE_MAX: usize = 1_000;
+pub(super) const PAGE_MAX: usize = 1_000;
 
 impl Broker {
     /// Dead messages by number, those above `after`, at most `max` (1 to 1,000): why and when each died. Reads no disk.
@@ -107,7 +107,7 @@ impl Broker {
     /// # Errors
     /// No such queue, or of storage.
     pub async fn purge_dead(&self, name: &QueueName) -> Result<Purged, Fault> {
-        self.ask(name, Command::PurgeDead).await
+        self.ask(name, |queue, answer| Command::PurgeDead(queue, None, answer)).await
     }
 }
 

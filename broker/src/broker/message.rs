@@ -12,6 +12,18 @@ impl Broker {
     /// # Errors
     /// No such queue, [`Fault::NoMessage`], or of storage.
     pub async fn message(&self, name: &QueueName, seq: Seq) -> Result<MessageView, Fault> {
+        match self.find_message(name, seq).await? {
+            (view, false) => Ok(view),
+            (_, true) => Err(Fault::NoMessage { queue: name.clone(), seq }),
+        }
+    }
+
+    /// The same, also of one that has expired and is not removed yet; says whether it is such a one.
+    pub(super) async fn find_message(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+    ) -> Result<(MessageView, bool), Fault> {
         self.look(name, |queue, answer| Command::One(queue, seq, Deed::Look(answer))).await
     }
 

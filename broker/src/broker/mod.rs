@@ -5,11 +5,14 @@ mod audit;
 mod back;
 mod dead;
 mod declare;
+mod filter;
 mod kept;
 mod limits;
 mod message;
+mod outcome;
 mod start;
 mod stuck;
+mod survey;
 mod throttles;
 mod tokens;
 mod transfer;
@@ -17,7 +20,11 @@ mod transfer;
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
 
+pub(crate) use outcome::Standing;
+pub(crate) use survey::QueueHistory;
+
 use crate::access::Keyring;
+use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
     Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue,
@@ -27,8 +34,11 @@ use crate::api::{
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{QUEUES_MAX, QueueMeta};
+use crate::feed::Feed;
 use crate::name::QueueName;
+use crate::outcome::{Outcomes, Writing};
 use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
+use crate::receipt::Receipts;
 use crate::throttle::Grantor;
 use plimsoll::clock::Clock;
 use plimsoll::fs::FileSystem;
@@ -70,6 +80,9 @@ pub struct BrokerOptions {
     pub snapshot_bytes: u64,
     /// The most bytes of the indexes of waiting messages, in all queues together; a third of the memory limit by default.
     pub index_bytes: Option<usize>,
+    /// The most bytes of the outcomes and results that all queues keep; by default 64 MiB, or a sixteenth of the memory limit if
+    /// that is less.
+    pub results_max: Option<u64>,
     /// When the queues of a shard share its log, and so their syncs.
     pub shard_log: ShardLog,
     /// Over how many shards of their data directory new queues are spread; all by default. Queues of one shard share their syncs,
@@ -101,6 +114,7 @@ impl BrokerOptions {
             in_flight_max: 1_000_000,
             snapshot_bytes: 4 << 20,
             index_bytes: None,
+            results_max: None,
             shard_log: ShardLog::default(),
             shards_used: crate::logs::SHARDS,
             answer_max: Duration::from_secs(30),
@@ -208,6 +222,14 @@ struct Inner {
     audit_writer: Mutex<Option<JoinHandle<()>>>,
     transfers: transfer::Transfers,
     stuck: stuck::Stuck,
+    receipts: Receipts,
+    feed: Arc<Feed>,
+    outcomes: Arc<Outcomes>,
+    outcomes_writer: Writing,
+    last_survey: survey::LastSurvey,
+    /// How long publishes took to be confirmed.
+    confirms: Histogram,
+    waits: Arc<Histogram>,
 }
 
 impl Inner {
@@ -256,6 +278,27 @@ impl Broker {
         self.inner.bounds
     }
 
+    pub(crate) fn feed(&self) -> &Arc<Feed> {
+        &self.inner.feed
+    }
+
+    pub(crate) fn outcomes(&self) -> &Outcomes {
+        &self.inner.outcomes
+    }
+
+    pub(crate) fn time(&self) -> &Time {
+        &self.inner.time
+    }
+
+    /// How long publishes took to be confirmed, and how long messages waited for their first delivery.
+    pub(crate) fn histograms(&self) -> [&Histogram; 2] {
+        [&self.inner.confirms, &self.inner.waits]
+    }
+
+    pub(crate) fn totals_of(&self, name: &QueueName) -> Result<QueueTotals, Fault> {
+        Ok(self.inner.registry.find(name)?.totals())
+    }
+
     /// Takes no new work, answers what is under way, closes the storage clean. Calls made from now on are answered with
     /// [`Fault::Unavailable`].
     pub async fn stop(&self) {
@@ -277,7 +320,7 @@ impl Broker {
             let _ = ended.await;
         }
         drop(keeper);
-        inner.end_audit().await;
+        tokio::join!(inner.end_audit(), inner.outcomes_writer.stop());
         let closing: Vec<_> = inner
             .nodes
             .iter()
@@ -469,7 +512,7 @@ impl Broker {
             return Err(Fault::Invalid(said.into()));
         }
         messages.iter().try_for_each(|of| crate::message::check_within(of, payload_max))?;
-        let listed = self.inner.registry.find(name)?;
+        let (listed, begun) = (self.inner.registry.find(name)?, self.inner.time.elapsed());
         messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);
         listed.classify(&mut messages, &self.inner.time).await?;
         self.inner.check_running()?;
@@ -480,6 +523,9 @@ impl Broker {
                 Command::Publish(queue, messages, held, answer)
             })
             .await?;
+        if answers.iter().any(Result::is_ok) {
+            self.inner.confirms.add(self.inner.time.elapsed().saturating_sub(begun));
+        }
         let answers = answers.into_iter();
         Ok(answers.map(|answer| answer.map_err(|fault| self.or_deleted(name, id, fault))).collect())
     }

@@ -5,11 +5,14 @@ use super::declare::Keeper;
 use super::stuck::Stuck;
 use super::transfer::Transfers;
 use super::{BrokerOptions, Inner, StartError};
+use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
+use crate::feed::Feed;
 use crate::logs::{self, Directory, ends, ends::lock};
+use crate::outcome::{Outcomes, Writing};
 use crate::owner::{self, Files, Layout, Owner, Registry, Shared};
 use crate::receipt::Receipts;
 use crate::schedule::Budget;
@@ -26,6 +29,8 @@ use tokio::sync::Semaphore;
 const BLOCKING: usize = 24;
 /// Throttles take their shares of at least this much memory, also if the limit is not known.
 const MEMORY_MIN: usize = 32 << 20;
+/// The most bytes of kept results, unless the settings say otherwise.
+const RESULTS_MAX: usize = 64 << 20;
 /// Shards of one device that move many messages at a time.
 const MOVERS: usize = 2;
 /// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
@@ -394,6 +399,13 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
     let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone());
     let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 3));
+    let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
+    let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory / 16));
+    let (node, clock, catalogue) = (first.clone(), time.clone(), keeper.catalogue.clone());
+    let open =
+        move || Outcomes::open(&node, clock, results_max, |id| catalogue.get_id(id).is_some());
+    let (outcomes, results_log) = tokio::task::spawn_blocking(open).await.map_err(data)?;
+    let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
     let mut loading = Vec::new();
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;
@@ -413,6 +425,9 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
             dedup_bytes: AtomicU64::new(0),
             registry: Arc::clone(&registry),
             audit: audit.clone(),
+            feed: Arc::clone(&feed),
+            outcomes: Arc::clone(&outcomes),
+            waits: Arc::clone(&waits),
             grantor: Arc::clone(&grantor),
             index_budget: index_budget.share(),
         });
@@ -470,6 +485,13 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     grantor.begin_evicting();
     let transfers = Transfers::start(Arc::clone(&registry), time.clone());
     Ok(Inner {
+        receipts: Receipts::new(format.receipt_key),
+        feed,
+        outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
+        outcomes,
+        last_survey: Default::default(),
+        confirms: Histogram::for_confirms(),
+        waits,
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time),
         bounds: options.bounds(),

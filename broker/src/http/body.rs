@@ -8,7 +8,8 @@ use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
 use http::header::EXPECT;
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::Incoming;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -82,6 +83,9 @@ impl Takes {
 fn too_slow() -> Problem {
     Problem::new(Code::BodyTooSlow, "the body came too slowly")
 }
+
+/// The body of a request from a connection, or from a page.
+pub(super) type RequestBody = Sent<Either<Incoming, Full<Bytes>>>;
 
 /// A body that a client sends.
 pub(super) trait Source: Body<Data = Bytes, Error: Display> + Unpin {}

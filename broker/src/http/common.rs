@@ -3,6 +3,7 @@
 use super::host::Hosts;
 use super::lobby::Lobby;
 use super::options::{AccessOptions, HttpOptions, Timers};
+use super::pages::Pages;
 use crate::api::Setting;
 use crate::tls::Certificate;
 use plimsoll::clock::{Clock, SystemClock};
@@ -22,6 +23,7 @@ pub(super) struct Common {
     pub(super) access: AccessOptions,
     /// As they were at the start.
     pub(super) settings: Vec<Setting>,
+    pub(super) pages: Option<Pages>,
     /// With more connections than these, those beyond take no publishes.
     publishers_max: usize,
     connections: AtomicUsize,
@@ -46,6 +48,7 @@ impl Common {
         options: &HttpOptions,
         access: AccessOptions,
         settings: Vec<Setting>,
+        pages: Option<Pages>,
         hosts: Hosts,
         stopping: watch::Receiver<bool>,
     ) -> Self {
@@ -56,6 +59,7 @@ impl Common {
             lobby: Lobby::new(options.connections),
             access,
             settings,
+            pages,
             publishers_max: options.connections.saturating_sub(options.connections_kept),
             connections: AtomicUsize::new(0),
             stopping,

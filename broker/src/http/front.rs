@@ -2,24 +2,25 @@
 
 use super::answer::{Answer, AnswerBody, Part};
 use super::backend::Backend;
-use super::body::{self, Sent};
+use super::body::{self, RequestBody, Sent};
 use super::common::Common;
 use super::error::{Code, Problem, Refusal};
 use super::gate::Gate;
 use super::handlers::{self, Call};
+use super::history::History;
 use super::host;
 use super::link::Link;
-use super::path;
 use super::refused::Refused;
 use super::rights;
-use super::route::{self, Found};
+use super::route::{self, Endpoint, Found};
 use super::scope::Scope;
 use super::streams::Streams;
 use super::watch::{Peer, Running};
+use super::{pages, path};
 use crate::access::Pass;
 use crate::api::FaultKind;
 use crate::door::Budget;
-use crate::machine::Meter;
+use crate::machine::{Meter, Usage};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::header::{
@@ -27,6 +28,7 @@ use http::header::{
     WWW_AUTHENTICATE,
 };
 use http::{HeaderName, HeaderValue, Method, Request, Response, Version, request::Parts};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -53,10 +55,13 @@ const START: Duration = Duration::from_secs(10);
 pub(super) struct Front<B> {
     pub(super) backend: B,
     pub(super) budget: Budget,
+    /// For the forms of pages. These are read before anybody is authenticated, and must not take the memory of acks.
+    pub(super) forms: Budget,
     pub(super) common: Arc<Common>,
     pub(super) gate: Gate,
     pub(super) refused: Refused,
     pub(super) streams: Streams,
+    pub(super) history: History,
     /// What the machine and this process use.
     pub(super) meter: Arc<Meter>,
     /// Held while limits are changed, so that no change undoes another.
@@ -64,6 +69,12 @@ pub(super) struct Front<B> {
 }
 
 impl<B> Front<B> {
+    pub(super) async fn usage(&self) -> Usage {
+        let meter = Arc::clone(&self.meter);
+        // The kernel counts descriptors one by one: not on a thread that carries publishes.
+        tokio::task::spawn_blocking(move || meter.read()).await.unwrap_or_default()
+    }
+
     pub(super) fn scope<'a>(&'a self, pass: &'a Pass) -> Scope<'a, B> {
         Scope { backend: &self.backend, grant: &pass.grant }
     }
@@ -95,11 +106,13 @@ impl<B: Backend> Entry<B> {
         meter.read();
         let front = Front {
             budget: Budget::new(self.body_budget, memory),
+            forms: Budget::new(Some(8 << 20), 0),
             gate: Gate::new(backend.keyring(), &self.common.access),
             backend,
             common: Arc::clone(&self.common),
             refused: Refused::default(),
             streams: Streams::default(),
+            history: History::default(),
             meter: Arc::new(meter),
             limits: tokio::sync::Mutex::default(),
         };
@@ -139,7 +152,7 @@ impl<B: Backend> Entry<B> {
         let running = peer.request(multiplexed);
         let id = self.common.request_id();
         let (parts, body) = request.into_parts();
-        let mut body = Sent::new(body);
+        let mut body = Sent::new(Either::Left(body));
         let work = AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind();
         let result = work.await.unwrap_or_else(|_| {
             // Its message was told by the hook.
@@ -168,18 +181,18 @@ impl<B: Backend> Entry<B> {
             answer = answer.with(DIRECT, "  yes");
         }
         // Only these can be pages. Publishes and acks do without the bytes.
-        if parts.method.is_safe() {
+        if parts.method.is_safe() || pages::is_page(parts.uri.path()) {
             answer.headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
         }
         finished(answer, &id, parts.method == Method::HEAD, &peer, running)
     }
 
-    async fn work(
-        &self,
+    pub(super) async fn work(
+        self: &Arc<Self>,
         peer: &Arc<Peer>,
-        link: &Link,
+        link: &Arc<Link>,
         parts: &Parts,
-        body: &mut Sent<Incoming>,
+        body: &mut RequestBody,
         id: &str,
     ) -> Result<Answer, Problem> {
         let path = parts.uri.path();
@@ -201,16 +214,29 @@ impl<B: Backend> Entry<B> {
                 let problem = Problem::new(Code::MethodNotAllowed, message);
                 return Err(Problem { allow: Some(allow.into()), ..problem });
             }
+            Found::Nothing if self.common.pages.is_some() && pages::is_page(path) => {
+                host::check_origin(&parts.method, &parts.headers, asked.as_ref())?;
+                return pages::respond(self, peer, link, parts, body, id).await;
+            }
             Found::Nothing => {
                 let message = format!("there is nothing at this path; {}", path::hint(path));
                 return Err(Problem::new(Code::NotFound, message));
             }
         };
-        host::check_origin(&parts.method, &parts.headers, asked.as_ref())?;
+        // A browser lets any page read a WebSocket (RFC 6455, 10.2), so it needs the check of a change.
+        let method =
+            if route.endpoint == Endpoint::EventSocket { &Method::POST } else { &parts.method };
+        host::check_origin(method, &parts.headers, asked.as_ref())?;
         let queue = named.queue.map(path::queue_name).transpose()?;
         let message = named.id.map(path::message).transpose()?;
         // Health checks tell how it is now.
         if route.endpoint.is_probed() {
+            if route.endpoint == Endpoint::Index
+                && self.common.pages.is_some()
+                && pages::are_wanted(parts)
+            {
+                return Ok(pages::redirect());
+            }
             return handlers::probe(route, &self.common, self.front.get().is_some());
         }
         let front = match self.front.get() {
@@ -240,7 +266,7 @@ impl<B: Backend> Entry<B> {
 }
 
 /// The answer to what was not done.
-fn failed(problem: &Problem, id: &str) -> Answer {
+pub(super) fn failed(problem: &Problem, id: &str) -> Answer {
     let answer = Answer::json(problem.status().as_u16(), &problem.body(id));
     with_hints(answer, problem)
 }
@@ -271,11 +297,12 @@ fn finished(
 ) -> Response<AnswerBody> {
     let mut answer = answer.with(REQUEST_ID, id);
     match answer.rest {
+        None if answer.status.is_informational() => None,
         None => answer.headers.insert(CONTENT_LENGTH, answer.body.len().into()),
         Some(_) => answer.headers.insert(BUFFERING, HeaderValue::from_static("no")),
     };
     answer.headers.insert(NO_SNIFF, HeaderValue::from_static("nosniff"));
-    answer.headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer.headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     let body = if head { Bytes::new() } else { answer.body };
     let first = Part::new(body, answer.hand_off, answer.hold, peer);
     let mut response = Response::new(AnswerBody::new(first, answer.rest, running));

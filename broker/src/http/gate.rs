@@ -3,6 +3,7 @@
 use super::error::{Code, Problem};
 use super::link::Link;
 use super::options::AccessOptions;
+use super::websocket;
 use crate::access::{Digest, FailedLogins, Keyring, Pass, Proxies, Secret, Sessions};
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, COOKIE, ORIGIN};
@@ -91,7 +92,8 @@ impl Gate {
         }
         // That an origin names this host was checked before.
         let is_own = |origin: &HeaderValue| !is_secure || origin.as_bytes().starts_with(b"https:");
-        if !parts.method.is_safe() && !parts.headers.get(ORIGIN).is_some_and(is_own) {
+        let needs_origin = !parts.method.is_safe() || websocket::is_asked_for(&parts.headers);
+        if needs_origin && !parts.headers.get(ORIGIN).is_some_and(is_own) {
             let why = "with a cookie, a change needs the header Origin with this server's origin";
             return Err(Problem::new(Code::ForeignOrigin, why));
         }

@@ -5,6 +5,7 @@ use super::lobby::Seat;
 use super::options::Listen;
 use super::socket::Socket;
 use super::watch::Peer;
+use super::websocket::Upgrade;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) struct Link {
     /// Which of the machine's addresses was called.
     pub(super) local: IpAddr,
     pub(super) seat: Seat,
+    pub(super) upgrade: Upgrade,
 }
 
 impl Link {

@@ -2,7 +2,9 @@
 //!
 //! A name that misled has a better one beside it, and says so in its `HELP`: dashboards of today go on.
 
+mod activity;
 mod broker;
+mod process;
 mod queues;
 mod storage;
 mod throttles;
@@ -11,6 +13,7 @@ use super::backend::Backend;
 use super::front::Front;
 use crate::access::Grant;
 use std::fmt::{Display, Write};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 struct Text(String);
@@ -45,23 +48,37 @@ impl Text {
     }
 }
 
-/// All of it, with the queues whose names begin with `prefix` if one is given. Reads memory, under locks that others hold for a
-/// moment.
-pub(super) fn text<B: Backend>(front: &Front<B>, grant: &Grant, prefix: Option<&str>) -> String {
+/// All of it, with the queues whose names begin with `prefix` if one is given. A disk that hangs holds it up for half a
+/// second at most.
+pub(super) async fn text<B: Backend>(
+    front: &Front<B>,
+    grant: &Grant,
+    prefix: Option<&str>,
+) -> String {
     let mut text = Text::default();
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     text.family("build_info", "gauge", "1, with the version.");
     text.sample("build_info", &version, 1);
-    if let Ok(broker) = front.backend.broker() {
+    let (broker, mut surveyed) = (front.backend.broker().ok(), Arc::default());
+    if let Some(broker) = broker {
+        surveyed = broker.survey().await;
         throttles::write(&mut text, &broker.throttles_within(&grant.prefix));
     }
     if !grant.covers_all() {
-        queues::write_covered(&mut text, &front.backend, grant, prefix.unwrap_or_default());
+        queues::write_covered(
+            &mut text,
+            &front.backend,
+            &surveyed,
+            grant,
+            prefix.unwrap_or_default(),
+        );
         return text.0;
     }
     storage::write(&mut text, &front.backend, &front.refused);
     broker::write(&mut text, &front.backend);
-    queues::write(&mut text, &front.backend, prefix);
+    queues::write(&mut text, &front.backend, &surveyed, prefix);
+    broker.inspect(|broker| activity::write(&mut text, broker, &surveyed));
+    process::write(&mut text, &front.usage().await);
     text.single("http_connections", "gauge", "Connections now.", front.common.connections());
     let free = front.budget.free();
     let help = "Memory left for the bodies of publishes.";

@@ -17,6 +17,7 @@ mod error;
 mod front;
 mod gate;
 mod handlers;
+mod history;
 mod host;
 mod limits;
 mod link;
@@ -26,6 +27,7 @@ mod node_view;
 #[cfg(all(test, feature = "schema"))]
 mod openapi;
 mod options;
+mod pages;
 mod path;
 mod refused;
 mod rights;
@@ -34,6 +36,7 @@ mod rights;
     allow(dead_code, reason = "read for the document alone")
 )]
 mod route;
+mod sampler;
 mod scope;
 mod server;
 mod settings;
@@ -42,7 +45,9 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod websocket;
 mod wire;
 
 pub use options::{AccessOptions, HttpOptions, Listen, Timers};
+pub use pages::{Api, Reply};
 pub use server::{ListenError, Listener, Server, Starting};

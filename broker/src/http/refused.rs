@@ -23,6 +23,10 @@ impl Refused {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(cause).or_default() += 1;
     }
 
+    pub(super) fn total(&self) -> u64 {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).values().sum()
+    }
+
     /// All counts, with a zero for what did not happen yet.
     pub(super) fn counts(&self, disks: impl Iterator<Item = String>) -> BTreeMap<Cause, u64> {
         let zero = |dir| ((Some(dir), LimitReason::Disk.name()), 0);

@@ -11,7 +11,9 @@ const fn needed(endpoint: Endpoint) -> &'static [Right] {
     const ANY: &[Right] = &[Watch, Publish, Consume, Declare];
     match endpoint {
         E::Index | E::Health | E::Ready | E::OpenApi | E::Session | E::LogIn | E::LogOut => ANY,
-        E::Queues | E::Show | E::Explain => ANY,
+        E::Queues | E::Show | E::Explain | E::QueueHistory => ANY,
+        E::History | E::Finished | E::Events | E::EventSocket => &[Watch],
+        E::Outcome => &[Publish, Consume],
         E::Metrics | E::Consumers | E::Node | E::Limits | E::Attention | E::Audit => &[Watch],
         E::DeclareThrottles => &[Consume],
         E::Hold => &[Consume, Declare],
@@ -35,7 +37,9 @@ pub(super) fn check_route(grant: &Grant, endpoint: Endpoint) -> Result<(), Probl
         let why = format!("this needs a token with the right {}", names.join(" or "));
         return Err(Problem::new(Code::Forbidden, why));
     }
-    if matches!(endpoint, Endpoint::Node | Endpoint::Limits) && !grant.covers_all() {
+    if matches!(endpoint, Endpoint::Node | Endpoint::Limits | Endpoint::History)
+        && !grant.covers_all()
+    {
         let why = "this is about the whole broker, and needs a token without a prefix";
         return Err(Problem::new(Code::Forbidden, why));
     }

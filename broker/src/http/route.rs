@@ -69,6 +69,12 @@ pub(super) enum Endpoint {
     Resume,
     Explain,
     Consumers,
+    QueueHistory,
+    Outcome,
+    Finished,
+    Events,
+    EventSocket,
+    History,
     DeclareThrottles,
     Throttles,
     Throttle,
@@ -239,6 +245,9 @@ impl Route {
         }
         if self.has_id() {
             codes.push(Code::Fault(FaultKind::NoMessage));
+        }
+        if self.endpoint == Endpoint::EventSocket {
+            codes.push(Code::ForeignOrigin);
         }
         if self.changes() {
             codes.extend([Code::ForeignOrigin, Code::Fault(FaultKind::OtherRevision)]);

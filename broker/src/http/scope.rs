@@ -3,6 +3,7 @@
 use super::backend::Backend;
 use super::error::{Code, Problem};
 use crate::access::Grant;
+use crate::activity::Figures;
 use crate::api::{
     AttentionItem, AuditEntry, Declared, Explained, Fault, QueueSettings, QueueSummary, QueueView,
 };
@@ -55,6 +56,12 @@ impl<B: Backend> Scope<'_, B> {
         queues.retain(|queue| self.grant.covers(queue.name.as_str()));
         queues.iter_mut().flat_map(|of| &mut of.trouble).for_each(|of| self.conceal_storage(of));
         queues
+    }
+
+    /// A queue of a survey, as the holder may see it.
+    pub(super) fn figures(&self, mut of: Figures) -> Figures {
+        of.summary.trouble.iter_mut().for_each(|of| self.conceal_storage(of));
+        of
     }
 
     pub(super) async fn show(&self, name: &QueueName) -> Result<QueueView, Fault> {

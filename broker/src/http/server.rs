@@ -8,10 +8,13 @@ use super::front::Entry;
 use super::host::Hosts;
 use super::link::{self, Link};
 use super::options::{AccessOptions, HttpOptions, Listen, Timers};
-use super::socket;
+use super::pages::{Api, Pages, Reply};
 use super::watch::{Peer, Verdict};
+use super::websocket::Upgrade;
+use super::{sampler, socket};
 use crate::api::Setting;
 use crate::broker::Broker;
+use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -51,6 +54,7 @@ pub struct Listener {
     sockets: Vec<TcpListener>,
     access: AccessOptions,
     settings: Vec<Setting>,
+    pages: Option<Pages>,
     options: HttpOptions,
 }
 
@@ -68,7 +72,7 @@ pub struct Starting {
 pub struct Server {
     address: SocketAddr,
     stopping: watch::Sender<bool>,
-    accepting: Vec<JoinHandle<()>>,
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Listener {
@@ -110,13 +114,23 @@ impl Listener {
             one.address = socket.local_addr().map_err(fail)?;
             sockets.push(socket);
         }
-        Ok(Self { sockets, options, access, settings: Vec::new() })
+        Ok(Self { sockets, options, access, settings: Vec::new(), pages: None })
     }
 
     /// Sets what `GET /api/v1/settings` shows beside the limits that are changed later.
     #[must_use]
     pub fn showing(self, settings: Vec<Setting>) -> Self {
         Self { settings, ..self }
+    }
+
+    /// Lets `pages` answer all requests below `/ui`, and sends browsers there from `/`. It gets each request with its body, before
+    /// anybody is authenticated, and an [`Api`] that acts with the credentials of that request.
+    #[must_use]
+    pub fn with_pages(
+        self,
+        pages: impl Fn(Request<Bytes>, Api) -> Reply + Send + Sync + 'static,
+    ) -> Self {
+        Self { pages: Some(Pages(Box::new(pages))), ..self }
     }
 
     /// Its first address, with the port that it got.
@@ -165,9 +179,9 @@ impl Listener {
     fn accept<B: Backend>(self, backend: Option<B>) -> (Server, Arc<Entry<B>>) {
         let (stopping, stopped) = watch::channel(false);
         let address = self.address();
-        let Self { sockets, options, access, settings } = self;
+        let Self { sockets, options, access, settings, pages } = self;
         let hosts = Hosts::new(address, &options.hosts);
-        let common = Common::new(&options, access, settings, hosts, stopped);
+        let common = Common::new(&options, access, settings, pages, hosts, stopped);
         let entry = Arc::new(Entry::new(common, options.body_budget));
         if let Some(backend) = backend {
             entry.open(backend);
@@ -175,9 +189,9 @@ impl Listener {
         let spawn = |(socket, listen)| {
             tokio::spawn(accept(socket, listen, Arc::clone(&entry), options.clone()))
         };
-        let accepting =
-            sockets.into_iter().zip(entry.common.access.listen.clone()).map(spawn).collect();
-        (Server { address, stopping, accepting }, entry)
+        let accepting = sockets.into_iter().zip(entry.common.access.listen.clone()).map(spawn);
+        let tasks = accepting.chain([tokio::spawn(sampler::run(Arc::clone(&entry)))]).collect();
+        (Server { address, stopping, tasks }, entry)
     }
 }
 
@@ -212,9 +226,9 @@ impl Server {
     /// [`Timers::stop`](super::Timers::stop), and cuts the rest.
     pub async fn stop(self) {
         let _ = self.stopping.send(true);
-        for accepting in self.accepting {
+        for task in self.tasks {
             // It does not panic, and nobody aborts it.
-            let _ = accepting.await;
+            let _ = task.await;
         }
     }
 }
@@ -317,7 +331,9 @@ async fn accept<B: Backend>(
         }
         let local = stream.local_addr().unwrap_or(listen.address).ip();
         let (seat, evicted) = entry.common.lobby.enter(remote.ip());
-        let link = Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local, seat });
+        let upgrade = Upgrade::default();
+        let link =
+            Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local, seat, upgrade });
         let kept = are_many && !made_room;
         let (entry, builder) = (Arc::clone(&entry), Arc::clone(&builder));
         connections.spawn(async move {
@@ -387,7 +403,8 @@ async fn serve<B: Backend>(
             answer.body_mut().goes_to(stream).map(|()| answer)
         }
     });
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket.clone()), service));
+    let mut connection =
+        pin!(builder.serve_connection_with_upgrades(TokioIo::new(socket.clone()), service));
     let mut tick = interval(timers.tick());
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stopped = pin!(entry.common.stopped());
@@ -397,10 +414,10 @@ async fn serve<B: Backend>(
         tokio::select! {
             biased;
             ended = socket.drive(connection.as_mut()) => {
-                if let Err(error) = ended {
-                    tracing::debug!(%error, "a connection ended");
-                }
-                return;
+                return match ended {
+                    Ok(()) => link.upgrade.run().await,
+                    Err(error) => tracing::debug!(%error, "a connection ended"),
+                };
             }
             () = &mut stopped, if !stopping => {
                 stopping = true;

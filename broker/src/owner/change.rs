@@ -25,9 +25,10 @@ impl Owner {
             purged: before.ready + before.delayed + if dead { before.dead } else { 0 },
             in_flight: before.in_flight,
         };
-        let audited = self.audited(queue);
+        let (audited, announced) = (self.audited(queue), self.announcing_purge(queue));
         let then = Box::new(move |durable: Result<_, Fault>| {
             if durable.is_ok() {
+                announced(purged.purged);
                 let what = if dead { "ready or dead message" } else { "ready message" };
                 audited(Action::Purge, &counted(purged.purged, what));
             }
@@ -35,7 +36,8 @@ impl Owner {
         });
         let last = events.pop();
         for event in events {
-            self.event(event, None);
+            // These give back leases that have ended, which is no consumer's nack.
+            self.write_event(event, self.frame(), None);
         }
         if let Some(last) = last {
             self.event(last, Some(then));
@@ -100,6 +102,7 @@ impl Owner {
         let messages = self.state.remove(queue).unwrap_or(NOTHING);
         self.idempotency.index.remove_queue(queue);
         self.mover.remove_queue(queue);
+        self.shared.outcomes.forget(queue);
         self.next_seq.remove(&queue);
         self.watched.remove(&queue);
         self.touched.remove(&queue);

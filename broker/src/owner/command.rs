@@ -36,7 +36,12 @@ pub(crate) enum Command {
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
     Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<Redriven>),
     Purge(QueueId, bool, ReplyTo<Purged>),
-    PurgeDead(QueueId, ReplyTo<Purged>),
+    /// All dead messages, or those with these sorted numbers.
+    PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),
+    AckWithResult(QueueId, String, Arc<str>, ReplyTo<Vec<Settled>>),
+    /// Answered when all that was done before is durable.
+    WhenDurable(QueueId, ReplyTo<()>),
+    Survey(ReplyTo<()>),
     One(QueueId, Seq, Deed),
     TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
     Pause(QueueId, bool, ReplyTo<Paused>),
@@ -61,12 +66,14 @@ impl Command {
             | Self::PeekDead(queue, ..)
             | Self::Redrive(queue, ..)
             | Self::Purge(queue, ..)
-            | Self::PurgeDead(queue, _)
+            | Self::PurgeDead(queue, ..)
+            | Self::AckWithResult(queue, ..)
+            | Self::WhenDurable(queue, _)
             | Self::One(queue, ..)
             | Self::TakeBack(queue, ..)
             | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
-            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) => None,
+            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) | Self::Survey(_) => None,
         }
     }
 
@@ -78,14 +85,16 @@ impl Command {
         match self {
             Self::Publish(_, _, _, answer) => no(answer, fault),
             Self::Receive(.., answer) => no(answer, fault),
-            Self::Settle(_, _, _, _, answer) => no(answer, fault),
+            Self::Settle(.., answer) | Self::AckWithResult(.., answer) => no(answer, fault),
             Self::Peek(_, _, answer) => no(answer, fault),
             Self::Dead(_, _, _, answer) => no(answer, fault),
             Self::PeekDead(_, _, _, answer) => no(answer, fault),
             Self::Redrive(_, _, answer) => no(answer, fault),
-            Self::Purge(_, _, answer) | Self::PurgeDead(_, answer) => no(answer, fault),
+            Self::Purge(_, _, answer) | Self::PurgeDead(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
-            Self::TakeBack(.., answer) => no(answer, fault),
+            Self::TakeBack(.., answer) | Self::WhenDurable(_, answer) | Self::Survey(answer) => {
+                no(answer, fault)
+            }
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),

@@ -88,19 +88,25 @@ impl Owner {
         self.dispatch(queue);
     }
 
-    /// Deletes the dead messages, but those that are moving to another queue, and nothing else.
-    pub(super) fn purge_dead(&mut self, queue: QueueId, answer: ReplyTo<Purged>) {
+    /// Deletes the dead messages, or those with these numbers. Those that are moving to another queue stay.
+    pub(super) fn purge_dead(
+        &mut self,
+        queue: QueueId,
+        ids: Option<&[Seq]>,
+        answer: ReplyTo<Purged>,
+    ) {
         let (Some(state), true) = (self.state.queue(queue), self.queues.contains_key(&queue))
         else {
             let _ = answer.send(Err(self.no_queue(queue)));
             return;
         };
         let in_flight = state.counts().in_flight;
-        let (mut events, purged) = state.plan_purge_dead(queue, self.time.wall_ms());
-        let audited = self.audited(queue);
+        let (mut events, purged) = state.plan_purge_dead_among(queue, ids, self.time.wall_ms());
+        let (audited, announced) = (self.audited(queue), self.announcing_purge(queue));
         let then = move |durable: Result<(), Fault>| {
             if durable.is_ok() {
                 audited(Action::Purge, &counted(purged, "dead message"));
+                announced(purged);
             }
             let _ = answer.send(durable.map(|()| Purged { purged, in_flight }));
         };

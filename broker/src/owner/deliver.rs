@@ -126,6 +126,12 @@ impl Owner {
         for Chosen { loaded, attempt, attempts, first_delivered_ms } in chosen {
             let Loaded { place, message, life } = loaded;
             let id = DeliveryId { seq: message.seq, place, attempt };
+            if first_delivered_ms.is_none() {
+                let ready_since = message.published_ms.saturating_add(message.content.delay_ms);
+                self.shared
+                    .waits
+                    .add(Duration::from_millis(at.wall_ms.saturating_sub(ready_since)));
+            }
             expiries.push((id, until_ms(life.as_ref(), &self.time)));
             let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
             items.push(DeliveredItem { id, bytes });

@@ -170,6 +170,13 @@ impl Journal {
         self.durable
     }
 
+    /// How many are durable once this is handled.
+    pub(super) fn durable_after(&self, done: &JournalDone) -> u64 {
+        let JournalDone::Settled(Ok(_), at) = done else { return self.durable };
+        let batches = self.flying.iter().take_while(|(first, _)| first <= at);
+        batches.filter_map(|(_, batch)| batch.last()).last().map_or(self.durable, |of| of.index)
+    }
+
     /// Why nothing can be written for now: no event gets durable, so nothing may be promised that needs one.
     pub(super) fn waits(&self) -> Option<&Arc<str>> {
         self.waits.as_ref()

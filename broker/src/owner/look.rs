@@ -18,7 +18,6 @@ impl Owner {
 
     fn view(&self, queue: QueueId) -> Option<QueueView> {
         let (state, runtime) = (self.state.queue(queue)?, self.queues.get(&queue)?);
-        let logs = runtime.lanes.values().filter_map(|lane| lane.open());
         let meta = &runtime.meta;
         Some(QueueView {
             summary: QueueSummary {
@@ -30,7 +29,7 @@ impl Owner {
             },
             settings: meta.settings.clone(),
             bytes: state.bytes(),
-            bytes_on_disk: logs.map(|log| log.own.bytes().on_disk + log.young.lock().bytes()).sum(),
+            bytes_on_disk: runtime.bytes_on_disk(),
             next_seq: self.next_seq.get(&queue).copied().unwrap_or(Seq(1)).0,
             waiting: runtime.receivers.waiting() as u64,
             published: runtime.totals.published,

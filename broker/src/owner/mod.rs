@@ -4,6 +4,7 @@
 //! is answered when the event is durable. So later commands see earlier ones, and nobody is told what a crash could take back.
 //! If the event log fails, memory is ahead of the disk for good: then the shard is loaded again, as at a start.
 
+mod announce;
 mod back;
 mod band_log;
 mod change;
@@ -43,6 +44,7 @@ mod sharing;
 mod side_log;
 mod snapshot;
 mod stored;
+mod survey;
 mod sweep;
 mod transfer;
 mod upkeep;
@@ -60,11 +62,14 @@ pub(crate) use registry::{Listed, Registry};
 pub(crate) use transfer::{Step, Taken, expect_again};
 pub use way::ShardLog;
 
+use crate::activity::Histogram;
 use crate::api::{Fault, QueueId, QueueTotals, Seq};
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
 use crate::event::{Entry, Event};
+use crate::feed::Feed;
 use crate::name::QueueName;
+use crate::outcome::Outcomes;
 use crate::receipt::Receipts;
 use crate::schedule::Budget;
 use crate::state::{self, Frame};
@@ -127,7 +132,11 @@ pub(crate) struct Shared {
     pub(crate) dedup_bytes: AtomicU64,
     pub(crate) registry: Arc<Registry>,
     pub(crate) audit: Audit,
-    /// These two are the same for all nodes.
+    /// These and the following are the same for all nodes.
+    pub(crate) feed: Arc<Feed>,
+    pub(crate) outcomes: Arc<Outcomes>,
+    /// How long messages were ready before their first delivery.
+    pub(crate) waits: Arc<Histogram>,
     pub(crate) grantor: Arc<Grantor>,
     pub(crate) index_budget: Budget,
 }
@@ -169,6 +178,7 @@ enum Done {
     Loaded(Box<Result<LoadedShard, LoadError>>),
     Noted(Box<known::Noted>),
     Moved(Box<mover::Outcome>),
+    Surveyed(Box<survey::SurveyTurn>),
     Nothing,
 }
 
@@ -213,6 +223,9 @@ pub(crate) struct Owner {
     grown: BTreeSet<QueueId>,
     upkeep: upkeep::Upkeep,
     paced: pacing::Paced,
+    announcer: announce::Announcer,
+    /// Who waits for the survey that is under way.
+    surveying: Option<ReplyTo<()>>,
     next_tick: Duration,
 }
 
@@ -283,6 +296,8 @@ impl Owner {
             grown: BTreeSet::new(),
             upkeep: upkeep::Upkeep::default(),
             paced: pacing::Paced::default(),
+            announcer: announce::Announcer::default(),
+            surveying: None,
             next_tick: Duration::ZERO,
         };
         list(&handle);
@@ -432,7 +447,16 @@ impl Owner {
             }
             Command::Redrive(queue, ids, answer) => self.redrive(queue, ids.as_ref(), answer),
             Command::Purge(queue, dead, answer) => self.purge(queue, dead, answer),
-            Command::PurgeDead(queue, answer) => self.purge_dead(queue, answer),
+            Command::PurgeDead(queue, ids, answer) => {
+                self.purge_dead(queue, ids.as_deref(), answer)
+            }
+            Command::AckWithResult(queue, receipt, result, answer) => {
+                self.ack_with_result(queue, receipt, result, answer)
+            }
+            Command::WhenDurable(_, answer) => {
+                self.journal.when_durable(Box::new(|durable| drop(answer.send(durable))))
+            }
+            Command::Survey(answer) => self.begin_survey(answer),
             Command::One(queue, seq, deed) => self.seek(queue, seq, deed),
             Command::TakeBack(queue, credit, numbers, answer) => {
                 self.take_back(queue, &credit, &numbers, answer)
@@ -450,6 +474,7 @@ impl Owner {
         match done {
             Done::Journal(done) => {
                 let durable = self.journal.durable();
+                self.announce_durable(self.journal.durable_after(&done));
                 let after = self.journal.handle(done, |flight| {
                     self.work.push(Box::pin(async move { Done::Journal(flight.await) }));
                 });
@@ -475,6 +500,7 @@ impl Owner {
             Done::Loaded(result) => self.loaded(*result),
             Done::Noted(noted) => self.noted(*noted),
             Done::Moved(outcome) => self.moved(*outcome),
+            Done::Surveyed(turn) => self.surveyed(*turn),
             Done::Nothing => {}
         }
     }
@@ -495,9 +521,15 @@ impl Owner {
         }
     }
 
-    /// Writes an event and applies it; `then` is told when it is durable.
+    /// Writes an event and applies it; `then` and listeners are told when it is durable.
     fn event(&mut self, event: Event, then: Option<Then>) {
-        let frame = self.frame();
+        let now = self.time.stamp();
+        self.announce(&event, now.wall_ms);
+        self.write_event(event, now.into(), then);
+    }
+
+    /// The same without a word to listeners.
+    fn write_event(&mut self, event: Event, frame: Frame, then: Option<Then>) {
         let queue = event.queue();
         let before = self.strictly_stored(queue);
         self.state.apply(&event, &frame);
@@ -556,13 +588,12 @@ impl Owner {
     /// Tells those who read numbers without asking.
     fn tell(&mut self) {
         tell_share(&self.shared.in_flight, &mut self.told.in_flight, self.state.in_flight());
+        let mut second = None;
         for queue in &self.touched {
-            if let Some(state) = self.state.queue(*queue) {
-                let moving = state.transfer().is_some();
-                self.shared.registry.tell(*queue, &state.counts(), state.paused(), moving);
-            }
-            if let Some(runtime) = self.queues.get(queue) {
-                self.shared.registry.tell_totals(*queue, runtime.totals);
+            if let (Some(state), Some(runtime)) = (self.state.queue(*queue), self.queues.get(queue))
+            {
+                let second = *second.get_or_insert_with(|| self.time.elapsed().as_secs());
+                self.shared.registry.tell(*queue, state, runtime.totals, second);
             }
             let full = self.queues.get(queue).and_then(|runtime| runtime.publishing.full);
             if full.is_some_and(|limit| self.room(*queue).is_some_and(|room| room.is_eased(limit)))

@@ -19,7 +19,8 @@ use plimsoll::error::ReadError;
 /// What is to be done with a message.
 #[derive(Debug)]
 pub(crate) enum Deed {
-    Look(ReplyTo<MessageView>),
+    /// Also says whether its time to live is over. Such a message is not delivered any more, and goes when it comes first.
+    Look(ReplyTo<(MessageView, bool)>),
     Cancel(ReplyTo<Cancelled>),
 }
 
@@ -121,9 +122,8 @@ impl Owner {
             }
         };
         let stands = state.stands(seq, loaded.place, &self.frame());
-        // One whose time to live is over is not delivered any more, and goes when it comes first.
-        let over = loaded.is_over(&self.time.stamp());
-        let stands = stands.filter(|stands| !over || !stands.expires());
+        let is_over =
+            loaded.is_over(&self.time.stamp()) && stands.as_ref().is_some_and(|of| of.expires());
         let shown = stands.map(|stands| MessageView {
             error: self.state.error_of(&stands).map(str::to_owned),
             state: stands.state,
@@ -131,7 +131,7 @@ impl Owner {
             first_delivered_ms: stands.first_delivered_ms,
             message: loaded.message,
         });
-        let _ = answer.send(shown.ok_or(missing));
+        let _ = answer.send(shown.map(|view| (view, is_over)).ok_or(missing));
     }
 
     /// Deletes a message that is not in flight; `bytes` is its size, if it was never delivered.

@@ -9,6 +9,7 @@ use super::way::Way;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, Fault, Full, NewMessage, Published, QueueId, Seq};
 use crate::dedup::Look;
+use crate::feed::Kind;
 use crate::message::{self, MessageHead};
 use plimsoll::error::AppendError;
 use plimsoll::permit::{Decision, Permit, PermitError};
@@ -351,6 +352,13 @@ impl Owner {
             self.stats.queue_full += 1;
             if runtime.publishing.full.replace(limit) != Some(limit) {
                 self.shared.registry.tell_full(queue, Some((since, limit, max)));
+                let fields = |_| serde_json::json!({ "limit": limit, "max": max });
+                self.shared.feed.send(
+                    Kind::QueueFull,
+                    since,
+                    Some(runtime.meta.name.as_str()),
+                    fields,
+                );
             }
         }
         self.full(queue, stop)

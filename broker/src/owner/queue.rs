@@ -5,6 +5,7 @@ use super::keys::Keys;
 use super::pacing::Pacing;
 use super::publishing::Publishing;
 use super::receivers::Receivers;
+use super::survey::Oldest;
 use super::transfer::Ends;
 use crate::api::{Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
 use crate::catalogue::QueueMeta;
@@ -212,6 +213,8 @@ pub(super) struct Runtime {
     pub(super) expected: BTreeMap<QueueId, Ends>,
     /// Dead messages that cannot be read, and so not be moved.
     pub(super) unmovable: BTreeSet<Seq>,
+    /// As the last survey found it.
+    pub(super) oldest: Oldest,
 }
 
 impl Runtime {
@@ -231,6 +234,7 @@ impl Runtime {
             totals: QueueTotals::default(),
             expected: BTreeMap::new(),
             unmovable: BTreeSet::new(),
+            oldest: Oldest::default(),
         }
     }
 
@@ -344,6 +348,12 @@ impl Runtime {
         let end =
             |ends: &Ends| ends.iter().find(|end| end.0 == band).map_or(Offset(0), |end| end.1);
         self.expected.values().map(end).min().unwrap_or(Offset(u64::MAX))
+    }
+
+    /// Bytes of its files, and of its messages in the shard's log.
+    pub(super) fn bytes_on_disk(&self) -> u64 {
+        let logs = self.lanes.values().filter_map(Lane::open);
+        logs.map(|log| log.own.bytes().on_disk + log.young.lock().bytes()).sum()
     }
 
     /// Its own logs that are open.

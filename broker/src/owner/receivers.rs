@@ -16,6 +16,8 @@ use std::time::Duration;
 const WAITING_MAX: usize = 10_000;
 /// The most consumers that are remembered for one queue.
 pub(super) const CONSUMERS_MAX: usize = 1_000;
+/// How long after its last receive a consumer counts as being at work.
+const AT_WORK: Duration = Duration::from_secs(30);
 /// How long messages that were read ahead are kept after the last receive.
 const AHEAD_KEPT: Duration = Duration::from_secs(2);
 
@@ -128,6 +130,12 @@ impl Receivers {
             });
             (name.as_deref(), *last, own.count() as u64)
         })
+    }
+
+    /// How many consumers wait, or have asked a moment ago, at least.
+    pub(super) fn at_work(&self, now: Duration) -> usize {
+        let lately = self.consumers.values().filter(|last| now.saturating_sub(**last) < AT_WORK);
+        lately.count().max(self.waiting.len())
     }
 
     /// The sessions of those that wait.

@@ -1,6 +1,7 @@
 //! Which queues there are, and their counts as their owners last told them: for lists and metrics, which wait for nobody.
 
 use super::Handle;
+use crate::activity::{self, Figures, Series, Surveyed, Trail};
 use crate::api::{
     Counts, Fault, FullQueue, NewMessage, QueueId, QueueSettings, QueueSummary, QueueTotals,
 };
@@ -8,6 +9,7 @@ use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::name::QueueName;
 use crate::script::{Failing, Pool, QueueScript};
+use crate::state::Queue;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,11 +29,18 @@ pub(crate) struct Listed {
     paused: AtomicBool,
     /// Since when it has refused publishes, in Unix milliseconds, and the limit that it has reached.
     full: Mutex<Option<(u64, &'static str, u64)>>,
-    totals: Mutex<QueueTotals>,
+    activity: Mutex<Activity>,
     /// Since when it cannot be read or written, in Unix milliseconds, and why.
     trouble: Mutex<Option<(u64, String)>>,
     pub(crate) letters: Letters,
     script: Mutex<Option<Arc<QueueScript>>>,
+}
+
+#[derive(Debug, Default)]
+struct Activity {
+    totals: QueueTotals,
+    trail: Trail,
+    surveyed: Option<Surveyed>,
 }
 
 /// A queue's dead letters, as far as they go to another queue.
@@ -80,6 +89,37 @@ impl Letters {
 }
 
 impl Listed {
+    fn summary(&self, name: &QueueName) -> QueueSummary {
+        QueueSummary {
+            name: name.clone(),
+            revision: self.revision.load(Ordering::Relaxed),
+            counts: Counts {
+                ready: self.ready.load(Ordering::Relaxed),
+                in_flight: self.in_flight.load(Ordering::Relaxed),
+                delayed: self.delayed.load(Ordering::Relaxed),
+                redelivered: self.redelivered.load(Ordering::Relaxed),
+                dead: self.dead.load(Ordering::Relaxed),
+            },
+            paused: self.paused.load(Ordering::Relaxed),
+            trouble: hold(&self.trouble).as_ref().map(|(_, why)| why.clone()),
+        }
+    }
+
+    pub(crate) fn totals(&self) -> QueueTotals {
+        hold(&self.activity).totals
+    }
+
+    /// `now` is as for [`Figures::new`].
+    pub(crate) fn figures(&self, name: &QueueName, now: (u64, u64, u64)) -> Figures {
+        let summary = (self.summary(name), hold(&self.full).is_some());
+        let activity = hold(&self.activity);
+        Figures::new(summary, (activity.totals, &activity.trail), activity.surveyed, now)
+    }
+
+    pub(crate) fn series(&self, second: u64, step: u64) -> Series {
+        hold(&self.activity).trail.series(second, step)
+    }
+
     pub(crate) fn script(&self) -> Option<Arc<QueueScript>> {
         hold(&self.script).clone()
     }
@@ -159,7 +199,7 @@ impl Registry {
             dead: zero(),
             paused: AtomicBool::new(false),
             full: Mutex::new(None),
-            totals: Mutex::default(),
+            activity: Mutex::default(),
             trouble: Mutex::new(None),
             letters: Letters::default(),
             script: Mutex::new(None),
@@ -189,31 +229,46 @@ impl Registry {
         }
     }
 
-    /// An owner tells a queue's counts.
-    pub(crate) fn tell(&self, id: QueueId, counts: &Counts, paused: bool, moving: bool) {
-        let queues = self.read();
+    /// An owner tells a queue's counts, and what happened to its messages up to this second of elapsed time.
+    pub(crate) fn tell(&self, id: QueueId, state: &Queue, totals: QueueTotals, second: u64) {
+        let (queues, counts) = (self.read(), state.counts());
         let Some((_, listed)) = queues.by_id.get(&id) else { return };
         listed.ready.store(counts.ready, Ordering::Relaxed);
         listed.in_flight.store(counts.in_flight, Ordering::Relaxed);
         listed.delayed.store(counts.delayed, Ordering::Relaxed);
         listed.redelivered.store(counts.redelivered, Ordering::Relaxed);
         listed.dead.store(counts.dead, Ordering::Relaxed);
-        listed.paused.store(paused, Ordering::Relaxed);
-        listed.letters.moving.store(moving, Ordering::Relaxed);
+        listed.paused.store(state.paused(), Ordering::Relaxed);
+        listed.letters.moving.store(state.transfer().is_some(), Ordering::Relaxed);
+        let mut activity = hold(&listed.activity);
+        activity.totals = totals;
+        activity.trail.note(second, activity::step(queues.by_id.len()), &totals, counts.ready);
     }
 
-    /// An owner tells what happened to a queue's messages so far.
-    pub(crate) fn tell_totals(&self, id: QueueId, totals: QueueTotals) {
+    pub(crate) fn tell_surveyed(&self, id: QueueId, surveyed: Surveyed) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            *hold(&listed.totals) = totals;
+            hold(&listed.activity).surveyed = Some(surveyed);
         }
     }
 
-    /// The same of all queues, by name.
+    /// The seconds between two points of a queue's history.
+    pub(crate) fn step(&self) -> u64 {
+        activity::step(self.len())
+    }
+
+    /// All queues at a glance, by name.
+    pub(crate) fn figures(&self, time: &Time) -> Vec<Figures> {
+        let now = (time.elapsed().as_secs(), self.step(), time.wall_ms());
+        // Copied first: a declaration that waits for the lock would hold up every publish.
+        let all: Vec<_> =
+            self.read().by_name.iter().map(|(name, of)| (name.clone(), of.clone())).collect();
+        all.iter().map(|(name, listed)| listed.figures(name, now)).collect()
+    }
+
+    /// What happened to the messages of each queue, by name.
     pub(crate) fn totals(&self) -> Vec<(QueueName, QueueTotals)> {
         let queues = self.read();
-        let totals = queues.by_name.iter().map(|(name, of)| (name.clone(), *hold(&of.totals)));
-        totals.collect()
+        queues.by_name.iter().map(|(name, of)| (name.clone(), of.totals())).collect()
     }
 
     /// Queues whose scripts failed lately, by name.
@@ -280,20 +335,6 @@ impl Registry {
         // By bytes: what follows a name that cannot be one is well defined, too.
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let listed = queues.by_name.range::<str, _>((from, Bound::Unbounded)).take(max);
-        listed
-            .map(|(name, listed)| QueueSummary {
-                name: name.clone(),
-                revision: listed.revision.load(Ordering::Relaxed),
-                counts: Counts {
-                    ready: listed.ready.load(Ordering::Relaxed),
-                    in_flight: listed.in_flight.load(Ordering::Relaxed),
-                    delayed: listed.delayed.load(Ordering::Relaxed),
-                    redelivered: listed.redelivered.load(Ordering::Relaxed),
-                    dead: listed.dead.load(Ordering::Relaxed),
-                },
-                paused: listed.paused.load(Ordering::Relaxed),
-                trouble: hold(&listed.trouble).as_ref().map(|(_, why)| why.clone()),
-            })
-            .collect()
+        listed.map(|(name, listed)| listed.summary(name)).collect()
     }
 }

@@ -176,6 +176,7 @@ impl Owner {
         }
         self.journal.drop_pending("the shard was loaded again");
         self.journal = Journal::new(events);
+        self.forget_notices();
         // An append heals the log. Until then it may hold messages that it does not show.
         if std::mem::replace(&mut self.mover, mover).is_used() && !self.journal.log().is_healthy() {
             self.note_oldest();

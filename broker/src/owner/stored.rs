@@ -233,6 +233,8 @@ impl Owner {
                 }
             }
             self.count(queue, |totals| totals.published += count);
+            let sizes = part.picks.iter().map(|pick| (pick.seq, job.messages[pick.index].size()));
+            self.announce_published(queue, wall, sizes);
             self.no_longer_staged(&job, part);
             self.read_ahead_published(&job, part, at, wall);
             self.schedule_published(&job, part, at, wall);

@@ -39,6 +39,10 @@ pub(super) struct Index {
 }
 
 impl Index {
+    pub(super) fn holders(&self) -> usize {
+        self.holders.len() + usize::from(self.unnamed > 0)
+    }
+
     /// The name as the others in flight share it, so that each costs a pointer.
     pub(super) fn share(&self, name: &ConsumerName) -> ConsumerName {
         self.holders.get_key_value(name).map_or(name, |(name, _)| name).clone()

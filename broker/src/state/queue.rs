@@ -230,6 +230,28 @@ impl Queue {
         self.index.held_by(consumer)
     }
 
+    /// How many consumers have messages in flight. Those without a name count as one.
+    pub(crate) fn holders(&self) -> usize {
+        self.index.holders()
+    }
+
+    /// How many deliveries of a message count, who had the last one, and whether it is dead.
+    pub(crate) fn last_attempt(&self, place: Place) -> (u32, Option<&ConsumerName>, bool) {
+        self.tracked.get(&place).map_or((0, None, false), |of| {
+            (of.counted(), of.consumer.as_ref(), matches!(of.state, State::Dead(_)))
+        })
+    }
+
+    /// The first ready messages of each band, new and given back. The oldest ready message is among them.
+    pub(crate) fn first_ready_places(&self) -> Vec<Place> {
+        let firsts = self.bands().flat_map(|(band, _)| {
+            let fresh = self.first_fresh_ready(band).map(|offset| Place { band, offset });
+            let again = self.index.redeliveries.range(places(band)).next().copied();
+            [fresh, again, self.in_turn(band).next()].into_iter().flatten()
+        });
+        firsts.collect()
+    }
+
     /// Dead messages in the order of their numbers, from the first above `after` on.
     pub fn dead(&self, after: Option<Seq>) -> impl Iterator<Item = Dead> {
         let last = Place { band: Band::LAST, offset: Offset(u64::MAX) };

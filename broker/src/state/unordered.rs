@@ -265,6 +265,15 @@ impl Queue {
         }
     }
 
+    /// Of those, the one that has been ready for the longest time.
+    pub(super) fn first_fresh_ready(&self, band: Band) -> Option<Offset> {
+        match band.turn() {
+            _ if self.fresh_ready(band) == 0 => None,
+            Turn::Arrival | Turn::Key => Some(self.cursor(band)),
+            Turn::Due => self.unordered.get(&band)?.due.front().copied().map(Offset),
+        }
+    }
+
     /// Bytes of those that are not ready.
     pub(super) fn waiting_bytes(&self) -> u64 {
         self.unordered.values().map(|unordered| unordered.waiting_bytes).sum()

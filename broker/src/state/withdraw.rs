@@ -155,7 +155,18 @@ impl Queue {
     /// The events that delete all dead messages but those on their way to another queue, and how many these are.
     #[must_use]
     pub fn plan_purge_dead(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {
+        self.plan_purge_dead_among(queue, None, at_ms)
+    }
+
+    /// The same of those with these numbers, which are sorted, if any are given.
+    pub(crate) fn plan_purge_dead_among(
+        &self,
+        queue: QueueId,
+        ids: Option<&[Seq]>,
+        at_ms: u64,
+    ) -> (Vec<Event>, u64) {
         let dead = self.dead(None).filter(|dead| !self.is_in_transfer(dead.place));
+        let dead = dead.filter(|dead| ids.is_none_or(|ids| ids.binary_search(&dead.seq).is_ok()));
         let items = dead.filter_map(|dead| {
             Some(DeliveredItem { id: self.last_delivery(dead.place)?, bytes: dead.bytes })
         });

@@ -153,6 +153,30 @@ impl Served {
         (conn, first)
     }
 
+    /// The JSON at a path below `/api/v1`.
+    pub(crate) async fn get(&self, path: &str) -> Value {
+        self.ask("GET", &format!("/api/v1{path}"), "").await.is(200, "").json()
+    }
+
+    /// Receives one message as the consumer `w`, and settles it with these fields.
+    pub(crate) async fn work(&self, queue: &str, verb: &str, mut fields: Value) -> Reply {
+        let got = self.receive(queue, serde_json::json!({ "consumer": "w" })).await;
+        fields["receipt"] = got["messages"][0]["receipt"].clone();
+        self.ask("POST", &format!("/api/v1/queue/{queue}/{verb}"), fields.to_string()).await
+    }
+
+    pub(crate) async fn declare_with(&self, queue: &str, settings: Value) {
+        self.ask("PUT", &format!("/api/v1/queue/{queue}"), settings.to_string()).await.is(201, "");
+    }
+
+    /// The value of a metric, named with its labels.
+    pub(crate) async fn metric(&self, name: &str) -> f64 {
+        let text = self.ask("GET", "/metrics?queue=", "").await.body;
+        let mut lines = std::str::from_utf8(&text).unwrap().lines();
+        let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.unwrap_or_else(|| panic!("there is no metric {name}")).parse().unwrap()
+    }
+
     pub(crate) async fn show(&self, queue: &str) -> Value {
         self.ask("GET", &format!("/api/v1/queue/{queue}"), "").await.json()
     }
@@ -306,9 +330,14 @@ impl Conn {
 
     /// The next line of a chunked body.
     pub(crate) async fn line(&mut self) -> Value {
+        serde_json::from_str(&self.text_line().await).unwrap()
+    }
+
+    /// The same as text.
+    pub(crate) async fn text_line(&mut self) -> String {
         loop {
             if let Some(end) = self.unchunked.iter().position(|byte| *byte == b'\n') {
-                return serde_json::from_slice(self.unchunked.drain(..=end).as_slice()).unwrap();
+                return String::from_utf8(self.unchunked.drain(..=end).collect()).unwrap();
             }
             let chunk = self.text().split_once("\r\n").map(|(len, _)| {
                 let start = len.len() + 2;

@@ -116,3 +116,25 @@ async fn each_refused_publish_counts_once_by_its_reason() {
     assert_eq!(served.ask("PUT", "/api/v1/queue/other", "").await.status, 201);
     assert_eq!((disk, refused().await[0]), (1, 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_metric_of_the_alerts_the_grafana_dashboard_and_the_manual_exists() {
+    let text = Served::new().await.ask("GET", "/metrics?queue=", "").await.body;
+    let text = std::str::from_utf8(&text).unwrap();
+    for file in [
+        include_str!("../../../monitoring/alerts.yml"),
+        include_str!("../../../monitoring/grafana.json"),
+        include_str!("../../../docs/monitoring.md"),
+    ] {
+        let words = file.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
+        let names: Vec<_> = words
+            .filter(|word| word.starts_with("plimsoll_") || word.starts_with("process_"))
+            .collect();
+        assert!(names.len() > 10);
+        for name in names {
+            let family = name.strip_suffix("_bucket").unwrap_or(name);
+            assert!(text.contains(&format!("# TYPE {family} ")), "there is no {name}");
+            assert!(!text.contains(&format!("# HELP {family} Deprecated")), "{name} is deprecated");
+        }
+    }
+}

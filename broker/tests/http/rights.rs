@@ -5,11 +5,12 @@ use crate::routes::{body, operations};
 use serde_json::json;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-const ALLOWED: [(&str, &str); 12] = [
+const ALLOWED: [(&str, &str); 13] = [
     ("anybody", "Index Health Ready"),
-    ("wpcd", "OpenApi Queues Show Explain Session LogIn LogOut"),
-    ("w", "Metrics Consumers Attention Audit"),
-    ("w!", "Node Limits"),
+    ("wpcd", "OpenApi Queues Show Explain QueueHistory Session LogIn LogOut"),
+    ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
+    ("pc", "Outcome"),
+    ("w!", "Node Limits History"),
     ("wcd", "Dead Throttles Throttle Bucket"),
     ("c", "DeclareThrottles"),
     ("cd", "Hold"),

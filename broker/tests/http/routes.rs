@@ -43,8 +43,8 @@ async fn every_route_answers_as_it_is_documented() {
     let served = Served::new().await;
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
-            // They would lock this test out; `access` has them.
-            if path.contains("/tokens") && method != "GET" {
+            // Tokens would lock this test out, and events never end. `access` and `events` have them.
+            if path.contains("/tokens") && method != "GET" || path.ends_with("/events") {
                 continue;
             }
             let mut path = path.replace("{queue}", queue).replace("{throttle}", "a.t");
@@ -69,7 +69,7 @@ async fn every_route_answers_as_it_is_documented() {
             }
             if method == "GET" {
                 let head = conn.ask("HEAD", &path, "").await;
-                assert_eq!((head.status, head.body.len()), (200, 0), "{path}");
+                assert_eq!((head.status, head.body.len()), (reply.status, 0), "{path}");
                 assert!(head.header("content-length").is_some());
                 let next = conn.ask("GET", "/healthz", "").await;
                 assert_eq!(&next.body[..], b"ok\n", "HEAD has no body");

@@ -55,6 +55,8 @@ pub struct QueueSettings {
     pub ordering_key: Vec<Key>,
     /// What happens to a message without that key.
     pub when_ordering_key_missing: MissingOrderingKey,
+    /// How long the outcome of a finished message is kept, with the result of its ack, in milliseconds; 0 keeps none.
+    pub result_retention_ms: u64,
 }
 
 /// What an ordered queue does with a message that lacks its key.
@@ -116,6 +118,7 @@ impl Default for QueueSettings {
             fairness_weights: BTreeMap::new(),
             ordering_key: Vec::new(),
             when_ordering_key_missing: MissingOrderingKey::Reject,
+            result_retention_ms: 0,
         }
     }
 }

@@ -128,8 +128,18 @@ fn receipts(
 }
 
 pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Given {
-    let SettleRequest { receipts: many, receipt: one } = call.json().await?;
-    settled(&call, Verb::Ack, receipts(many, one)?, None).await
+    let SettleRequest { receipts: many, receipt: one, result } = call.json().await?;
+    let (mut receipts, single) = receipts(many, one)?;
+    let Some(result) = result else {
+        return settled(&call, Verb::Ack, (receipts, single), None).await;
+    };
+    let Some(receipt) = receipts.pop().filter(|_| single) else {
+        return Err(Problem::invalid("result needs receipt, not receipts"));
+    };
+    let broker = call.front.backend.broker()?;
+    let (results, kept) =
+        Box::pin(broker.ack_with_result(call.queue()?, receipt, result.get())).await?;
+    answered(results, single, Some(kept))
 }
 
 /// Given back, or rejected.
@@ -152,7 +162,7 @@ pub(super) async fn nack<B: Backend>(mut call: Call<'_, B>) -> Given {
             let (broker, (receipts, single)) = (call.front.backend.broker()?, receipts);
             let results =
                 broker.nack_and_hold(call.queue()?, receipts, scope.unwrap_or_default(), time);
-            return answered(results.await?, single);
+            return answered(results.await?, single, None);
         }
     }
     let delay = delay_ms.map(Duration::from_millis);
@@ -172,10 +182,10 @@ async fn settled<B: Backend>(
     (receipts, single): (Vec<String>, bool),
     error: Option<&str>,
 ) -> Given {
-    answered(call.front.backend.settle(call.queue()?, verb, receipts, error).await?, single)
+    answered(call.front.backend.settle(call.queue()?, verb, receipts, error).await?, single, None)
 }
 
-fn answered(results: Vec<Settled>, single: bool) -> Given {
+fn answered(results: Vec<Settled>, single: bool, result_kept: Option<bool>) -> Given {
     match results.first() {
         Some(Settled::Gone) if single => Err(Problem::new(
             Code::Gone,
@@ -184,7 +194,9 @@ fn answered(results: Vec<Settled>, single: bool) -> Given {
         Some(Settled::Foreign) if single => {
             Err(Problem::new(Code::ReceiptForeign, "this receipt does not belong to this queue"))
         }
-        Some(result) if single => Ok(Answer::json(200, &ResultResponse { result: *result })),
+        Some(result) if single => {
+            Ok(Answer::json(200, &ResultResponse { result: *result, result_kept }))
+        }
         _ => Ok(Answer::json(200, &ResultsResponse { results })),
     }
 }

@@ -2,18 +2,21 @@
 
 mod access;
 mod dead;
+mod events;
 mod fields;
 mod gathered;
 mod messages;
 mod node;
+mod outcome;
 mod publish;
 mod queue;
 mod stream;
+mod survey;
 mod throttle;
 
 use super::answer::Answer;
 use super::backend::Backend;
-use super::body::{self, Sent, Takes};
+use super::body::{self, RequestBody, Takes};
 use super::common::Common;
 use super::error::{Code, Problem};
 use super::front::Front;
@@ -30,7 +33,6 @@ use crate::name::QueueName;
 use bytes::Bytes;
 use http::header::{CONTENT_ENCODING, IF_MATCH, TRANSFER_ENCODING};
 use http::request::Parts;
-use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -45,7 +47,7 @@ pub(super) struct Call<'a, B> {
     pub(super) link: &'a Link,
     pub(super) pass: &'a Arc<Pass>,
     pub(super) parts: &'a Parts,
-    pub(super) body: &'a mut Sent<Incoming>,
+    pub(super) body: &'a mut RequestBody,
     pub(super) route: &'static Route,
     pub(super) queue: Option<QueueName>,
     pub(super) message: Option<Seq>,
@@ -157,6 +159,21 @@ impl<B: Backend> Call<'_, B> {
     }
 }
 
+/// The value of a field of the query.
+fn field<'a>(fields: &'a [(&str, String)], name: &str) -> Option<&'a str> {
+    fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str())
+}
+
+/// The same of a whole number.
+fn whole(fields: &[(&str, String)], name: &str) -> Result<Option<u64>, Problem> {
+    field(fields, name).map(|text| Ok(number(name, text, 0, usize::MAX)? as u64)).transpose()
+}
+
+/// The most entries of one page of a list: `limit`, or 100.
+fn limit(fields: &[(&str, String)]) -> Result<usize, Problem> {
+    field(fields, "limit").map_or(Ok(100), |text| number("limit", text, 1, 1_000))
+}
+
 fn number(name: &str, text: &str, min: usize, max: usize) -> Result<usize, Problem> {
     let number = text.parse().ok().filter(|number| (min..=max).contains(number));
     number.ok_or_else(|| {
@@ -202,9 +219,18 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Index | Endpoint::Health | Endpoint::Ready => {
             probe(call.route, &call.front.common, true)
         }
-        Endpoint::Metrics => Ok(node::metrics(&call, &fields)),
+        Endpoint::Metrics => Ok(Box::pin(node::metrics(&call, &fields)).await),
         Endpoint::OpenApi => Ok(Answer::typed("application/json", Bytes::from_static(OPENAPI))),
+        Endpoint::Queues if survey::is_asked_for(&fields) => {
+            Box::pin(survey::list(&call, &fields)).await
+        }
         Endpoint::Queues => queue::list(&call, &fields),
+        Endpoint::QueueHistory => Box::pin(survey::history(&call, &fields)).await,
+        Endpoint::History => node::history(&call, &fields),
+        Endpoint::Outcome => Box::pin(outcome::show(&call, &fields)).await,
+        Endpoint::Finished => outcome::list(&call, &fields),
+        Endpoint::Events => events::stream(&call, &fields),
+        Endpoint::EventSocket => events::socket(&call, &fields),
         Endpoint::Declare => Box::pin(queue::declare(call)).await,
         Endpoint::Change => Box::pin(queue::change(call)).await,
         Endpoint::Show => Box::pin(queue::show(&call)).await,

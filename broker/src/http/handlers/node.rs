@@ -1,6 +1,6 @@
 //! The node: what it is, how it is, its limits.
 
-use super::{Call, number};
+use super::{Call, field, limit, whole};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::condition::IfMatch;
@@ -10,11 +10,6 @@ use crate::http::node_view::NodeResponse;
 use crate::http::wire::{AttentionResponse, AuditResponse, SettingsResponse};
 use crate::http::{limits, metrics};
 use serde_json::Value;
-use std::sync::Arc;
-
-/// The most entries of one page of the audit log, and how many there are if nothing is said.
-const AUDIT_MAX: usize = 1_000;
-const AUDIT_DEFAULT: usize = 100;
 
 const INDEX: &str = "\
 Plimsoll: durable work queues.
@@ -23,6 +18,7 @@ Plimsoll: durable work queues.
   /api/v1/node       levels, space, memory, counters
   /api/v1/attention  what an operator should know now
   /api/v1/audit      what was done to queues
+  /api/v1/events     what happens, as it happens
   /metrics           numbers for Prometheus
   /healthz, /readyz  for probes
   /openapi.json      all routes, with their fields and errors
@@ -36,17 +32,21 @@ pub(super) fn health() -> Answer {
     Answer::text(200, "ok\n")
 }
 
-pub(super) fn metrics<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Answer {
+pub(super) async fn metrics<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Answer {
     let prefix = fields.first().map(|(_, prefix)| prefix.as_str());
-    let text = metrics::text(call.front, &call.pass.grant, prefix);
+    let text = metrics::text(call.front, &call.pass.grant, prefix).await;
     Answer::typed("text/plain; version=0.0.4; charset=utf-8", text)
 }
 
 pub(super) async fn show<B: Backend>(front: &Front<B>) -> Answer {
-    let meter = Arc::clone(&front.meter);
-    // The kernel counts descriptors one by one: not on a thread that carries publishes.
-    let usage = tokio::task::spawn_blocking(move || meter.read()).await;
-    Answer::json(200, &NodeResponse::of(front, usage.unwrap_or_default()))
+    Answer::json(200, &NodeResponse::of(front, front.usage().await))
+}
+
+pub(super) fn history<B: Backend>(
+    call: &Call<'_, B>,
+    fields: &[(&str, String)],
+) -> Result<Answer, Problem> {
+    Ok(Answer::json(200, &call.front.history.after(whole(fields, "after")?)))
 }
 
 pub(super) fn attention<B: Backend>(call: &Call<'_, B>) -> Answer {
@@ -69,11 +69,17 @@ pub(super) fn audit<B: Backend>(
     call: &Call<'_, B>,
     fields: &[(&str, String)],
 ) -> Result<Answer, Problem> {
-    let field = |name| fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str());
-    let after = field("after").map(|text| number("after", text, 0, usize::MAX)).transpose()?;
-    let limit = field("limit").map(|text| number("limit", text, 1, AUDIT_MAX)).transpose()?;
-    let limit = limit.unwrap_or(AUDIT_DEFAULT);
-    let mut entries = call.scope().audit(after.unwrap_or(0) as u64, limit + 1);
+    let (after, limit) = (whole(fields, "after")?, limit(fields)?);
+    let mut entries = match field(fields, "order") {
+        None | Some("oldest") => call.scope().audit(after.unwrap_or(0), limit + 1),
+        Some("newest") => {
+            let all = call.scope().audit(0, usize::MAX).into_iter().rev();
+            all.filter(|entry| after.is_none_or(|after| entry.id < after)).take(limit + 1).collect()
+        }
+        Some(other) => {
+            return Err(Problem::invalid(format!("order is {other:?}; expected oldest or newest")));
+        }
+    };
     let more = entries.len() > limit;
     entries.truncate(limit);
     let next = entries.last().filter(|_| more).map(|entry| entry.id);

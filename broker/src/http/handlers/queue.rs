@@ -1,6 +1,6 @@
 //! Queues: declared, shown, emptied, paused, deleted.
 
-use super::{Call, number};
+use super::{Call, field, limit};
 use crate::access::Right;
 use crate::api::{Declared, Fault, QueueSettings, QueueView};
 use crate::http::answer::Answer;
@@ -21,7 +21,6 @@ use serde_json::Value;
 type Given = Result<Answer, Problem>;
 
 const LIST_MAX: usize = 1_000;
-const LIST_DEFAULT: usize = 100;
 /// How often a change is tried that others come before.
 const TRIES: usize = 10;
 
@@ -30,15 +29,16 @@ fn etag(revision: u64) -> String {
 }
 
 pub(super) fn list<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Given {
-    let field = |name| fields.iter().find(|(had, _)| *had == name).map(|(_, value)| value.as_str());
-    let limit = field("limit").map(|text| number("limit", text, 1, LIST_MAX)).transpose()?;
-    let limit = limit.unwrap_or(LIST_DEFAULT);
-    let mut queues = call.scope().list(field("after"), limit + 1);
+    let limit = limit(fields)?;
+    let mut queues = call.scope().list(field(fields, "after"), limit + 1);
     let more = queues.len() > limit;
     queues.truncate(limit);
     let last = queues.last().filter(|_| more);
     let next = last.map(|queue| queue.name.as_str().to_owned());
-    Ok(Answer::json(200, &QueuesResponse { queues: queues.iter().map(Into::into).collect(), next }))
+    Ok(Answer::json(
+        200,
+        &QueuesResponse { queues: queues.iter().map(Into::into).collect(), next, total: None },
+    ))
 }
 
 pub(super) async fn declare<B: Backend>(mut call: Call<'_, B>) -> Given {
@@ -188,11 +188,9 @@ fn restless() -> Problem {
 pub(super) async fn show<B: Backend>(call: &Call<'_, B>) -> Given {
     let (backend, name) = (&call.front.backend, call.queue()?);
     let view = call.scope().show(name).await?;
-    let totals = backend.totals();
-    let at = totals.binary_search_by(|(had, _)| had.cmp(name));
-    let totals = at.ok().and_then(|at| totals.get(at)).map(|(_, totals)| *totals);
+    let totals = backend.broker()?.totals_of(name)?;
     let throttles = backend.broker()?.queue_throttles(name).await?;
-    let give = QueueResponse::new(&view, totals.unwrap_or_default(), throttles);
+    let give = QueueResponse::new(&view, totals, throttles);
     Ok(Answer::json(200, &give).with(ETAG, &etag(view.summary.revision)))
 }
 
@@ -220,9 +218,13 @@ pub(super) async fn delete<B: Backend>(call: &Call<'_, B>) -> Given {
 pub(super) async fn purge<B: Backend>(mut call: Call<'_, B>) -> Given {
     let ask: PurgeRequest = call.json_or_default().await?;
     let (backend, name) = (&call.front.backend, call.queue()?);
-    let purged = match ask.only {
-        Some(PurgeOnly::Dead) => backend.purge_dead(name).await?,
-        None => backend.purge(name, ask.dead).await?,
+    let purged = match (ask.only, ask.filter) {
+        (Some(PurgeOnly::Dead), Some(filter)) => {
+            backend.broker()?.purge_dead_where(name, &filter.try_into()?).await?
+        }
+        (Some(PurgeOnly::Dead), None) => backend.purge_dead(name).await?,
+        (None, Some(_)) => return Err(Problem::invalid("filter needs \"only\": \"dead\"")),
+        (None, None) => backend.purge(name, ask.dead).await?,
     };
     Ok(Answer::json(200, &purged))
 }

@@ -2,6 +2,7 @@
 
 use super::Text;
 use crate::access::Grant;
+use crate::activity::Figures;
 use crate::api::{QueueSummary, QueueTotals};
 use crate::http::backend::Backend;
 use crate::http::scope;
@@ -32,7 +33,12 @@ fn beginning<B: Backend>(backend: &B, prefix: &str) -> (Vec<QueueSummary>, u64) 
     (found, more)
 }
 
-pub(super) fn write(text: &mut Text, backend: &impl Backend, prefix: Option<&str>) {
+pub(super) fn write(
+    text: &mut Text,
+    backend: &impl Backend,
+    surveyed: &[Figures],
+    prefix: Option<&str>,
+) {
     let (queues, more) = match prefix.filter(|prefix| !prefix.is_empty()) {
         Some(prefix) => beginning(backend, prefix),
         None => {
@@ -41,22 +47,29 @@ pub(super) fn write(text: &mut Text, backend: &impl Backend, prefix: Option<&str
             (first, more)
         }
     };
-    families(text, backend, (queues, more), prefix.is_some(), "");
+    families(text, backend, surveyed, (queues, more), prefix.is_some(), "");
 }
 
 /// For a token with a prefix: only the queues that have both prefixes.
-pub(super) fn write_covered(text: &mut Text, backend: &impl Backend, grant: &Grant, asked: &str) {
+pub(super) fn write_covered(
+    text: &mut Text,
+    backend: &impl Backend,
+    surveyed: &[Figures],
+    grant: &Grant,
+    asked: &str,
+) {
     let found = match (grant.covers(asked), grant.prefix.starts_with(asked)) {
         (true, _) => beginning(backend, asked),
         (_, true) => beginning(backend, &grant.prefix),
         _ => (Vec::new(), 0),
     };
-    families(text, backend, found, true, &grant.prefix);
+    families(text, backend, surveyed, found, true, &grant.prefix);
 }
 
 fn families(
     text: &mut Text,
     backend: &impl Backend,
+    surveyed: &[Figures],
     (queues, more): (Vec<QueueSummary>, u64),
     asked: bool,
     covered: &str,
@@ -67,6 +80,7 @@ fn families(
     gauges(text, &queues, asked);
     if asked {
         counters(text, backend, &queues);
+        figures(text, surveyed, &queues);
     }
 }
 
@@ -129,6 +143,31 @@ fn counters(text: &mut Text, backend: &impl Backend, queues: &[QueueSummary]) {
         text.family(name, "counter", help);
         for (queue, totals) in &totals {
             text.sample(name, &[("queue", queue.as_str())], value(totals));
+        }
+    }
+}
+
+type Figure = fn(&Figures) -> f64;
+
+fn figures(text: &mut Text, surveyed: &[Figures], queues: &[QueueSummary]) {
+    let of = |queue: &QueueSummary| {
+        surveyed.get(surveyed.binary_search_by(|of| of.summary.name.cmp(&queue.name)).ok()?)
+    };
+    let known: Vec<_> =
+        queues.iter().filter(|queue| queue.trouble.is_none()).filter_map(of).collect();
+    let families: [(&str, &str, Figure); 3] = [
+        ("queue_oldest_ready_seconds", "The age of the oldest ready message, or 0.", |of| {
+            of.oldest_ready_ms.unwrap_or(0) as f64 / 1e3
+        }),
+        ("queue_consumers", "Consumers that wait, hold messages or have just asked.", |of| {
+            of.consumers as f64
+        }),
+        ("queue_disk_bytes", "Bytes of the queue's files.", |of| of.bytes_on_disk as f64),
+    ];
+    for (name, help, value) in families {
+        text.family(name, "gauge", help);
+        for of in &known {
+            text.sample(name, &[("queue", of.summary.name.as_str())], value(of));
         }
     }
 }

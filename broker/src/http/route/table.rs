@@ -7,6 +7,7 @@ use crate::api::{
 };
 use crate::frames;
 use crate::http::error::Code;
+use crate::http::history::HistoryResponse;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
 use crate::http::wire::{
@@ -79,6 +80,13 @@ pub(in crate::http) const IF_MATCH: Field = field(
 );
 
 const AFTER_MESSAGE: Field = number("after", "Begin after the message with this id.");
+
+const AFTER_POINT: Field = number("after", "Only the points after the one with this `at_ms`.");
+const LIMIT: Field = number("limit", "The most entries, 1 to 1000; 100 by default.");
+const EVENTS: &[Field] = &[
+    field("queue", "Of the events about queues, only those of queues whose names begin like this."),
+    field("kinds", "The kinds of events, with commas between them; all by default."),
+];
 
 const fn ok(meaning: &'static str, content: Content) -> Success {
     Success { status: 200, meaning, content, headers: &[] }
@@ -206,10 +214,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     get(
         "/api/v1/queue",
         Endpoint::Queues,
-        "Lists queues by name, byte for byte.",
+        "Lists queues by name, byte for byte. With `sort`, `q`, `prefix` or `offset` each queue has its `figures`.",
         &[
-            field("after", "Begin after this name."),
-            number("limit", "The most entries, 1 to 1000; 100 by default."),
+            field("after", "Begin after this name. Not with the other fields, but for `limit`."),
+            LIMIT,
+            field("sort", "`trouble`, `ready`, `oldest`, `rate`, `size` or `name`."),
+            field("q", "Only queues whose names have this text, in any case."),
+            field("prefix", "Only queues whose names begin like this."),
+            number("offset", "Leave out so many queues at the beginning."),
         ],
         &[ok("Queues.", json(schema!(QueuesResponse)))],
     ),
@@ -448,7 +460,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         "/api/v1/queue/{queue}/dead",
         Endpoint::Dead,
         "Lists dead messages by id: why and when each died.",
-        &[AFTER_MESSAGE, number("limit", "The most entries, 1 to 1000; 100 by default.")],
+        &[
+            AFTER_MESSAGE,
+            LIMIT,
+            field("error", "Only those whose error has this text, in any case."),
+            field("reason", "Only those that died for this reason."),
+            number("since_ms", "Only those that died then or later."),
+            number("until_ms", "Only those that died then or earlier."),
+        ],
         &[ok("Dead messages.", json(schema!(DeadResponse)))],
     ),
     get(
@@ -522,6 +541,67 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         "Shows the consumers that received lately, at most 1,000.",
         NO_QUERY,
         &[ok("Consumers.", json(schema!(ConsumersResponse)))],
+    ),
+    get(
+        "/api/v1/queue/{queue}/history",
+        Endpoint::QueueHistory,
+        "Shows a queue's figures, and its rates and backlog over the last ten minutes.",
+        &[AFTER_POINT],
+        &[ok("Columns, the oldest point first.", json(schema!(wire::QueueHistoryResponse)))],
+    ),
+    get(
+        "/api/v1/queue/{queue}/messages/{id}/result",
+        Endpoint::Outcome,
+        "Says what became of a message, with the result of its ack. Waits for its end if asked to.",
+        &[number("wait_ms", "How long to wait, 0 to 60000 or to `broker.wait_max`; 0 by default.")],
+        &[
+            ok("The message has finished.", json(schema!(wire::OutcomeResponse))),
+            Success {
+                status: 202,
+                ..ok("The message has not finished yet.", json(schema!(wire::OutcomeResponse)))
+            },
+        ],
+    ),
+    get(
+        "/api/v1/finished",
+        Endpoint::Finished,
+        "Lists the last 10,000 messages that finished since the start, the newest first.",
+        &[
+            field("queue", "Only those of this queue."),
+            number("after", "The `next` of the page before."),
+            LIMIT,
+        ],
+        &[ok("Messages.", json(schema!(wire::FinishedResponse)))],
+    ),
+    Route {
+        errors: &[Code::Fault(FaultKind::Unavailable)],
+        ..get(
+            "/api/v1/events",
+            Endpoint::Events,
+            "Sends events as they happen, as server-sent events.",
+            EVENTS,
+            &[ok(
+                "A `data` line of JSON for each event.",
+                Content { media: "text/event-stream", schema: None },
+            )],
+        )
+    },
+    Route {
+        errors: &[Code::Fault(FaultKind::Unavailable)],
+        ..get(
+            "/ws/events",
+            Endpoint::EventSocket,
+            "Sends events as they happen, over a WebSocket.",
+            EVENTS,
+            &[Success { status: 101, ..ok("A text message of JSON for each event.", TEXT) }],
+        )
+    },
+    get(
+        "/api/v1/history",
+        Endpoint::History,
+        "Shows the broker's rates and free space over the last ten minutes.",
+        &[AFTER_POINT],
+        &[ok("Columns, the oldest point first.", json(schema!(HistoryResponse)))],
     ),
     get(
         "/api/v1/node",
@@ -620,7 +700,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         "Shows what was done to queues, and changes of limits, the oldest first. The last 10,000 entries are kept.",
         &[
             number("after", "Begin after the entry with this id."),
-            number("limit", "The most entries, 1 to 1000; 100 by default."),
+            field("order", "`oldest` or `newest` first; `oldest` by default."),
+            LIMIT,
         ],
         &[ok("Entries.", json(schema!(AuditResponse)))],
     ),

@@ -308,6 +308,7 @@ async fn a_request_waits_for_the_start_and_not_for_ever() {
         &options,
         Default::default(),
         Vec::new(),
+        None,
         Hosts::new(options.listen, &[]),
         stopped,
     );
@@ -330,6 +331,7 @@ async fn a_request_waits_for_the_start_and_not_for_ever() {
         &options,
         Default::default(),
         Vec::new(),
+        None,
         Hosts::new(options.listen, &[]),
         stopped,
     );

@@ -1,7 +1,8 @@
 //! Dead messages, as they are shown and asked for.
 
 use super::MessageOut;
-use crate::api::{DeadLetter, DeadMessage, DeadMessages, DeadPage};
+use crate::api::{DeadFilter, DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason};
+use crate::http::error::Problem;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -70,14 +71,17 @@ pub(in crate::http) struct DeadResponse {
     dead: Vec<DeadOut>,
     /// How many messages are dead in all.
     total: u64,
+    /// How many of them the filter takes. Left out without a filter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    matching: Option<u64>,
     /// Send this as `after` to get the next page. Null on the last page.
     next: Option<String>,
 }
 
-impl From<DeadPage> for DeadResponse {
-    fn from(of: DeadPage) -> Self {
+impl DeadResponse {
+    pub(in crate::http) fn new(of: DeadPage, matching: Option<u64>) -> Self {
         let dead = of.dead.into_iter().map(Into::into).collect();
-        Self { dead, total: of.total, next: of.next.map(|seq| seq.to_string()) }
+        Self { dead, total: of.total, matching, next: of.next.map(|seq| seq.to_string()) }
     }
 }
 
@@ -98,7 +102,7 @@ impl<'a> From<&'a DeadMessages> for DeadMessagesResponse<'a> {
     }
 }
 
-/// Which dead messages to redrive: either `ids` or `all`.
+/// Which dead messages to redrive: one of `ids`, `all` and `filter`.
 #[derive(Debug, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -109,6 +113,44 @@ pub(in crate::http) struct RedriveRequest {
     /// True to redrive all of them.
     #[serde(default)]
     pub(in crate::http) all: bool,
+    /// Redrives the dead messages that this takes.
+    pub(in crate::http) filter: Option<FilterRequest>,
     /// The queue to move them to. Without it, dead letters go back to the queue in which they died.
     pub(in crate::http) to: Option<String>,
+}
+
+/// Chooses dead messages. It needs at least one field, and all its fields must hold.
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", schemars(rename = "DeadFilter"))]
+pub(in crate::http) struct FilterRequest {
+    /// A part of the error, in any case.
+    pub(in crate::http) error: Option<String>,
+    /// Why they died.
+    pub(in crate::http) reason: Option<String>,
+    /// They died then or later, Unix milliseconds.
+    pub(in crate::http) since_ms: Option<u64>,
+    /// They died then or earlier, Unix milliseconds.
+    pub(in crate::http) until_ms: Option<u64>,
+}
+
+impl TryFrom<FilterRequest> for DeadFilter {
+    type Error = Problem;
+
+    fn try_from(of: FilterRequest) -> Result<Self, Problem> {
+        let FilterRequest { error, reason, since_ms, until_ms } = of;
+        let known = |name: String| {
+            let all = "rejected, attempts, unreadable, expired or dropped";
+            DeadReason::named(&name)
+                .ok_or_else(|| Problem::invalid(format!("reason is {name:?}; expected {all}")))
+        };
+        let error = error.filter(|text| !text.is_empty()).map(|text| text.to_uppercase());
+        let filter = Self { error, reason: reason.map(known).transpose()?, since_ms, until_ms };
+        // A variable that is empty by mistake must not purge everything.
+        if filter == Self::default() {
+            return Err(Problem::invalid("filter needs error, reason, since_ms or until_ms"));
+        }
+        Ok(filter)
+    }
 }

@@ -5,9 +5,11 @@ mod dead;
 mod gathered;
 pub(super) mod message;
 mod one;
+mod outcome;
 pub(super) mod request;
 mod response;
 mod stream;
+mod survey;
 mod throttle;
 #[cfg(test)]
 mod told_tests;
@@ -15,10 +17,11 @@ mod told_tests;
 pub(super) use access::{
     CreatedResponse, SessionResponse, SettingsResponse, TokenResponse, TokensResponse,
 };
-pub(super) use dead::{DeadMessagesResponse, DeadResponse, RedriveRequest};
+pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
 pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
 pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};
 pub(super) use one::{CancelledResponse, OneMessageResponse};
+pub(super) use outcome::{FinishedResponse, OutcomeResponse};
 pub(super) use request::{
     ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, RejectRequest,
     SettleRequest,
@@ -26,11 +29,12 @@ pub(super) use request::{
 pub(super) use response::{
     AttentionResponse, AuditResponse, ConsumersResponse, DeclaredResponse, DeletedResponse,
     ExplainedResponse, LineResponse, LinesResponse, QueueResponse, QueuesResponse,
-    ReceivedResponse, ResultResponse, ResultsResponse, StoredResponse, millis,
+    ReceivedResponse, ResultResponse, ResultsResponse, StoredResponse, SummaryResponse, millis,
 };
 pub(super) use stream::{
     Encoding, EndStreamRequest, EndedResponse, LINES, StreamNotice, StreamRequest,
 };
+pub(super) use survey::QueueHistoryResponse;
 pub(super) use throttle::{
     ActiveThrottlesResponse, HoldRequest, ThrottlesRequest, ThrottlesResponse,
 };

@@ -40,6 +40,9 @@ pub(in crate::http) struct SettleRequest {
     pub(in crate::http) receipts: Option<Vec<String>>,
     /// A single receipt. The response has `result`, or is 404 or 410.
     pub(in crate::http) receipt: Option<String>,
+    /// With `receipt`: any JSON of at most 64 KiB, for the publisher. The queue keeps it for `result_retention_ms`.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<serde_json::Value>"))]
+    pub(in crate::http) result: Option<Box<serde_json::value::RawValue>>,
 }
 
 /// Deliveries to reject: either `receipts` or `receipt`.
@@ -100,6 +103,8 @@ pub(in crate::http) struct PurgeRequest {
     pub(in crate::http) dead: bool,
     /// `dead`: purge only the dead messages.
     pub(in crate::http) only: Option<PurgeOnly>,
+    /// With `only`: purge only the dead messages that this takes.
+    pub(in crate::http) filter: Option<super::FilterRequest>,
 }
 
 /// The only messages to purge.

@@ -1,6 +1,7 @@
 //! Answers.
 
 use super::MessageOut;
+use super::survey::FiguresResponse;
 use crate::api::{
     ActiveThrottle, AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained,
     NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
@@ -124,6 +125,9 @@ pub(in crate::http) struct SummaryResponse {
     /// Why the queue cannot be read or written. Left out if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     trouble: Option<String>,
+    /// Only in a list that is sorted or filtered, and in a history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) figures: Option<FiguresResponse>,
 }
 
 impl From<&QueueSummary> for SummaryResponse {
@@ -132,7 +136,7 @@ impl From<&QueueSummary> for SummaryResponse {
         let (name, revision) = (name.as_str().to_owned(), *revision);
         // Clients of the first release take a count that is missing for 0, and one that is null for an error.
         let messages = if trouble.is_some() { CountsResponse::default() } else { counts.into() };
-        Self { name, revision, paused: *paused, messages, trouble: trouble.clone() }
+        Self { name, revision, paused: *paused, messages, trouble: trouble.clone(), figures: None }
     }
 }
 
@@ -142,8 +146,11 @@ impl From<&QueueSummary> for SummaryResponse {
 #[cfg_attr(feature = "schema", schemars(rename = "Queues"))]
 pub(in crate::http) struct QueuesResponse {
     pub(in crate::http) queues: Vec<SummaryResponse>,
-    /// Send this as `after` to get the next page. Null on the last page.
+    /// Send this as `after` to get the next page. Null on the last page, and in a list that is sorted or filtered.
     pub(in crate::http) next: Option<String>,
+    /// How many queues the filter takes. Only in a list that is sorted or filtered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::http) total: Option<u64>,
 }
 
 /// A queue.
@@ -315,6 +322,9 @@ pub(in crate::http) struct ResultsResponse {
 pub(in crate::http) struct ResultResponse {
     /// `done`, `already` or `late`.
     pub(in crate::http) result: Settled,
+    /// Whether the queue keeps a result for the message. Only for an ack that carried one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::http) result_kept: Option<bool>,
 }
 
 /// A reason to wait, and when it may end.

@@ -39,6 +39,7 @@ class QueueSettings(TypedDict, total=False):
     max_dead: int
     dead_letter_queue: str
     on_enqueue: str
+    result_retention_ms: int
     fairness_weights: dict[str, int]
     ordering_key: Sequence[KeyPart]
     when_ordering_key_missing: Literal["reject", "unordered"]

@@ -1,0 +1,98 @@
+//! Dead messages that are chosen by a filter: listed, redriven, purged.
+
+use super::Broker;
+use super::dead::{PAGE_MAX, REDRIVE_MAX};
+use crate::api::{DeadFilter, DeadMessage, DeadPage, Fault, Moved, Purged, Seq};
+use crate::name::QueueName;
+use crate::owner::Command;
+
+impl Broker {
+    /// Shows each dead message that the filter takes, by number, and says how many are dead in all. Goes page by page, so that the
+    /// owner serves others in between.
+    async fn each_dead(
+        &self,
+        name: &QueueName,
+        filter: &DeadFilter,
+        mut with: impl FnMut(DeadMessage),
+    ) -> Result<u64, Fault> {
+        let mut after = None;
+        loop {
+            let page = self.dead(name, after, PAGE_MAX).await?;
+            page.dead.into_iter().filter(|dead| filter.takes(dead)).for_each(&mut with);
+            after = page.next;
+            if after.is_none() {
+                return Ok(page.total);
+            }
+        }
+    }
+
+    /// As [`Broker::dead`]. Also says how many the filter takes in all.
+    pub(crate) async fn dead_where(
+        &self,
+        name: &QueueName,
+        filter: &DeadFilter,
+        after: Option<Seq>,
+        max: usize,
+    ) -> Result<(DeadPage, u64), Fault> {
+        let (mut page, mut matching) = (DeadPage::default(), 0);
+        let take = |dead: DeadMessage| {
+            matching += 1;
+            if page.dead.len() == max {
+                page.next = page.dead.last().map(|last| last.seq);
+            } else if Some(dead.seq) > after {
+                page.dead.push(dead);
+            }
+        };
+        let total = self.each_dead(name, filter, take).await?;
+        Ok((DeadPage { total, ..page }, matching))
+    }
+
+    /// As [`Broker::redrive_within`]. Ends early, with `more`, if time or room runs out.
+    pub(crate) async fn redrive_where(
+        &self,
+        name: &QueueName,
+        filter: &DeadFilter,
+        to: Option<QueueName>,
+        prefix: &str,
+    ) -> Result<Moved, Fault> {
+        to.iter().try_for_each(|to| self.inner.registry.find(to).map(drop))?;
+        let until = self.inner.time.elapsed() + self.inner.answer_max / 2;
+        let mut ids = Vec::new();
+        let dead = self.each_dead(name, filter, |dead| ids.push(dead.seq)).await?;
+        let mut all = Moved { dead, ..Moved::default() };
+        for ids in ids.chunks(REDRIVE_MAX) {
+            if all.more || self.inner.time.elapsed() >= until {
+                return Ok(Moved { more: true, ..all });
+            }
+            let some = match self.redrive_within(name, Some(ids.to_vec()), to.clone(), prefix).await
+            {
+                Ok(some) => some,
+                Err(fault) if all.redriven == 0 || matches!(fault, Fault::Unknown(_)) => {
+                    return Err(fault);
+                }
+                // The next call reports it.
+                Err(_) => return Ok(Moved { more: true, ..all }),
+            };
+            all.redriven += some.redriven;
+            for stay in some.stay {
+                match all.stay.iter_mut().find(|had| had.why == stay.why) {
+                    Some(had) => had.messages += stay.messages,
+                    None => all.stay.push(stay),
+                }
+            }
+            (all.dead, all.more) = (some.dead, some.more);
+        }
+        Ok(all)
+    }
+
+    /// As [`Broker::purge_dead`].
+    pub(crate) async fn purge_dead_where(
+        &self,
+        name: &QueueName,
+        filter: &DeadFilter,
+    ) -> Result<Purged, Fault> {
+        let mut ids = Vec::new();
+        self.each_dead(name, filter, |dead| ids.push(dead.seq)).await?;
+        self.ask(name, |queue, answer| Command::PurgeDead(queue, Some(ids), answer)).await
+    }
+}

@@ -1,0 +1,125 @@
+//! What became of a message, and the result that came with its ack.
+
+use super::Broker;
+use crate::api::{Fault, MessageState, MessageView, QueueId, RESULT_MAX, Seq, Settled};
+use crate::feed::Kind;
+use crate::name::QueueName;
+use crate::outcome::{Entry, Outcome};
+use crate::owner::Command;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Where a message stands, for its publisher.
+#[derive(Debug)]
+pub(crate) enum Standing {
+    /// It is ready, delayed or in flight.
+    Open { state: &'static str, attempts: u32, expires_ms: Option<u64> },
+    /// With its result, and for how many more milliseconds the queue keeps both.
+    Finished { outcome: Outcome, result: Option<Arc<str>>, left_ms: Option<u64> },
+}
+
+impl Broker {
+    /// Acknowledges a delivery with a result, which is JSON. Also says whether the message has a result now.
+    ///
+    /// # Errors
+    /// As [`Broker::settle`], and a result that is too large.
+    pub(crate) async fn ack_with_result(
+        &self,
+        name: &QueueName,
+        receipt: String,
+        result: &str,
+    ) -> Result<(Vec<Settled>, bool), Fault> {
+        if result.len() > RESULT_MAX {
+            let len = result.len();
+            let said = format!(
+                "the result has {len} bytes, at most {RESULT_MAX} are allowed; nothing was acknowledged"
+            );
+            return Err(Fault::Invalid(said.into()));
+        }
+        let queue = self.inner.registry.find(name)?.id;
+        let delivery = self.inner.receipts.read(queue, &receipt);
+        let ack = |queue, answer| Command::AckWithResult(queue, receipt, result.into(), answer);
+        let settled = self.ask(name, ack).await?;
+        let kept = delivery.and_then(|id| self.inner.outcomes.kept(queue, id.seq));
+        Ok((settled, kept.is_some_and(|(entry, _)| entry.result.is_some())))
+    }
+
+    /// Where a message stands. Waits for it to finish, at most so long.
+    ///
+    /// # Errors
+    /// No such queue, [`Fault::NoMessage`] if nothing is known of it any more, or of storage.
+    pub(crate) async fn standing(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+        wait: Duration,
+    ) -> Result<Standing, Fault> {
+        let until = Instant::now() + wait;
+        let queue = self.inner.registry.find(name)?.id;
+        loop {
+            // Before the look, so that an end between the two is not missed.
+            let waiter = self.inner.outcomes.watch(queue, seq);
+            let expires_ms = match self.standing_now(name, queue, seq).await? {
+                Standing::Open { expires_ms, .. } if Instant::now() < until => expires_ms,
+                standing => return Ok(standing),
+            };
+            // Nobody announces an expiry before the message comes first. One that is overdue is in flight, or has just expired.
+            let expiry = expires_ms.map(|at| match at.checked_sub(self.inner.time.wall_ms()) {
+                Some(left) => Instant::now() + Duration::from_millis(left + 5),
+                None => Instant::now() + Duration::from_secs(1),
+            });
+            let _ = timeout_at(expiry.map_or(until, |at| at.min(until)), waiter.woken()).await;
+        }
+    }
+
+    async fn standing_now(
+        &self,
+        name: &QueueName,
+        queue: QueueId,
+        seq: Seq,
+    ) -> Result<Standing, Fault> {
+        let outcomes = &self.inner.outcomes;
+        let kept = || {
+            let (Entry { outcome, result, .. }, left_ms) = outcomes.kept(queue, seq)?;
+            Some(Standing::Finished { outcome, result, left_ms: Some(left_ms) })
+        };
+        if let Some(known) = kept() {
+            return Ok(known);
+        }
+        let in_queue = match self.find_message(name, seq).await {
+            Ok((view, is_over)) => match ended(queue, &view, is_over) {
+                Some(outcome) => Some(outcome),
+                None => {
+                    let (state, expires_ms) = (view.state.name(), view.message.expires_ms());
+                    return Ok(Standing::Open { state, attempts: view.attempts, expires_ms });
+                }
+            },
+            Err(Fault::NoMessage { .. }) => None,
+            Err(fault) => return Err(fault),
+        };
+        // Its end is in the owner's memory, and may not be durable and announced yet.
+        self.look(name, Command::WhenDurable).await?;
+        let unkept = || {
+            let outcome = match (in_queue, outcomes.listed(queue, seq)) {
+                // Only the list knows the consumer, and only the queue an error of an earlier attempt.
+                (Some(outcome), Some(listed)) => Outcome { consumer: listed.consumer, ..outcome },
+                (outcome, listed) => outcome.or(listed)?,
+            };
+            Some(Standing::Finished { outcome, result: None, left_ms: None })
+        };
+        kept().or_else(unkept).ok_or_else(|| Fault::NoMessage { queue: name.clone(), seq })
+    }
+}
+
+/// The outcome of a message that is still in its queue, if it is dead or has expired.
+fn ended(queue: QueueId, view: &MessageView, is_over: bool) -> Option<Outcome> {
+    let (kind, at_ms, reason) = match view.state {
+        MessageState::Dead { reason, died_ms } => (Kind::Dead, died_ms, Some(reason)),
+        _ if is_over => (Kind::Expired, view.message.expires_ms()?, None),
+        _ => return None,
+    };
+    let (seq, attempts) = (view.message.seq, view.attempts);
+    let error = view.error.as_deref().filter(|_| kind == Kind::Dead).map(Into::into);
+    Some(Outcome { queue, seq, kind, at_ms, attempts, consumer: None, reason, error })
+}

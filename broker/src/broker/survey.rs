@@ -1,0 +1,69 @@
+//! The figures of all queues, shared by all who look at about the same time.
+
+use super::{Broker, declare};
+use crate::activity::{Figures, Series};
+use crate::api::Fault;
+use crate::name::QueueName;
+use crate::owner::Command;
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A survey is used for so long for each of its queues. That keeps surveys at a few percent of a processor.
+const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(200);
+/// How long owners are waited for. A disk that hangs leaves its queues with the figures that they had.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The last survey, and until when it is used.
+pub(super) type LastSurvey = tokio::sync::Mutex<(Arc<[Figures]>, Duration)>;
+
+/// Ten minutes of a queue.
+#[derive(Debug)]
+pub(crate) struct QueueHistory {
+    pub(crate) figures: Figures,
+    pub(crate) step_ms: u64,
+    /// When each point of the series ended, Unix milliseconds.
+    pub(crate) at_ms: Vec<u64>,
+    pub(crate) series: Series,
+}
+
+impl Broker {
+    /// All queues, by name.
+    pub(crate) async fn survey(&self) -> Arc<[Figures]> {
+        let inner = &self.inner;
+        let asked = inner.time.elapsed();
+        let mut last = inner.last_survey.lock().await;
+        if asked < last.1 {
+            return Arc::clone(&last.0);
+        }
+        let surveys = inner.owners.iter().map(|owner| declare::ask(owner, Command::Survey));
+        let _ = timeout(WAIT_MAX, join_all(surveys)).await;
+        let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
+        // Many queues take milliseconds: not on a thread that carries publishes.
+        let all = tokio::task::spawn_blocking(move || registry.figures(&time).into());
+        let all: Arc<[Figures]> = all.await.unwrap_or_default();
+        // A few queues are always fresh, so that a caller sees what it has just done.
+        let counted = u32::try_from(all.len().saturating_sub(100)).unwrap_or(u32::MAX);
+        *last = (Arc::clone(&all), inner.time.elapsed() + KEPT_FOR_A_QUEUE * counted);
+        all
+    }
+
+    /// # Errors
+    /// No such queue.
+    pub(crate) async fn history(&self, name: &QueueName) -> Result<QueueHistory, Fault> {
+        let (registry, time) = (&self.inner.registry, &self.inner.time);
+        let listed = registry.find(name)?;
+        self.survey().await;
+        let (now, wall_ms, step) = (time.elapsed(), time.wall_ms(), registry.step());
+        let series = listed.series(now.as_secs(), step);
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let on_the_wall = |second: &u64| wall_ms.saturating_sub(now_ms - second * 1_000);
+        Ok(QueueHistory {
+            figures: listed.figures(name, (now.as_secs(), step, wall_ms)),
+            step_ms: step * 1_000,
+            at_ms: series.seconds.iter().map(on_the_wall).collect(),
+            series,
+        })
+    }
+}

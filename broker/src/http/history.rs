@@ -1,0 +1,94 @@
+//! The last ten minutes of the whole broker, a point a second.
+
+#[cfg(feature = "schema")]
+use schemars::JsonSchema;
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+pub(super) const STEP: Duration = Duration::from_secs(1);
+const POINTS: usize = 600;
+
+/// The broker at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    /// On a clock that never goes back.
+    pub(super) elapsed: Duration,
+    pub(super) at_ms: u64,
+    /// Published, delivered, acknowledged and refused since the start.
+    pub(super) counters: [u64; 4],
+    pub(super) free_bytes: u64,
+}
+
+/// See the top of the file.
+#[derive(Debug, Default)]
+pub(super) struct History(Mutex<VecDeque<Sample>>);
+
+/// The last ten minutes of the broker, as columns of equal length.
+#[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "History"))]
+pub(super) struct HistoryResponse {
+    /// The time between two points.
+    step_ms: u64,
+    /// When each point ended, Unix milliseconds.
+    at_ms: Vec<u64>,
+    /// Per second, as are the next three.
+    published: Vec<f64>,
+    delivered: Vec<f64>,
+    acked: Vec<f64>,
+    refused: Vec<f64>,
+    /// Of the device with the least room above its hard limit.
+    free_bytes: Vec<u64>,
+}
+
+impl History {
+    pub(super) fn add(&self, sample: Sample) {
+        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // The wall clock was set back, and charts need times that rise.
+        while samples.pop_back_if(|last| last.at_ms >= sample.at_ms).is_some() {}
+        if samples.len() > POINTS {
+            samples.pop_front();
+        }
+        samples.push_back(sample);
+    }
+
+    pub(super) fn after(&self, after: Option<u64>) -> HistoryResponse {
+        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = HistoryResponse { step_ms: STEP.as_secs() * 1_000, ..Default::default() };
+        let pairs = samples.iter().zip(samples.iter().skip(1));
+        for (before, now) in pairs.filter(|(_, now)| Some(now.at_ms) > after) {
+            let seconds = now.elapsed.saturating_sub(before.elapsed).max(STEP / 10).as_secs_f64();
+            let columns =
+                [&mut all.published, &mut all.delivered, &mut all.acked, &mut all.refused];
+            for (at, column) in columns.into_iter().enumerate() {
+                let rise = now.counters[at].saturating_sub(before.counters[at]) as f64;
+                column.push((rise / seconds * 10.0).round() / 10.0);
+            }
+            all.at_ms.push(now.at_ms);
+            all.free_bytes.push(now.free_bytes);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ten_minutes_are_kept_as_rates_and_times_rise_whatever_the_clock_does() {
+        let history = History::default();
+        let add = |second: u64, at_ms| {
+            let (elapsed, counters) = (Duration::from_secs(second), [second * 7, 0, 0, second]);
+            history.add(Sample { elapsed, at_ms, counters, free_bytes: 1 });
+        };
+        (1..=1_000).for_each(|second| add(second, second * 1_000));
+        let all = history.after(None);
+        assert_eq!((all.at_ms[0], all.published), (401_000, vec![7.0; 600]));
+        add(1_002, 998_500);
+        let last = history.after(Some(997_000));
+        assert_eq!((last.at_ms, last.refused), (vec![998_000, 998_500], vec![1.0; 2]));
+    }
+}

@@ -1,0 +1,20 @@
+//! This process, under the names that all of Prometheus's client libraries use.
+
+use super::Text;
+use crate::machine::Usage;
+use std::fmt::Write;
+
+pub(super) fn write(text: &mut Text, usage: &Usage) {
+    let (cpu, number) = (usage.own_cpu_time, |value: Option<u64>| value.map(|value| value as f64));
+    for (name, kind, help, value) in [
+        ("cpu_seconds_total", "counter", "Processor time used.", cpu.map(|of| of.as_secs_f64())),
+        ("resident_memory_bytes", "gauge", "Memory in RAM.", number(usage.resident)),
+        ("open_fds", "gauge", "Open file descriptors.", number(usage.open_files)),
+        ("max_fds", "gauge", "The limit of file descriptors.", number(usage.open_files_max)),
+        ("start_time_seconds", "gauge", "When it started, Unix time.", number(usage.started)),
+    ] {
+        let Some(value) = value else { continue };
+        let name = format!("process_{name}");
+        let _ = writeln!(text.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
+    }
+}

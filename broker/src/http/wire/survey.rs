@@ -1,0 +1,82 @@
+//! Queues at a glance, and over time.
+
+use super::SummaryResponse;
+use crate::activity::{Concern, Figures, Series};
+use crate::api::QueueTotals;
+use crate::broker::QueueHistory;
+#[cfg(feature = "schema")]
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// A queue at a glance.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "Figures"))]
+pub(super) struct FiguresResponse {
+    /// Why it deserves a look, the worst first.
+    concerns: Vec<Concern>,
+    /// The age of the oldest ready message, from its publish or the end of its delay. Null if there is none, or it is not known.
+    oldest_ready_ms: Option<u64>,
+    /// Consumers that wait, hold messages, or have asked in the last 30 s.
+    consumers: u64,
+    /// Bytes of its files.
+    bytes_on_disk: u64,
+    /// The data directory that has them.
+    data_dir: u16,
+    /// Over the last ten seconds, as are the other rates.
+    published_per_second: f64,
+    delivered_per_second: f64,
+    acked_per_second: f64,
+    totals: QueueTotals,
+}
+
+impl From<Figures> for SummaryResponse {
+    fn from(of: Figures) -> Self {
+        let [published_per_second, delivered_per_second, acked_per_second, _] = of.rates;
+        let mut summary = Self::from(&of.summary);
+        summary.figures = Some(FiguresResponse {
+            concerns: of.concerns,
+            oldest_ready_ms: of.oldest_ready_ms,
+            consumers: of.consumers,
+            bytes_on_disk: of.bytes_on_disk,
+            data_dir: of.data_dir,
+            published_per_second,
+            delivered_per_second,
+            acked_per_second,
+            totals: of.totals,
+        });
+        summary
+    }
+}
+
+/// The last ten minutes of a queue, as columns of equal length.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "QueueHistory"))]
+pub(in crate::http) struct QueueHistoryResponse {
+    queue: SummaryResponse,
+    /// The time between two points: 2 s, and more above 2,000 queues.
+    step_ms: u64,
+    /// When each point ended, Unix milliseconds.
+    at_ms: Vec<u64>,
+    /// Per second, as are the next three.
+    published: Vec<f64>,
+    delivered: Vec<f64>,
+    acked: Vec<f64>,
+    dead: Vec<f64>,
+    /// Messages that were ready.
+    ready: Vec<u64>,
+}
+
+impl QueueHistoryResponse {
+    pub(in crate::http) fn new(of: QueueHistory, after: Option<u64>) -> Self {
+        let QueueHistory { figures, step_ms, mut at_ms, series } = of;
+        let Series { rates, mut ready, .. } = series;
+        // The time of a point varies by a millisecond from one request to the next.
+        let is_old = |at: &u64| after.is_some_and(|after| at.saturating_sub(step_ms / 2) <= after);
+        let from = at_ms.partition_point(is_old);
+        let [published, delivered, acked, dead] = rates.map(|mut column| column.split_off(from));
+        let (at_ms, ready) = (at_ms.split_off(from), ready.split_off(from));
+        Self { queue: figures.into(), step_ms, at_ms, published, delivered, acked, dead, ready }
+    }
+}

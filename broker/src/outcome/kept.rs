@@ -1,0 +1,206 @@
+//! The outcomes and results of queues with a retention, in the order in which they came. Pure.
+//!
+//! Entries leave from the oldest on, as the files of their log do. So one budget bounds memory and disk.
+
+use super::Outcome;
+use crate::api::{QueueId, Seq};
+use crate::event::Stamp;
+use crate::message::Life;
+use plimsoll::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// About what an entry takes beside its texts, in memory and in the log.
+const OVERHEAD: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) outcome: Outcome,
+    pub(crate) result: Option<Arc<str>>,
+    pub(crate) life: Life,
+}
+
+impl Entry {
+    pub(super) fn bytes(&self) -> usize {
+        let Outcome { consumer, error, .. } = &self.outcome;
+        let texts =
+            [self.result.as_deref(), error.as_deref(), consumer.as_ref().map(|of| of.as_str())];
+        OVERHEAD + texts.into_iter().flatten().map(str::len).sum::<usize>()
+    }
+
+    const fn key(&self) -> (QueueId, Seq) {
+        (self.outcome.queue, self.outcome.seq)
+    }
+}
+
+/// See the top of the file. Entries have numbers that rise.
+#[derive(Debug, Default)]
+pub(super) struct Kept {
+    /// Each with its place in the log, once it is written.
+    entries: VecDeque<(Entry, Option<Offset>)>,
+    /// The number of the first entry.
+    first: u64,
+    /// The number of the first entry that is not written.
+    unwritten: u64,
+    numbers: BTreeMap<(QueueId, Seq), u64>,
+    pub(super) bytes: usize,
+    max: usize,
+    /// Entries that left before their time.
+    pub(super) evicted: u64,
+}
+
+impl Kept {
+    pub(super) fn new(max: usize) -> Self {
+        Self { max, ..Self::default() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    fn position(&self, number: u64) -> usize {
+        usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX)
+    }
+
+    /// Adds an entry, which replaces an earlier one of its message. `offset` is given if it comes from the log.
+    pub(super) fn push(&mut self, entry: Entry, offset: Option<Offset>, now: &Stamp) {
+        let number = self.first + self.entries.len() as u64;
+        self.bytes += entry.bytes();
+        self.numbers.insert(entry.key(), number);
+        self.entries.push_back((entry, offset));
+        if offset.is_some() {
+            self.unwritten = number + 1;
+        }
+        while self.bytes > self.max {
+            self.evicted += u64::from(self.first_lives(now));
+            self.pop();
+        }
+    }
+
+    fn first_lives(&self, now: &Stamp) -> bool {
+        self.entries.front().is_some_and(|(entry, _)| {
+            entry.life.left_ms(now) > 0 && self.numbers.get(&entry.key()) == Some(&self.first)
+        })
+    }
+
+    fn pop(&mut self) {
+        let Some((entry, _)) = self.entries.pop_front() else { return };
+        self.bytes -= entry.bytes();
+        if self.numbers.get(&entry.key()) == Some(&self.first) {
+            self.numbers.remove(&entry.key());
+        }
+        self.first += 1;
+    }
+
+    /// Removes what is over, up to the first entry that is not.
+    pub(super) fn expire(&mut self, now: &Stamp) {
+        while !self.is_empty() && !self.first_lives(now) {
+            self.pop();
+        }
+        if self.is_empty() {
+            self.entries = VecDeque::new();
+        }
+    }
+
+    pub(super) fn forget(&mut self, queue: QueueId) {
+        let all = (queue, Seq(0))..=(queue, Seq(u64::MAX));
+        self.numbers.extract_if(all, |_, _| true).for_each(drop);
+    }
+
+    pub(super) fn get(&self, queue: QueueId, seq: Seq, now: &Stamp) -> Option<&Entry> {
+        let (entry, _) = self.entries.get(self.position(*self.numbers.get(&(queue, seq))?))?;
+        (entry.life.left_ms(now) > 0).then_some(entry)
+    }
+
+    /// The next entries to write, of about `bytes` together, and the number of the first one.
+    pub(super) fn unwritten(&self, mut bytes: usize) -> (u64, Vec<Entry>) {
+        let from = self.unwritten.max(self.first);
+        let entries = self.entries.range(self.position(from)..).map(|(entry, _)| entry);
+        let fits = |entry: &&Entry| {
+            let left = bytes;
+            bytes = bytes.saturating_sub(entry.bytes());
+            left > 0
+        };
+        (from, entries.take_while(fits).cloned().collect())
+    }
+
+    /// So many entries from this number on are in the log. Some may have left meanwhile.
+    pub(super) fn written(&mut self, from: u64, count: u64, offset: Offset) {
+        for number in from.max(self.first)..from + count {
+            let at = self.position(number);
+            self.entries[at].1 = Some(offset.plus(number - from));
+        }
+        self.unwritten = from + count;
+    }
+
+    /// The first record that is still needed, if any is.
+    pub(super) fn floor(&self) -> Option<Offset> {
+        self.entries.front()?.1
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::feed::Kind;
+
+    const QUEUE: QueueId = QueueId(1);
+
+    const fn at(ms: u64) -> Stamp {
+        Stamp { boot: 7, boot_ms: ms, wall_ms: ms }
+    }
+
+    pub(in crate::outcome) fn entry(seq: u64, ttl_ms: u64) -> Entry {
+        let outcome = Outcome {
+            queue: QUEUE,
+            seq: Seq(seq),
+            kind: Kind::Acked,
+            at_ms: 0,
+            attempts: 1,
+            consumer: None,
+            reason: None,
+            error: None,
+        };
+        let result = Some("7".repeat(1_000 - OVERHEAD).into());
+        Entry { outcome, result, life: Life { since: at(0), ttl_ms } }
+    }
+
+    #[test]
+    fn an_entry_is_found_until_its_time_is_over_even_behind_one_that_lasts() {
+        let mut kept = Kept::new(10_000);
+        kept.push(entry(1, 500), None, &at(0));
+        kept.push(entry(2, 100), None, &at(0));
+        assert!(kept.get(QUEUE, Seq(2), &at(99)).is_some());
+        assert!(kept.get(QUEUE, Seq(2), &at(100)).is_none());
+        kept.expire(&at(499));
+        assert_eq!(kept.bytes, 2_000);
+        kept.forget(QUEUE);
+        kept.expire(&at(499));
+        assert_eq!((kept.bytes, kept.evicted), (0, 0));
+    }
+
+    #[test]
+    fn the_oldest_entries_make_room_while_others_are_being_written() {
+        let mut kept = Kept::new(3_000);
+        (1..=3).for_each(|seq| kept.push(entry(seq, 100), None, &at(0)));
+        let (from, batch) = kept.unwritten(1_500);
+        assert_eq!((from, batch.len(), kept.floor()), (0, 2, None));
+        kept.push(entry(4, 100), None, &at(0));
+        kept.written(from, 2, Offset(50));
+        assert_eq!((kept.floor(), kept.evicted), (Some(Offset(51)), 1));
+        assert!(kept.get(QUEUE, Seq(1), &at(0)).is_none());
+        (5..=6).for_each(|seq| kept.push(entry(seq, 100), None, &at(0)));
+        let (from, batch) = kept.unwritten(usize::MAX);
+        assert_eq!((from, batch[0].outcome.seq, kept.floor()), (3, Seq(4), None));
+    }
+
+    #[test]
+    fn a_later_outcome_of_a_message_outlasts_its_earlier_one() {
+        let mut kept = Kept::new(10_000);
+        kept.push(entry(1, 10), None, &at(0));
+        kept.push(entry(1, 900), None, &at(0));
+        kept.expire(&at(0));
+        assert_eq!(kept.bytes, 1_000);
+        assert_eq!(kept.get(QUEUE, Seq(1), &at(50)).unwrap().life.ttl_ms, 900);
+    }
+}

@@ -1,0 +1,236 @@
+//! What became of messages: the last ones that finished, the outcomes and results that queues keep, and who waits for one.
+
+mod kept;
+mod notice;
+mod record;
+mod write;
+
+pub(crate) use kept::Entry;
+pub(crate) use notice::{Notice, Outcome, Role};
+
+use crate::api::{QueueId, Seq};
+use crate::boot::Time;
+use crate::event::Stamp;
+use crate::feed::Kind;
+use crate::message::Life;
+use crate::name::QueueName;
+use kept::Kept;
+use plimsoll::{Log, Node};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
+
+/// How many finished messages are listed.
+const RECENT_MAX: usize = 10_000;
+/// How far back the consumer of a dead message is looked for. Dead letters move within a second or so.
+const LATELY: usize = 2_000;
+/// How long the end of a broker waits for the last results.
+const STOP_MAX: Duration = Duration::from_secs(5);
+
+/// A message, and a number that tells its waiters apart.
+type WaiterKey = (QueueId, Seq, u64);
+
+#[derive(Debug)]
+struct Finished {
+    name: QueueName,
+    outcome: Outcome,
+    /// It was a death, and the message was redriven since.
+    is_undone: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    recent: VecDeque<Finished>,
+    /// How many have finished since the start, which is the number of the last one.
+    finished: u64,
+    kept: Kept,
+    /// A waiter is woken by dropping its sender.
+    waiters: BTreeMap<WaiterKey, oneshot::Sender<()>>,
+    waiters_ever: u64,
+}
+
+impl State {
+    /// A message's last outcome among so many of the latest, unless it was undone.
+    fn listed(&self, queue: QueueId, seq: Seq, among: usize) -> Option<&Outcome> {
+        let mut latest = self.recent.iter().rev().take(among);
+        let found = latest.find(|of| (of.outcome.seq, of.outcome.queue) == (seq, queue))?;
+        (!found.is_undone).then_some(&found.outcome)
+    }
+
+    fn list(&mut self, name: QueueName, outcome: Outcome) {
+        self.wake(outcome.queue, outcome.seq, outcome.seq);
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(Finished { name, outcome, is_undone: false });
+        self.finished += 1;
+    }
+
+    fn wake(&mut self, queue: QueueId, from: Seq, to: Seq) {
+        if !self.waiters.is_empty() {
+            let all = (queue, from, 0)..=(queue, to, u64::MAX);
+            self.waiters.extract_if(all, |_, _| true).for_each(drop);
+        }
+    }
+}
+
+/// See the top of the file.
+#[derive(Debug)]
+pub(crate) struct Outcomes {
+    state: Mutex<State>,
+    time: Time,
+    /// Wakes the writer.
+    added: Notify,
+}
+
+impl Outcomes {
+    /// Begins with what the node's log holds. A log that cannot be read keeps no broker from starting. Blocks.
+    pub(crate) fn open(
+        node: &Node,
+        time: Time,
+        max_bytes: usize,
+        exists: impl Fn(QueueId) -> bool,
+    ) -> (Arc<Self>, Option<Log>) {
+        let mut kept = Kept::new(max_bytes);
+        let log = write::read(node, &time, exists, &mut kept).unwrap_or_else(|why| {
+            tracing::error!(%why, "the log of results cannot be read; some results are missing");
+            None
+        });
+        let state = Mutex::new(State { kept, ..State::default() });
+        (Arc::new(Self { state, time, added: Notify::new() }), log)
+    }
+
+    fn hold(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the ends of messages, which are durable.
+    pub(crate) fn finish(&self, notices: impl Iterator<Item = Notice>) {
+        let (mut state, mut now) = (self.hold(), None::<Stamp>);
+        // Each with how many had finished before.
+        let mut redriven = BTreeMap::new();
+        for Notice { role, name, mut outcome, retention_ms, result } in notices {
+            let is_final = match role {
+                Role::News => outcome.kind != Kind::Dead,
+                Role::DeadLeaves => true,
+                Role::Redriven => {
+                    redriven.insert((outcome.queue, outcome.seq), state.finished);
+                    continue;
+                }
+            };
+            if is_final && retention_ms > 0 {
+                if role == Role::DeadLeaves {
+                    let death = state.listed(outcome.queue, outcome.seq, LATELY);
+                    outcome.consumer = death.and_then(|of| of.consumer.clone());
+                }
+                let since = *now.get_or_insert_with(|| self.time.stamp());
+                let life = Life { since, ttl_ms: retention_ms };
+                state.kept.push(Entry { outcome: outcome.clone(), result, life }, None, &since);
+            }
+            if role == Role::News {
+                state.list(name, outcome);
+            }
+        }
+        if !redriven.is_empty() {
+            for (number, of) in (0..=state.finished).rev().zip(state.recent.iter_mut().rev()) {
+                of.is_undone |= redriven.get(&(of.outcome.queue, of.outcome.seq)) >= Some(&number);
+            }
+        }
+        if now.is_some() {
+            self.added.notify_one();
+        }
+    }
+
+    /// At most `max` finished messages with numbers below `before`, the newest first.
+    pub(crate) fn recent(
+        &self,
+        before: u64,
+        max: usize,
+        wanted: &dyn Fn(&str) -> bool,
+    ) -> Vec<(u64, QueueName, Outcome)> {
+        let state = self.hold();
+        let all = (0..=state.finished).rev().zip(state.recent.iter().rev());
+        let found = all.filter(|(number, of)| *number < before && wanted(of.name.as_str()));
+        found.take(max).map(|(number, of)| (number, of.name.clone(), of.outcome.clone())).collect()
+    }
+
+    /// A message's outcome, while its queue keeps it, and for how many more milliseconds.
+    pub(crate) fn kept(&self, queue: QueueId, seq: Seq) -> Option<(Entry, u64)> {
+        let now = self.time.stamp();
+        self.hold().kept.get(queue, seq, &now).map(|of| (of.clone(), of.life.left_ms(&now)))
+    }
+
+    /// A message's last outcome, while it is among the recent ones.
+    pub(crate) fn listed(&self, queue: QueueId, seq: Seq) -> Option<Outcome> {
+        self.hold().listed(queue, seq, RECENT_MAX).cloned()
+    }
+
+    /// The bytes that are kept, and how many entries have left before their time.
+    pub(crate) fn usage(&self) -> (usize, u64) {
+        let kept = &self.hold().kept;
+        (kept.bytes, kept.evicted)
+    }
+
+    /// Begins to wait for a message to finish.
+    pub(crate) fn watch(&self, queue: QueueId, seq: Seq) -> Waiter<'_> {
+        let (mut state, (sender, woken)) = (self.hold(), oneshot::channel());
+        state.waiters_ever += 1;
+        let key = (queue, seq, state.waiters_ever);
+        state.waiters.insert(key, sender);
+        Waiter { outcomes: self, key, woken }
+    }
+
+    /// Any of the queue's messages may be gone without an outcome of its own: its waiters look again.
+    pub(crate) fn wake_all(&self, queue: QueueId) {
+        self.hold().wake(queue, Seq(0), Seq(u64::MAX));
+    }
+
+    /// The queue is deleted.
+    pub(crate) fn forget(&self, queue: QueueId) {
+        self.hold().kept.forget(queue);
+        self.wake_all(queue);
+    }
+}
+
+/// See [`Outcomes::watch`].
+pub(crate) struct Waiter<'a> {
+    outcomes: &'a Outcomes,
+    key: WaiterKey,
+    woken: oneshot::Receiver<()>,
+}
+
+impl Waiter<'_> {
+    pub(crate) async fn woken(mut self) {
+        let _ = (&mut self.woken).await;
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.outcomes.hold().waiters.remove(&self.key);
+    }
+}
+
+/// The task that writes kept outcomes. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Writing(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
+
+impl Writing {
+    pub(crate) fn start(outcomes: Arc<Outcomes>, node: Node, log: Option<Log>) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        Self(Mutex::new(Some((stop, tokio::spawn(write::run(outcomes, node, log, stopped))))))
+    }
+
+    /// Ends the task when it has written what it can, or after a moment.
+    pub(crate) async fn stop(&self) {
+        let running = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some((stop, mut task)) = running else { return };
+        let _ = stop.send(());
+        if tokio::time::timeout(STOP_MAX, &mut task).await.is_err() {
+            tracing::warn!("the disk hangs: the last results are lost");
+            task.abort();
+        }
+    }
+}

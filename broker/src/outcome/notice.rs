@@ -1,0 +1,46 @@
+//! One thing that happened to one message.
+
+use crate::api::{DeadReason, QueueId, Seq};
+use crate::feed::Kind;
+use crate::name::{ConsumerName, QueueName};
+use std::sync::Arc;
+
+/// What happened, when, and by whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub(crate) queue: QueueId,
+    pub(crate) seq: Seq,
+    pub(crate) kind: Kind,
+    /// Unix milliseconds.
+    pub(crate) at_ms: u64,
+    /// How often the message was delivered.
+    pub(crate) attempts: u32,
+    /// Who had it.
+    pub(crate) consumer: Option<ConsumerName>,
+    /// Why it died.
+    pub(crate) reason: Option<DeadReason>,
+    pub(crate) error: Option<Arc<str>>,
+}
+
+/// What a notice is good for. A redrive can undo a death, so a death is kept only when its message leaves the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It has just happened.
+    News,
+    /// A dead message was deleted, or moved to another queue.
+    DeadLeaves,
+    /// A dead message is ready again.
+    Redriven,
+}
+
+/// An outcome as its owner announces it.
+#[derive(Debug)]
+pub(crate) struct Notice {
+    pub(crate) role: Role,
+    pub(crate) name: QueueName,
+    pub(crate) outcome: Outcome,
+    /// The queue's `result_retention_ms`.
+    pub(crate) retention_ms: u64,
+    /// The JSON that came with the ack.
+    pub(crate) result: Option<Arc<str>>,
+}

@@ -1,0 +1,86 @@
+//! A kept outcome as a record: a JSON object as its headers, and the result as its payload.
+
+use super::{Entry, Outcome};
+use crate::api::{DeadReason, QueueId, Seq};
+use crate::event::Stamp;
+use crate::feed::Kind;
+use crate::message::Life;
+use crate::name::ConsumerName;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+const VERSION: u64 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Head {
+    v: u64,
+    queue: u64,
+    id: u64,
+    how: String,
+    at_ms: u64,
+    /// The boot, its clock and the wall clock.
+    since: [u64; 3],
+    retention_ms: u64,
+    attempts: u32,
+    consumer: Option<String>,
+    reason: Option<String>,
+    error: Option<String>,
+}
+
+pub(super) fn encode_head(Entry { outcome, life, .. }: &Entry) -> Vec<u8> {
+    let head = Head {
+        v: VERSION,
+        queue: outcome.queue.0,
+        id: outcome.seq.0,
+        how: outcome.kind.name().to_owned(),
+        at_ms: outcome.at_ms,
+        since: [life.since.boot, life.since.boot_ms, life.since.wall_ms],
+        retention_ms: life.ttl_ms,
+        attempts: outcome.attempts,
+        consumer: outcome.consumer.as_ref().map(ToString::to_string),
+        reason: outcome.reason.map(|reason| reason.name().to_owned()),
+        error: outcome.error.as_deref().map(str::to_owned),
+    };
+    serde_json::to_vec(&head).unwrap_or_default()
+}
+
+/// `None` for what this version does not understand.
+pub(super) fn decode(head: &[u8], payload: &[u8]) -> Option<Entry> {
+    let head = serde_json::from_slice::<Head>(head).ok().filter(|head| head.v == VERSION)?;
+    let result = Some(std::str::from_utf8(payload).ok()?).filter(|text| !text.is_empty());
+    result.map(serde_json::from_str::<IgnoredAny>).transpose().ok()?;
+    let outcome = Outcome {
+        queue: QueueId(head.queue),
+        seq: Seq(head.id),
+        kind: Kind::named(&head.how).filter(|kind| kind.finishes())?,
+        at_ms: head.at_ms,
+        attempts: head.attempts,
+        consumer: head.consumer.and_then(|name| ConsumerName::new(&name).ok()),
+        reason: head.reason.as_deref().and_then(DeadReason::named),
+        error: head.error.map(Into::into),
+    };
+    let [boot, boot_ms, wall_ms] = head.since;
+    let life = Life { since: Stamp { boot, boot_ms, wall_ms }, ttl_ms: head.retention_ms };
+    Some(Entry { outcome, result: result.map(Into::into), life })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::kept::tests::entry;
+
+    #[test]
+    fn the_bytes_are_those_of_the_format_and_others_are_passed_over() {
+        let head = r#"{"v":1,"queue":1,"id":5,"how":"dead","at_ms":0,"since":[7,0,0],"retention_ms":9,"attempts":1,"consumer":"w","reason":"rejected","error":"no"}"#;
+        let mut entry = Entry { result: Some("[1]".into()), ..entry(5, 9) };
+        (entry.outcome.kind, entry.outcome.reason) = (Kind::Dead, Some(DeadReason::Rejected));
+        entry.outcome.consumer = ConsumerName::new("w").ok();
+        entry.outcome.error = Some("no".into());
+        assert_eq!(encode_head(&entry), head.as_bytes());
+        assert_eq!(decode(head.as_bytes(), b"[1]"), Some(entry));
+        assert_eq!(decode(head.as_bytes(), b"[1"), None);
+        for (old, new) in [("\"v\":1", "\"v\":2"), ("dead", "level"), ("}", "")] {
+            assert_eq!(decode(head.replace(old, new).as_bytes(), b""), None, "{new}");
+        }
+    }
+}

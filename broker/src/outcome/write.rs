@@ -1,0 +1,144 @@
+//! Kept outcomes to the disk and back. They are written behind their acks, and wait in memory while publishes are refused.
+
+use super::kept::Kept;
+use super::{Entry, Outcomes, record};
+use crate::api::QueueId;
+use crate::boot::Time;
+use crate::logs::{RESULTS, open_whole};
+use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+/// About the most bytes of one append.
+const BATCH: usize = 1 << 20;
+/// The pause between two rounds, so that results take few syncs from acks.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The pause after a round that failed.
+const AGAIN: Duration = Duration::from_secs(2);
+
+type Failed = Box<dyn Error + Send + Sync>;
+
+/// Reads the entries of the queues that exist. Gives the log, if there is one. Blocks.
+pub(super) fn read(
+    node: &Node,
+    time: &Time,
+    exists: impl Fn(QueueId) -> bool,
+    kept: &mut Kept,
+) -> Result<Option<Log>, Failed> {
+    // Opening makes a log, and a broker must start on a disk without a byte free.
+    if !node.logs()?.iter().any(|name| name.as_str() == RESULTS) {
+        return Ok(None);
+    }
+    let (log, now) = (open_whole(node, RESULTS, true)?, time.stamp());
+    let mut reader = log.read_from(log.head())?;
+    while let Some(found) = reader.next()? {
+        let entry = record::decode(&found.headers, &found.payload);
+        if let Some(entry) = entry.filter(|entry| exists(entry.outcome.queue)) {
+            kept.push(entry, Some(found.offset), &now);
+        }
+    }
+    drop(reader);
+    // They were counted when they left.
+    kept.evicted = 0;
+    Ok(Some(log))
+}
+
+/// Writes and frees, until `stop` is sent or dropped.
+pub(super) async fn run(
+    outcomes: Arc<Outcomes>,
+    node: Node,
+    log: Option<Log>,
+    mut stop: oneshot::Receiver<()>,
+) {
+    let mut writer = Writer { outcomes: Arc::clone(&outcomes), node, log, freed: Offset::ZERO };
+    let (mut has_failed, mut has_work) = (false, writer.log.is_some());
+    loop {
+        let due = async {
+            if !has_work {
+                outcomes.added.notified().await;
+            }
+            sleep(if has_failed { AGAIN } else { PAUSE }).await;
+        };
+        let stops = tokio::select! { () = due => false, _ = &mut stop => true };
+        let round = tokio::task::spawn_blocking(move || (writer.round(), writer));
+        let Ok((result, back)) = round.await else { return };
+        if let (Err(why), false) = (&result, has_failed) {
+            tracing::info!(%why, "results cannot be written; they wait in memory");
+        }
+        if stops {
+            if let Err(why) = result {
+                tracing::warn!(%why, "results that could not be written are lost");
+            }
+            return;
+        }
+        (writer, has_failed) = (back, result.is_err());
+        has_work = !matches!(result, Ok(Left::Nothing));
+    }
+}
+
+/// Whether another round is needed without new entries.
+enum Left {
+    Nothing,
+    Entries,
+}
+
+struct Writer {
+    outcomes: Arc<Outcomes>,
+    node: Node,
+    log: Option<Log>,
+    /// Up to where the log was freed.
+    freed: Offset,
+}
+
+impl Writer {
+    /// Blocks.
+    fn round(&mut self) -> Result<Left, Failed> {
+        let now = self.outcomes.time.stamp();
+        self.outcomes.hold().kept.expire(&now);
+        loop {
+            // Before each append: space must come back most of all when appends are refused.
+            self.free()?;
+            let (from, entries, is_empty) = {
+                let kept = &self.outcomes.hold().kept;
+                let (from, entries) = kept.unwritten(BATCH);
+                (from, entries, kept.is_empty())
+            };
+            if entries.is_empty() {
+                return Ok(if is_empty { Left::Nothing } else { Left::Entries });
+            }
+            let log = match self.log.take().filter(|log| log.stopped().is_none()) {
+                Some(log) => log,
+                None => open_whole(&self.node, RESULTS, true)?,
+            };
+            let heads: Vec<_> = entries.iter().map(record::encode_head).collect();
+            let records = entries.iter().zip(&heads).map(|(entry, headers)| NewRecord {
+                headers,
+                payload: entry.result.as_deref().unwrap_or_default().as_bytes(),
+            });
+            let records: Vec<_> = records.collect();
+            let done = self.log.insert(log).publish(WriteClass::Publish, &records)?;
+            self.outcomes.hold().kept.written(from, done.count, done.first);
+            // What came during a short append waits for the next round.
+            if entries.iter().map(Entry::bytes).sum::<usize>() < BATCH {
+                return Ok(Left::Entries);
+            }
+        }
+    }
+
+    fn free(&mut self) -> Result<(), Failed> {
+        let Some(log) = self.log.as_ref().filter(|log| log.stopped().is_none()) else {
+            return Ok(());
+        };
+        let floor = self.outcomes.hold().kept.floor().unwrap_or_else(|| log.durable());
+        // Only whole files go.
+        let frees_a_file = log.segments().get(1).is_some_and(|second| second.base <= floor);
+        if floor > self.freed && (frees_a_file || floor == log.durable()) {
+            log.truncate_before(floor)?;
+            self.freed = floor;
+        }
+        Ok(())
+    }
+}

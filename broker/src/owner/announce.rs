@@ -1,0 +1,218 @@
+//! Tells listeners, and the list of finished messages, what happens. Nothing is told before it is durable.
+
+use super::Owner;
+use super::command::ReplyTo;
+use crate::api::{DeadReason, QueueId, Seq, Settled, Verb};
+use crate::event::{DeliveryId, End, Event};
+use crate::feed::{Feed, Kind};
+use crate::name::QueueName;
+use crate::outcome::{Notice, Outcome, Role};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Notices whose events are not durable yet.
+#[derive(Debug, Default)]
+pub(super) struct Announcer {
+    /// Each is true when so many journal entries are durable.
+    pending: VecDeque<(u64, Notice)>,
+    /// The result of the ack that is being settled.
+    result: Option<Arc<str>>,
+}
+
+#[derive(Serialize)]
+struct Fields<'a> {
+    id: String,
+    attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consumer: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<&'a str>,
+}
+
+fn send(feed: &Feed, name: &QueueName, of: &Outcome) {
+    feed.send(of.kind, of.at_ms, Some(name.as_str()), |_| Fields {
+        id: of.seq.to_string(),
+        attempts: of.attempts,
+        consumer: of.consumer.as_ref().map(|name| name.as_str()),
+        reason: of.reason.map(DeadReason::name),
+        error: of.error.as_deref(),
+    });
+}
+
+/// The kind of notice that each message of an event gets, why it died, and its error.
+fn meaning(event: &Event) -> Option<(Kind, Option<DeadReason>, Option<&str>)> {
+    Some(match event {
+        Event::Delivered { .. } => (Kind::Delivered, None, None),
+        Event::Ended { end, note, .. } => match end {
+            End::Acked => (Kind::Acked, None, None),
+            End::Nacked => (Kind::Nacked, None, note.error.as_deref()),
+            End::Dead(reason) => (Kind::Dead, Some(*reason), note.error.as_deref()),
+            End::Undone => return None,
+        },
+        Event::Returned { error, .. } => (Kind::Nacked, None, error.as_deref()),
+        Event::Removed { keep: true, reason, .. } => (Kind::Dead, Some(*reason), None),
+        Event::Removed { reason: DeadReason::Expired, .. } => (Kind::Expired, None, None),
+        Event::Removed { .. } => (Kind::Dropped, None, None),
+        Event::Withdrawn { to: None, .. } => (Kind::Cancelled, None, None),
+        _ => return None,
+    })
+}
+
+fn each_delivery(event: &Event, mut with: impl FnMut(&DeliveryId)) {
+    match event {
+        Event::Ended { items, .. } | Event::Redriven { items, .. } | Event::Moved { items, .. } => {
+            items.iter().for_each(with)
+        }
+        Event::Returned { items, .. } => items.iter().for_each(|(id, _)| with(id)),
+        Event::Delivered { items, .. }
+        | Event::Removed { items, .. }
+        | Event::Withdrawn { items, .. } => items.iter().for_each(|item| with(&item.id)),
+        _ => {}
+    }
+}
+
+impl Owner {
+    /// Acknowledges one delivery, with a result for its publisher.
+    pub(super) fn ack_with_result(
+        &mut self,
+        queue: QueueId,
+        receipt: String,
+        result: Arc<str>,
+        answer: ReplyTo<Vec<Settled>>,
+    ) {
+        self.announcer.result = Some(result);
+        self.settle(queue, Verb::Ack, &[receipt], None, answer);
+        self.announcer.result = None;
+    }
+
+    /// Prepares the notices of the event that is written next. The state must not have it yet, as it knows who had each message.
+    pub(super) fn announce(&mut self, event: &Event, at_ms: u64) {
+        self.announce_dead(event);
+        let Some((kind, reason, error)) = meaning(event) else { return };
+        if !kind.finishes() && !self.shared.feed.wants(kind) {
+            return;
+        }
+        let queue = event.queue();
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get(&queue))
+        else {
+            return;
+        };
+        let (entry, error) = (self.journal.pushed() + 1, error.map(Arc::from));
+        let Announcer { pending, result } = &mut self.announcer;
+        each_delivery(event, |id| {
+            let (attempts, holder, is_dead) = state.last_attempt(id.place);
+            let (attempts, consumer) = match event {
+                // A dead message that is deleted has finished before.
+                Event::Removed { .. } if is_dead => return,
+                Event::Removed { .. } | Event::Withdrawn { .. } => (attempts, None),
+                Event::Delivered { consumer, .. } => (attempts + 1, consumer.clone()),
+                _ => (attempts, holder.cloned()),
+            };
+            let (seq, error) = (id.seq, error.clone());
+            let notice = Notice {
+                role: Role::News,
+                name: runtime.meta.name.clone(),
+                outcome: Outcome { queue, seq, kind, at_ms, attempts, consumer, reason, error },
+                retention_ms: runtime.meta.settings.result_retention_ms,
+                result: result.take_if(|_| kind == Kind::Acked),
+            };
+            pending.push_back((entry, notice));
+        });
+    }
+
+    /// The same for what an event does with messages that are dead already.
+    fn announce_dead(&mut self, event: &Event) {
+        let role = match event {
+            Event::Redriven { .. } => Role::Redriven,
+            Event::Moved { .. } | Event::Removed { .. } => Role::DeadLeaves,
+            _ => return,
+        };
+        let queue = event.queue();
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get(&queue))
+        else {
+            return;
+        };
+        let retention_ms = runtime.meta.settings.result_retention_ms;
+        if role == Role::DeadLeaves && retention_ms == 0 {
+            return;
+        }
+        each_delivery(event, |id| {
+            let first = state.dead(id.seq.0.checked_sub(1).map(Seq)).next();
+            let Some(dead) = first.filter(|dead| dead.seq == id.seq) else { return };
+            let outcome = Outcome {
+                queue,
+                seq: id.seq,
+                kind: Kind::Dead,
+                at_ms: dead.died_ms,
+                attempts: dead.attempts,
+                consumer: None,
+                reason: Some(dead.reason),
+                error: self.state.error(&dead).map(Arc::from),
+            };
+            let name = runtime.meta.name.clone();
+            let notice = Notice { role, name, outcome, retention_ms, result: None };
+            self.announcer.pending.push_back((self.journal.pushed() + 1, notice));
+        });
+    }
+
+    /// So many journal entries are durable. This comes before their answers, so that who has an answer finds the outcome.
+    pub(super) fn announce_durable(&mut self, entries: u64) {
+        let pending = &mut self.announcer.pending;
+        let count = pending.partition_point(|(entry, _)| *entry <= entries);
+        if count == 0 {
+            return;
+        }
+        let notices = pending.drain(..count).map(|(_, notice)| notice);
+        let notices = notices.inspect(|of| {
+            if of.role == Role::News {
+                send(&self.shared.feed, &of.name, &of.outcome);
+            }
+        });
+        self.shared.outcomes.finish(notices.filter(|of| of.outcome.kind.finishes()));
+    }
+
+    /// The shard was loaded again, and nobody knows which of the last events were written.
+    pub(super) fn forget_notices(&mut self) {
+        self.announcer = Announcer::default();
+        self.queues.keys().for_each(|queue| self.shared.outcomes.wake_all(*queue));
+    }
+
+    /// Messages are durable: their numbers and sizes.
+    pub(super) fn announce_published(
+        &self,
+        queue: QueueId,
+        at_ms: u64,
+        messages: impl Iterator<Item = (Seq, u64)>,
+    ) {
+        #[derive(Serialize)]
+        struct Published {
+            id: String,
+            bytes: u64,
+        }
+        let feed = &self.shared.feed;
+        if feed.wants(Kind::Published)
+            && let Some(runtime) = self.queues.get(&queue)
+        {
+            for (seq, bytes) in messages {
+                let fields = |_| Published { id: seq.to_string(), bytes };
+                feed.send(Kind::Published, at_ms, Some(runtime.meta.name.as_str()), fields);
+            }
+        }
+    }
+
+    /// What tells of a purge when it is durable. A purge has one event, however many messages go.
+    pub(super) fn announcing_purge(&self, queue: QueueId) -> impl FnOnce(u64) + Send + use<> {
+        let name = self.queues.get(&queue).map(|runtime| runtime.meta.name.clone());
+        let (feed, outcomes) = (Arc::clone(&self.shared.feed), Arc::clone(&self.shared.outcomes));
+        let at_ms = self.time.wall_ms();
+        move |count| {
+            let Some(name) = name else { return };
+            feed.send(Kind::Purged, at_ms, Some(name.as_str()), |_| json!({ "count": count }));
+            outcomes.wake_all(queue);
+        }
+    }
+}

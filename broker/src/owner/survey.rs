@@ -1,0 +1,127 @@
+//! Finds out what costs too much to keep up to date: each queue's oldest ready message, its consumers and its files.
+//!
+//! This runs only when somebody asks, and for a few queues at a time, so that commands do not wait for it.
+
+use super::command::ReplyTo;
+use super::read::{Sources, Wanted, read_places, wanted};
+use super::{Done, Mode, Owner};
+use crate::activity::Surveyed;
+use crate::api::{QueueId, Seq};
+use crate::event::Place;
+use std::ops::Bound;
+
+/// Queues of one turn.
+const CHUNK: usize = 128;
+
+/// The messages among which a queue's oldest ready one is, and since when that one is ready, in Unix milliseconds.
+#[derive(Debug, Default)]
+pub(super) struct Oldest {
+    places: Vec<Place>,
+    since_ms: Option<u64>,
+}
+
+/// One turn of a survey.
+#[derive(Debug)]
+pub(super) struct SurveyTurn {
+    /// The last queue of it, if others may follow.
+    last: Option<QueueId>,
+    read: Vec<(QueueId, Oldest)>,
+}
+
+impl Owner {
+    /// Begins a survey. A second one is answered at once: the first may wait for a disk that hangs.
+    pub(super) fn begin_survey(&mut self, answer: ReplyTo<()>) {
+        if self.surveying.is_some() || answer.is_closed() {
+            let _ = answer.send(Ok(()));
+            return;
+        }
+        self.surveying = Some(answer);
+        self.survey_after(Bound::Unbounded);
+    }
+
+    fn survey_after(&mut self, after: Bound<QueueId>) {
+        let queues = self.queues.range((after, Bound::Unbounded)).map(|(queue, _)| *queue);
+        let queues: Vec<_> = queues.take(CHUNK).collect();
+        let last = queues.last().copied().filter(|_| queues.len() == CHUNK);
+        let unread: Vec<_> =
+            queues.into_iter().filter_map(|queue| self.survey_one(queue)).collect();
+        if unread.is_empty() && last.is_none() {
+            return self.end_survey();
+        }
+        let reading = (!unread.is_empty())
+            .then(|| self.block(move || unread.into_iter().map(read_oldest).collect()));
+        self.fly(async move {
+            let read = match reading {
+                Some(reading) => reading.await.unwrap_or_default(),
+                None => {
+                    tokio::task::yield_now().await;
+                    Vec::new()
+                }
+            };
+            Done::Surveyed(Box::new(SurveyTurn { last, read }))
+        });
+    }
+
+    /// Tells what is known of a queue. Gives what must be read, if its oldest message has changed.
+    fn survey_one(&mut self, queue: QueueId) -> Option<(Sources, Vec<Wanted>)> {
+        let (state, runtime) = (self.state.queue(queue)?, self.queues.get_mut(&queue)?);
+        let places =
+            if runtime.unreadable.is_some() { Vec::new() } else { state.first_ready_places() };
+        if places.is_empty() {
+            runtime.oldest = Oldest::default();
+        }
+        let is_known = places == runtime.oldest.places;
+        self.tell_surveyed(queue);
+        if is_known {
+            return None;
+        }
+        // Their numbers are in their records.
+        let unread = places.into_iter().map(|place| wanted(state, Seq(0), place));
+        Some((self.sources(queue)?, unread.collect()))
+    }
+
+    fn tell_surveyed(&self, queue: QueueId) {
+        let (Some(state), Some(runtime)) = (self.state.queue(queue), self.queues.get(&queue))
+        else {
+            return;
+        };
+        let consumers = runtime.receivers.at_work(self.time.elapsed()).max(state.holders());
+        let surveyed = Surveyed {
+            ready_since_ms: runtime.oldest.since_ms,
+            consumers: consumers as u64,
+            bytes_on_disk: runtime.bytes_on_disk(),
+            data_dir: runtime.meta.settings.data_dir,
+        };
+        self.shared.registry.tell_surveyed(queue, surveyed);
+    }
+
+    pub(super) fn surveyed(&mut self, SurveyTurn { last, read }: SurveyTurn) {
+        for (queue, oldest) in read {
+            if let Some(runtime) = self.queues.get_mut(&queue) {
+                runtime.oldest = oldest;
+            }
+            self.tell_surveyed(queue);
+        }
+        match last.filter(|_| self.mode == Mode::Running && self.stopping.is_none()) {
+            Some(last) => self.survey_after(Bound::Excluded(last)),
+            None => self.end_survey(),
+        }
+    }
+
+    fn end_survey(&mut self) {
+        // Counts are told at the end of a turn, which is too late for who gets this answer.
+        self.tell();
+        if let Some(answer) = self.surveying.take() {
+            let _ = answer.send(Ok(()));
+        }
+    }
+}
+
+/// What cannot be read is tried again by the next survey. Deliveries report it. Blocks.
+fn read_oldest((sources, unread): (Sources, Vec<Wanted>)) -> (QueueId, Oldest) {
+    let found = read_places(&sources, unread).found;
+    let since = found.iter().map(|of| of.message.published_ms + of.message.content.delay_ms);
+    let oldest =
+        Oldest { since_ms: since.min(), places: found.iter().map(|of| of.place).collect() };
+    (sources.queue, oldest)
+}

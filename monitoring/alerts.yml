@@ -1,0 +1,73 @@
+# Alert rules for Prometheus. Those about one queue need the scrape parameter `queue`: see docs/monitoring.md.
+groups:
+  - name: plimsoll
+    rules:
+      - alert: PlimsollDown
+        expr: up{job="plimsoll"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "The broker {{ $labels.instance }} does not answer"}
+      - alert: PlimsollPublishesRefused
+        expr: sum by (instance, dir, reason) (rate(plimsoll_publishes_refused_total[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations: {summary: "Publishes are refused: {{ $labels.reason }}"}
+      - alert: PlimsollRefusalsOverBudget
+        expr: >-
+          sum by (instance) (rate(plimsoll_publishes_refused_total[1h]))
+          / (sum by (instance) (rate(plimsoll_publishes_refused_total[1h]))
+          + sum by (instance) (rate(plimsoll_messages_published_total[1h]))) > 0.001
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "More than 0.1% of the publishes of the last hour were refused"}
+      - alert: PlimsollDiskShort
+        expr: plimsoll_disk_level > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Publishes are slowed or refused for lack of space on {{ $labels.dir }}"}
+      - alert: PlimsollDiskFullSoon
+        expr: >-
+          plimsoll_disk_free_bytes > plimsoll_disk_hard_bytes
+          and predict_linear(plimsoll_disk_free_bytes[30m], 4 * 3600) < plimsoll_disk_hard_bytes
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Publishes will be refused on {{ $labels.dir }} within 4 hours"}
+      - alert: PlimsollMemoryShort
+        expr: plimsoll_memory_level > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Publishes are slowed or refused for lack of memory"}
+      - alert: PlimsollQueueUnreadable
+        expr: plimsoll_queue_troubled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Queue {{ $labels.queue }} cannot be read or written"}
+      - alert: PlimsollQueueWithoutConsumer
+        expr: plimsoll_queue_ready > 0 and plimsoll_queue_consumers == 0 and plimsoll_queue_paused == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Nobody receives from queue {{ $labels.queue }}"}
+      - alert: PlimsollQueueFallsBehind
+        expr: >-
+          plimsoll_queue_oldest_ready_seconds > 900 and delta(plimsoll_queue_oldest_ready_seconds[10m]) > 0
+          and plimsoll_queue_consumers > 0 and plimsoll_queue_paused == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Messages of queue {{ $labels.queue }} wait for over 15 minutes, and ever longer"}
+      - alert: PlimsollMessagesDie
+        expr: increase(plimsoll_messages_dead_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Messages died in the last 10 minutes"}
+      - alert: PlimsollConfirmsSlow
+        expr: histogram_quantile(0.99, rate(plimsoll_publish_duration_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "One in a hundred publishes takes over 250 ms"}
+      - alert: PlimsollResultsEvicted
+        expr: increase(plimsoll_results_evicted_total[10m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Results are deleted before their time: raise broker.results_max"}
+      - alert: PlimsollCertificateExpires
+        expr: plimsoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The certificate {{ $labels.cert }} expires within 14 days"}

@@ -1,0 +1,152 @@
+# For `promtool test rules`. Each alert is quiet first, and then fires for the right series only.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="plimsoll",instance="a"}', values: '1x10 0x30'}
+      - {series: 'up{job="other",instance="b"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: PlimsollDown, eval_time: 11m, exp_alerts: []}
+      - alertname: PlimsollDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: plimsoll, instance: a}
+            exp_annotations: {summary: "The broker a does not answer"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_publishes_refused_total{dir="/d",reason="disk"}', values: '0x10 5+5x30'}
+      - {series: 'plimsoll_publishes_refused_total{reason="queue_full"}', values: '0x16 1x24'}
+    alert_rule_test:
+      - {alertname: PlimsollPublishesRefused, eval_time: 12m, exp_alerts: []}
+      - alertname: PlimsollPublishesRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, dir: /d, reason: disk}
+            exp_annotations: {summary: "Publishes are refused: disk"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_publishes_refused_total{instance="a",reason="disk"}', values: '0+1x20 100+100x20'}
+      - {series: 'plimsoll_messages_published_total{instance="a"}', values: '0+5000x41'}
+    alert_rule_test:
+      - {alertname: PlimsollRefusalsOverBudget, eval_time: 20m, exp_alerts: []}
+      - alertname: PlimsollRefusalsOverBudget
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "More than 0.1% of the publishes of the last hour were refused"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_disk_level{dir="/d"}', values: '0x10 1x30'}
+    alert_rule_test:
+      - {alertname: PlimsollDiskShort, eval_time: 14m, exp_alerts: []}
+      - alertname: PlimsollDiskShort
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, dir: /d}
+            exp_annotations: {summary: "Publishes are slowed or refused for lack of space on /d"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_disk_free_bytes{dir="/d"}', values: '1000-10x60'}
+      - {series: 'plimsoll_disk_hard_bytes{dir="/d"}', values: '100x60'}
+      - {series: 'plimsoll_disk_free_bytes{dir="/slow"}', values: '1000-1x60'}
+      - {series: 'plimsoll_disk_hard_bytes{dir="/slow"}', values: '100x60'}
+    alert_rule_test:
+      - {alertname: PlimsollDiskFullSoon, eval_time: 5m, exp_alerts: []}
+      - alertname: PlimsollDiskFullSoon
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, dir: /d}
+            exp_annotations: {summary: "Publishes will be refused on /d within 4 hours"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_memory_level', values: '0x10 2x30'}
+    alert_rule_test:
+      - {alertname: PlimsollMemoryShort, eval_time: 14m, exp_alerts: []}
+      - alertname: PlimsollMemoryShort
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "Publishes are slowed or refused for lack of memory"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_queue_troubled{queue="jobs"}', values: '_x10 1x30'}
+    alert_rule_test:
+      - {alertname: PlimsollQueueUnreadable, eval_time: 9m, exp_alerts: []}
+      - alertname: PlimsollQueueUnreadable
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, queue: jobs}
+            exp_annotations: {summary: "Queue jobs cannot be read or written"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_queue_ready{queue="jobs"}', values: '7x40'}
+      - {series: 'plimsoll_queue_consumers{queue="jobs"}', values: '1x10 0x30'}
+      - {series: 'plimsoll_queue_paused{queue="jobs"}', values: '0x40'}
+      - {series: 'plimsoll_queue_ready{queue="paused"}', values: '7x40'}
+      - {series: 'plimsoll_queue_consumers{queue="paused"}', values: '0x40'}
+      - {series: 'plimsoll_queue_paused{queue="paused"}', values: '1x40'}
+    alert_rule_test:
+      - {alertname: PlimsollQueueWithoutConsumer, eval_time: 19m, exp_alerts: []}
+      - alertname: PlimsollQueueWithoutConsumer
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: jobs}
+            exp_annotations: {summary: "Nobody receives from queue jobs"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_queue_oldest_ready_seconds{queue="jobs"}', values: '0+50x40'}
+      - {series: 'plimsoll_queue_consumers{queue="jobs"}', values: '1x40'}
+      - {series: 'plimsoll_queue_paused{queue="jobs"}', values: '0x40'}
+      - {series: 'plimsoll_queue_oldest_ready_seconds{queue="draining"}', values: '9000-50x40'}
+      - {series: 'plimsoll_queue_consumers{queue="draining"}', values: '1x40'}
+      - {series: 'plimsoll_queue_paused{queue="draining"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: PlimsollQueueFallsBehind, eval_time: 20m, exp_alerts: []}
+      - alertname: PlimsollQueueFallsBehind
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, queue: jobs}
+            exp_annotations: {summary: "Messages of queue jobs wait for over 15 minutes, and ever longer"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_messages_dead_total', values: '3x10 4x30'}
+    alert_rule_test:
+      - {alertname: PlimsollMessagesDie, eval_time: 10m, exp_alerts: []}
+      - alertname: PlimsollMessagesDie
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "Messages died in the last 10 minutes"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_publish_duration_seconds_bucket{le="0.25"}', values: '0+100x20 2090+90x19'}
+      - {series: 'plimsoll_publish_duration_seconds_bucket{le="1"}', values: '0+100x40'}
+      - {series: 'plimsoll_publish_duration_seconds_bucket{le="+Inf"}', values: '0+100x40'}
+    alert_rule_test:
+      - {alertname: PlimsollConfirmsSlow, eval_time: 25m, exp_alerts: []}
+      - alertname: PlimsollConfirmsSlow
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "One in a hundred publishes takes over 250 ms"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_results_evicted_total', values: '0x10 9x30'}
+    alert_rule_test:
+      - {alertname: PlimsollResultsEvicted, eval_time: 10m, exp_alerts: []}
+      - alertname: PlimsollResultsEvicted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "Results are deleted before their time: raise broker.results_max"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_tls_certificate_expiry_timestamp_seconds{cert="a.pem"}', values: '1210500x40'}
+    alert_rule_test:
+      - {alertname: PlimsollCertificateExpires, eval_time: 10m, exp_alerts: []}
+      - alertname: PlimsollCertificateExpires
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, cert: a.pem}
+            exp_annotations: {summary: "The certificate a.pem expires within 14 days"}
