@@ -4,7 +4,7 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::{
     append, bench, delete, inspect, logs, manual, pool, pressure, queue, read, ready, repair,
-    serve, settings, throttle, token, truncate, verify,
+    serve, settings, throttle, token, top, truncate, verify,
 };
 use clap::{CommandFactory, Parser, Subcommand};
 use serde_json::json;
@@ -44,6 +44,7 @@ pub(crate) struct Cli {
 enum Command {
     Serve(serve::Serve),
     Queue(queue::Queue),
+    Top(top::Top),
     Throttle(throttle::Throttle),
     Token(token::Token),
     Settings(settings::ShowSettings),
@@ -69,6 +70,7 @@ impl Cli {
         match &self.command {
             Command::Serve(serve) => serve.run(self.json),
             Command::Queue(queue) => queue.run(self.json),
+            Command::Top(top) => top.run(self.json),
             Command::Throttle(throttle) => throttle.run(self.json),
             Command::Token(token) => token.run(self.json),
             Command::Settings(settings) => settings.run(self.json),

@@ -16,6 +16,7 @@ pub(crate) fn as_text(urls: &[String], disks: &[DiskReading], examples: bool) ->
     let version = env!("CARGO_PKG_VERSION");
     let mut lines = vec![styled(BOLD, format_args!("Plimsoll {version} at {}", urls.join(", ")))];
     lines.extend(disks.iter().flat_map(disk_text));
+    lines.extend(urls.first().map(|url| format!("  watch  {url}/ui/")));
     if examples {
         lines.extend(urls.first().map(|url| try_it(url)));
     }

@@ -31,6 +31,7 @@ mod read;
 mod ready;
 mod remote;
 mod repair;
+mod screen;
 #[cfg(feature = "scripts")]
 mod scripts;
 mod serve;
@@ -40,6 +41,7 @@ mod store;
 mod table;
 mod throttle;
 mod token;
+mod top;
 mod truncate;
 mod verify;
 mod view;

@@ -1,4 +1,4 @@
-//! Where `--watch` shows its looks: on a terminal one over the other, elsewhere one below the other.
+//! Where `top` and `pressure --watch` show their looks: on a terminal one over the other, elsewhere one below the other.
 
 use crate::failure::Failure;
 use crate::output;

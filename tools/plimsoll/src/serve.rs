@@ -13,6 +13,7 @@ use plimsoll::pressure::DiskReading;
 use plimsoll_broker::broker::{Broker, BrokerOptions, StartError};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
+use plimsoll_dashboard::Dashboard;
 use sd_notify::NotifyState;
 use secrets::Secrets;
 use std::collections::BTreeSet;
@@ -252,7 +253,9 @@ async fn serve(
     let secrets = Secrets::read(&mut settings)?;
     let BrokerSettings { broker: options, http, access, shown, .. } = settings;
     // First: an address that cannot be had is told before anything is made or recovered.
-    let listener = Listener::bind_with(http, access)?.showing(shown);
+    let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
+    let listener =
+        listener.showing(shown).with_pages(move |request, api| dashboard.respond(request, api));
     let addresses = listener.addresses().to_vec();
     let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);

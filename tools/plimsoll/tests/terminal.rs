@@ -129,3 +129,49 @@ fn a_broker_on_a_terminal_shows_examples_and_a_log_in_colour() {
     let last = all.lines().find(|line| line.contains("shutting down")).unwrap();
     assert!(last.contains("\u{1b}["), "{last:?}");
 }
+
+#[test]
+fn top_shows_why_a_queue_waits_takes_keys_and_gives_the_terminal_back() {
+    let dir = Dir::new();
+    let broker = support::served::Running::new("--listen 127.0.0.1:0", &dir.path(""), &[]);
+    let url = format!("--url {}", broker.urls[0]);
+    for line in ["declare calm", "declare waiting", "publish waiting hello"] {
+        run(&format!("queue {url} {line}"), &dir.path("")).exits(0);
+    }
+    let once = run(&format!("top {url} --once"), &dir.path("")).exits(0);
+    let text = String::from_utf8_lossy(&once.stdout);
+    let rows: Vec<_> = text.lines().skip_while(|line| !line.starts_with("NAME")).collect();
+    assert!(text.starts_with("disk    ok: "), "{text}");
+    assert!(rows[1].starts_with("waiting") && rows[1].ends_with("no consumer"), "{text}");
+    assert_eq!(rows[3], "2 of 2 queues, by trouble");
+    let json = run(&format!("top {url} --once --json --filter CAL"), &dir.path("")).exits(0);
+    let json: serde_json::Value = serde_json::from_slice(json.stdout.as_ref()).unwrap();
+    assert_eq!(json["queues"][0]["name"], "calm");
+
+    let (terminal, mut person) = terminal();
+    let modes = || nix::sys::termios::tcgetattr(&terminal).unwrap().local_flags;
+    let before = modes();
+    let mut top = command(&format!("top {url} --interval 100ms"), &dir.path(""));
+    let mut top = top.stdin(stdio(&terminal)).stdout(stdio(&terminal)).spawn().unwrap();
+    let mut keyboard = person.try_clone().unwrap();
+    let mut sees = |wanted: &str| {
+        let (mut all, mut part) = (String::new(), [0; 4096]);
+        for _ in 0..2_000 {
+            let read = person.read(&mut part).unwrap();
+            all += &String::from_utf8_lossy(&part[..read]);
+            if all.contains(wanted) {
+                return;
+            }
+        }
+        panic!("{wanted:?} was not shown");
+    };
+    sees("by trouble");
+    keyboard.write_all(b"s").unwrap();
+    sees("by ready");
+    broker.stop();
+    sees("The broker does not answer");
+    keyboard.write_all(b"q").unwrap();
+    sees("\u{1b}[?1049l");
+    assert!(top.wait().unwrap().success());
+    assert_eq!(modes(), before);
+}

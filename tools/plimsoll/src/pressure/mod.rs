@@ -3,19 +3,18 @@
 mod broker;
 mod gauges;
 mod json;
-mod screen;
 mod show;
 
 use crate::failure::{Exit, Failure};
 use crate::inspect::verdict;
 use crate::pool::once_each;
+use crate::screen::Screen;
 use crate::settings::{Settings, SettingsFile};
 use crate::signals::Interrupt;
 use crate::{duration, output};
 use clap::Args;
 use gauges::{Gauges, Look};
 use plimsoll::Level;
-use screen::Screen;
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,0 +1,176 @@
+//! One view as lines. Pure.
+
+use crate::numbers::{count, size, thousands};
+use crate::output::{BAD, BOLD, GOOD, ODD, styled};
+use crate::queue::printable;
+use crate::table::{self, Cell, Lean};
+use anstyle::Style;
+use serde_json::Value;
+use std::time::Duration;
+
+/// The most items of attention that are shown.
+const ATTENTION_MAX: usize = 5;
+/// The most columns of a name on a terminal, so that its numbers stay in sight.
+const NAME_MAX: usize = 32;
+
+fn all(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Whatever the broker sends, it moves no cursor.
+fn text(value: &Value) -> String {
+    printable(value.as_str().unwrap_or_default())
+}
+
+fn bytes(value: &Value) -> String {
+    value.as_u64().map_or_else(|| "?".to_owned(), size)
+}
+
+fn age(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
+}
+
+fn level(of: &Value) -> String {
+    let style = match of["level"].as_str() {
+        Some("ok") => GOOD,
+        Some("soft") => ODD,
+        _ => BAD,
+    };
+    styled(style, text(&of["level"]))
+}
+
+fn gauges(node: &Value) -> Vec<String> {
+    let disks = all(&node["data"]).iter().flat_map(|dir| all(&dir["disks"])).map(|disk| {
+        let [free, soft, hard] =
+            ["free_bytes", "soft_bytes", "hard_bytes"].map(|of| bytes(&disk[of]));
+        let full = disk["hard_in_ms"].as_u64().map(|ms| format!(", full in {}", age(ms)));
+        let (full, dir) = (full.unwrap_or_default(), text(&disk["dirs"][0]));
+        format!(
+            "disk    {}: {free} free{full}; slowed below {soft}, refused below {hard}  {dir}",
+            level(disk)
+        )
+    });
+    let memory = all(&node["data"]).first().map(|dir| &dir["memory"]).map(|of| {
+        format!(
+            "memory  {}: {} of {}",
+            level(of),
+            bytes(&of["used_bytes"]),
+            bytes(&of["limit_bytes"])
+        )
+    });
+    disks.chain(memory).collect()
+}
+
+fn attention(items: &[Value]) -> Vec<String> {
+    let shown = items.iter().take(ATTENTION_MAX).map(|item| {
+        let queue = item["queue"].as_str().map(|name| format!("{}: ", printable(name)));
+        format!("{}       {}{}", styled(BAD, "!"), queue.unwrap_or_default(), text(&item["detail"]))
+    });
+    let more = items.len().checked_sub(ATTENTION_MAX).filter(|more| *more > 0);
+    shown.chain(more.map(|more| format!("        and {more} more"))).collect()
+}
+
+fn state(concerns: &[Value]) -> Cell {
+    let style = match concerns.first().and_then(Value::as_str) {
+        None => return Cell::styled(GOOD, "ok"),
+        Some("storage" | "full") => BAD,
+        Some("paused") => Style::new(),
+        Some(_) => ODD,
+    };
+    let words: Vec<_> = concerns.iter().map(|of| text(of).replace('_', " ")).collect();
+    Cell::styled(style, words.join(", "))
+}
+
+fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
+    let (counts, figures) = (&queue["messages"], &queue["figures"]);
+    let number = |of: &Value| Cell::new(of.as_u64().map_or_else(|| "?".to_owned(), thousands));
+    let rate = |name: &str| match figures[name].as_f64().unwrap_or(0.0) {
+        rate if rate > 0.0 && rate < 10.0 => Cell::new(format!("{rate:.1}")),
+        rate => Cell::new(format!("{rate:.0}")),
+    };
+    vec![
+        Cell::new(console::truncate_str(&text(&queue["name"]), name_max, "…")),
+        number(&counts["ready"]),
+        Cell::new(figures["oldest_ready_ms"].as_u64().map_or_else(|| "-".to_owned(), age)),
+        number(&counts["in_flight"]),
+        number(&counts["dead"]),
+        number(&figures["consumers"]),
+        rate("published_per_second"),
+        rate("acked_per_second"),
+        state(all(&figures["concerns"])),
+    ]
+}
+
+/// The view in at most `height` lines, as far as leaving out queues can do that.
+pub(super) fn lines(look: &Value, height: usize) -> Vec<String> {
+    let mut lines = gauges(&look["node"]);
+    lines.extend(attention(all(&look["attention"])));
+    lines.extend((!lines.is_empty()).then(String::new));
+    let columns = ["READY", "OLDEST", "IN FLIGHT", "DEAD", "CONSUMERS", "IN/S", "ACK/S"];
+    let columns = [("NAME", Lean::Left)].into_iter().chain(columns.map(|of| (of, Lean::Right)));
+    let columns: Vec<_> = columns.chain([("STATE", Lean::Left)]).collect();
+    let name_max = if height == usize::MAX { usize::MAX } else { NAME_MAX };
+    let queues = all(&look["queues"]).iter().take(height.saturating_sub(lines.len() + 2));
+    let rows: Vec<_> = queues.map(|queue| row(queue, name_max)).collect();
+    lines.extend(table::lines(&columns, &rows));
+    let total = count(look["total"].as_u64().unwrap_or(0), "queue");
+    lines.push(format!("{} of {total}, by {}", rows.len(), text(&look["sort"])));
+    lines
+}
+
+/// The view for a terminal of so many rows and columns, if it is one. `stale_for` is how long the broker has not answered.
+pub(super) fn frame(
+    look: &Value,
+    size: Option<(u16, u16)>,
+    stale_for: Option<Duration>,
+) -> Vec<String> {
+    let stale = stale_for.map(|time| {
+        styled(
+            BAD,
+            format_args!("The broker does not answer. This view is {} s old.", time.as_secs()),
+        )
+    });
+    let Some((height, width)) = size else {
+        return stale.into_iter().chain(lines(look, usize::MAX)).collect();
+    };
+    let title =
+        stale.unwrap_or_else(|| format!("{}   s: order   q: quit", styled(BOLD, "Plimsoll")));
+    // The last row stays empty, or the terminal would scroll.
+    let height = usize::from(height).saturating_sub(1);
+    let all = [title].into_iter().chain(lines(look, height.saturating_sub(1))).take(height);
+    // The last column too: erasing the rest of a full line would erase it.
+    all.map(|line| console::truncate_str(&line, usize::from(width).saturating_sub(1), "").into())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_frame_fits_its_terminal_and_text_moves_no_cursor() {
+        let figures = json!({ "concerns": ["no_consumer"], "oldest_ready_ms": 150_000 });
+        let queue =
+            json!({ "name": "注".repeat(80), "messages": { "ready": 7 }, "figures": figures });
+        let item = json!({ "queue": "a\u{9b}2J\u{202e}", "detail": "\u{1b}[2J\r\nfailed" });
+        let look =
+            json!({ "attention": [item], "queues": vec![queue; 50], "total": 50, "sort": "rate" });
+        let plain = |lines: Vec<String>| lines.join("\n").replace("\u{1b}[0m", "");
+        let small = frame(&look, Some((10, 60)), None);
+        assert_eq!(small.len(), 9);
+        assert!(small.iter().all(|line| console::measure_text_width(line) < 60));
+        assert!(small[8].starts_with("4 of 50 queues, by rate"), "{small:?}");
+        let whole = plain(lines(&look, usize::MAX));
+        assert!(whole.contains("2 min") && whole.contains("no consumer"), "{whole}");
+        assert!(
+            !whole.contains("\u{1b}[2J") && !whole.contains(['\u{9b}', '\r', '\u{202e}']),
+            "{whole:?}"
+        );
+    }
+}
