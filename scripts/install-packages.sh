@@ -19,6 +19,7 @@ readonly TOOLS=(
     wrk:wrk
     node:nodejs            # the client for Node
     npm:npm
+    chromium:chromium      # the dashboard
     openssl:openssl        # certificates for the clients' tests
     dpkg-shlibdeps:dpkg-dev
 )

@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Holds monitoring/ to Prometheus's own tool: the alert rules and their tests, the queries of the Grafana dashboard, and the metrics of
+# a running broker. Without promtool on the path it takes Debian's out of its package, so that no server is installed.
+#
+#   scripts/check-monitoring.sh target/release/plimsoll
+set -euo pipefail
+plimsoll=$(realpath "${1:?give the path of the program}")
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+scratch=$(mktemp -d)
+broker=
+trap '[[ -z $broker ]] || { kill "$broker"; wait "$broker"; }; rm -rf "$scratch"' EXIT
+
+if ! command -v promtool >/dev/null; then
+    # Up to Debian 12 it is a part of the server's package.
+    download() { (cd "$scratch" && { apt-get download -qq promtool || apt-get download -qq prometheus; } 2>/dev/null); }
+    if ! { download || { apt-get update -qq && download; }; }; then
+        echo "check-monitoring.sh: promtool is not there" | tee -a "${CARGO_TARGET_DIR:-target}/skipped.txt"
+        exit 77
+    fi
+    dpkg-deb --fsys-tarfile "$scratch"/*.deb | tar -x -C "$scratch" ./usr/bin/promtool
+    PATH=$scratch/usr/bin:$PATH
+fi
+
+promtool check rules monitoring/alerts.yml
+promtool test rules monitoring/alerts_test.yml
+for alert in $(sed -n 's/.*- alert: //p' monitoring/alerts.yml); do
+    grep -q "alertname: $alert," monitoring/alerts_test.yml || { echo "$alert has no test"; exit 1; }
+done
+
+# The dashboard's queries as rules, so that promtool parses them.
+python3 - >"$scratch/queries.yml" <<'PYTHON'
+import json
+queries = [target["expr"] for panel in json.load(open("monitoring/grafana.json"))["panels"] for target in panel["targets"]]
+rules = [{"record": f"query:{at}", "expr": query.replace("$__rate_interval", "1m")} for at, query in enumerate(queries)]
+print(json.dumps({"groups": [{"name": "grafana", "rules": rules}]}))
+PYTHON
+promtool check rules "$scratch/queries.yml"
+
+exec {greeting}< <(exec "$plimsoll" serve --json --data "$scratch/data" --listen 127.0.0.1:0)
+broker=$!
+read -r -t 60 -u "$greeting" line
+url=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$line")
+# A name that would end its label if it were not escaped.
+queue=$url/api/v1/queue/a%22%7D%5C
+curl -fsS -o /dev/null -X PUT "$queue"
+curl -fsS -o /dev/null -d hello "$queue/messages"
+curl -fsS "$url/metrics?queue=" | promtool check metrics
+echo "promtool has nothing against the metrics"
