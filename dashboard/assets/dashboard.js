@@ -269,9 +269,35 @@ function switchTheme(event) {
   redrawCharts();
 }
 
+// Forms
+
+// The broker reads no longer form.
+const FORM_MAX = 256 * 1024;
+let sentAt = -Infinity;
+
+// A double click would publish twice, or make a token whose text nobody sees.
+function guardForm(event) {
+  const form = event.target;
+  if (event.defaultPrevented || form.method !== "post") return;
+  const field = one("textarea", form);
+  if (field && String(new URLSearchParams(new FormData(form))).length > FORM_MAX - 4096) {
+    event.preventDefault();
+    field.setCustomValidity("This is too long for a form. Publish it with the command or the API.");
+    form.addEventListener("input", () => field.setCustomValidity(""), { once: true });
+    field.reportValidity();
+  } else if (performance.now() - sentAt < TIMEOUT_MS) {
+    event.preventDefault();
+  } else {
+    sentAt = performance.now();
+  }
+}
+
 // The start
 
 document.addEventListener("keydown", onKey);
+document.addEventListener("submit", guardForm);
+// Back shows the page as it was left.
+window.addEventListener("pageshow", () => (sentAt = -Infinity));
 one("#theme")?.addEventListener("submit", switchTheme);
 prefersDark.addEventListener("change", redrawCharts);
 if (location.hash === "#filter") one("input[type=search]")?.focus();

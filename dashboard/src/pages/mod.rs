@@ -59,6 +59,7 @@ pub(crate) fn problem(view: &View, problem: &Problem, is_post: bool) -> Page {
         h1 { (title) }
         section.card {
             p #problem { (sentence(&problem.message)) }
+            @if is_post { p.quiet { "The browser's Back button has what you typed." } }
             p {
                 @if queue.is_empty() {
                     a href="/ui/" { "Go to the overview" }

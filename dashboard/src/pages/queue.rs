@@ -76,8 +76,12 @@ fn explain(said: &Value, row: &Value) -> Markup {
         html! {
             @for item in said.list(list) {
                 @let reason = item.text("reason");
+                // A consumer that is between two receives is no trouble.
+                @let is_between = reason == "no_consumer" && !is_unattended;
                 div {
-                    span class={ "badge " (if reason == "empty" { "idle" } else { level }) } { (reason.replace('_', " ")) }
+                    span class={ "badge " (if reason == "empty" || is_between { "idle" } else { level }) } {
+                        @if is_between { "none waiting" } @else { (reason.replace('_', " ")) }
+                    }
                     " " (sentence(item.text("detail")))
                     @if let Some(ms) = item["ends_in_ms"].as_u64() { " " span.quiet { "It may end in " (duration(ms)) "." } }
                 }

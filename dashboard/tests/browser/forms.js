@@ -33,6 +33,27 @@ describe("forms", () => {
       await sees(page, "html[data-theme=dark] h1", "a/b c");
     }));
 
+  it("a double click sends once, and a payload that is too long stays in its form", () =>
+    inTab(broker, {}, async (page) => {
+      await broker.declare("once", []);
+      await page.goto(queuePage("once"));
+      await page.click("#send summary");
+      const payload = page.getByLabel("Payload");
+      await payload.fill("é".repeat(45_000));
+      await page.getByRole("button", { name: "Send", exact: true }).click();
+      assert.match(await payload.evaluate((field) => field.validationMessage), /too long/);
+      await payload.fill("short");
+      const stopped = await payload.evaluate(({ form }) => {
+        const seen = [];
+        window.addEventListener("submit", (event) => seen.push(event.defaultPrevented));
+        form.requestSubmit();
+        form.requestSubmit();
+        return seen;
+      });
+      assert.deepEqual(stopped, [false, true]);
+      await sees(page, "#notice", "Message 1 was stored");
+    }));
+
   it("redrive and purge take what the filter showed, and nothing that died since", () =>
     inTab(broker, plain, async (page) => {
       await broker.declare("mail", payloads(5));

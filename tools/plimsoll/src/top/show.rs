@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The most items of attention that are shown.
 const ATTENTION_MAX: usize = 5;
-/// The most columns of a name on a terminal, so that its numbers stay in sight.
+/// The most columns of a name on a terminal, so that its numbers stay in sight. Elsewhere it has twice as many.
 const NAME_MAX: usize = 32;
 
 fn all(list: &Value) -> &[Value] {
@@ -114,7 +114,7 @@ pub(super) fn lines(look: &Value, height: usize) -> Vec<String> {
     let columns = ["READY", "OLDEST", "IN FLIGHT", "DEAD", "CONSUMERS", "IN/S", "ACK/S"];
     let columns = [("NAME", Lean::Left)].into_iter().chain(columns.map(|of| (of, Lean::Right)));
     let columns: Vec<_> = columns.chain([("STATE", Lean::Left)]).collect();
-    let name_max = if height == usize::MAX { usize::MAX } else { NAME_MAX };
+    let name_max = if height == usize::MAX { 2 * NAME_MAX } else { NAME_MAX };
     let queues = all(&look["queues"]).iter().take(height.saturating_sub(lines.len() + 2));
     let rows: Vec<_> = queues.map(|queue| row(queue, name_max)).collect();
     lines.extend(table::lines(&columns, &rows));
