@@ -1,5 +1,7 @@
 //! The table of routes. The router, the documents and the tests are made from it.
 
+#[macro_use]
+mod parts;
 mod table;
 
 use super::error::Code;
@@ -10,7 +12,7 @@ use http::Method;
     not(all(test, feature = "schema")),
     allow(unused_imports, reason = "read for the document")
 )]
-pub(super) use table::IF_MATCH;
+pub(super) use parts::IF_MATCH;
 pub(super) use table::ROUTES;
 
 /// The methods that there are; [`http::Method`] cannot stand in a table.

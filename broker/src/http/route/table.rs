@@ -1,10 +1,9 @@
 //! See [`ROUTES`].
 
-use super::{Content, Endpoint, Field, Route, RouteMethod, SchemaOf, Success};
+use super::parts::*;
+use super::{Content, Endpoint, Route, RouteMethod, Success};
 use crate::access::Grant;
-use crate::api::{
-    BucketView, FaultKind, Moved, Paused, Purged, QueueSettings, Settled, ThrottleView,
-};
+use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
 use crate::frames;
 use crate::http::error::Code;
 use crate::http::history::HistoryResponse;
@@ -15,126 +14,8 @@ use crate::http::wire::{
     DeadResponse, DeclaredResponse, DeletedResponse, ExplainedResponse, ExtendRequest, LineIn,
     LinesResponse, MessagesResponse, NackRequest, OneMessageResponse, PurgeRequest, QueueResponse,
     QueuesResponse, ReceiveRequest, ReceivedResponse, RedriveRequest, RejectRequest,
-    ResultsResponse, SettleRequest, StoredResponse,
+    StoredResponse,
 };
-
-const fn field(name: &'static str, meaning: &'static str) -> Field {
-    Field { name, meaning, number: false }
-}
-
-const fn number(name: &'static str, meaning: &'static str) -> Field {
-    Field { name, meaning, number: true }
-}
-
-/// The schema of a body: of a type, of one of two, of the limits or of any object.
-#[cfg(all(test, feature = "schema"))]
-macro_rules! schema {
-    (object) => {
-        Some(|_| schemars::json_schema!({ "type": "object" }))
-    };
-    (limits) => {
-        Some(crate::http::openapi::limits)
-    };
-    ($one:ty) => {
-        Some(|schemas| schemas.subschema_for::<$one>())
-    };
-    ($one:ty | $other:ty) => {
-        Some(|schemas| {
-            let (one, other) = (schemas.subschema_for::<$one>(), schemas.subschema_for::<$other>());
-            schemars::json_schema!({ "oneOf": [one, other] })
-        })
-    };
-}
-
-/// The same where nobody writes the document: none.
-#[cfg(not(all(test, feature = "schema")))]
-macro_rules! schema {
-    (object) => {
-        None
-    };
-    (limits) => {
-        None
-    };
-    ($one:ty $(| $other:ty)?) => {{
-        const _: std::marker::PhantomData<($one, $($other)?)> = std::marker::PhantomData;
-        None
-    }};
-}
-
-const fn json(schema: Option<SchemaOf>) -> Content {
-    Content { media: "application/json", schema }
-}
-
-const fn lines(schema: Option<SchemaOf>) -> Content {
-    Content { media: wire::LINES, schema }
-}
-
-const TEXT: Content = Content { media: "text/plain", schema: None };
-const ETAG: Field = field("ETag", "The revision, in quotation marks.");
-const LIMITS_ETAG: Field = field("ETag", "Changes with the limits.");
-const RETRY_AFTER: Field = number("Retry-After", "Seconds to wait, at least 1.");
-/// Of every route that changes something.
-pub(in crate::http) const IF_MATCH: Field = field(
-    "If-Match",
-    "The revisions that the queue may have, as in `ETag` or as bare numbers, or `*` for any. With another one nothing is done (412).",
-);
-
-const AFTER_MESSAGE: Field = number("after", "Begin after the message with this id.");
-
-const AFTER_POINT: Field = number("after", "Only the points after the one with this `at_ms`.");
-const LIMIT: Field = number("limit", "The most entries, 1 to 1000; 100 by default.");
-const EVENTS: &[Field] = &[
-    field("queue", "Of the events about queues, only those of queues whose names begin like this."),
-    field("kinds", "The kinds of events, with commas between them; all by default."),
-];
-
-const fn ok(meaning: &'static str, content: Content) -> Success {
-    Success { status: 200, meaning, content, headers: &[] }
-}
-
-const NO_HEADERS: &[Field] = &[];
-const NO_QUERY: &[Field] = &[];
-const NO_BODY: &[Content] = &[];
-const GONE: &[Code] = &[Code::Gone, Code::ReceiptForeign, Code::Fault(FaultKind::Unknown)];
-const SETTLE: &[Content] = &[json(schema!(SettleRequest))];
-const SETTLED: &[Success] = &[ok(
-    "`results` for `receipts`, or `result` for a single `receipt`.",
-    json(schema!(ResultsResponse | wire::ResultResponse)),
-)];
-const BUCKET: &[Success] = &[ok("The bucket.", json(schema!(BucketView)))];
-const PAUSED: &[Success] = &[ok("Whether the queue is paused now.", json(schema!(Paused)))];
-
-const SESSION: &[Success] = &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];
-const SET_COOKIE: &[Success] = &[Success {
-    headers: &[field("Set-Cookie", "Sets or removes the cookie of the session.")],
-    ..SESSION[0]
-}];
-
-const fn settle(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Route {
-    Route {
-        method: RouteMethod::Post,
-        path,
-        endpoint,
-        summary,
-        query: NO_QUERY,
-        headers: NO_HEADERS,
-        body: SETTLE,
-        successes: SETTLED,
-        errors: GONE,
-    }
-}
-
-const fn get(
-    path: &'static str,
-    endpoint: Endpoint,
-    summary: &'static str,
-    query: &'static [Field],
-    successes: &'static [Success],
-) -> Route {
-    let (headers, body, errors) = (NO_HEADERS, NO_BODY, &[]);
-    let method = RouteMethod::Get;
-    Route { method, path, endpoint, summary, query, headers, body, successes, errors }
-}
 
 /// All routes.
 pub(in crate::http) static ROUTES: &[Route] = &[

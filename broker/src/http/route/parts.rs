@@ -1,0 +1,128 @@
+//! What the rows of the table are made of.
+
+use super::{Content, Endpoint, Field, Route, RouteMethod, SchemaOf, Success};
+use crate::api::{BucketView, FaultKind, Paused};
+use crate::http::error::Code;
+use crate::http::wire::{self, ResultsResponse, SettleRequest};
+
+pub(super) const fn field(name: &'static str, meaning: &'static str) -> Field {
+    Field { name, meaning, number: false }
+}
+
+pub(super) const fn number(name: &'static str, meaning: &'static str) -> Field {
+    Field { name, meaning, number: true }
+}
+
+/// The schema of a body: of a type, of one of two, of the limits or of any object.
+#[cfg(all(test, feature = "schema"))]
+macro_rules! schema {
+    (object) => {
+        Some(|_| schemars::json_schema!({ "type": "object" }))
+    };
+    (limits) => {
+        Some(crate::http::openapi::limits)
+    };
+    ($one:ty) => {
+        Some(|schemas| schemas.subschema_for::<$one>())
+    };
+    ($one:ty | $other:ty) => {
+        Some(|schemas| {
+            let (one, other) = (schemas.subschema_for::<$one>(), schemas.subschema_for::<$other>());
+            schemars::json_schema!({ "oneOf": [one, other] })
+        })
+    };
+}
+
+/// The same where nobody writes the document: none.
+#[cfg(not(all(test, feature = "schema")))]
+macro_rules! schema {
+    (object) => {
+        None
+    };
+    (limits) => {
+        None
+    };
+    ($one:ty $(| $other:ty)?) => {{
+        const _: std::marker::PhantomData<($one, $($other)?)> = std::marker::PhantomData;
+        None
+    }};
+}
+
+pub(super) const fn json(schema: Option<SchemaOf>) -> Content {
+    Content { media: "application/json", schema }
+}
+
+pub(super) const fn lines(schema: Option<SchemaOf>) -> Content {
+    Content { media: wire::LINES, schema }
+}
+
+pub(super) const TEXT: Content = Content { media: "text/plain", schema: None };
+pub(super) const ETAG: Field = field("ETag", "The revision, in quotation marks.");
+pub(super) const LIMITS_ETAG: Field = field("ETag", "Changes with the limits.");
+pub(super) const RETRY_AFTER: Field = number("Retry-After", "Seconds to wait, at least 1.");
+/// Of every route that changes something.
+pub(in crate::http) const IF_MATCH: Field = field(
+    "If-Match",
+    "The revisions that the queue may have, as in `ETag` or as bare numbers, or `*` for any. With another one nothing is done (412).",
+);
+
+pub(super) const AFTER_MESSAGE: Field = number("after", "Begin after the message with this id.");
+
+pub(super) const AFTER_POINT: Field =
+    number("after", "Only the points after the one with this `at_ms`.");
+pub(super) const LIMIT: Field = number("limit", "The most entries, 1 to 1000; 100 by default.");
+pub(super) const EVENTS: &[Field] = &[
+    field("queue", "Of the events about queues, only those of queues whose names begin like this."),
+    field("kinds", "The kinds of events, with commas between them; all by default."),
+];
+
+pub(super) const fn ok(meaning: &'static str, content: Content) -> Success {
+    Success { status: 200, meaning, content, headers: &[] }
+}
+
+pub(super) const NO_HEADERS: &[Field] = &[];
+pub(super) const NO_QUERY: &[Field] = &[];
+pub(super) const NO_BODY: &[Content] = &[];
+pub(super) const GONE: &[Code] =
+    &[Code::Gone, Code::ReceiptForeign, Code::Fault(FaultKind::Unknown)];
+pub(super) const SETTLE: &[Content] = &[json(schema!(SettleRequest))];
+pub(super) const SETTLED: &[Success] = &[ok(
+    "`results` for `receipts`, or `result` for a single `receipt`.",
+    json(schema!(ResultsResponse | wire::ResultResponse)),
+)];
+pub(super) const BUCKET: &[Success] = &[ok("The bucket.", json(schema!(BucketView)))];
+pub(super) const PAUSED: &[Success] =
+    &[ok("Whether the queue is paused now.", json(schema!(Paused)))];
+
+pub(super) const SESSION: &[Success] =
+    &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];
+pub(super) const SET_COOKIE: &[Success] = &[Success {
+    headers: &[field("Set-Cookie", "Sets or removes the cookie of the session.")],
+    ..SESSION[0]
+}];
+
+pub(super) const fn settle(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Route {
+    Route {
+        method: RouteMethod::Post,
+        path,
+        endpoint,
+        summary,
+        query: NO_QUERY,
+        headers: NO_HEADERS,
+        body: SETTLE,
+        successes: SETTLED,
+        errors: GONE,
+    }
+}
+
+pub(super) const fn get(
+    path: &'static str,
+    endpoint: Endpoint,
+    summary: &'static str,
+    query: &'static [Field],
+    successes: &'static [Success],
+) -> Route {
+    let (headers, body, errors) = (NO_HEADERS, NO_BODY, &[]);
+    let method = RouteMethod::Get;
+    Route { method, path, endpoint, summary, query, headers, body, successes, errors }
+}
