@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A survey is used for so long for each of its queues. That keeps surveys at a few percent of a processor.
+/// A survey is reused for this long per queue, because its cost grows with the number of queues.
 const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(200);
 /// How long owners are waited for. A disk that hangs leaves its queues with the figures that they had.
 const WAIT_MAX: Duration = Duration::from_millis(500);
