@@ -26,7 +26,7 @@ pub enum Advice {
 pub struct Refusal {
     /// `disk`, `memory`, `queue_full` or `rate_limited`.
     pub reason: String,
-    /// The queue's setting that is the limit, such as `max_queue_depth`; none for a limit of the machine.
+    /// The setting of the queue or the tenant that is the limit, such as `max_queue_depth`; none for a limit of the machine.
     pub setting: Option<String>,
     /// The value of that setting.
     pub limit: Option<u64>,
@@ -149,7 +149,7 @@ impl Error {
     }
 
     /// One word for counters: `unknown` if the request may have taken effect, the limit that refused it (`disk`, `memory`,
-    /// `queue_full`), else the [`code`](Self::code), or `unreachable` or `invalid` if there is none.
+    /// `queue_full`, `rate_limited`), else the [`code`](Self::code), or `unreachable` or `invalid` if there is none.
     #[must_use]
     pub fn reason(&self) -> &str {
         let refusal = self.refusal().map(|refusal| refusal.reason.as_str());
@@ -186,6 +186,11 @@ impl Error {
 
     pub(crate) fn hint(&self) -> Option<Duration> {
         self.0.hint
+    }
+
+    /// The hint, if a rate or a quota refused the request. That one is exact: an earlier try would be refused too.
+    pub(crate) fn rate_hint(&self) -> Option<Duration> {
+        self.refusal().filter(|refusal| refusal.reason == "rate_limited").and(self.hint())
     }
 
     /// Whether it makes sense to go on asking for as long as it takes: the cause ends by itself, or with a restart of the broker.

@@ -40,7 +40,11 @@
 //!
 //! # Rate limits
 //!
-//! A worker that calls an API with a rate limit subscribes with a [`Throttle`], and answers a 429 with [`Nack::hold`].
+//! A worker that calls an API with a rate limit subscribes with a [`Throttle`], and answers a 429 with [`Nack::hold`]. A [`Pacer`]
+//! spaces the calls of one process, and reads the API's headers to stop before a 429.
+//!
+//! The broker may limit the rate of publishes too. If it asks for a longer wait than the publish timeout leaves, the error comes
+//! at once.
 //!
 //! # Speed
 //!
@@ -70,6 +74,7 @@ mod client;
 mod error;
 mod gather;
 mod message;
+mod pacer;
 mod publish;
 mod queue;
 mod receive;
@@ -83,9 +88,10 @@ pub use admin::{CreatedToken, Grant, Setting, Token};
 pub use client::{Client, ClientBuilder};
 pub use error::{Advice, Error, Refusal};
 pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};
+pub use pacer::{NotReady, PacedBy, Pacer};
 pub use publish::{Dropped, Published, Publisher, PublisherBuilder, Tally};
 pub use queue::{
-    Audit, AuditEntry, Counts, Dead, DeadPage, Declared, DeliveryMode, Explained, Found,
+    Audit, AuditEntry, Consumer, Counts, Dead, DeadPage, Declared, DeliveryMode, Explained, Found,
     MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings, QueueSummary, QueueView,
     Redriven, Stay, Totals, Waits,
 };

@@ -56,6 +56,19 @@ class Publish(Case):
             self.assertIn(int(re.search(r"in (\d+) ms", publisher.log())[1]), range(400_000, 500_001))
         self.assertEqual(len(proxy.seen), 2)
 
+    def test_a_rate_is_waited_for_unless_its_hint_is_beyond_the_timeout(self):
+        def refusal(ms):
+            body = {"code": "rate_limited", "error": "ERR_LIMITED", "reason": "rate_limited", "message": "too fast"}
+            headers = {"Retry-After": 3_600, "X-RateLimit-Remaining": 0, "RateLimit": '"free";r=0;t=3600'}
+            return 429, headers, json.dumps(body | {"retry_after_ms": ms, "details": {"tier": "free"}}).encode()
+
+        proxy = self.proxy(messages=[refusal(3_600_000), refusal(20)])
+        failure = self.publish(client={"timeout_ms": 900_000})
+        self.assertHas(failure, code="rate_limited", retry_after_ms=3_600_000, outcome_unknown=False, details={"tier": "free"})
+        self.assertHas(failure, message="too fast; the wait of 3600000 ms is longer than what is left of the timeout")
+        self.assertEqual(self.publish(), {"id": "1", "duplicate": False})
+        self.assertEqual(len(proxy.seen), 3)
+
     def test_an_unknown_outcome_outlasts_a_later_refusal(self):
         self.proxy(messages=["lose", (403, {}, b"no\x1b[2J")])
         failure = self.publish()

@@ -29,6 +29,13 @@ pub(super) struct Part<T: Item> {
     pub(super) tell: oneshot::Sender<Outcome<T>>,
 }
 
+impl<T: Item> Part<T> {
+    /// Whether a rate's hint would make its caller give up. In a shared request the hint includes the cost of the others.
+    fn would_give_up(&self, error: &Error) -> bool {
+        error.rate_hint().is_some_and(|hint| hint > self.patience)
+    }
+}
+
 /// What a caller is told.
 pub(super) enum Outcome<T: Item> {
     Results(Results<T>),
@@ -128,7 +135,8 @@ impl<T: Item> Batch<T> {
         let Err(error) = self.exchange(transport, &mut waiting, patience).await else { return };
         let is_malformed = matches!(error.status(), Some(400 | 413));
         for part in waiting.into_values().flatten() {
-            let _ = part.tell.send(match error.lacks_route() || (is_shared && is_malformed) {
+            let may_be_others = is_shared && (is_malformed || part.would_give_up(&error));
+            let _ = part.tell.send(match error.lacks_route() || may_be_others {
                 true => Outcome::Refused(error.clone()),
                 false => Outcome::Results(vec![Err(error.clone()); part.items.len()]),
             });
@@ -150,15 +158,21 @@ impl<T: Item> Batch<T> {
         if !open.is(LINES) {
             return Err(open.whole().await?.unexpected());
         }
+        let is_shared = waiting.values().flatten().count() > 1;
         while !waiting.is_empty() {
-            self.answer_next(&mut open, waiting).await?;
+            self.answer_next(&mut open, waiting, is_shared).await?;
         }
         // A connection of HTTP/1.1 is used again only if its response was read to the end.
         let _ = tokio::time::timeout(BEHIND_MAX, open.line()).await;
         Ok(())
     }
 
-    async fn answer_next(&self, open: &mut Open, waiting: &mut Waiting<T>) -> Result<(), Error> {
+    async fn answer_next(
+        &self,
+        open: &mut Open,
+        waiting: &mut Waiting<T>,
+        is_shared: bool,
+    ) -> Result<(), Error> {
         let line = open.line().await?.ok_or_else(|| open.lost("results are missing"))?;
         let head: QueueLine<'_> =
             serde_json::from_slice(&line).map_err(|error| open.lost(error))?;
@@ -169,6 +183,13 @@ impl<T: Item> Batch<T> {
         let mut is_behind_refusal = false;
         for part in parts {
             let own: Results<T> = results.by_ref().take(part.items.len()).collect();
+            if let Some(Err(error)) = own.first()
+                && is_shared
+                && part.would_give_up(error)
+            {
+                let _ = part.tell.send(Outcome::Refused(error.clone()));
+                continue;
+            }
             // A queue refuses everything after its first refusal, although it may have room for a smaller message, or one without a delay.
             let mut errors = own.iter().filter_map(|result| result.as_ref().err());
             let full = errors.find(|error| error.code() == Some("QUEUE_FULL")).cloned();

@@ -16,6 +16,8 @@ pub(super) struct Backlog<T> {
     sender: Sender,
     /// A try is the last one for every message whose timeout ends within this time after it.
     shared_end: Duration,
+    /// A caller waits for the results, and is told at once if a rate leaves no chance.
+    is_awaited: bool,
     left: VecDeque<Pending<T>>,
 }
 
@@ -29,8 +31,14 @@ struct Pending<T> {
 }
 
 impl<T> Backlog<T> {
-    pub(super) fn new(queue: Queue, shared_end: Duration) -> Self {
-        Self { sender: Sender::new(queue), shared_end, left: VecDeque::new() }
+    /// For a call that waits for its results.
+    pub(super) fn awaited(queue: Queue) -> Self {
+        Self { is_awaited: true, ..Self::buffered(queue, Duration::ZERO) }
+    }
+
+    /// For a buffer. It keeps each message until its timeout: if it gave up earlier, every new message would make a request.
+    pub(super) fn buffered(queue: Queue, shared_end: Duration) -> Self {
+        Self { sender: Sender::new(queue), shared_end, is_awaited: false, left: VecDeque::new() }
     }
 
     /// Adds a message that was given at `begun`.
@@ -76,18 +84,36 @@ impl<T> Backlog<T> {
         }
         let (wait, error) = round.wait?;
         let now = Instant::now();
+        let rate_hint = error.rate_hint().filter(|_| self.is_awaited);
         for pending in std::mem::take(&mut self.left) {
-            if now + self.shared_end < pending.patience.end() {
-                self.left.push_back(pending);
-            } else {
+            let end = pending.patience.end();
+            if now + self.shared_end >= end {
                 let error = ended(&error, pending.patience, Some(pending.timeout));
                 tell(pending.of, Err(error));
+            } else if rate_hint.is_some_and(|hint| hint > end - now) {
+                tell(pending.of, Err(hopeless(&error, pending.patience, pending.timeout)));
+            } else {
+                self.left.push_back(pending);
             }
         }
         // Space may come back earlier than the broker expects, so the last try is made when the timeout is over.
         let end = self.left.iter().map(|pending| pending.patience.end()).min()?;
         Some(wait.min(end - now))
     }
+}
+
+/// The error of a message that is given up before its `timeout`, because a rate would refuse it until then.
+fn hopeless(last: &Error, patience: Patience, timeout: Duration) -> Error {
+    let (last, mut text) = match patience.is_in_doubt() {
+        true => (last.in_doubt(), "unknown whether it was stored".to_owned()),
+        false => (last.clone(), "not stored".to_owned()),
+    };
+    if let Some(refusal) = last.refusal() {
+        let wait = refusal.retry_after;
+        text += &format!(", refused by {refusal}, and the wait of {wait:?} is longer than ");
+        text += &format!("what is left of the timeout of {timeout:?}");
+    }
+    last.within(text)
 }
 
 /// The error of a message that is given up, after `timeout` or at once: whether it is stored, and the last reason.

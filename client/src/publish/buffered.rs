@@ -222,7 +222,7 @@ type Held = (u64, Message, OwnedSemaphorePermit);
 async fn work(queue: Queue, mut entries: mpsc::UnboundedReceiver<Entry>, books: Arc<Books>) {
     let timeout = queue.client.publish_timeout();
     // Each message has its own timeout. Without a shared last try, a refused publisher would send one request after another.
-    let mut backlog: Backlog<Held> = Backlog::new(queue, timeout / 10);
+    let mut backlog: Backlog<Held> = Backlog::buffered(queue, timeout / 10);
     // Flushes that wait until all messages before this number have a result.
     let mut flushes: VecDeque<(u64, oneshot::Sender<()>)> = VecDeque::new();
     let mut next = 0;

@@ -13,7 +13,6 @@ use crate::message::Message;
 use crate::queue::Queue;
 use crate::retry::for_answer;
 use backlog::Backlog;
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// A stored message: it is on the broker's disk.
@@ -38,7 +37,8 @@ impl Queue {
     /// # Errors
     /// After the timeout, and the last try has up to a second more for its answer:
     ///
-    /// - [`Advice::Wait`]: a limit refused it until the end. *Not stored*; [`Error::refusal`] names the limit.
+    /// - [`Advice::Wait`]: a limit refused it until the end. *Not stored*; [`Error::refusal`] names the limit. This comes at once
+    ///   if a rate or a quota asks for a longer wait than the timeout leaves.
     /// - [`Advice::Retry`]: the broker was not there or took nothing until the end. *Not stored*.
     /// - [`Advice::Unknown`]: some try may have been stored. To publish it again is safe only with a
     ///   [key](Message::key) that both have, within five minutes.
@@ -60,7 +60,7 @@ impl Queue {
         messages: impl IntoIterator<Item = Message>,
     ) -> Vec<Result<Published, Error>> {
         let (begun, timeout) = (Instant::now(), self.client.publish_timeout());
-        let mut backlog = Backlog::new(self.clone(), Duration::ZERO);
+        let mut backlog = Backlog::awaited(self.clone());
         let mut results = Vec::new();
         for (at, message) in messages.into_iter().enumerate() {
             results.push(match message.line(self.client.payload_max(), || self.client.key()) {

@@ -12,6 +12,8 @@ use std::time::Duration;
 const LINES_MAX: usize = 1_000;
 /// The most bytes of a request; the broker takes four times as much, and budgets memory for it before it reads.
 const BYTES_MAX: usize = 1 << 20;
+/// The fewest messages of a request after a rate has refused some.
+const LINES_PACED: usize = 8;
 
 /// What a response means for a message.
 #[derive(Clone, Debug)]
@@ -85,9 +87,20 @@ impl Sender {
             Verdict::Again(error) => Some(error),
             _ => None,
         });
-        // The longest hint is that of all.
-        let longest = again.max_by_key(|error| error.hint()).cloned();
-        let wait = longest.map(|error| (self.backoff.next(error.hint(), fastrand::f64()), error));
+        let decisive = match again.clone().next() {
+            // A rate's hints grow from line to line, and the first line can go when its own is over.
+            Some(first) if first.rate_hint().is_some() => {
+                // Few lines will pass then. All the others would be sent again for each of them.
+                let stored = verdicts.iter().filter(|of| matches!(of, Verdict::Stored(_))).count();
+                self.most = self.most.min((stored * 2).max(LINES_PACED));
+                Some(first)
+            }
+            // Of other hints the longest is that of all.
+            _ => again.filter(|error| error.rate_hint().is_none()).max_by_key(|error| error.hint()),
+        };
+        let wait = decisive
+            .cloned()
+            .map(|error| (self.backoff.next(error.hint(), fastrand::f64()), error));
         Round { verdicts, wait }
     }
 }

@@ -7,7 +7,7 @@ mod view;
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{
-    Audit, AuditEntry, Counts, Dead, DeadPage, Declared, Explained, Found, Moved, Purged,
+    Audit, AuditEntry, Consumer, Counts, Dead, DeadPage, Declared, Explained, Found, Moved, Purged,
     QueueSummary, QueueView, Redriven, Stay, Totals, Waits,
 };
 
@@ -66,6 +66,15 @@ impl Queue {
     /// Those of [`Queue`].
     pub async fn explain(&self) -> Result<Explained, Error> {
         self.ask(Method::GET, "/explain", None).await?.read()
+    }
+
+    /// Who received from it lately, at most 1,000.
+    ///
+    /// # Errors
+    /// Those of [`Queue`].
+    pub async fn consumers(&self) -> Result<Vec<Consumer>, Error> {
+        let list: view::Consumers = self.ask(Method::GET, "/consumers", None).await?.read()?;
+        Ok(list.consumers)
     }
 
     /// Deletes the queue with its messages. Returns how many there were.

@@ -57,6 +57,10 @@ pub struct QueueSettings {
     pub when_ordering_key_missing: MissingOrderingKey,
     /// How long the outcome of a finished message is kept, with the result of its ack, in milliseconds; 0 keeps none.
     pub result_retention_ms: u64,
+    /// Tenants take turns at delivery, and each has a share of `max_queue_depth`.
+    pub tenant_fairness: bool,
+    /// A consumer whose handlers fail or time out gets fewer messages at once, until it acknowledges again.
+    pub adaptive_prefetch: bool,
 }
 
 /// What an ordered queue does with a message that lacks its key.
@@ -119,6 +123,8 @@ impl Default for QueueSettings {
             ordering_key: Vec::new(),
             when_ordering_key_missing: MissingOrderingKey::Reject,
             result_retention_ms: 0,
+            tenant_fairness: true,
+            adaptive_prefetch: false,
         }
     }
 }
@@ -198,6 +204,15 @@ mod tests {
             json!({"max_attempts": 3, "overflow": "drop_oldest", "dead_letter_queue": "dead"});
         assert_eq!(asked, expected);
         assert_eq!(serde_json::from_value::<QueueSettings>(asked).unwrap(), settings);
+    }
+
+    #[test]
+    fn a_switch_that_an_older_broker_lacks_is_sent_only_when_it_is_turned() {
+        let defaults = QueueSettings::default();
+        assert_eq!(defaults.beside(&Map::new()).unwrap(), Map::new());
+        let turned = QueueSettings { tenant_fairness: false, adaptive_prefetch: true, ..defaults };
+        let expected = json!({"tenant_fairness": false, "adaptive_prefetch": true});
+        assert_eq!(turned.asked().unwrap(), expected);
     }
 
     #[test]

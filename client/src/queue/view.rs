@@ -184,6 +184,23 @@ pub struct Explained {
     pub would: Option<String>,
 }
 
+/// Who received from a queue lately.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Consumer {
+    /// Its name, if it gave one.
+    pub name: Option<String>,
+    /// How many messages it holds.
+    pub in_flight: u64,
+    /// Its receives that wait now.
+    pub waiting: u64,
+    /// How long ago it last asked, in milliseconds.
+    pub idle_ms: u64,
+    /// How many messages it gets at once, while [`QueueSettings::adaptive_prefetch`] has reduced that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefetch: Option<u64>,
+}
+
 /// A dead message in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -318,6 +335,11 @@ pub struct Audit {
 pub(crate) struct Page {
     pub(crate) queues: Vec<QueueSummary>,
     pub(crate) next: Option<String>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Consumers {
+    pub(super) consumers: Vec<Consumer>,
 }
 
 #[derive(Deserialize)]

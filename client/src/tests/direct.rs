@@ -10,6 +10,9 @@ const OK: &str =
     "HTTP/1.1 200 OK\r\nContent-Type: application/x-ndjson\r\nplimsoll-direct: yes\r\n";
 const LINE: &str =
     "{\"queue\":\"jobs\",\"status\":200,\"results\":[{\"status\":201,\"id\":\"7\"}]}\n";
+/// What a tenant with a rate gets in addition.
+const RATES: &str = "X-RateLimit-Limit: 100\r\nX-RateLimit-Remaining: 0\r\nX-RateLimit-Reset: 1800000000\r\n\
+    RateLimit: \"free\";r=0;t=10\r\nRateLimit-Policy: \"free\";q=100;w=10\r\n";
 
 /// The body of each publish, and whether it came over a direct connection.
 type Seen = Arc<Mutex<Vec<(Vec<u8>, bool)>>>;
@@ -81,6 +84,7 @@ async fn a_response_is_read_however_its_end_is_marked() {
         (format!("HTTP/1.1 103 Early Hints\r\n\r\n{OK}CONTENT-LENGTH: {len}\r\n\r\n{LINE}"), false),
         (format!("{OK}Connection: close\r\nContent-Length: {len}\r\n\r\n{LINE}"), true),
         (format!("{OK}\r\n{LINE}"), true),
+        (format!("{OK}{RATES}Content-Length: {len}\r\n\r\n{LINE}"), false),
     ] {
         assert_eq!(repeats(odd.clone(), closes, 3).await, 0, "{odd}");
     }

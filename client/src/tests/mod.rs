@@ -6,6 +6,7 @@ mod change;
 mod direct;
 mod gather;
 mod publish;
+mod rates;
 mod receive;
 mod scripted;
 mod view;

@@ -1,7 +1,21 @@
-//! Dead letters and the audit log.
+//! Consumers, dead letters and the audit log.
 
 use super::scripted::{Answer, Server};
 use serde_json::json;
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_has_a_prefetch_only_while_that_is_reduced() {
+    let listed = json!([
+        {"name": "a", "in_flight": 2, "waiting": 1, "idle_ms": 5, "prefetch": 2},
+        {"name": null, "in_flight": 0, "waiting": 0, "idle_ms": 9},
+    ]);
+    let answer = Answer::Said(200, json!({ "consumers": listed }));
+    let server = Server::new(move |_| answer.clone());
+    let consumers = server.client().queue("jobs").consumers().await.unwrap();
+    assert_eq!((consumers[0].prefetch, consumers[1].prefetch), (Some(2), None));
+    assert_eq!(json!(consumers), listed);
+    assert_eq!(server.asked()[0].what, "GET /api/v1/queue/jobs/consumers");
+}
 
 #[tokio::test(start_paused = true)]
 async fn dead_letters_are_listed_looked_at_and_made_ready_again() {

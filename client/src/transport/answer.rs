@@ -55,14 +55,16 @@ pub(crate) struct Problem {
 pub(crate) struct Details {
     queue: Option<String>,
     setting: Option<String>,
-    limit: Option<u64>,
+    /// Any JSON: a rate such as 0.5 must not make the whole refusal unreadable.
+    limit: serde_json::Value,
 }
 
 /// The broker's codes for requests that had no effect. All but the last come with a `request_id`.
-const NOTHING_DONE: [&str; 7] = [
+const NOTHING_DONE: [&str; 8] = [
     "BODY_TOO_SLOW",
     "ERR_LIMITED",
     "QUEUE_FULL",
+    "rate_limited",
     "ERR_UNAVAILABLE",
     "QUEUE_NOT_SERVED",
     "CONNECTIONS_KEPT",
@@ -84,12 +86,16 @@ impl Problem {
         let refusal = (status == 429 && !self.code.is_empty()).then(|| {
             let of_all = whole.and_then(Error::refusal);
             match (self.details, of_all) {
-                (None, Some(refusal)) => refusal.clone(),
+                (None, Some(refusal))
+                    if self.reason.as_ref().is_none_or(|own| *own == refusal.reason) =>
+                {
+                    Refusal { retry_after: hint.unwrap_or_default(), ..refusal.clone() }
+                }
                 (details, _) => {
                     let Details { queue, setting, limit } = details.unwrap_or_default();
                     let reason = self.reason.unwrap_or_else(|| self.code.to_lowercase());
                     let retry_after = hint.unwrap_or_default();
-                    Refusal { reason, setting, limit, queue, retry_after }
+                    Refusal { reason, setting, limit: limit.as_u64(), queue, retry_after }
                 }
             }
         });
@@ -192,6 +198,17 @@ mod tests {
         assert_eq!(refusal.to_string(), "queue_full (max_queue_depth = 9)");
         assert_eq!(refusal.retry_after, Duration::from_secs(5));
         assert_eq!(refusal.queue.as_deref(), Some("jobs"));
+    }
+
+    #[test]
+    fn a_line_without_details_keeps_its_own_hint() {
+        let body = r#"{"code":"rate_limited","retry_after_ms":100,"details":{"setting":"rate"}}"#;
+        let whole = reply(429, Some(1), body).error();
+        let line = r#"{"code":"rate_limited","reason":"rate_limited","retry_after_ms":200}"#;
+        let error = serde_json::from_str::<Problem>(line).unwrap().into_error(429, Some(&whole));
+        let refusal = error.refusal().unwrap();
+        assert_eq!(refusal.to_string(), "rate_limited (rate)");
+        assert_eq!(refusal.retry_after, Duration::from_millis(200));
     }
 
     #[test]

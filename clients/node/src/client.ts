@@ -41,6 +41,9 @@ export interface QueueSettings {
   fairnessWeights?: Record<string, number>
   orderingKey?: KeyPart[]
   whenOrderingKeyMissing?: 'reject' | 'unordered'
+  resultRetentionMs?: number
+  tenantFairness?: boolean
+  adaptivePrefetch?: boolean
 }
 
 export interface PublishOptions {

@@ -70,6 +70,9 @@ export class Transport {
         lastError = error
         const pauseMs = retry.pauseMs(error, sentMs, performance.now() - start, Math.random())
         error.outcomeUnknown = retry.outcomeUnknown
+        if (pauseMs === null && error.code === 'rate_limited' && error.retryAfterMs) {
+          extend(error, `; the wait of ${error.retryAfterMs} ms is longer than what is left of the timeout`)
+        }
         if (pauseMs === null || stop?.aborted) throw error
         this.log(`${request.path}: ${error.message}; next try in ${Math.floor(pauseMs)} ms`)
         if (!(await pause(pauseMs, stop))) throw error
@@ -120,6 +123,12 @@ export class Transport {
 /** Returns false if `stop` ended the pause. */
 export function pause(ms: number, stop?: AbortSignal): Promise<boolean> {
   return sleep(ms, true, { signal: stop }).catch(() => false)
+}
+
+/** Node prints the stack of an uncaught error, and that has its own copy of the message. */
+function extend(error: Error, more: string): void {
+  error.stack = error.stack?.replace(error.message, (message) => message + more)
+  error.message += more
 }
 
 function isTlsMismatch({ socket }: http.ClientRequest, { code = '' }: NodeJS.ErrnoException): boolean {

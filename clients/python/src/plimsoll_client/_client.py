@@ -40,6 +40,8 @@ class QueueSettings(TypedDict, total=False):
     dead_letter_queue: str
     on_enqueue: str
     result_retention_ms: int
+    tenant_fairness: bool
+    adaptive_prefetch: bool
     fairness_weights: dict[str, int]
     ordering_key: Sequence[KeyPart]
     when_ordering_key_missing: Literal["reject", "unordered"]

@@ -64,6 +64,8 @@ class Transport:
             except PlimsollError as error:
                 pause_ms = retry.pause_ms(error, sent_ms, (time.monotonic() - start) * 1_000, random.random())
                 error.outcome_unknown = retry.outcome_unknown
+                if pause_ms is None and error.code == "rate_limited" and error.retry_after_ms:
+                    error.message += f"; the wait of {error.retry_after_ms} ms is longer than what is left of the timeout"
                 if pause_ms is None or stop.is_set():
                     raise
                 log.warning("%s: %s; next try in %d ms", request.path, error.message, pause_ms)

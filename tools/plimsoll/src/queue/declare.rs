@@ -224,6 +224,8 @@ mod tests {
             ("max_queue_depth=10,000", "max_queue_depth: write max_queue_depth=10000"),
             ("max_attempts=-1", "max_attempts: expected a whole number, such as 5, and not \"-1\""),
             ("dead_letter_expired=yes", "dead_letter_expired: expected true or false"),
+            ("tenant_fairness=off", "tenant_fairness: expected true or false; the default is true"),
+            ("adaptive_prefetch=1", "adaptive_prefetch: expected true or false"),
             ("ordering_key=account", "ordering_key: expected a JSON list"),
             ("on_enqueue=@missing.lua", "missing.lua"),
             ("overflow=drop", "expected `reject` or `drop_oldest`"),

@@ -1,6 +1,7 @@
 //! `plimsoll queue`: the queues of a broker that runs, through the client that other programs use.
 
 mod admin;
+mod consumers;
 mod dead;
 mod declare;
 mod failure;
@@ -32,6 +33,7 @@ pub(crate) enum Command {
     List(list::List),
     Declare(declare::Declare),
     Show(list::Show),
+    Consumers(consumers::Consumers),
     Publish(publish::Publish),
     Receive(receive::Receive),
     Ack(receive::Ack),
@@ -65,6 +67,7 @@ impl Command {
             Self::List(list) => list.run(client, as_json).await,
             Self::Declare(declare) => declare.run(client, as_json).await,
             Self::Show(show) => show.run(client, as_json).await,
+            Self::Consumers(consumers) => consumers.run(client, as_json).await,
             Self::Publish(publish) => publish.run(client, as_json).await,
             Self::Receive(receive) => receive.run(client, as_json).await,
             Self::Ack(ack) => ack.run(client, as_json).await,
