@@ -1,4 +1,5 @@
 //! What the client reads by itself: responses of HTTP/1.1, and frames. The result does not depend on how the bytes arrive.
+//! And the headers that a pacer reads: none of them holds it for more than a day.
 
 #![no_main]
 #![allow(dead_code, reason = "the client uses the rest of these files")]
@@ -23,6 +24,8 @@ mod answer {
 use bytes::BytesMut;
 use http1::{Left, take_head};
 use libfuzzer_sys::fuzz_target;
+use plimsoll_client::Pacer;
+use std::time::Duration;
 
 /// Status, body and whether it is whole, of bytes that arrive in pieces.
 fn response(bytes: &[u8], piece: usize) -> Option<(u16, BytesMut, bool)> {
@@ -39,6 +42,28 @@ fn response(bytes: &[u8], piece: usize) -> Option<(u16, BytesMut, bool)> {
     response.map(|response| (response.head.0, body, response.left == Left::NOTHING))
 }
 
+/// Each line is a header whose first byte picks its name. An empty line ends a response.
+fn pace(status: u16, bytes: &[u8]) {
+    const NAMES: [&str; 7] = [
+        "Date",
+        "Retry-After",
+        "X-RateLimit-Remaining",
+        "X-RateLimit-Reset",
+        "X-RateLimit-Reset-After",
+        "RateLimit",
+        "RateLimit-Policy",
+    ];
+    let pacer = Pacer::new(1, Duration::ZERO);
+    let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').collect();
+    for response in lines.split(|line| line.is_empty()) {
+        let name = |line: &[u8]| NAMES[usize::from(line[0]) % NAMES.len()];
+        pacer.observe(status, response.iter().map(|line| (name(line), &line[1..])));
+        if let Err(held) = pacer.try_ready() {
+            assert!(held.wait <= Duration::from_secs(24 * 3600), "{held}");
+        }
+    }
+}
+
 fuzz_target!(|input: (u8, &[u8])| {
     let (piece, bytes) = (usize::from(input.0) + 1, input.1);
     for front in [
@@ -49,6 +74,8 @@ fuzz_target!(|input: (u8, &[u8])| {
         let bytes = [front.as_bytes(), bytes].concat();
         assert_eq!(response(&bytes, piece), response(&bytes, usize::MAX));
     }
+    pace(200, bytes);
+    pace(429, bytes);
     let (mut read, mut again) = (BytesMut::from(bytes), Vec::new());
     while let Some((json, payload)) = frames::take(&mut read) {
         frames::put(&mut again, &[&json], &payload);
