@@ -424,6 +424,8 @@ async fn q4_a_publish_is_confirmed_only_when_the_oldest_are_gone_for_good() {
         // Its files are open under the names that faults go by, and nothing is in memory.
         let options = if part == "events/" { common::in_own_logs(&fs) } else { on_disk(&fs) };
         broker = Broker::start(options).await.unwrap();
+        // The owner stops looking at an idle queue. The publish must make it look again.
+        tokio::time::sleep(Duration::from_millis(300)).await;
         for &kind in kinds {
             fs.inject(Bad::nth(kind, 0, What::Errno(5)).on(part).forever());
         }

@@ -80,6 +80,12 @@ impl Owner {
                 return;
             }
         }
+        self.await_room(queue);
+    }
+
+    /// Makes room for stored publishes. If that fails, each tick tries again: nobody else may ever ask this queue for anything.
+    pub(super) fn await_room(&mut self, queue: QueueId) {
+        self.watched.insert(queue);
         self.dispatch(queue);
     }
 

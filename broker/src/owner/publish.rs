@@ -63,8 +63,7 @@ impl Owner {
         if owes {
             let queue = job.queue;
             runtime.publishing.owe(job);
-            self.dispatch(queue);
-            return;
+            return self.await_room(queue);
         }
         if let Some(fault) = job.stop.take() {
             return job.refuse(&fault);
