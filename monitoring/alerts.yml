@@ -7,19 +7,42 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "The broker {{ $labels.instance }} does not answer"}
+      # A refusal by a rate is no trouble of the broker. These two leave it to PlimsollRateRefusalsOverBudget.
       - alert: PlimsollPublishesRefused
-        expr: sum by (instance, dir, reason) (rate(plimsoll_publishes_refused_total[2m])) > 0
+        expr: sum by (instance, dir, reason) (rate(plimsoll_publishes_refused_total{reason!="rate_limited"}[2m])) > 0
         for: 3m
         labels: {severity: critical}
         annotations: {summary: "Publishes are refused: {{ $labels.reason }}"}
       - alert: PlimsollRefusalsOverBudget
         expr: >-
-          sum by (instance) (rate(plimsoll_publishes_refused_total[1h]))
-          / (sum by (instance) (rate(plimsoll_publishes_refused_total[1h]))
+          sum by (instance) (rate(plimsoll_publishes_refused_total{reason!="rate_limited"}[1h]))
+          / (sum by (instance) (rate(plimsoll_publishes_refused_total{reason!="rate_limited"}[1h]))
           + sum by (instance) (rate(plimsoll_messages_published_total[1h]))) > 0.001
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "More than 0.1% of the publishes of the last hour were refused"}
+      - alert: PlimsollRateRefusalsOverBudget
+        expr: >-
+          sum by (instance) (rate(plimsoll_publishes_refused_total{reason="rate_limited"}[2m]))
+          / (sum by (instance) (rate(plimsoll_publishes_refused_total[2m]))
+          + sum by (instance) (rate(plimsoll_messages_published_total[2m]))) > 0.001
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Rates or quotas refuse more than 0.1% of the publishes"}
+      - alert: PlimsollTenantTakesLargeShare
+        expr: rate(plimsoll_tenant_cost_total[2m]) / ignoring (tenant) group_left () (plimsoll_node_rate_per_second > 0) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Tenant {{ $labels.tenant }} uses more than 5% of the node's rate"}
+      - alert: PlimsollTenantDemoted
+        # The counter shows a demotion that began and ended between two scrapes.
+        expr: plimsoll_tenants_demoted > 0 or increase(plimsoll_tenant_demotions_total[5m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A tenant was demoted for staying above its rate: the audit log names it"}
+      - alert: PlimsollQuotaNearlyUsed
+        expr: plimsoll_quota_used_ratio > 0.9
+        labels: {severity: warning}
+        annotations: {summary: "Tenant {{ $labels.tenant }} has used more than 90% of a daily quota"}
       - alert: PlimsollDiskShort
         expr: plimsoll_disk_level > 0
         for: 5m

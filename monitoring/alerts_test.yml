@@ -150,3 +150,77 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cert: a.pem}
             exp_annotations: {summary: "The certificate a.pem expires within 14 days"}
+  # Rates refuse 1% on a, 0.02% on b, and much for 5 minutes on c. On d a queue is full. Rates set off only their own alert.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_publishes_refused_total{instance="a",reason="rate_limited"}', values: '0x10 50+50x29'}
+      - {series: 'plimsoll_messages_published_total{instance="a"}', values: '0+5000x40'}
+      - {series: 'plimsoll_publishes_refused_total{instance="b",reason="rate_limited"}', values: '0+1x40'}
+      - {series: 'plimsoll_messages_published_total{instance="b"}', values: '0+5000x40'}
+      - {series: 'plimsoll_publishes_refused_total{instance="c",reason="rate_limited"}', values: '0x10 900+900x4 4500x24'}
+      - {series: 'plimsoll_messages_published_total{instance="c"}', values: '0+5000x40'}
+      - {series: 'plimsoll_publishes_refused_total{instance="d",reason="rate_limited"}', values: '0x40'}
+      - {series: 'plimsoll_publishes_refused_total{instance="d",reason="queue_full"}', values: '0+50x40'}
+      - {series: 'plimsoll_messages_published_total{instance="d"}', values: '0+5000x40'}
+    alert_rule_test:
+      - {alertname: PlimsollRateRefusalsOverBudget, eval_time: 20m, exp_alerts: []}
+      - alertname: PlimsollRateRefusalsOverBudget
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "Rates or quotas refuse more than 0.1% of the publishes"}
+      - alertname: PlimsollPublishesRefused
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: d, reason: queue_full}
+            exp_annotations: {summary: "Publishes are refused: queue_full"}
+      - alertname: PlimsollRefusalsOverBudget
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: d}
+            exp_annotations: {summary: "More than 0.1% of the publishes of the last hour were refused"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_node_rate_per_second{instance="a"}', values: '1000x40'}
+      - {series: 'plimsoll_tenant_cost_total{instance="a",tenant="large"}', values: '0x10 3600+3600x29'}
+      - {series: 'plimsoll_tenant_cost_total{instance="a",tenant="small"}', values: '0+2400x40'}
+      - {series: 'plimsoll_node_rate_per_second{instance="unlimited"}', values: '0x40'}
+      - {series: 'plimsoll_tenant_cost_total{instance="unlimited",tenant="large"}', values: '0+3600x40'}
+    alert_rule_test:
+      - {alertname: PlimsollTenantTakesLargeShare, eval_time: 15m, exp_alerts: []}
+      - alertname: PlimsollTenantTakesLargeShare
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, tenant: large}
+            exp_annotations: {summary: "Tenant large uses more than 5% of the node's rate"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_tenants_demoted{instance="long"}', values: '0x10 1x29'}
+      - {series: 'plimsoll_tenant_demotions_total{instance="long"}', values: '0x10 1x29'}
+      - {series: 'plimsoll_tenants_demoted{instance="brief"}', values: '0x40'}
+      - {series: 'plimsoll_tenant_demotions_total{instance="brief"}', values: '3x10 4x29'}
+    alert_rule_test:
+      - {alertname: PlimsollTenantDemoted, eval_time: 10m, exp_alerts: []}
+      - alertname: PlimsollTenantDemoted
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: long}
+            exp_annotations: {summary: "A tenant was demoted for staying above its rate: the audit log names it"}
+          - exp_labels: {severity: warning, instance: brief}
+            exp_annotations: {summary: "A tenant was demoted for staying above its rate: the audit log names it"}
+      - alertname: PlimsollTenantDemoted
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: long}
+            exp_annotations: {summary: "A tenant was demoted for staying above its rate: the audit log names it"}
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_quota_used_ratio{tenant="shop",tier="free"}', values: '0.9x10 0.91x29'}
+      - {series: 'plimsoll_quota_used_ratio{tenant="blog",tier="free"}', values: '0.5x40'}
+    alert_rule_test:
+      - {alertname: PlimsollQuotaNearlyUsed, eval_time: 10m, exp_alerts: []}
+      - alertname: PlimsollQuotaNearlyUsed
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: shop, tier: free}
+            exp_annotations: {summary: "Tenant shop has used more than 90% of a daily quota"}

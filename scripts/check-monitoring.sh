@@ -30,13 +30,14 @@ done
 # The dashboard's queries as rules, so that promtool parses them.
 python3 - >"$scratch/queries.yml" <<'PYTHON'
 import json
-queries = [target["expr"] for panel in json.load(open("monitoring/grafana.json"))["panels"] for target in panel["targets"]]
+queries = [target["expr"] for panel in json.load(open("monitoring/grafana.json"))["panels"] for target in panel.get("targets", [])]
 rules = [{"record": f"query:{at}", "expr": query.replace("$__rate_interval", "1m")} for at, query in enumerate(queries)]
 print(json.dumps({"groups": [{"name": "grafana", "rules": rules}]}))
 PYTHON
 promtool check rules "$scratch/queries.yml"
 
-exec {greeting}< <(exec "$plimsoll" serve --json --data "$scratch/data" --listen 127.0.0.1:0)
+exec {greeting}< <(exec "$plimsoll" serve --json --data "$scratch/data" --listen 127.0.0.1:0 \
+    --set rates.default_tier=free --set rates.tiers.free.per_second=10 --set rates.tiers.free.messages_per_day=1)
 broker=$!
 read -r -t 60 -u "$greeting" line
 url=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$line")
@@ -44,5 +45,14 @@ url=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$lin
 queue=$url/api/v1/queue/a%22%7D%5C
 curl -fsS -o /dev/null -X PUT "$queue"
 curl -fsS -o /dev/null -d hello "$queue/messages"
-curl -fsS "$url/metrics?queue=" | promtool check metrics
+status=$(curl -sS -o /dev/null -w '%{http_code}' -d hello "$queue/messages")
+[[ $status == 429 ]] || { echo "a publish over the quota got $status"; exit 1; }
+curl -fsS -o "$scratch/metrics" "$url/metrics?queue="
+promtool check metrics <"$scratch/metrics"
+# The rules and queries about rates need these series, with these labels.
+for series in 'publishes_refused_total{reason="rate_limited"} 1$' 'rate_limited_total{surface="publish",tier="free"} 1$' \
+    'tenant_rate_limited_total{tenant="address:.*"} 1$' 'tenant_cost_total{tenant=".*"} 1$' 'quota_used_ratio{tenant=".*",tier="free"} 1$' \
+    'bucket_fill_ratio_bucket{tier="free",le="+Inf"} 1$'; do
+    grep -q "^plimsoll_$series" "$scratch/metrics" || { echo "no sample matches plimsoll_$series"; exit 1; }
+done
 echo "promtool has nothing against the metrics"
