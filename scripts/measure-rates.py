@@ -1,0 +1,240 @@
+#!/usr/bin/env python3
+"""Measures how well rates shield tenants from each other, and what rates cost.
+
+    scripts/measure-rates.py target/release/plimsoll [--only noisy|cost] [--rounds N] [--seconds N] [--tenants 50] [--connections 64]
+
+noisy (21 rounds, turns of 2 s): quiet tenants publish 1 KiB to one queue, each 8 times a second, in a tier of 10 a second. In every
+other turn one more tenant of that tier sends 1,000 requests a second, from another process at the lowest priority. It has spent its
+burst before the turn counts. The exit code is 1 if a quiet tenant was refused.
+
+cost (43 rounds, turns of 1 s; needs wrk): one publisher with a rate and quotas that never refuse, against no rates.
+
+A round has a turn of each kind. Ratios are medians of the rounds, with quartiles. Each part has its own broker in a temporary
+directory, so TMPDIR picks the disk. This program runs on the same processors as the broker.
+"""
+
+import argparse
+import asyncio
+import collections
+import json
+import multiprocessing
+import os
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+QUEUE = "/api/v1/queue/shared"
+PUBLISH = f"POST {QUEUE}/messages"
+PAYLOAD = "x" * 1024
+SMALL_TIER = {"per_second": 10, "burst": 100}
+LARGE_TIER = {"per_second": 10**9, "messages_per_day": 10**12, "bytes_per_day": 2**50}
+QUIET_RATE = 8
+NOISY_RATE = 100 * SMALL_TIER["per_second"]
+# The start of a turn does not count. In it the noisy tenant spends what its bucket has gained since its last turn.
+LEAD_SECONDS = 0.3
+
+
+class Connection:
+    @classmethod
+    async def open(cls, port, token=None):
+        self = cls()
+        self.token = token
+        self.reader, self.writer = await asyncio.open_connection("127.0.0.1", port)
+        return self
+
+    async def send(self, line, body=""):
+        """The status, head and body of the answer."""
+        token = f"Authorization: Bearer {self.token}\r\n" if self.token else ""
+        self.writer.write(f"{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n{token}\r\n{body}".encode())
+        head = await self.reader.readuntil(b"\r\n\r\n")
+        length = re.search(rb"content-length: (\d+)", head)
+        return int(head[9:12]), head, await self.reader.readexactly(int(length[1]) if length else 0)
+
+    async def ask(self, line, fields):
+        status, _, body = await self.send(line, json.dumps(fields))
+        assert status < 300, (line, status, body)
+        return json.loads(body)
+
+    async def token_of(self, tenant):
+        return (await self.ask("POST /api/v1/tokens", {"rights": ["publish"], "tenant": tenant}))["token"]
+
+
+def processor_seconds(pid):
+    """Of all threads, also those that have ended: clock_getcpuclockid(3)."""
+    return time.clock_gettime((~pid << 3) | 2)
+
+
+def summary(values):
+    low, middle, high = statistics.quantiles(values, n=4, method="inclusive")
+    return f"{middle:.3f} ({low:.3f} to {high:.3f})"
+
+
+def percentile(values, nth):
+    return statistics.quantiles(values, n=100, method="inclusive")[nth - 1]
+
+
+async def turns(rounds, turn):
+    """Pairs of results, of turn(False) and turn(True). Which comes first alternates."""
+    pairs = []
+    for round in range(rounds):
+        pair = {is_on: await turn(is_on) for is_on in (round % 2 == 0, round % 2 == 1)}
+        pairs.append((pair[False], pair[True]))
+    return pairs
+
+
+async def flood(pipe, port, token, connections):
+    """The noisy tenant. For each turn that the pipe names, it answers with the counts of its requests by status."""
+    idle = asyncio.Queue()
+    for _ in range(connections):
+        idle.put_nowait(await Connection.open(port, token))
+
+    async def publish(connection, start):
+        is_counted = time.monotonic() >= start
+        status, head, _ = await connection.send(PUBLISH, PAYLOAD)
+        if b"connection: close" in head:
+            connection.writer.close()
+            connection = await Connection.open(port, token)
+        idle.put_nowait(connection)
+        return status if is_counted else None
+
+    pipe.send("ready")
+    while True:
+        due, start, end = pipe.recv()
+        requests = []
+        # Requests are due by the clock, whatever became of earlier ones. Late ones are made up for until the turn ends.
+        while time.monotonic() < end:
+            await asyncio.sleep(due - time.monotonic())
+            requests.append(asyncio.create_task(publish(await asyncio.wait_for(idle.get(), 60), start)))
+            due += 1 / NOISY_RATE
+        pipe.send(collections.Counter(filter(None, await asyncio.gather(*requests))))
+
+
+def run_flood(*arguments):
+    os.nice(19)
+    asyncio.run(flood(*arguments))
+
+
+async def noisy(options, admin, broker, port, scratch):
+    rounds, seconds = options.rounds or 21, options.seconds or 2
+    await admin.ask("PATCH /api/v1/rates", {"tiers": {"t": SMALL_TIER}, "default_tier": "t", "demote_after": "0s"})
+    quiet = [await Connection.open(port, await admin.token_of(f"quiet{nth}")) for nth in range(options.tenants)]
+    processes = multiprocessing.get_context("spawn")
+    pipe, its_pipe = processes.Pipe()
+    sender = processes.Process(target=run_flood, args=(its_pipe, port, await admin.token_of("noisy"), options.connections))
+    refused, sent = collections.Counter(), collections.Counter()
+
+    async def publish(connection, due, start, end):
+        times = []
+        while due < end:
+            await asyncio.sleep(due - time.monotonic())
+            before = time.monotonic()
+            status, _, _ = await connection.send(PUBLISH, PAYLOAD)
+            if status >= 300:
+                refused[status] += 1
+            elif due >= start:
+                times.append((time.monotonic() - before) * 1e3)
+            due += 1 / QUIET_RATE
+        return times
+
+    async def turn(is_noisy):
+        now = time.monotonic()
+        start, end = now + LEAD_SECONDS, now + LEAD_SECONDS + seconds
+        if is_noisy:
+            pipe.send((now, start, end))
+        each = [publish(connection, now + nth / len(quiet) / QUIET_RATE, start, end) for nth, connection in enumerate(quiet)]
+        times = [one for times in await asyncio.gather(*each) for one in times]
+        if is_noisy:
+            sent.update(pipe.recv())
+        return times
+
+    sender.start()
+    try:
+        its_pipe.close()
+        pipe.recv()
+        await turn(False)
+        pairs = await turns(rounds, turn)
+    finally:
+        sender.terminate()
+        sender.join()
+    pooled = [[one for pair in pairs for one in pair[side]] for side in (0, 1)]
+    print(f"{len(quiet)} quiet tenants, {rounds} rounds: {len(pooled[0])} confirms alone, {len(pooled[1])} beside the noisy one")
+    given = sum(count for status, count in sent.items() if status < 300)
+    offered, given = sent.total() / rounds / seconds, given / rounds / seconds
+    print(f"the noisy tenant offered {offered:.0f} a second and was given {given:.1f}; by status: {dict(sorted(sent.items()))}")
+    print(f"quiet publishes refused: {refused.total()}" + (f"; by status: {dict(refused)}" if refused else ""))
+    for nth in (50, 99):
+        alone, beside = (percentile(times, nth) for times in pooled)
+        print(f"p{nth} of a quiet confirm, all turns pooled: {alone:.3f} ms alone, {beside:.3f} ms beside it, ratio {beside / alone:.3f}")
+        print(f"p{nth}, ratio of each round:", summary([percentile(beside, nth) / percentile(alone, nth) for alone, beside in pairs]))
+    return not refused
+
+
+async def cost(options, admin, broker, port, scratch):
+    rounds, seconds = options.rounds or 43, options.seconds or 1
+    token = await admin.token_of("only")
+    probe = await Connection.open(port, token)
+    script = os.path.join(scratch, "publish.lua")
+    with open(script, "w") as file:
+        file.write(f'wrk.method = "POST"\nwrk.body = "{PAYLOAD}"\nwrk.headers["Authorization"] = "Bearer {token}"\n')
+
+    async def turn(has_rates):
+        rates = {"tiers": {"t": LARGE_TIER}, "default_tier": "t"} if has_rates else {"tiers": None, "default_tier": None}
+        await admin.ask("PATCH /api/v1/rates", rates)
+        status, head, _ = await probe.send(PUBLISH, PAYLOAD)
+        assert status < 300 and (b"ratelimit" in head) == has_rates, head
+        await admin.ask(f"POST {QUEUE}/purge", {})
+        # Freeing the space is no part of the next turn.
+        await asyncio.sleep(0.05)
+        before = processor_seconds(broker.pid)
+        url = f"http://127.0.0.1:{port}{QUEUE}/messages"
+        said = subprocess.run(["wrk", "-t1", "-c1", f"-d{seconds}s", "-s", script, url], stdout=subprocess.PIPE, text=True, check=True).stdout
+        used = processor_seconds(broker.pid) - before
+        assert "Non-2xx" not in said and "Socket errors" not in said, said
+        return float(re.search(r"Requests/sec:\s+([\d.]+)", said)[1]), used / int(re.search(r"(\d+) requests in", said)[1]) * 1e6
+
+    await turn(False)
+    pairs = await turns(rounds, turn)
+    rate, used = (statistics.median(without[at] for without, _ in pairs) for at in (0, 1))
+    print(f"one publisher, {rounds} rounds: without rates {rate:.0f} publishes a second, {used:.1f} µs of the broker's processor time each")
+    print("publishes a second, ratio to without rates:", summary([rated[0] / without[0] for without, rated in pairs]))
+    print("processor time of a message, the same:", summary([rated[1] / without[1] for without, rated in pairs]))
+    return True
+
+
+async def measure(part, options, broker, port, scratch):
+    admin = await Connection.open(port)
+    admin.token = (await admin.ask("POST /api/v1/tokens", {"rights": ["admin"]}))["token"]
+    await admin.ask(f"PUT {QUEUE}", {"max_queue_depth": 0})
+    return await part(options, admin, broker, port, scratch)
+
+
+def main():
+    parts = {"noisy": noisy, "cost": cost}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program")
+    parser.add_argument("--only", choices=parts)
+    numbers = (("rounds", None, 2), ("seconds", None, 1), ("tenants", 50, 1), ("connections", 64, 1))
+    for name, default, _ in numbers:
+        parser.add_argument(f"--{name}", type=int, default=default)
+    options = parser.parse_args()
+    for name, _, least in numbers:
+        if getattr(options, name) is not None and getattr(options, name) < least:
+            parser.error(f"--{name} must be at least {least}")
+    is_fine = True
+    for part in [parts[options.only]] if options.only else parts.values():
+        with tempfile.TemporaryDirectory() as scratch:
+            command = [options.program, "serve", "--json", "--data", f"{scratch}/data", "--listen", "127.0.0.1:0"]
+            with subprocess.Popen(command, stdout=subprocess.PIPE) as broker:
+                try:
+                    port = int(json.loads(broker.stdout.readline())["url"].rsplit(":", 1)[1])
+                    is_fine &= asyncio.run(measure(part, options, broker, port, scratch))
+                finally:
+                    broker.terminate()
+    return 0 if is_fine else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
