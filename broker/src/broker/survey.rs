@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// A survey is reused for this long per queue, because its cost grows with the number of queues.
-const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(200);
+const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(500);
 /// How long owners are waited for. A disk that hangs leaves its queues with the figures that they had.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 

@@ -8,6 +8,7 @@ use crate::http::backend::Backend;
 use crate::http::error::Problem;
 use crate::http::wire::{QueueHistoryResponse, QueuesResponse};
 use crate::json;
+use std::ptr;
 
 type Given = Result<Answer, Problem>;
 
@@ -56,7 +57,10 @@ fn page(
     limit: usize,
 ) -> (Vec<Figures>, usize) {
     let (total, end) = (all.len(), offset.saturating_add(limit));
-    let compare = |one: &&Figures, other: &&Figures| order.compare(one, other);
+    // All point into one survey, so their addresses are in the order of their names, and much quicker to compare.
+    let compare = |one: &&Figures, other: &&Figures| {
+        order.compare(one, other).then(ptr::from_ref(*one).cmp(&ptr::from_ref(*other)))
+    };
     if end < total {
         all.select_nth_unstable_by(end, compare);
         all.truncate(end);
