@@ -28,6 +28,7 @@ pub mod message;
 pub mod name;
 mod outcome;
 mod owner;
+mod rates;
 pub mod receipt;
 mod schedule;
 pub mod script;

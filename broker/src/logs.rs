@@ -24,6 +24,9 @@ pub const AUDIT: &str = "broker/audit";
 /// The log of the outcomes and results that queues keep, in the first data directory.
 pub const RESULTS: &str = "broker/results";
 
+/// The log of what tenants have used of their daily quotas, in the first data directory.
+pub const QUOTAS: &str = "broker/quotas";
+
 /// What the names of all queues' logs begin with.
 pub const QUEUES: &str = "broker/queue/";
 

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, missing_docs, reason = "a test: what it cannot have ends it")]
 
 mod common;
+#[path = "fairness/tenants.rs"]
+mod tenants;
 
 use common::{ack, message, name, receive, start, text};
 use plimsoll_broker::api::{Band, Delivery, NewMessage, Overflow, QueueSettings, Settled, Verb};

@@ -99,6 +99,7 @@ fn check_headers(headers: &[u8]) {
     let unclassified = message::Properties::of(headers).map(message::Properties::is_unclassified);
     assert_eq!(unclassified, Ok(stored.content.attributes.is_unclassified()));
     message::put_attributes(&stored.content.attributes, &mut again);
+    message::put_tenant(stored.content.tenant.as_deref(), &mut again);
     assert_eq!(message::decode(&again, Bytes::new(), 7), Ok((found, stored)));
 }
 
@@ -143,6 +144,7 @@ fn check_message(input: Message, change: Change) {
         dead_letter: None,
         moved_from: None,
         attributes: plimsoll_broker::api::Attributes::NONE,
+        tenant: None,
     };
     let mut bytes = Vec::new();
     message::encode_headers(&head, &content, &mut bytes);

@@ -115,6 +115,7 @@ pub(super) const BROKER: House = House {
         ("activity", &["api", "name"]),
         ("feed", &[]),
         ("outcome", &["api", "boot", "event", "feed", "logs", "message", "name"]),
+        ("rates", &["api", "audit", "boot", "logs"]),
         (
             "owner",
             &[
@@ -155,6 +156,7 @@ pub(super) const BROKER: House = House {
                 "name",
                 "outcome",
                 "owner",
+                "rates",
                 "receipt",
                 "schedule",
                 "script",
@@ -168,7 +170,7 @@ pub(super) const BROKER: House = House {
             "http",
             &[
                 "access", "activity", "api", "boot", "broker", "door", "feed", "frames", "json",
-                "machine", "message", "name", "outcome", "tls",
+                "machine", "message", "name", "outcome", "rates", "tls",
             ],
         ),
         // What it names, others only reach by a macro.

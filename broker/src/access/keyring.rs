@@ -16,14 +16,23 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Pass {
     pub(crate) grant: Grant,
+    /// The grant's tenant and tier, cheap to clone.
+    pub(crate) tenant: Option<Arc<str>>,
+    pub(crate) tier: Option<Arc<str>>,
+    /// Whose budget its requests use: the tenant's, or the token's own. None without a token.
+    pub(crate) account: Option<Arc<str>>,
     is_revoked: AtomicBool,
     revoked: Notify,
     time: Time,
 }
 
 impl Pass {
-    fn new(grant: Grant, time: &Time) -> Arc<Self> {
+    fn new(grant: Grant, token: Option<&Digest>, time: &Time) -> Arc<Self> {
+        let tenant: Option<Arc<str>> = grant.tenant.as_deref().map(Arc::from);
         Arc::new(Self {
+            account: tenant.clone().or_else(|| Some(format!("token:{}", token?.id()).into())),
+            tenant,
+            tier: grant.tier.as_deref().map(Arc::from),
             grant,
             is_revoked: false.into(),
             revoked: Notify::new(),
@@ -75,7 +84,7 @@ pub(crate) struct Keyring {
 
 impl Keyring {
     pub(crate) fn new(time: Time) -> Self {
-        let anonymous = Pass::new(Grant::new([Right::Admin]), &time);
+        let anonymous = Pass::new(Grant::new([Right::Admin]), None, &time);
         Self { passes: Mutex::default(), anonymous, time }
     }
 
@@ -104,7 +113,7 @@ impl Keyring {
     }
 
     pub(crate) fn add(&self, token: Token) {
-        let pass = Pass::new(token.grant.clone(), &self.time);
+        let pass = Pass::new(token.grant.clone(), Some(&token.sha256), &self.time);
         self.lock().stored.insert(token.sha256, (token, pass));
         self.require_tokens();
     }
@@ -129,8 +138,8 @@ impl Keyring {
         if let Some((_, old)) = configured.take_if(|(old, _)| *old != digest) {
             old.revoke();
         }
-        configured
-            .get_or_insert_with(|| (digest, Pass::new(Grant::new([Right::Admin]), &self.time)));
+        let pass = || Pass::new(Grant::new([Right::Admin]), Some(&digest), &self.time);
+        configured.get_or_insert_with(|| (digest, pass()));
         self.require_tokens();
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct FailedLogins {
 }
 
 /// One machine has a whole /64 of IPv6.
-pub(super) fn bucket(address: IpAddr) -> IpAddr {
+pub(crate) fn bucket(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,

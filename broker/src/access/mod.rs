@@ -10,7 +10,7 @@ mod token;
 
 pub use address::{Network, Proxies};
 pub(crate) use keyring::{Keyring, Pass};
-pub(crate) use logins::FailedLogins;
+pub(crate) use logins::{FailedLogins, bucket as network_of};
 pub use secret::{Digest, Secret};
 pub(crate) use sessions::Sessions;
 pub(crate) use strangers::{StrangerId, Strangers};

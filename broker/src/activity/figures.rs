@@ -36,6 +36,8 @@ pub(crate) struct Surveyed {
     pub(crate) consumers: u64,
     pub(crate) bytes_on_disk: u64,
     pub(crate) data_dir: u16,
+    /// A consumer has put the whole queue on hold.
+    pub(crate) is_held: bool,
 }
 
 /// See the top of the file.
@@ -49,6 +51,8 @@ pub(crate) struct Figures {
     pub(crate) consumers: u64,
     pub(crate) bytes_on_disk: u64,
     pub(crate) data_dir: u16,
+    /// A consumer has put the whole queue on hold.
+    pub(crate) is_held: bool,
     /// Published, delivered, acknowledged and dead, per second.
     pub(crate) rates: [f64; 4],
 }
@@ -62,7 +66,7 @@ impl Figures {
         (second, step, wall_ms): (u64, u64, u64),
     ) -> Self {
         let ready = if summary.trouble.is_some() { 0 } else { summary.counts.ready };
-        let Surveyed { ready_since_ms, consumers, bytes_on_disk, data_dir } =
+        let Surveyed { ready_since_ms, consumers, bytes_on_disk, data_dir, is_held } =
             surveyed.unwrap_or_default();
         let oldest_ready_ms =
             ready_since_ms.filter(|_| ready > 0).map(|since| wall_ms.saturating_sub(since));
@@ -87,12 +91,13 @@ impl Figures {
             consumers,
             bytes_on_disk,
             data_dir,
+            is_held,
             rates,
         }
     }
 }
 
-/// How a list is sorted: the worst, most or oldest first. Equal ones go by name.
+/// How a list is sorted: the worst, most or oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Trouble,
@@ -113,20 +118,20 @@ impl Order {
         ("name", Self::Name),
     ];
 
+    /// Equal ones keep their order in the survey, which is by name.
     pub(crate) fn compare(self, one: &Figures, other: &Figures) -> Ordering {
         // Any concern outweighs all milder ones together.
         let trouble = |of: &Figures| of.concerns.iter().map(|it| 64 >> *it as u8).sum::<u8>();
         let rate = |of: &Figures| of.rates[0] + of.rates[1];
         let by_ready = || other.summary.counts.ready.cmp(&one.summary.counts.ready);
-        let order = match self {
+        match self {
             Self::Trouble => trouble(other).cmp(&trouble(one)).then_with(by_ready),
             Self::Ready => by_ready(),
             Self::Oldest => other.oldest_ready_ms.cmp(&one.oldest_ready_ms),
             Self::Rate => rate(other).total_cmp(&rate(one)),
             Self::Size => other.bytes_on_disk.cmp(&one.bytes_on_disk),
             Self::Name => Ordering::Equal,
-        };
-        order.then_with(|| one.summary.name.cmp(&other.summary.name))
+        }
     }
 }
 
@@ -163,8 +168,8 @@ mod tests {
         let mut all = [
             queue("calm", (0, 900), 1, 1),
             queue("behind", (1, 500), 99, 1),
-            queue("b", (0, 1), 1, 0),
             queue("a", (0, 1), 1, 0),
+            queue("b", (0, 1), 1, 0),
             queue("many", (0, 2), 1, 0),
         ];
         all.sort_by(|one, other| Order::Trouble.compare(one, other));

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 pub enum Turn {
     /// As they were published.
     Arrival,
-    /// Round robin by their fairness keys.
+    /// Round robin by their tenants and fairness keys.
     Key,
     /// As their delays end.
     Due,
@@ -65,7 +65,7 @@ impl Band {
         (0..10).flat_map(move |priority| turns.map(|turn| Self(priority).by(turn)))
     }
 
-    /// The number, as it is stored: the priority, and 10 more for messages with a delay, 20 for those with a fairness key.
+    /// The number, as it is stored: the priority, and 10 more for messages with a delay, 20 for those with a fairness key or a tenant.
     #[must_use]
     pub const fn get(self) -> u8 {
         self.0

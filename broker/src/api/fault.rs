@@ -1,6 +1,6 @@
 //! One family of refusals and errors.
 
-use crate::api::{Seq, ThrottleConflict};
+use crate::api::{RateLimited, Seq, ThrottleConflict};
 use crate::name::{BadName, QueueName};
 use plimsoll::Limited;
 use std::fmt;
@@ -123,6 +123,17 @@ pub enum Fault {
     /// There are too many throttles, limits, sessions or holds; nothing was applied. 429.
     #[error("{0}")]
     ThrottlesFull(Arc<str>),
+    /// Refused for a rate or a daily quota; nothing was applied. 429 `rate_limited`.
+    #[error("{0}")]
+    RateLimited(Box<RateLimited>),
+    /// More than a whole day's quota: there will never be room for it. 413.
+    #[error("the message has {len} bytes, and its tier allows {max} in a day (bytes_per_day)")]
+    LargerThanQuota {
+        /// The message's size.
+        len: u64,
+        /// The quota.
+        max: u64,
+    },
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -164,6 +175,8 @@ pub enum FaultKind {
     ThrottleConflict,
     /// See [`Fault::ThrottlesFull`].
     ThrottlesFull,
+    /// See [`Fault::RateLimited`].
+    RateLimited,
 }
 
 impl Fault {
@@ -179,9 +192,9 @@ impl Fault {
             Self::OtherSettings { .. } => FaultKind::OtherSettings,
             Self::OtherRevision { .. } => FaultKind::OtherRevision,
             Self::KeyReused(_) => FaultKind::KeyReused,
-            Self::PayloadTooLarge { .. } | Self::LargerThanQueue { .. } => {
-                FaultKind::PayloadTooLarge
-            }
+            Self::PayloadTooLarge { .. }
+            | Self::LargerThanQueue { .. }
+            | Self::LargerThanQuota { .. } => FaultKind::PayloadTooLarge,
             Self::HeadersTooLarge { .. } => FaultKind::HeadersTooLarge,
             Self::Limited(_) => FaultKind::Limited,
             Self::Full(_) => FaultKind::Full,
@@ -191,6 +204,7 @@ impl Fault {
             Self::NoThrottle(_) => FaultKind::NoThrottle,
             Self::ThrottleConflict(_) => FaultKind::ThrottleConflict,
             Self::ThrottlesFull(_) => FaultKind::ThrottlesFull,
+            Self::RateLimited(_) => FaultKind::RateLimited,
         }
     }
 }
@@ -225,7 +239,7 @@ impl FaultKind {
             | Self::ThrottleConflict => 409,
             Self::OtherRevision => 412,
             Self::PayloadTooLarge => 413,
-            Self::Limited | Self::Full | Self::ThrottlesFull => Limited::STATUS,
+            Self::Limited | Self::Full | Self::ThrottlesFull | Self::RateLimited => Limited::STATUS,
             Self::Unavailable | Self::NotServed => 503,
             Self::Unknown => 504,
         }
@@ -253,6 +267,7 @@ impl FaultKind {
             Self::NoThrottle => "THROTTLE_NOT_FOUND",
             Self::ThrottleConflict => "THROTTLE_CONFLICT",
             Self::ThrottlesFull => "THROTTLES_FULL",
+            Self::RateLimited => "rate_limited",
         }
     }
 }

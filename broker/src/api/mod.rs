@@ -9,6 +9,7 @@ mod dead;
 mod fault;
 mod message;
 mod queue;
+mod rates;
 mod setting;
 mod throttle;
 mod totals;
@@ -27,6 +28,7 @@ pub use queue::{
     Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, OrderingKeyMissing,
     Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, SettingsError, Waits,
 };
+pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
 pub use setting::Setting;
 pub use throttle::{
     ActiveThrottle, BucketView, CountedLimit, Declaration, HOLD_MAX, HoldScope, KeyPart, Limit,
@@ -41,6 +43,7 @@ use crate::name::ConsumerName;
 use bytes::Bytes;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The most bytes of one payload, unless the broker's settings say otherwise.
@@ -142,16 +145,19 @@ pub struct NewMessage {
     pub moved_from: Option<(QueueId, Seq)>,
     /// What the queue's script computed. A publish ignores what its caller puts here.
     pub attributes: Attributes,
+    /// The tenant that publishes it, 1 to [`TENANT_MAX`] bytes. Tenants take turns, and share a queue's depth. No part of its size or
+    /// content.
+    pub tenant: Option<Arc<str>>,
 }
 
 impl NewMessage {
     /// Which of its queue's logs it goes to.
     #[must_use]
     pub const fn band(&self) -> Band {
-        self.priority.by(match (self.delay_ms, &self.fairness_key) {
-            (1.., _) => Turn::Due,
-            (0, Some(_)) => Turn::Key,
-            (0, None) => Turn::Arrival,
+        self.priority.by(match (self.delay_ms, &self.fairness_key, &self.tenant) {
+            (1.., ..) => Turn::Due,
+            (0, None, None) => Turn::Arrival,
+            (0, ..) => Turn::Key,
         })
     }
 
@@ -255,7 +261,7 @@ pub enum NoMessages {
     InFlightCap,
     /// The broker has as many messages in flight as it allows.
     NodeInFlightCap,
-    /// This consumer has as many messages in flight as it wants.
+    /// This consumer has as many messages in flight as it wants, or as `adaptive_prefetch` allows.
     Concurrency,
     /// The disk takes no deliveries now.
     Storage,

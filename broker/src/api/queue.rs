@@ -17,7 +17,8 @@ pub struct QueueSettings {
     pub max_attempts: u32,
     /// How long a message is leased if the receiver does not say, in milliseconds.
     pub lease_ms: u64,
-    /// A publish without a delay is refused when so many messages are ready, in flight or being stored. 0 for no limit.
+    /// A publish without a delay is refused when so many messages are ready, in flight or being stored, unless its tenant
+    /// has less than its share of that. 0 for no limit.
     pub max_queue_depth: u64,
     /// A publish with a delay is refused when so many messages wait for their time, those that were given back included. 0 for no
     /// limit.
@@ -46,7 +47,7 @@ pub struct QueueSettings {
     pub delivery: Delivery,
     /// Which of the broker's data directories holds it, from 0; fixed when it is declared.
     pub data_dir: u16,
-    /// At most 64 fairness keys, each with a weight of 1 to 1,000: so many turns for each turn of a key that is not listed.
+    /// At most 64 fairness keys or tenants, each with a weight of 1 to 1,000: so many turns for each turn of one that is not listed.
     pub fairness_weights: BTreeMap<String, u16>,
     /// Messages with the same values for these parts are delivered one at a time, in order. Fixed when it is declared.
     pub ordering_key: Vec<KeyPart>,
@@ -59,6 +60,11 @@ pub struct QueueSettings {
     /// How long the outcome of a finished message is kept, with the result of its ack, in milliseconds, at most 31,536,000,000
     /// (365 days). 0 keeps none.
     pub result_retention_ms: u64,
+    /// Whether tenants take turns at delivery, and each has a share of `max_queue_depth`. Not in a queue with an `ordering_key`. A
+    /// change counts for new messages only.
+    pub tenant_fairness: bool,
+    /// Whether a named consumer gets fewer messages at once after nacks and leases that ran out, until it acknowledges again.
+    pub adaptive_prefetch: bool,
 }
 
 impl Default for QueueSettings {
@@ -85,6 +91,8 @@ impl Default for QueueSettings {
             max_dead: 10_000,
             dead_letter_queue: None,
             result_retention_ms: 0,
+            tenant_fairness: true,
+            adaptive_prefetch: false,
         }
     }
 }
@@ -316,6 +324,8 @@ pub struct Consumer {
     pub waiting: u64,
     /// How long ago it last asked.
     pub idle: Duration,
+    /// The most that it may hold, while `adaptive_prefetch` has reduced that.
+    pub prefetch: Option<u64>,
 }
 
 /// One reason for waiting, and when it may end.

@@ -44,6 +44,8 @@ pub(crate) enum Action {
     Token,
     DeadTrimmed,
     Pressure,
+    Rates,
+    Demote,
 }
 
 impl Action {
@@ -60,6 +62,8 @@ impl Action {
             Self::Limits => "limits",
             Self::DeadTrimmed => "dead_trimmed",
             Self::Pressure => "pressure",
+            Self::Rates => "rates",
+            Self::Demote => "demote",
         }
     }
 }

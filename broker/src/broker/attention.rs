@@ -45,6 +45,8 @@ impl Broker {
             .chain(trimmed)
             .chain(scripts.into_iter().map(of_script))
             .chain(self.inner.kept.attention())
+            .chain(self.inner.rates.attention())
+            .chain(self.inner.limiter.attention())
             .chain(self.inner.keyring.attention())
             .collect()
     }

@@ -63,7 +63,7 @@ impl Kept {
 }
 
 /// The patch with the configured value in place of each null.
-fn without_nulls(patch: &Value, configured: &Value) -> Value {
+pub(super) fn without_nulls(patch: &Value, configured: &Value) -> Value {
     match patch {
         Value::Null => configured.clone(),
         Value::Object(fields) => {
@@ -113,7 +113,7 @@ impl Broker {
         applied.map_err(|error| Fault::Unknown(error.to_string().into()))?
     }
 
-    /// The limits that are kept, or were changed since the start.
+    /// The limits and rates that are kept, or were changed since the start.
     pub(crate) fn changed_limits(&self) -> Vec<Setting> {
         let (configured, kept) = (&self.inner.kept.configured, self.inner.kept.patch());
         let (lasting, kept) = match patched(configured, &kept) {
@@ -129,6 +129,6 @@ impl Broker {
             };
             Some(Setting { name: leaf.0, value: leaf.1.clone(), source: source.to_owned() })
         };
-        now.into_iter().filter_map(changed).collect()
+        now.into_iter().filter_map(changed).chain(self.changed_rates()).collect()
     }
 }

@@ -42,7 +42,7 @@ fn invalid(said: impl Into<std::sync::Arc<str>>) -> Fault {
 }
 
 /// The field of a patch that is an array: no limit is one, and an object would be read from it by the order of its fields.
-fn array_in(patch: &Value) -> Option<String> {
+pub(super) fn array_in(patch: &Value) -> Option<String> {
     let Value::Object(fields) = patch else { return None };
     fields.iter().find_map(|(name, value)| match value {
         Value::Array(_) => Some(name.clone()),

@@ -9,7 +9,9 @@ mod filter;
 mod kept;
 mod limits;
 mod message;
+mod options;
 mod outcome;
+mod rates;
 mod start;
 mod stuck;
 mod survey;
@@ -20,6 +22,7 @@ mod transfer;
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
 
+pub use options::BrokerOptions;
 pub(crate) use outcome::Standing;
 pub(crate) use survey::QueueHistory;
 
@@ -27,24 +30,22 @@ use crate::access::Keyring;
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
-    Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue,
-    KEY_WINDOW_MS, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary,
-    QueueTotals, QueueView, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage,
+    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
+    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::Audit;
 use crate::boot::Time;
-use crate::catalogue::{QUEUES_MAX, QueueMeta};
+use crate::catalogue::QueueMeta;
 use crate::feed::Feed;
 use crate::name::QueueName;
 use crate::outcome::{Outcomes, Writing};
 use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
+use crate::rates::{Keeping, Limiter};
 use crate::receipt::Receipts;
 use crate::throttle::Grantor;
-use plimsoll::clock::Clock;
-use plimsoll::fs::FileSystem;
-use plimsoll::{Node, NodeOptions};
+use plimsoll::Node;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -54,90 +55,6 @@ use tokio::task::JoinHandle;
 /// The former name of [`Handoff`].
 #[deprecated(since = "0.2.0", note = "use `Handoff`")]
 pub type HandOff = Handoff;
-
-/// How a broker is started.
-#[derive(Clone, Debug)]
-pub struct BrokerOptions {
-    /// The data directories, each with storage, threads and limits of its own; the first holds the catalogue.
-    pub data: Vec<PathBuf>,
-    /// Settings of the storage, the same for each.
-    pub node: NodeOptions,
-    /// The most bytes of a payload: 256 KiB by default, and never more than [`PAYLOAD_CEILING`](crate::api::PAYLOAD_CEILING).
-    pub payload_max: usize,
-    /// The most messages of one publish: 1,000 by default and at least, and at most [`PUBLISH_CEILING`](crate::api::PUBLISH_CEILING).
-    pub publish_max: usize,
-    /// The most messages of one receive: 32 by default and at least, and at most [`RECEIVE_CEILING`](crate::api::RECEIVE_CEILING).
-    pub receive_max: usize,
-    /// The longest wait of one receive: 60 s by default and at least.
-    pub wait_max: Duration,
-    /// How long an idempotency key counts: 5 minutes by default and at least.
-    pub key_window: Duration,
-    /// The most queues: 100,000 by default, and never more.
-    pub queues_max: usize,
-    /// The most messages in flight in all queues together; 1,000,000 by default.
-    pub in_flight_max: u64,
-    /// Bytes of events after which a shard writes a snapshot, so that older events can be freed; 4 MiB by default.
-    pub snapshot_bytes: u64,
-    /// The most bytes of the indexes of waiting messages, in all queues together; a third of the memory limit by default.
-    pub index_bytes: Option<usize>,
-    /// The most bytes of the outcomes and results that all queues keep; by default 64 MiB, or a sixteenth of the memory limit if
-    /// that is less.
-    pub results_max: Option<u64>,
-    /// When the queues of a shard share its log, and so their syncs.
-    pub shard_log: ShardLog,
-    /// Over how many shards of their data directory new queues are spread; all by default. Queues of one shard share their syncs,
-    /// and different shards can work on different threads.
-    pub shards_used: u8,
-    /// How long an owner may take to answer, beside what a receive waits; 30 s by default. A disk that hangs, or has no
-    /// space for an event, answers nobody.
-    pub answer_max: Duration,
-    /// The file system; the machine's if none is named.
-    pub fs: Option<Arc<dyn FileSystem>>,
-    /// The clock; the machine's if none is named.
-    pub clock: Option<Arc<dyn Clock>>,
-}
-
-impl BrokerOptions {
-    /// Defaults over these directories.
-    #[must_use]
-    pub fn new(data: Vec<PathBuf>) -> Self {
-        let Bounds { payload_max, publish_max, receive_max, wait_max } = Bounds::DEFAULT;
-        Self {
-            data,
-            node: NodeOptions::default(),
-            payload_max,
-            publish_max,
-            receive_max,
-            wait_max,
-            key_window: Duration::from_millis(KEY_WINDOW_MS),
-            queues_max: QUEUES_MAX,
-            in_flight_max: 1_000_000,
-            snapshot_bytes: 4 << 20,
-            index_bytes: None,
-            results_max: None,
-            shard_log: ShardLog::default(),
-            shards_used: crate::logs::SHARDS,
-            answer_max: Duration::from_secs(30),
-            fs: None,
-            clock: None,
-        }
-    }
-
-    /// Clients and streams ask for as much as the defaults allow, so only the payload's bound can be lower.
-    fn bounds(&self) -> Bounds {
-        let least = Bounds::DEFAULT;
-        Bounds {
-            payload_max: self.payload_max.min(crate::api::PAYLOAD_CEILING),
-            publish_max: self.publish_max.clamp(least.publish_max, crate::api::PUBLISH_CEILING),
-            receive_max: self.receive_max.clamp(least.receive_max, crate::api::RECEIVE_CEILING),
-            wait_max: self.wait_max.max(least.wait_max),
-        }
-    }
-
-    fn key_window_ms(&self) -> u64 {
-        u64::try_from(self.key_window.as_millis()).unwrap_or(u64::MAX).max(KEY_WINDOW_MS)
-    }
-}
 
 /// Why a broker does not start.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -198,12 +115,17 @@ pub struct BrokerStats {
     pub shard_log_moved: u64,
     /// Messages that were finished there, so that only a stub was moved.
     pub shard_log_finished: u64,
+    /// How often `adaptive_prefetch` reduced what a consumer may have in flight.
+    pub prefetch_reductions: u64,
 }
 
 #[derive(Debug)]
 struct Inner {
     keyring: Arc<Keyring>,
     kept: kept::Kept,
+    limiter: Arc<Limiter>,
+    rates: rates::Sources,
+    quotas: Keeping,
     bounds: Bounds,
     queues_max: usize,
     nodes: Vec<Node>,
@@ -320,7 +242,7 @@ impl Broker {
             let _ = ended.await;
         }
         drop(keeper);
-        tokio::join!(inner.end_audit(), inner.outcomes_writer.stop());
+        tokio::join!(inner.end_audit(), inner.outcomes_writer.stop(), inner.quotas.stop());
         let closing: Vec<_> = inner
             .nodes
             .iter()
@@ -383,6 +305,7 @@ impl Broker {
             sum.marks += tally.marks;
             sum.marks_dropped += tally.marks_dropped;
             sum.reloads += tally.reloads;
+            sum.prefetch_reductions += tally.prefetch_reductions;
         }
         sum
     }

@@ -14,6 +14,7 @@ use crate::feed::Feed;
 use crate::logs::{self, Directory, ends, ends::lock};
 use crate::outcome::{Outcomes, Writing};
 use crate::owner::{self, Files, Layout, Owner, Registry, Shared};
+use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::schedule::Budget;
 use crate::throttle::Grantor;
@@ -381,6 +382,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     if options.data.len() > DIRECTORIES_MAX {
         return Err(data(format!("a broker has at most {DIRECTORIES_MAX} data directories")));
     }
+    options.rates.check().map_err(data)?;
     let clock = options.clock.clone().unwrap_or_else(|| Arc::new(plimsoll::clock::SystemClock));
     let time = Time::new(clock);
     let fs = options.fs.clone().unwrap_or_else(|| Arc::new(plimsoll::fs::OsFileSystem));
@@ -405,6 +407,11 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     let open =
         move || Outcomes::open(&node, clock, results_max, |id| catalogue.get_id(id).is_some());
     let (outcomes, results_log) = tokio::task::spawn_blocking(open).await.map_err(data)?;
+    let node = first.clone();
+    let quotas = tokio::task::spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
+    let limiter = Limiter::new(&quotas, time.clone(), audit.clone());
+    let admin = keeper.catalogue.admin();
+    let rates = super::rates::Sources::new(options.rates.clone(), admin, &limiter, time.wall_ms());
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
     let mut loading = Vec::new();
     for (dir, node) in nodes.iter().enumerate() {
@@ -489,6 +496,9 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         feed,
         outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
         outcomes,
+        quotas: Keeping::start(Arc::clone(&limiter), first.clone(), &quotas),
+        limiter,
+        rates,
         last_survey: Default::default(),
         confirms: Histogram::for_confirms(),
         waits,

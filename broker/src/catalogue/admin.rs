@@ -1,4 +1,4 @@
-//! What the catalogue holds beside queues: tokens and kept limits. A broker that has never had any writes no record of this.
+//! What the catalogue holds beside queues: tokens, kept limits and kept rates. A broker that has never had any writes no record of this.
 
 use super::Misfit;
 use crate::access::{Digest, Token};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// A change of tokens or kept limits.
+/// A change of tokens, kept limits or kept rates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -19,6 +19,8 @@ pub enum AdminChange {
     NeedsTokens,
     /// All kept limits, as a merge patch.
     Limits(Map<String, Value>),
+    /// All kept rates, as a merge patch.
+    Rates(Map<String, Value>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,7 @@ pub(crate) struct Admin {
     pub(crate) tokens: BTreeMap<Digest, Token>,
     pub(crate) needs_tokens: bool,
     pub(crate) limits: Map<String, Value>,
+    pub(crate) rates: Map<String, Value>,
 }
 
 impl Admin {
@@ -44,6 +47,7 @@ impl Admin {
             }
             AdminChange::NeedsTokens => self.needs_tokens = true,
             AdminChange::Limits(limits) => self.limits.clone_from(limits),
+            AdminChange::Rates(rates) => self.rates.clone_from(rates),
         }
         Ok(())
     }
@@ -51,8 +55,12 @@ impl Admin {
     /// The changes that lead to this state.
     pub(super) fn changes(&self) -> impl Iterator<Item = AdminChange> {
         let limits = (!self.limits.is_empty()).then(|| AdminChange::Limits(self.limits.clone()));
+        let rates = (!self.rates.is_empty()).then(|| AdminChange::Rates(self.rates.clone()));
         let tokens = self.tokens.values().cloned().map(AdminChange::Token);
-        tokens.chain(self.needs_tokens.then_some(AdminChange::NeedsTokens)).chain(limits)
+        tokens
+            .chain(self.needs_tokens.then_some(AdminChange::NeedsTokens))
+            .chain(limits)
+            .chain(rates)
     }
 }
 
@@ -84,6 +92,7 @@ mod tests {
                 1,
             ),
             (AdminChange::Limits(serde_json::from_str(r#"{"pool":{"prepared":1}}"#).unwrap()), 1),
+            (AdminChange::Rates(serde_json::from_str(r#"{"node":{"per_second":1}}"#).unwrap()), 1),
             (AdminChange::Revoke(sha256), 0),
         ] {
             log.extend(load(0, &log).compaction());

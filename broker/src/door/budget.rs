@@ -5,6 +5,7 @@
 //! Publishes are refused where it is used up. Everything else waits for its own, smaller share, which only bodies that are
 //! bounded in size and time can hold: an acknowledgement is never refused because publishers fill the memory.
 
+use super::intake::Ticket;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -30,7 +31,7 @@ struct Share {
 
 /// Bytes that are taken; dropping it gives them back.
 #[derive(Debug, Default)]
-pub(crate) struct Hold(Option<OwnedSemaphorePermit>);
+pub(crate) struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>);
 
 /// Whose share a body takes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +64,12 @@ impl Hold {
     /// Takes so many bytes out of it, or all that are left.
     pub(crate) fn split(&mut self, bytes: u64) -> Self {
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.units());
-        Self(self.0.as_mut().and_then(|held| held.split(units as usize)))
+        Self(self.0.as_mut().and_then(|held| held.split(units as usize)), None)
+    }
+
+    /// The bytes count for their queue as long as they are held.
+    pub(crate) fn attach(&mut self, ticket: Option<Ticket>) {
+        self.1 = ticket;
     }
 
     fn add(&mut self, more: OwnedSemaphorePermit) {

@@ -65,6 +65,13 @@ impl Takes {
         }
     }
 
+    /// Refuses a body that says that it is too long, and gives its length if that is known.
+    pub(super) fn check(self, len: Option<u64>) -> Result<Option<usize>, Problem> {
+        let Some(len) = len else { return Ok(None) };
+        let fits = usize::try_from(len).ok().filter(|len| *len <= self.max());
+        fits.map(Some).ok_or_else(|| self.too_large(len, false))
+    }
+
     /// A body of so many bytes, or of more where that is all that is known of it.
     fn too_large(self, len: u64, or_more: bool) -> Problem {
         let max = self.max() as u64;
@@ -142,13 +149,7 @@ pub(super) async fn read(
         return Ok((Bytes::new(), hold));
     }
     let max = takes.max();
-    let len = match from.size_hint().exact() {
-        Some(len) => match usize::try_from(len) {
-            Ok(len) if len <= max => Some(len),
-            _ => return Err(takes.too_large(len, false)),
-        },
-        None => None,
-    };
+    let len = takes.check(from.size_hint().exact())?;
     let first = match (len, takes.part()) {
         (Some(len), _) => len,
         (None, BudgetPart::Publish) => STEP.min(max),

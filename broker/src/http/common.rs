@@ -2,7 +2,7 @@
 
 use super::host::Hosts;
 use super::lobby::Lobby;
-use super::options::{AccessOptions, HttpOptions, Timers};
+use super::options::{AccessOptions, HttpOptions, RateHeaders, Timers};
 use super::pages::Pages;
 use crate::api::Setting;
 use crate::tls::Certificate;
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(super) struct Common {
     pub(super) timers: Timers,
+    pub(super) rate_headers: RateHeaders,
     pub(super) connections_max: usize,
     pub(super) hosts: Hosts,
     pub(super) lobby: Arc<Lobby>,
@@ -54,6 +55,7 @@ impl Common {
     ) -> Self {
         Self {
             timers: options.timers,
+            rate_headers: options.ratelimit_headers,
             connections_max: options.connections,
             hosts,
             lobby: Lobby::new(options.connections),

@@ -1,7 +1,7 @@
 //! Whatever goes wrong, as it is answered.
 
 use crate::api::{Fault, FaultKind, Full};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use plimsoll::{Level, LimitReason, Limited, WriteClass};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -11,6 +11,9 @@ use std::time::Duration;
 
 /// Seconds. Nobody knows when a session will end.
 const THROTTLES_FULL_HINT: u64 = 5;
+
+/// The problem type of draft-ietf-httpapi-ratelimit-headers-10, 5.1.
+const QUOTA_EXCEEDED: &str = "https://iana.org/assignments/http-problem-types#quota-exceeded";
 
 /// What programs go by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +56,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 32] = [
+    pub(super) const ALL: [Self; 33] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -70,6 +73,7 @@ impl Code {
         Self::Fault(FaultKind::NoThrottle),
         Self::Fault(FaultKind::ThrottleConflict),
         Self::Fault(FaultKind::ThrottlesFull),
+        Self::Fault(FaultKind::RateLimited),
         Self::NotFound,
         Self::MethodNotAllowed,
         Self::BadHost,
@@ -156,7 +160,7 @@ impl Code {
                     "The idempotency key was used for other content within its window."
                 }
                 FaultKind::PayloadTooLarge => {
-                    "A payload has more than `broker.payload_max`, 262,144 bytes by default, or a message more than the queue's `max_bytes`. Nothing was stored."
+                    "A payload has more than `broker.payload_max`, 262,144 bytes by default, or a message more than the queue's `max_bytes` or its tier's `bytes_per_day`. Nothing was stored."
                 }
                 FaultKind::HeadersTooLarge => {
                     "A message's headers, content type, correlation id and key have more than 4,096 bytes together. Nothing was stored."
@@ -179,6 +183,9 @@ impl Code {
                 }
                 FaultKind::ThrottlesFull => {
                     "There are too many throttles, limits, sessions or holds. Nothing was done."
+                }
+                FaultKind::RateLimited => {
+                    "Refused for a rate or a daily quota, which `details.setting` names. Nothing was done; try again after `retry_after_ms`."
                 }
                 FaultKind::Unknown => "It is not known whether this was done.",
             },
@@ -225,7 +232,10 @@ const fn status(kind: FaultKind) -> u16 {
         | FaultKind::ThrottleConflict => 409,
         FaultKind::OtherRevision => 412,
         FaultKind::PayloadTooLarge => 413,
-        FaultKind::Limited | FaultKind::Full | FaultKind::ThrottlesFull => Limited::STATUS,
+        FaultKind::Limited
+        | FaultKind::Full
+        | FaultKind::ThrottlesFull
+        | FaultKind::RateLimited => Limited::STATUS,
         FaultKind::Unavailable | FaultKind::NotServed => 503,
         FaultKind::Unknown => 504,
     }
@@ -234,7 +244,7 @@ const fn status(kind: FaultKind) -> u16 {
 /// What a refusal says beside the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
-    pub(super) reason: LimitReason,
+    pub(super) reason: &'static str,
     pub(super) retry_after: Duration,
 }
 
@@ -249,6 +259,8 @@ pub(super) struct Problem {
     pub(super) retry_after: Option<u64>,
     /// The methods that there are, for 405.
     pub(super) allow: Option<Box<str>>,
+    /// More headers of its answer.
+    pub(super) headers: Option<Box<HeaderMap>>,
     /// The broker starts or stops, and nothing is wrong.
     pub(super) orderly: bool,
 }
@@ -263,7 +275,7 @@ pub(super) struct ProblemBody {
     /// `ERR_LIMITED` for every refusal that ends by itself (429).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<&'static str>,
-    /// For a refusal: `disk`, `memory` or `queue_full`.
+    /// For a refusal: `disk`, `memory`, `queue_full` or `rate_limited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reason: Option<&'static str>,
     /// A sentence for people.
@@ -275,23 +287,20 @@ pub(super) struct ProblemBody {
     pub(super) retry_after_ms: Option<u64>,
     /// For a refusal for disk or memory: `level`, `free`, `threshold`, `device`. For a full queue: `queue`, `depth`, `limit`,
     /// `setting`. For a conflict: `queue`, `revision` and, for settings, `differs`. For a missing queue: `queue`, `near`.
+    /// For a rate or quota: `tenant`, `tier`, `setting`, `limit`, `reasons`, `type` and `demoted_for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) details: Option<Value>,
 }
 
 impl Refusal {
-    fn as_limited(self) -> Limited {
-        Limited::new(self.reason, WriteClass::Publish, Level::Hard, self.retry_after, "")
-    }
-
     /// Rounded up, never 0.
     pub(super) fn millis(self) -> u64 {
-        self.as_limited().retry_after_ms()
+        u64::try_from(self.retry_after.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).max(1)
     }
 
     /// Rounded up, never 0.
     pub(super) fn seconds(self) -> u64 {
-        self.as_limited().retry_after_secs()
+        self.millis().div_ceil(1_000)
     }
 }
 
@@ -305,6 +314,7 @@ impl Problem {
             details: None,
             retry_after: None,
             allow: None,
+            headers: None,
             orderly: false,
         }
     }
@@ -352,6 +362,14 @@ impl Problem {
         Fault::Limited(limited).into()
     }
 
+    /// A body has waited too long for the bodies before it.
+    pub(super) fn queue_behind() -> Self {
+        let detail = "the queue has not stored the bodies before this one yet";
+        let (reason, class) = (LimitReason::Memory, WriteClass::Publish);
+        Fault::Limited(Limited::new(reason, class, Level::Hard, Duration::from_secs(1), detail))
+            .into()
+    }
+
     pub(super) fn status(&self) -> StatusCode {
         StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
@@ -360,7 +378,7 @@ impl Problem {
         ProblemBody {
             code: self.code.name(),
             error: self.refusal.map(|_| Limited::CODE),
-            reason: self.refusal.map(|refusal| refusal.reason.name()),
+            reason: self.refusal.map(|refusal| refusal.reason),
             message: self.message.to_string(),
             request_id: request_id.to_owned(),
             retry_after_ms: self.refusal.map(Refusal::millis),
@@ -380,6 +398,18 @@ fn details(fault: &Fault) -> Option<Value> {
         Fault::Full(full) => {
             let Full { queue, limit, depth, max, .. } = &**full;
             json!({ "queue": queue.as_str(), "depth": depth, "limit": max, "setting": limit })
+        }
+        Fault::RateLimited(limited) => json!({
+            "tenant": &*limited.tenant,
+            "tier": limited.tier.as_deref(),
+            "setting": limited.setting(),
+            "limit": limited.limit,
+            "reasons": limited.reasons,
+            "type": QUOTA_EXCEEDED,
+            "demoted_for_ms": limited.demoted_for.map(super::wire::millis),
+        }),
+        Fault::LargerThanQuota { len, max } => {
+            json!({ "bytes": len, "max": max, "setting": "bytes_per_day" })
         }
         Fault::NoQueue(queue) => json!({ "queue": queue.as_str() }),
         Fault::OtherSettings { queue, revision } | Fault::OtherRevision { queue, revision } => {
@@ -401,11 +431,14 @@ impl From<&Fault> for Problem {
     fn from(fault: &Fault) -> Self {
         let refusal = match fault {
             Fault::Limited(Limited { reason, retry_after, .. }) => {
-                Some(Refusal { reason: *reason, retry_after: *retry_after })
+                Some(Refusal { reason: reason.name(), retry_after: *retry_after })
             }
             Fault::Full(full) => {
-                let (reason, retry_after) = (LimitReason::QueueFull, full.retry_after);
+                let (reason, retry_after) = (LimitReason::QueueFull.name(), full.retry_after);
                 Some(Refusal { reason, retry_after })
+            }
+            Fault::RateLimited(limited) => {
+                Some(Refusal { reason: fault.kind().code(), retry_after: limited.retry_after })
             }
             _ => None,
         };

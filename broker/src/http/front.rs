@@ -19,7 +19,7 @@ use super::watch::{Peer, Running};
 use super::{pages, path};
 use crate::access::Pass;
 use crate::api::FaultKind;
-use crate::door::Budget;
+use crate::door::{Budget, Intake};
 use crate::machine::{Meter, Usage};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -55,6 +55,7 @@ const START: Duration = Duration::from_secs(10);
 pub(super) struct Front<B> {
     pub(super) backend: B,
     pub(super) budget: Budget,
+    pub(super) intake: Arc<Intake>,
     /// For the forms of pages. These are read before anybody is authenticated, and must not take the memory of acks.
     pub(super) forms: Budget,
     pub(super) common: Arc<Common>,
@@ -104,8 +105,10 @@ impl<B: Backend> Entry<B> {
         let meter = Meter::new();
         // Whoever asks first hears what was used since the start.
         meter.read();
+        let budget = Budget::new(self.body_budget, memory);
         let front = Front {
-            budget: Budget::new(self.body_budget, memory),
+            intake: Intake::new(budget.max()),
+            budget,
             forms: Budget::new(Some(8 << 20), 0),
             gate: Gate::new(backend.keyring(), &self.common.access),
             backend,
@@ -273,6 +276,7 @@ pub(super) fn failed(problem: &Problem, id: &str) -> Answer {
 
 /// Headers that say what a problem's body says.
 pub(super) fn with_hints(mut answer: Answer, problem: &Problem) -> Answer {
+    answer.headers.extend(problem.headers.as_deref().cloned().unwrap_or_default());
     if let Some(allow) = &problem.allow {
         answer = answer.with(ALLOW, allow);
     }

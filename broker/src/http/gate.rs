@@ -4,7 +4,7 @@ use super::error::{Code, Problem};
 use super::link::Link;
 use super::options::AccessOptions;
 use super::websocket;
-use crate::access::{Digest, FailedLogins, Keyring, Pass, Proxies, Secret, Sessions};
+use crate::access::{Digest, FailedLogins, Keyring, Pass, Proxies, Secret, Sessions, network_of};
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, COOKIE, ORIGIN};
 use http::request::Parts;
@@ -117,6 +117,11 @@ impl Gate {
     fn client(&self, link: &Link, parts: &Parts) -> IpAddr {
         let lines = parts.headers.get_all("x-forwarded-for").iter().map(HeaderValue::as_bytes);
         self.proxies.client(link.remote, lines)
+    }
+
+    /// What stands for a client that has no token.
+    pub(super) fn client_network(&self, link: &Link, parts: &Parts) -> IpAddr {
+        network_of(self.client(link, parts))
     }
 
     /// Whether the client speaks TLS, with this server or with a trusted proxy.

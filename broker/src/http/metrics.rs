@@ -6,6 +6,7 @@ mod activity;
 mod broker;
 mod process;
 mod queues;
+mod rates;
 mod storage;
 mod throttles;
 
@@ -14,6 +15,7 @@ use super::front::Front;
 use crate::access::Grant;
 use std::fmt::{Display, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 #[derive(Debug, Default)]
 struct Text(String);
@@ -78,6 +80,7 @@ pub(super) async fn text<B: Backend>(
     broker::write(&mut text, &front.backend);
     queues::write(&mut text, &front.backend, &surveyed, prefix);
     broker.inspect(|broker| activity::write(&mut text, broker, &surveyed));
+    broker.inspect(|broker| rates::write(&mut text, &broker.limiter().report()));
     process::write(&mut text, &front.usage().await);
     text.single("http_connections", "gauge", "Connections now.", front.common.connections());
     let free = front.budget.free();
@@ -89,6 +92,8 @@ pub(super) async fn text<B: Backend>(
         "Memory for the bodies of publishes.",
         front.budget.max(),
     );
+    let help = "Bodies of publishes that waited unread, because their queue was behind.";
+    text.single("http_bodies_waited_total", "counter", help, front.intake.waits.load(Relaxed));
     let help = "Requests with a token or session that is not valid.";
     text.single("failed_logins_total", "counter", help, front.gate.failed_logins());
     let name = "tls_certificate_expiry_timestamp_seconds";

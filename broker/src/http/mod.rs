@@ -29,6 +29,7 @@ mod openapi;
 mod options;
 mod pages;
 mod path;
+mod rates;
 mod refused;
 mod rights;
 #[cfg_attr(
@@ -48,6 +49,6 @@ mod watch;
 mod websocket;
 mod wire;
 
-pub use options::{AccessOptions, HttpOptions, Listen, Timers};
+pub use options::{AccessOptions, HttpOptions, Listen, RateHeaders, Timers};
 pub use pages::{Api, Reply};
 pub use server::{ListenError, Listener, Server, Starting};

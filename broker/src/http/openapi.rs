@@ -99,6 +99,11 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         });
         answers.insert(success.status, answer);
     }
+    for (status, answer) in answers.iter_mut().filter(|_| route.cost().is_some()) {
+        if let (200..300 | 429, Some(all)) = (status, answer["headers"].as_object_mut()) {
+            all.extend(headers(&super::rates::FIELDS));
+        }
+    }
     let answers: Map<String, Value> =
         answers.into_iter().map(|(status, answer)| (status.to_string(), answer)).collect();
     let mut operation = json!({
@@ -107,6 +112,11 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         "parameters": parameters,
         "responses": answers,
     });
+    if let Some(cost) = route.cost() {
+        operation["x-rate-limit"] = json!({
+            "cost": cost, "algorithm": "token bucket", "key": "tenant", "settings": "/api/v1/rates",
+        });
+    }
     if !route.endpoint.is_probed() {
         // The empty one stands for a broker without tokens.
         operation["security"] = json!([{ "token": [] }, {}]);

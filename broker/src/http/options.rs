@@ -25,6 +25,36 @@ pub struct HttpOptions {
     pub body_budget: Option<u64>,
     /// How long things may take.
     pub timers: Timers,
+    /// Which headers tell a tenant its budget.
+    pub ratelimit_headers: RateHeaders,
+}
+
+/// Which headers tell a tenant its budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RateHeaders {
+    /// Both kinds.
+    #[default]
+    Both,
+    /// `X-RateLimit-Limit`, `-Remaining` and `-Reset`.
+    X,
+    /// `RateLimit` and `RateLimit-Policy`.
+    Ietf,
+    /// None. A refusal still has `Retry-After`.
+    Off,
+}
+
+impl std::str::FromStr for RateHeaders {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "both" => Ok(Self::Both),
+            "x" => Ok(Self::X),
+            "ietf" => Ok(Self::Ietf),
+            "off" => Ok(Self::Off),
+            _ => Err("expected both, x, ietf or off"),
+        }
+    }
 }
 
 /// An address to listen on.
@@ -102,7 +132,7 @@ pub struct Timers {
     pub answer_idle: Duration,
     /// A client that takes its answer too slowly.
     pub answer: Duration,
-    /// Messages that wait for memory of their answer.
+    /// Messages that wait for memory of their answer, and a body that waits for its queue.
     pub room: Duration,
     /// Reading a refused body to throw it away.
     pub drain: Duration,
@@ -124,6 +154,7 @@ impl HttpOptions {
             streams: 128,
             body_budget: None,
             timers: Timers::default(),
+            ratelimit_headers: RateHeaders::default(),
         }
     }
 }

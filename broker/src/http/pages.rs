@@ -57,6 +57,10 @@ pub(super) fn redirect() -> Answer {
     Answer::text(303, "The dashboard is at /ui/.\n").with(LOCATION, "/ui/")
 }
 
+/// Marks the requests that a page makes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FromPage;
+
 /// One request for a page.
 struct Viewer<B> {
     entry: Arc<Entry<B>>,
@@ -77,6 +81,7 @@ impl<B: Backend> Viewer<B> {
                 }
             }
         }
+        parts.extensions.insert(FromPage);
         let mut body = Sent::new(Either::Right(Full::new(body)));
         let answer = if self.may_change || parts.method.is_safe() {
             self.entry.work(&self.peer, &self.link, &parts, &mut body, &self.id).await

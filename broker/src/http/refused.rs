@@ -1,6 +1,7 @@
 //! Counts refused publishes: each message once, by reason, wherever it was refused.
 
 use super::error::Problem;
+use crate::api::FaultKind;
 use plimsoll::LimitReason;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -18,8 +19,8 @@ impl Refused {
     pub(super) fn count(&self, problem: &Problem) {
         let Some(refusal) = problem.refusal else { return };
         let device = || problem.details.as_deref()?.get("device").and_then(Value::as_str);
-        let device = device().filter(|_| refusal.reason == LimitReason::Disk);
-        let cause = (device.map(str::to_owned), refusal.reason.name());
+        let device = device().filter(|_| refusal.reason == LimitReason::Disk.name());
+        let cause = (device.map(str::to_owned), refusal.reason);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(cause).or_default() += 1;
     }
 
@@ -31,8 +32,9 @@ impl Refused {
     pub(super) fn counts(&self, disks: impl Iterator<Item = String>) -> BTreeMap<Cause, u64> {
         let zero = |dir| ((Some(dir), LimitReason::Disk.name()), 0);
         let mut counts: BTreeMap<Cause, u64> = disks.map(zero).collect();
-        let others = [LimitReason::Memory, LimitReason::QueueFull];
-        counts.extend(others.map(|reason| ((None, reason.name()), 0)));
+        let others = [LimitReason::Memory, LimitReason::QueueFull].map(LimitReason::name);
+        let others = others.into_iter().chain([FaultKind::RateLimited.code()]);
+        counts.extend(others.map(|reason| ((None, reason), 0)));
         counts.extend(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone());
         counts
     }
@@ -52,6 +54,7 @@ mod tests {
         let wanted = [
             ((None, "memory"), 2),
             ((None, "queue_full"), 0),
+            ((None, "rate_limited"), 0),
             ((Some("/data".to_owned()), "disk"), 0),
         ];
         assert_eq!(counts, BTreeMap::from(wanted));

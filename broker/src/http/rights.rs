@@ -11,8 +11,8 @@ const fn needed(endpoint: Endpoint) -> &'static [Right] {
     const ANY: &[Right] = &[Watch, Publish, Consume, Declare];
     match endpoint {
         E::Index | E::Health | E::Ready | E::OpenApi | E::Session | E::LogIn | E::LogOut => ANY,
-        E::Queues | E::Show | E::Explain | E::QueueHistory => ANY,
-        E::History | E::Finished | E::Events | E::EventSocket => &[Watch],
+        E::Queues | E::Show | E::Explain | E::QueueHistory | E::Budget => ANY,
+        E::History | E::Finished | E::Events | E::EventSocket | E::Rates => &[Watch],
         E::Outcome => &[Publish, Consume],
         E::Metrics | E::Consumers | E::Node | E::Limits | E::Attention | E::Audit => &[Watch],
         E::DeclareThrottles => &[Consume],
@@ -26,7 +26,9 @@ const fn needed(endpoint: Endpoint) -> &'static [Right] {
         E::Change | E::Delete | E::Purge | E::Pause | E::Resume | E::Cancel | E::Redrive => {
             &[Declare]
         }
-        E::SetLimits | E::Settings | E::Tokens | E::CreateToken | E::RevokeToken => &[Admin],
+        E::SetLimits | E::SetRates | E::Settings | E::Tokens | E::CreateToken | E::RevokeToken => {
+            &[Admin]
+        }
     }
 }
 
@@ -37,7 +39,7 @@ pub(super) fn check_route(grant: &Grant, endpoint: Endpoint) -> Result<(), Probl
         let why = format!("this needs a token with the right {}", names.join(" or "));
         return Err(Problem::new(Code::Forbidden, why));
     }
-    if matches!(endpoint, Endpoint::Node | Endpoint::Limits | Endpoint::History)
+    if matches!(endpoint, Endpoint::Node | Endpoint::Limits | Endpoint::History | Endpoint::Rates)
         && !grant.covers_all()
     {
         let why = "this is about the whole broker, and needs a token without a prefix";

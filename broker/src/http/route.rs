@@ -85,6 +85,9 @@ pub(super) enum Endpoint {
     Node,
     Limits,
     SetLimits,
+    Rates,
+    SetRates,
+    Budget,
     Attention,
     Audit,
     Settings,
@@ -215,6 +218,17 @@ impl Route {
         self.path.contains(TOKEN)
     }
 
+    /// What it costs of a tenant's budget, if anything.
+    pub(super) const fn cost(&self) -> Option<&'static str> {
+        match self.endpoint {
+            Endpoint::Publish | Endpoint::PublishToQueues => {
+                Some("For each message, 1 for each 16 KiB begun. A repeat of a known key costs 1.")
+            }
+            Endpoint::Peek | Endpoint::Dead | Endpoint::PeekDead => Some("10 for each request."),
+            _ => None,
+        }
+    }
+
     pub(super) fn changes(&self) -> bool {
         self.method != RouteMethod::Get
     }
@@ -245,6 +259,7 @@ impl Route {
         ) {
             codes.extend([FaultKind::ThrottleConflict, FaultKind::ThrottlesFull].map(Code::Fault));
         }
+        codes.extend(self.cost().map(|_| Code::Fault(FaultKind::RateLimited)));
         if self.has_id() {
             codes.push(Code::Fault(FaultKind::NoMessage));
         }

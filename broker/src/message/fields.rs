@@ -31,8 +31,10 @@ pub(super) mod tag {
     pub(crate) const ATTRIBUTE: u8 = 0x83;
     /// The queue's script failed.
     pub(crate) const UNCLASSIFIED: u8 = 0x84;
+    /// Who published it.
+    pub(crate) const TENANT: u8 = 0x85;
     /// From here on, and from 0x80 on if it were not known, a field is skipped.
-    pub(crate) const SKIPPED: u8 = UNCLASSIFIED + 1;
+    pub(crate) const SKIPPED: u8 = TENANT + 1;
 }
 
 /// A field that is known.
@@ -52,6 +54,7 @@ pub(super) enum Field<'a> {
     MovedFrom(QueueId, Seq),
     Attribute(&'a str, &'a str),
     Unclassified,
+    Tenant(&'a str),
 }
 
 /// Appends a field.
@@ -105,6 +108,7 @@ impl<'a> Fields<'a> {
                 tag::HEADER => pair(value, Field::Header).ok_or(BadMessage::Field(tag))?,
                 tag::ATTRIBUTE => pair(value, Field::Attribute).ok_or(BadMessage::Field(tag))?,
                 tag::UNCLASSIFIED => Field::Unclassified,
+                tag::TENANT => Field::Tenant(text()?),
                 tag::DEAD_LETTER => Field::DeadLetter(value),
                 tag::TTL => {
                     Field::Ttl(whole(value, |from| from.u64()).ok_or(BadMessage::Field(tag))?)

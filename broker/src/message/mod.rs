@@ -12,11 +12,11 @@ mod tests;
 
 pub use life::{Life, put_stamp};
 pub use origin::put_moved_from;
-pub use properties::{Properties, put_attributes};
+pub use properties::{Properties, put_attributes, put_tenant};
 
 use crate::api::{
     Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PAYLOAD_MAX, QueueId,
-    Seq, StoredMessage, TTL_MAX_MS, Turn,
+    Seq, StoredMessage, TENANT_MAX, TTL_MAX_MS, Turn,
 };
 use bytes::Bytes;
 use fields::{Field, Fields, tag};
@@ -142,6 +142,7 @@ pub fn decode(
                 }
             }
             Field::Unclassified => content.attributes = Attributes::Unclassified,
+            Field::Tenant(tenant) => content.tenant = Some(tenant.into()),
             // For those who measure time by it, or look for a copy.
             Field::Published(_) | Field::MovedFrom(..) => {}
         }
@@ -187,6 +188,7 @@ pub fn decode_size(headers: &[u8], payload: usize) -> Result<u64, BadMessage> {
             | Field::Ttl(_)
             | Field::Attribute(..)
             | Field::Unclassified
+            | Field::Tenant(_)
             | Field::Delay(_)
             | Field::Published(_)
             | Field::MovedFrom(..) => 0,
@@ -268,6 +270,9 @@ pub(crate) fn check_within(message: &NewMessage, payload_max: usize) -> Result<(
     }
     if message.fairness_key.as_ref().is_some_and(|key| !(1..=KEY_MAX).contains(&key.len())) {
         return Err(Fault::Invalid(format!("a fairness key has 1 to {KEY_MAX} bytes").into()));
+    }
+    if message.tenant.as_ref().is_some_and(|name| !(1..=TENANT_MAX).contains(&name.len())) {
+        return Err(Fault::Invalid(format!("a tenant has 1 to {TENANT_MAX} bytes").into()));
     }
     if message.headers.iter().any(|(name, _)| name.is_empty()) {
         return Err(Fault::Invalid("a header has no name".into()));

@@ -35,6 +35,15 @@ impl<'a> Properties<'a> {
         })
     }
 
+    /// The tenant.
+    #[must_use]
+    pub fn tenant(mut self) -> Option<&'a str> {
+        self.0.find_map(|field| match field {
+            Ok(Field::Tenant(tenant)) => Some(tenant),
+            _ => None,
+        })
+    }
+
     /// The value of an attribute.
     #[must_use]
     pub fn attribute(mut self, name: &str) -> Option<&'a str> {
@@ -57,12 +66,19 @@ impl<'a> Properties<'a> {
     }
 }
 
-/// Appends a message's attributes to its record's headers. They are the last fields.
+/// Appends a message's attributes to its record's headers. Only its tenant comes after them.
 pub fn put_attributes(attributes: &Attributes, out: &mut Vec<u8>) {
     for (name, value) in attributes.pairs() {
         fields::put_pair(out, tag::ATTRIBUTE, name, value);
     }
     if attributes.is_unclassified() {
         fields::put(out, tag::UNCLASSIFIED, &[]);
+    }
+}
+
+/// Appends a message's tenant to its record's headers. It is the last field.
+pub fn put_tenant(tenant: Option<&str>, out: &mut Vec<u8>) {
+    if let Some(tenant) = tenant {
+        fields::put(out, tag::TENANT, tenant.as_bytes());
     }
 }

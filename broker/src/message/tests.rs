@@ -193,7 +193,7 @@ fn a_message_without_anything_has_the_front_alone() {
 #[test]
 fn a_field_that_may_be_skipped_is_and_one_that_must_not_is_an_error() {
     let plain = read(&with(&[b"\x01\x01k"])).unwrap();
-    assert_eq!(read(&with(&[b"\x01\x01k", b"\x85\x02zz", b"\x85\x00", b"\xff\x00"])), Ok(plain));
+    assert_eq!(read(&with(&[b"\x01\x01k", b"\x86\x02zz", b"\x86\x00", b"\xff\x00"])), Ok(plain));
     for tag in (7..0x80).filter(|tag| ![tag::DEAD_LETTER, tag::STUB].contains(tag)) {
         let bytes = with(&[b"\x01\x01k", &[tag, 0]]);
         assert_eq!(read(&bytes), Err(BadMessage::Unknown(tag)));
@@ -302,6 +302,7 @@ fn any_message() -> impl Strategy<Value = NewMessage> {
                 dead_letter,
                 moved_from: None,
                 attributes: Attributes::NONE,
+                tenant: None,
                 delay_ms,
                 fairness_key,
             }
@@ -372,4 +373,16 @@ fn a_stub_has_a_head_and_is_no_message() {
     let bytes = super::stub(&head());
     assert_eq!(bytes, with(&[b"\x09\x00"]));
     assert_eq!((decode_head(&bytes), read(&bytes)), (Ok(head()), Err(BadMessage::Stub)));
+}
+
+#[test]
+fn a_tenant_is_the_last_field_and_no_part_of_the_size() {
+    let message = NewMessage { tenant: Some("acme".into()), ..NewMessage::default() };
+    let mut headers = Vec::new();
+    let head = MessageHead { seq: Seq(1), band: message.band(), total: 0 };
+    encode_headers(&head, &message, &mut headers);
+    put_tenant(message.tenant.as_deref(), &mut headers);
+    assert_eq!((head.band.get(), &headers[HEAD_LEN..]), (24, &b"\x85\x04acme"[..]));
+    assert_eq!(decode(&headers, Bytes::new(), 0).unwrap().1.content, message);
+    assert_eq!(decode_size(&headers, 0), Ok(0));
 }

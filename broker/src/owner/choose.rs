@@ -150,12 +150,12 @@ impl Owner {
         if node == 0 {
             return Err(NoMessages::NodeInFlightCap);
         }
-        let own = match (&ask.consumer, ask.concurrency) {
-            (Some(name), Some(most)) => {
-                u64::from(most).saturating_sub(state.in_flight_of(Some(name)))
-            }
-            _ => u64::MAX,
-        };
+        let own = ask.consumer.as_ref().and_then(|name| {
+            let bounds = [ask.concurrency.map(u64::from), runtime.prefetch(name.as_str())];
+            let most = bounds.into_iter().flatten().min()?;
+            Some(most.saturating_sub(state.in_flight_of(Some(name))))
+        });
+        let own = own.unwrap_or(u64::MAX);
         if own == 0 {
             return Err(NoMessages::Concurrency);
         }

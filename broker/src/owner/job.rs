@@ -7,6 +7,7 @@ use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use plimsoll::permit::Permit;
 use plimsoll::{NewRecord, Offset};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// A publish, as far as it is.
 #[derive(Debug)]
@@ -142,6 +143,14 @@ impl Part {
     /// The same, if they have a delay.
     pub(super) fn delayed(&self, messages: &[NewMessage]) -> Amount {
         if self.band.turn() == Turn::Due { self.amount(messages) } else { Amount::default() }
+    }
+
+    /// The tenant of each message that has one.
+    pub(super) fn tenants<'a>(
+        &'a self,
+        messages: &'a [NewMessage],
+    ) -> impl Iterator<Item = &'a Arc<str>> {
+        self.picks.iter().filter_map(|pick| messages[pick.index].tenant.as_ref())
     }
 
     pub(super) fn records<'a>(&'a self, messages: &'a [NewMessage]) -> Vec<NewRecord<'a>> {

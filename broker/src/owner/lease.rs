@@ -74,10 +74,15 @@ impl Owner {
     /// Leases that ended, of one queue.
     pub(super) fn expire(&mut self, queue: QueueId, max: usize) {
         let now = self.time.boot_ms();
-        let Some(mut state) = self.state.queue_mut(queue) else { return };
+        let Some(state) = self.state.queue(queue) else { return };
         if state.next_deadline().is_none_or(|deadline| deadline > now) {
             return;
         }
+        if self.adapts(queue) {
+            let places: Vec<_> = state.overdue(now).take(max).collect();
+            self.adapt(queue, &places, true);
+        }
+        let Some(mut state) = self.state.queue_mut(queue) else { return };
         let expired = state.expire(now, max);
         drop(state);
         if let Some(receivers) = self.receivers(queue) {

@@ -49,7 +49,8 @@ impl Owner {
             let known = name.and_then(|name| ConsumerName::new(name).ok());
             let in_flight = state.in_flight_of(known.as_ref());
             let idle = now.saturating_sub(last);
-            Consumer { name: name.map(str::to_owned), in_flight, waiting, idle }
+            let prefetch = name.and_then(|name| runtime.prefetch(name));
+            Consumer { name: name.map(str::to_owned), in_flight, waiting, idle, prefetch }
         });
         let mut consumers: Vec<Consumer> = asked.collect();
         consumers.sort_by_key(|consumer| consumer.idle);

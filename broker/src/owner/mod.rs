@@ -29,6 +29,7 @@ mod mover;
 mod one;
 mod overflow;
 mod pacing;
+mod prefetch;
 mod promote;
 mod publish;
 mod publishing;
@@ -40,12 +41,14 @@ mod reload;
 mod retry;
 mod room;
 mod settle;
+mod shares;
 mod sharing;
 mod side_log;
 mod snapshot;
 mod stored;
 mod survey;
 mod sweep;
+mod tenants;
 mod transfer;
 mod upkeep;
 mod way;
@@ -155,6 +158,7 @@ pub(crate) struct Tally {
     pub(crate) shared: u64,
     pub(crate) moved: u64,
     pub(crate) stubs: u64,
+    pub(crate) prefetch_reductions: u64,
 }
 
 /// What an owner's work gives when it is done.
@@ -179,6 +183,7 @@ enum Done {
     Noted(Box<known::Noted>),
     Moved(Box<mover::Outcome>),
     Surveyed(Box<survey::SurveyTurn>),
+    Tenants(QueueId, tenants::Looked),
     Nothing,
 }
 
@@ -425,7 +430,11 @@ impl Owner {
             return command.refuse(&Fault::NotServed(why.into()));
         }
         match command {
-            Command::Publish(queue, messages, held, answer) => {
+            Command::Publish(queue, mut messages, held, answer) => {
+                // All messages of an ordering key must go to one log, whoever publishes them.
+                if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
+                    messages.iter_mut().for_each(|message| message.tenant = None);
+                }
                 let check = |of: &Runtime| {
                     messages.iter().try_for_each(|one| check_order(&of.meta.settings, one))
                 };
@@ -501,6 +510,7 @@ impl Owner {
             Done::Noted(noted) => self.noted(*noted),
             Done::Moved(outcome) => self.moved(*outcome),
             Done::Surveyed(turn) => self.surveyed(*turn),
+            Done::Tenants(queue, looked) => self.tenants_read(queue, looked),
             Done::Nothing => {}
         }
     }

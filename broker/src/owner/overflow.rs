@@ -40,6 +40,7 @@ impl Owner {
             delaying: runtime.publishing.delaying(),
             stuck: runtime.publishing.stuck,
             freeing: runtime.publishing.freeing(self.journal.durable()),
+            within_share: 0,
         })
     }
 

@@ -2,14 +2,14 @@
 //! before somebody wants them; from then on they are as messages that are ready again.
 
 use super::band_log::BandLog;
-use super::keys::Keys;
+use super::keys::{Keys, Whose};
 use super::queue::{AHEAD_BYTES, AHEAD_MESSAGES};
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
 use super::sweep::until_ms;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId, Seq, Turn};
 use crate::event::Place;
-use crate::message;
+use crate::message::Properties;
 use crate::state::BandState;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
@@ -39,7 +39,7 @@ pub(super) struct Promoted {
 #[derive(Debug)]
 struct Looked {
     band: Band,
-    found: Vec<(Offset, u64)>,
+    found: Vec<(Offset, Whose)>,
     next: Offset,
     error: Option<ReadError>,
 }
@@ -188,9 +188,12 @@ fn find_keys(band: Band, log: &BandLog, from: Offset) -> Looked {
     let mut looked = Looked { band, found: Vec::new(), next: from, error: None };
     let mut bytes = 0;
     let hash = |headers: &[u8]| {
-        let mut hasher = DefaultHasher::new();
-        message::decode_fairness_key(headers).hash(&mut hasher);
-        hasher.finish()
+        let of = Properties::of(headers).ok();
+        let (tenant, mut hasher) = (of.and_then(Properties::tenant), DefaultHasher::new());
+        tenant.hash(&mut hasher);
+        let tenant = tenant.map(|_| hasher.finish());
+        of.and_then(Properties::fairness_key).hash(&mut hasher);
+        (tenant.unwrap_or(hasher.finish()), hasher.finish())
     };
     let result = (|| -> Result<(), ReadError> {
         let mut reader = log.read_past_gap(from)?;

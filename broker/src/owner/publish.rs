@@ -3,7 +3,7 @@
 use super::job::{Chunk, Job, Part, Pick};
 use super::journal::After;
 use super::queue::{Lane, LaneLog};
-use super::room::{Amount, Stop};
+use super::room::{Amount, Room, Stop};
 use super::stored::Append;
 use super::way::Way;
 use super::{Done, Mode, Owner};
@@ -132,8 +132,9 @@ impl Owner {
                     job.answers[first] = Some(Err(self.full(queue, stop)));
                     continue;
                 }
-                // What has expired makes room first, and what is being acknowledged.
-                if self.sweep(queue) {
+                // What has expired makes room first, and what is being acknowledged. A tenant may turn out to have a share.
+                let has_tenant = job.messages[first].tenant.is_some();
+                if self.sweep(queue) || (has_tenant && self.is_reading_tenants(queue)) {
                     return self.wait_first(job);
                 }
                 if self.is_freeing(queue) {
@@ -331,8 +332,9 @@ impl Owner {
     }
 
     /// Leaves what the queue's own limits let in, and says what stops the next one.
-    fn let_in(&self, job: &Job, picks: &mut Vec<(usize, u64)>) -> Option<Stop> {
-        let Some(room) = self.room(job.queue) else {
+    fn let_in(&mut self, job: &Job, picks: &mut Vec<(usize, u64)>) -> Option<Stop> {
+        let within_share = self.within_share(job, picks).unwrap_or(0);
+        let Some(room) = self.room(job.queue).map(|room| Room { within_share, ..room }) else {
             picks.clear();
             return None;
         };
@@ -408,6 +410,7 @@ impl Owner {
             }
             message::put_moved_from(message, &mut headers);
             message::put_attributes(&message.attributes, &mut headers);
+            message::put_tenant(message.tenant.as_deref(), &mut headers);
             part.picks.push(Pick { index, seq: next, headers, content_hash });
             next = Seq(next.0 + 1);
         }
@@ -520,7 +523,8 @@ pub(super) fn no_space(why: &str) -> Fault {
 /// The most bytes that a message takes beside those of its size.
 fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
-    160 + 8 * message.headers.len() as u64 + letter
+    let tenant = message.tenant.as_ref().map_or(0, |name| name.len() + 2);
+    160 + (8 * message.headers.len() + tenant) as u64 + letter
 }
 
 /// All bytes that were ever published to a band and confirmed.

@@ -4,7 +4,8 @@ use super::job::{Chunk, Flights, Job, Part};
 use super::room::Amount;
 use super::stored::Results;
 use crate::api::{Band, NewMessage};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(super) struct Publishing {
@@ -14,6 +15,8 @@ pub(super) struct Publishing {
     staged: Amount,
     /// Those of them that have a delay.
     delaying: Amount,
+    /// How many of them each tenant has.
+    staged_by: BTreeMap<Arc<str>, u64>,
     /// What is on its way to the disk.
     flights: Flights<(Results, Chunk)>,
     /// Durable publishes that are counted when there is room for them, in order.
@@ -90,13 +93,26 @@ impl Publishing {
         self.delaying
     }
 
+    pub(super) fn staged_by(&self, tenant: &str) -> u64 {
+        self.staged_by.get(tenant).copied().unwrap_or(0)
+    }
+
     pub(super) fn stage(&mut self, chunk: &Chunk) {
+        for tenant in chunk.parts.iter().flat_map(|part| part.tenants(&chunk.job.messages)) {
+            *self.staged_by.entry(Arc::clone(tenant)).or_default() += 1;
+        }
         self.staged = self.staged.plus(chunk.amount());
         self.delaying = self.delaying.plus(chunk.delayed());
     }
 
     /// A part of a chunk was confirmed, or was not stored.
     pub(super) fn unstage(&mut self, part: &Part, messages: &[NewMessage]) {
+        for tenant in part.tenants(messages) {
+            match self.staged_by.get_mut(tenant) {
+                Some(count @ 2..) => *count -= 1,
+                _ => drop(self.staged_by.remove(tenant)),
+            }
+        }
         self.staged = self.staged.less(part.amount(messages));
         self.delaying = self.delaying.less(part.delayed(messages));
     }

@@ -6,6 +6,7 @@ use super::pacing::Pacing;
 use super::publishing::Publishing;
 use super::receivers::Receivers;
 use super::survey::Oldest;
+use super::tenants::Tenants;
 use super::transfer::Ends;
 use crate::api::{Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
 use crate::catalogue::QueueMeta;
@@ -199,6 +200,7 @@ pub(super) struct Runtime {
     pub(super) publishing: Publishing,
     pub(super) receivers: Receivers,
     pub(super) pacing: Option<Box<Pacing>>,
+    pub(super) tenants: Option<Box<Tenants>>,
     /// Expired messages are being looked for; publishes that found the queue full wait.
     pub(super) sweeping: bool,
     /// Why it cannot be read, since the last try, and when to try again.
@@ -227,6 +229,7 @@ impl Runtime {
             publishing: Publishing::default(),
             receivers: Receivers::default(),
             pacing: None,
+            tenants: None,
             sweeping: false,
             unreadable: None,
             failed: None,
@@ -250,6 +253,11 @@ impl Runtime {
 
     pub(super) const fn is_ordered(&self) -> bool {
         !self.meta.settings.ordering_key.is_empty()
+    }
+
+    /// The most that a consumer may have in flight, while its failures have reduced that.
+    pub(super) fn prefetch(&self, consumer: &str) -> Option<u64> {
+        self.receivers.windows.of(consumer).filter(|_| self.meta.settings.adaptive_prefetch)
     }
 
     /// A scheduler chooses its deliveries.

@@ -3,6 +3,7 @@
 use super::command::ReplyTo;
 use super::credit::{Credit, Taken};
 use super::handoff::Received;
+use super::prefetch::Windows;
 use super::queue::Loaded;
 use crate::api::{Declaration, Fault, Receive, Seq};
 use crate::event::DeliveryId;
@@ -56,6 +57,7 @@ pub(super) struct Receivers {
     pub(super) reads_redeliveries: bool,
     /// Messages whose turn has come are being read.
     pub(super) promoting: bool,
+    pub(super) windows: Windows,
 }
 
 impl Receivers {

@@ -55,6 +55,8 @@ pub(super) struct Room<'a> {
     pub(super) stuck: bool,
     /// Gone, but by events that are not durable yet: after a crash it would be there again.
     pub(super) freeing: Amount,
+    /// So many of the next messages are within their tenant's share, and `max_queue_depth` does not stop them.
+    pub(super) within_share: u64,
 }
 
 impl Room<'_> {
@@ -114,7 +116,8 @@ impl Room<'_> {
         let depth = self.counts.depth() + self.staged.messages + more.less(later).messages;
         // A queue that drops at a lower count never gets deeper.
         let bounded = drops && (1..=max_queue_depth).contains(&max_messages);
-        if max_queue_depth > 0 && depth >= max_queue_depth && !bounded {
+        let is_exempt = bounded || more.messages < self.within_share;
+        if max_queue_depth > 0 && depth >= max_queue_depth && !is_exempt {
             let limit = "max_queue_depth";
             return Some(Stop::Full { limit, there: depth, max: max_queue_depth });
         }
@@ -185,6 +188,7 @@ mod tests {
             delaying: Amount::default(),
             stuck: false,
             freeing: Amount::default(),
+            within_share: 0,
         }
     }
 

@@ -35,6 +35,10 @@ impl Owner {
             if let Some(receivers) = self.receivers(queue) {
                 receivers.give_credit_back(&items);
             }
+            if (gives_back || end == End::Acked) && self.adapts(queue) {
+                let places: Vec<_> = items.iter().map(|id| id.place).collect();
+                self.adapt(queue, &places, gives_back);
+            }
             let count = items.len() as u64;
             // The last attempt of a message has failed too, though it dies of that.
             nacked += if gives_back { count } else { 0 };

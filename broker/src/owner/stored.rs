@@ -236,6 +236,7 @@ impl Owner {
             let sizes = part.picks.iter().map(|pick| (pick.seq, job.messages[pick.index].size()));
             self.announce_published(queue, wall, sizes);
             self.no_longer_staged(&job, part);
+            self.note_tenants(&job, part);
             self.read_ahead_published(&job, part, at, wall);
             self.schedule_published(&job, part, at, wall);
             self.wake_keys(&job, part);

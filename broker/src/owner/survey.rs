@@ -91,6 +91,7 @@ impl Owner {
             consumers: consumers as u64,
             bytes_on_disk: runtime.bytes_on_disk(),
             data_dir: runtime.meta.settings.data_dir,
+            is_held: state.held_ms(|| self.time.stamp()) > 0,
         };
         self.shared.registry.tell_surveyed(queue, surveyed);
     }

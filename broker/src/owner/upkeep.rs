@@ -85,6 +85,7 @@ impl Owner {
             self.dispatch(queue);
             self.end_waits(queue, now);
             self.tell_trouble(queue, now);
+            self.forget_tenants(queue);
             self.forget_ahead(queue, now);
         }
         self.tell_events_trouble(now);

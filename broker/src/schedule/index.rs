@@ -53,7 +53,15 @@ impl Candidate {
     }
 
     fn flow(&self) -> u64 {
-        mix((self.tier(), if self.stage == Stage::New { self.label.flow } else { 0 }))
+        let Label { tenant, flow, .. } = self.label;
+        mix((self.tier(), if self.stage == Stage::New { flow ^ tenant } else { 0 }))
+    }
+
+    /// What its flow shares with the other flows of its tenant and tier.
+    fn tenant(&self) -> Option<(u64, u16)> {
+        let Label { tenant, tenant_weight, .. } = self.label;
+        let takes_turns = tenant != 0 && self.stage == Stage::New;
+        takes_turns.then(|| (mix((self.tier(), tenant)), tenant_weight))
     }
 
     pub(super) fn class(&self) -> u64 {
@@ -90,6 +98,8 @@ struct Class {
     group: u64,
     flow: u64,
     weight: u16,
+    tenant: u64,
+    tenant_weight: u16,
     is_unclassified: bool,
     line: u64,
     /// The line whose next class it has to wake.
@@ -100,7 +110,7 @@ struct Class {
 
 impl Class {
     fn new(of: &Candidate) -> Self {
-        let Label { group, flow, weight, is_unclassified, .. } = of.label;
+        let Label { group, flow, weight, tenant, tenant_weight, is_unclassified, .. } = of.label;
         Self {
             offsets: Runs::new(of.place.offset),
             band: of.place.band,
@@ -110,6 +120,8 @@ impl Class {
             group,
             flow,
             weight,
+            tenant,
+            tenant_weight,
             is_unclassified,
             line: READY,
             woken_from: READY,
@@ -119,9 +131,19 @@ impl Class {
 
     fn first(&self) -> Candidate {
         let Self { band, stage, is_single, group, flow, weight, is_unclassified, .. } = *self;
+        let Self { tenant, tenant_weight, .. } = *self;
         let mut buckets = Buckets::default();
         buckets[..self.buckets.len()].copy_from_slice(&self.buckets);
-        let label = Label { buckets, group, flow, weight, is_unclassified, expires: false };
+        let label = Label {
+            buckets,
+            group,
+            flow,
+            weight,
+            tenant,
+            tenant_weight,
+            is_unclassified,
+            expires: false,
+        };
         Candidate { place: Place { band, offset: self.offsets.first() }, stage, label, is_single }
     }
 }
@@ -176,7 +198,7 @@ impl Index {
                 class
             }
             None => {
-                self.order.join(one.flow(), one.tier(), one.label.weight);
+                self.order.join(one.flow(), one.tier(), one.label.weight, one.tenant());
                 self.order.push(Seat {
                     line: READY,
                     flow: one.flow(),

@@ -1,7 +1,8 @@
 //! The order of classes, among those that are ready and at each bucket: by tier, then by turns between flows, then by offset.
 //!
-//! A *flow* is all messages of one tier with one fairness key. Flows take turns by self-clocked fair queueing: each delivery moves
-//! the flow's tag ahead by the inverse of its weight, and the lowest tag is next.
+//! A *flow* is all messages of one tier with one tenant and fairness key. Flows take turns by self-clocked fair queueing: each delivery moves
+//! the flow's tag ahead by the inverse of its weight, and the lowest tag is next. The flows of a tenant divide its weight, so
+//! more keys give it no more turns.
 
 use crate::api::Band;
 use crate::throttle::{ByHash, shrink};
@@ -46,8 +47,20 @@ impl Tier {
 struct Flow {
     tier: Tier,
     tag: u64,
-    step: u64,
     classes: u32,
+    weight: u16,
+    /// Its tenant, and the weight of that.
+    tenant: Option<(u64, u16)>,
+}
+
+impl Flow {
+    /// How far a delivery moves its tag.
+    fn step(&self, tenants: &ByHash<u64>) -> u64 {
+        let (all, weight) = self.tenant.map_or((1, 1), |(tenant, weight)| {
+            (tenants.get(&tenant).copied().unwrap_or(1), u64::from(weight.max(1)))
+        });
+        TURN * all / (u64::from(self.weight) * weight)
+    }
 }
 
 /// A flow in a line. Its tag is old if the flow was served from another line meanwhile.
@@ -73,6 +86,8 @@ pub(super) struct Seat {
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     flows: ByHash<Flow>,
+    /// For each tenant the sum of the weights of its flows.
+    tenants: ByHash<u64>,
     turns: BTreeSet<Turn>,
     seats: BTreeSet<Seat>,
     /// For each priority the highest tag that was served.
@@ -81,20 +96,35 @@ pub(super) struct Lines {
 
 impl Lines {
     /// A flow has one more class.
-    pub(super) fn join(&mut self, flow: u64, tier: Tier, weight: u16) {
-        let step = TURN / u64::from(weight.max(1));
-        let tag = tier.clock().map_or(0, |clock| self.clocks[clock] + step);
-        self.flows.entry(flow).or_insert(Flow { tier, tag, step, classes: 0 }).classes += 1;
+    pub(super) fn join(&mut self, flow: u64, tier: Tier, weight: u16, tenant: Option<(u64, u16)>) {
+        let new = || {
+            let new = Flow { tier, tag: 0, classes: 0, weight: weight.max(1), tenant };
+            if let Some((tenant, _)) = tenant {
+                *self.tenants.entry(tenant).or_default() += u64::from(new.weight);
+            }
+            let tag = tier.clock().map_or(0, |clock| self.clocks[clock] + new.step(&self.tenants));
+            Flow { tag, ..new }
+        };
+        self.flows.entry(flow).or_insert_with(new).classes += 1;
     }
 
     /// A flow has one class less, which is in no line.
     pub(super) fn leave(&mut self, flow: u64) {
         let Some(of) = self.flows.get_mut(&flow) else { return };
         of.classes -= 1;
-        if of.classes == 0 {
-            self.flows.remove(&flow);
-            shrink(&mut self.flows);
+        if of.classes > 0 {
+            return;
         }
+        if let Some((tenant, _)) = of.tenant
+            && let Some(all) = self.tenants.get_mut(&tenant)
+        {
+            *all -= u64::from(of.weight);
+            if *all == 0 {
+                self.tenants.remove(&tenant);
+            }
+        }
+        self.flows.remove(&flow);
+        shrink(&mut self.flows);
     }
 
     /// A flow has had its turn.
@@ -105,7 +135,7 @@ impl Lines {
             && let Some(clock) = of.tier.clock()
         {
             self.clocks[clock] = self.clocks[clock].max(of.tag);
-            of.tag = self.clocks[clock] + of.step;
+            of.tag = self.clocks[clock] + of.step(&self.tenants);
         }
     }
 

@@ -21,6 +21,12 @@ impl Queue {
         self.index.leases.first().map(|(until, _)| *until)
     }
 
+    /// The messages whose leases have run out by `now_ms`.
+    pub(crate) fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Place> {
+        let leases = self.index.leases.iter();
+        leases.take_while(move |(until, _)| *until <= now_ms).map(|(_, place)| *place)
+    }
+
     /// Ends at most `max` leases that have run out by `now_ms`. In memory only.
     pub fn expire(&mut self, now_ms: u64, max: usize) -> Expired {
         let mut expired = Expired::default();

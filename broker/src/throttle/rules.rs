@@ -22,6 +22,9 @@ pub(crate) struct Label {
     /// The hash of its fairness key, and the weight of that.
     pub(crate) flow: u64,
     pub(crate) weight: u16,
+    /// The same of its tenant.
+    pub(crate) tenant: u64,
+    pub(crate) tenant_weight: u16,
     pub(crate) is_unclassified: bool,
     /// It has a time to live. Only ordered queues ask.
     pub(crate) expires: bool,
@@ -122,25 +125,29 @@ impl Rules {
     }
 
     pub(crate) fn label(&self, message: &NewMessage) -> Label {
+        let (is_unclassified, tenant) = (message.attributes.is_unclassified(), &message.tenant);
         let label =
-            self.label_by(message.attributes.is_unclassified(), |part| value_of(message, part));
+            self.label_by(is_unclassified, tenant.as_deref(), |part| value_of(message, part));
         Label { expires: label.group != 0 && message.ttl_ms.is_some(), ..label }
     }
 
     /// The same from the headers of its record.
     pub(crate) fn label_record(&self, headers: &[u8]) -> Label {
         let of = Properties::of(headers).ok();
-        let label = self.label_by(of.is_some_and(Properties::is_unclassified), |part| match part {
-            KeyPart::Header(name) => of?.header(name),
-            KeyPart::Attribute(name) => of?.attribute(name),
-            KeyPart::FairnessKey => of?.fairness_key(),
-        });
+        let is_unclassified = of.is_some_and(Properties::is_unclassified);
+        let label =
+            self.label_by(is_unclassified, of.and_then(Properties::tenant), |part| match part {
+                KeyPart::Header(name) => of?.header(name),
+                KeyPart::Attribute(name) => of?.attribute(name),
+                KeyPart::FairnessKey => of?.fairness_key(),
+            });
         Label { expires: label.group != 0 && of.is_some_and(Properties::expires), ..label }
     }
 
     fn label_by<'a>(
         &self,
         is_unclassified: bool,
+        tenant: Option<&str>,
         value: impl Fn(&KeyPart) -> Option<&'a str>,
     ) -> Label {
         let values = |key: &[KeyPart]| key.iter().map(&value).collect::<Option<Vec<_>>>();
@@ -166,6 +173,10 @@ impl Rules {
         if let Some(key) = value(&KeyPart::FairnessKey) {
             label.flow = hash(&self.secret, &["fairness"], &[key]);
             label.weight = self.weights.get(key).copied().unwrap_or(1);
+        }
+        if let Some(tenant) = tenant {
+            label.tenant = hash(&self.secret, &["tenant"], &[tenant]);
+            label.tenant_weight = self.weights.get(tenant).copied().unwrap_or(1);
         }
         label
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 const WRONG: &str = "Authorization: Bearer plim_wrong\r\n";
 
 /// Serves the same broker at another address.
-async fn listen(served: &mut Served, address: &str, proxy: &str) {
+pub(crate) async fn listen(served: &mut Served, address: &str, proxy: &str) {
     let (mut access, mut listen) =
         (AccessOptions::default(), Listen::new(address.parse().unwrap()));
     listen.plain = true;

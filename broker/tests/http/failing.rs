@@ -19,7 +19,7 @@ async fn start(fs: &SimFileSystem) -> Broker {
 }
 
 /// A queue `jobs` whose owner answers nobody until the faults of the file system are cleared.
-async fn stuck(seed: u64) -> (Served, SimFileSystem) {
+async fn stuck(seed: u64, budget: u64) -> (Served, SimFileSystem) {
     let fs = SimFileSystem::new(seed);
     fs.prepare_dir("/data").unwrap();
     let first = Served::over(start(&fs).await, tempfile::tempdir().unwrap(), |_| {});
@@ -31,7 +31,7 @@ async fn stuck(seed: u64) -> (Served, SimFileSystem) {
     broker.stop().await;
     drop(broker);
     // Started once more, a broker has its files open under the names that they have in their logs, which faults go by.
-    let limit = |http: &mut plimsoll_broker::http::HttpOptions| http.body_budget = Some(BUDGET);
+    let limit = |http: &mut plimsoll_broker::http::HttpOptions| http.body_budget = Some(budget);
     let served = Served::over(start(&fs).await, tempfile::tempdir().unwrap(), limit);
     for kind in [OpKind::Write, OpKind::Sync, OpKind::Rename, OpKind::List] {
         fs.inject(Bad::nth(kind, 0, What::Errno(5)).on("events/").forever());
@@ -55,7 +55,7 @@ async fn free(served: &Served) -> u64 {
 /// again and again made the process grow without end.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_leave_give_no_memory_back_that_their_messages_still_take() {
-    let (served, fs) = stuck(11).await;
+    let (served, fs) = stuck(11, BUDGET).await;
     let (body, count) = (vec![b'x'; 200 << 10], 5);
     let lines = format!("{{\"payload\":\"{}\"}}\n", "y".repeat(100 << 10));
     let media = "Content-Type: application/x-ndjson\r\n";
@@ -101,7 +101,7 @@ async fn clients_that_leave_give_no_memory_back_that_their_messages_still_take()
 /// It is not known whether a change was made that had no answer; of a look that is no question.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_reads_is_told_that_it_was_not_done() {
-    let (served, fs) = stuck(12).await;
+    let (served, fs) = stuck(12, BUDGET).await;
     let document = served.ask("GET", "/openapi.json", "").await.json();
     for part in ["", "/messages", "/explain", "/consumers"] {
         let reply = served.ask("GET", &format!("/api/v1/queue/jobs{part}"), "").await;
@@ -117,4 +117,26 @@ async fn what_only_reads_is_told_that_it_was_not_done() {
         reply.is(504, "ERR_OUTCOME_UNKNOWN");
     }
     fs.clear_faults();
+}
+
+/// Otherwise one queue that is behind takes the memory for the bodies of all.
+#[tokio::test(flavor = "multi_thread")]
+async fn rl_neg_06_a_body_is_read_no_faster_than_its_queue_takes_bodies() {
+    let (served, fs) = stuck(13, 8 << 20).await;
+    let body = vec![b'x'; 256 << 10];
+    // Nobody is answered in time, and the bodies stay in memory.
+    let publishes = (0..8).map(|_| served.publish("jobs", &body));
+    futures_util::future::join_all(publishes).await;
+    assert_eq!(free(&served).await, 6 << 20);
+    let ask = async |queue: &str| {
+        let mut conn = served.connect().await;
+        let headers = "Host: localhost\r\nExpect: 100-continue\r\nContent-Length: 262144";
+        conn.send(format!("POST /api/v1/queue/{queue}/messages HTTP/1.1\r\n{headers}\r\n\r\n"))
+            .await;
+        conn
+    };
+    assert_eq!(ask("other").await.head().await.status, 100);
+    assert_eq!(ask("jobs").await.reply().await.is(429, "ERR_LIMITED").json()["reason"], "memory");
+    fs.clear_faults();
+    until("it is read again", async || ask("jobs").await.head().await.status == 100).await;
 }

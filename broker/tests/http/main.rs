@@ -28,6 +28,7 @@ mod outcomes;
 mod pages;
 mod pressure;
 mod probes;
+mod rates;
 mod rights;
 mod routes;
 mod stream;

@@ -7,10 +7,10 @@ use serde_json::json;
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
 const ALLOWED: [(&str, &str); 13] = [
     ("anybody", "Index Health Ready"),
-    ("wpcd", "OpenApi Queues Show Explain QueueHistory Session LogIn LogOut"),
+    ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),
-    ("w!", "Node Limits History"),
+    ("w!", "Node Limits History Rates"),
     ("wcd", "Dead Throttles Throttle Bucket"),
     ("c", "DeclareThrottles"),
     ("cd", "Hold"),
@@ -18,7 +18,7 @@ const ALLOWED: [(&str, &str); 13] = [
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
     ("d", "Change Delete Purge Pause Resume Cancel Redrive"),
-    ("", "SetLimits Settings Tokens CreateToken RevokeToken"),
+    ("", "SetLimits SetRates Settings Tokens CreateToken RevokeToken"),
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,6 +16,7 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "redrive" => r#"{"all":true}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,
         "limits" if method == "PATCH" => r#"{"slow":{"max_delay":"40ms"}}"#,
+        "rates" if method == "PATCH" => r#"{"demote_for":"1m"}"#,
         _ => "",
     }
 }

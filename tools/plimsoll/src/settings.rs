@@ -3,6 +3,7 @@
 mod broker;
 mod flags;
 mod layers;
+mod rates;
 mod show;
 
 use crate::encoding;
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 const LEN_MAX: u64 = 1 << 20;
 
 const LIMITS: &str = "limits";
-const SECTIONS: [&str; 5] = [LIMITS, "broker", "listen", "access", "http"];
+const SECTIONS: [&str; 6] = [LIMITS, "broker", "listen", "access", "http", "rates"];
 
 /// The option.
 #[derive(Args, Debug, Default)]

@@ -59,8 +59,20 @@ fn help_of_what_is_done_with_queues_has_an_example_each() {
     let path = Path::new("");
     let all = run("queue --help", path).exits(0);
     for subcommand in [
-        "list", "declare", "show", "publish", "receive", "ack", "peek", "pause", "resume", "purge",
-        "dead", "redrive", "delete",
+        "list",
+        "declare",
+        "show",
+        "publish",
+        "receive",
+        "ack",
+        "peek",
+        "pause",
+        "resume",
+        "purge",
+        "dead",
+        "redrive",
+        "delete",
+        "consumers",
     ] {
         assert!(all.text().contains(&format!("\n  {subcommand} ")), "{subcommand}");
         let help = run(&format!("queue {subcommand} --help"), path).exits(0);

@@ -11,6 +11,7 @@ use crate::http::scope::{Scope, conceal};
 use crate::http::watch::Peer;
 use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
 use crate::json;
+use crate::rates::{Payer, Usage};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use http::header::CONTENT_TYPE;
@@ -26,24 +27,28 @@ const TOGETHER: Duration = Duration::from_millis(20);
 /// Similar names are suggested in requests for at most so many queues: each search compares up to 2,000 names.
 const NEAR_MAX: usize = 4;
 
-pub(super) async fn publish<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
+pub(super) async fn publish<B: Backend>(
+    mut call: Call<'_, B>,
+    payer: Option<&Arc<Payer>>,
+) -> Result<Answer, Problem> {
     publish::check_taken(&call)?;
     publish::check_no_single(&call)?;
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
-    let (body, mut hold) = call.read(Takes::Lines).await?;
+    let read = publish::read(&mut call, payer.map(Arc::as_ref), Takes::Lines, Usage::lines);
+    let (body, mut hold) = read.await?;
     let queues = messages_by_queue(&body, encoding, call.front.backend.bounds())?;
     drop(body);
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, messages)| {
         // A queue whose disk hangs keeps only its own part of the budget.
         let size = |message: &NewMessage| message.size() + size_of::<NewMessage>() as u64;
-        let hold = hold.split(messages.iter().map(size).sum());
+        let (hold, payer) = (hold.split(messages.iter().map(size).sum()), payer.cloned());
         let (front, pass, id) = (Arc::clone(call.front), Arc::clone(call.pass), Arc::clone(&id));
         async move {
             if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
                 return QueueLine::failed(&name, &problem, &id);
             }
-            match publish::store(&front, &name, messages, hold).await {
+            match publish::store(&front, &pass, payer.as_deref(), &name, messages, hold).await {
                 Ok(answers) => {
                     let (status, response) = publish::results(&answers, &pass.grant, &id);
                     let mut line = QueueLine::new(&name, status, response.results);

@@ -10,6 +10,7 @@ mod node;
 mod outcome;
 mod publish;
 mod queue;
+mod rates;
 mod stream;
 mod survey;
 mod throttle;
@@ -236,7 +237,7 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Show => Box::pin(queue::show(&call)).await,
         Endpoint::Delete => Box::pin(queue::delete(&call)).await,
         Endpoint::Publish | Endpoint::PublishToQueues => Box::pin(publish::publish(call)).await,
-        Endpoint::Peek => Box::pin(messages::peek(&call, &fields)).await,
+        Endpoint::Peek => Box::pin(rates::page(&call, messages::peek(&call, &fields))).await,
         Endpoint::Message => Box::pin(messages::show(&call)).await,
         Endpoint::Cancel => Box::pin(messages::cancel(&call)).await,
         Endpoint::Receive => Box::pin(messages::receive(call)).await,
@@ -247,8 +248,8 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Nack => Box::pin(messages::nack(call)).await,
         Endpoint::Reject => Box::pin(messages::reject(call)).await,
         Endpoint::Extend => Box::pin(messages::extend(call)).await,
-        Endpoint::Dead => Box::pin(dead::list(&call, &fields)).await,
-        Endpoint::PeekDead => Box::pin(dead::peek(&call, &fields)).await,
+        Endpoint::Dead => Box::pin(rates::page(&call, dead::list(&call, &fields))).await,
+        Endpoint::PeekDead => Box::pin(rates::page(&call, dead::peek(&call, &fields))).await,
         Endpoint::Redrive => Box::pin(dead::redrive(call)).await,
         Endpoint::Purge => Box::pin(queue::purge(call)).await,
         Endpoint::Pause => Box::pin(queue::pause(&call, true)).await,
@@ -263,6 +264,9 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Node => Ok(node::show(call.front).await),
         Endpoint::Limits => Ok(super::limits::show(&call.front.backend)),
         Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,
+        Endpoint::Rates => rates::show(&call),
+        Endpoint::SetRates => Box::pin(rates::change(call, &fields)).await,
+        Endpoint::Budget => rates::budget(&call),
         Endpoint::Attention => Ok(node::attention(&call)),
         Endpoint::Audit => node::audit(&call, &fields),
         Endpoint::Settings => Ok(node::settings(call.front)),

@@ -86,14 +86,19 @@ pub(super) fn audit<B: Backend>(
     Ok(Answer::json(200, &AuditResponse { entries, next }))
 }
 
+/// Whether a change is to outlast restarts.
+pub(super) fn keep(fields: &[(&str, String)]) -> Result<bool, Problem> {
+    field(fields, "keep").map_or(Ok(false), |text| {
+        text.parse()
+            .map_err(|_| Problem::invalid(format!("keep is {text:?}; expected true or false")))
+    })
+}
+
 pub(super) async fn set_limits<B: Backend>(
     mut call: Call<'_, B>,
     fields: &[(&str, String)],
 ) -> Result<Answer, Problem> {
-    let keep = fields.first().map_or(Ok(false), |(_, text)| {
-        text.parse()
-            .map_err(|_| Problem::invalid(format!("keep is {text:?}; expected true or false")))
-    })?;
+    let keep = keep(fields)?;
     let wanted = IfMatch::of(&call.parts.headers)?;
     let patch: Value = call.json().await?;
     let _one_at_a_time = call.front.limits.lock().await;

@@ -1,7 +1,7 @@
 //! Publishes, of one and of many.
 
-use super::{Call, gathered};
-use crate::access::Grant;
+use super::{Call, gathered, rates};
+use crate::access::{Grant, Pass};
 use crate::api::{
     Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PublishAnswer, TTL_MAX_MS,
 };
@@ -11,26 +11,36 @@ use crate::http::backend::Backend;
 use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
 use crate::http::front::{Front, with_hints};
+use crate::http::rates::tell;
 use crate::http::scope::conceal;
 use crate::http::watch::Peer;
 use crate::http::wire::{LinesResponse, StoredResponse, headers_from_json, lines, message, millis};
 use crate::name::QueueName;
-use http::StatusCode;
+use crate::rates::{Payer, Surface, Usage};
+use bytes::Bytes;
 use http::header::CONTENT_TYPE;
+use http::{StatusCode, Version};
+use http_body::Body;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+use tokio::time::timeout;
 
 type Given = Result<Answer, Problem>;
 
 /// What a refusal tells to wait where it does not say more exactly.
 pub(super) const HINT: Duration = Duration::from_secs(1);
+/// What a body of unknown length counts as while it waits for its queue.
+const UNKNOWN_LEN: u64 = 64 << 10;
 
 pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Given {
-    let (peer, front) = (call.peer, call.front);
-    let given = match call.queue {
-        Some(_) => to_one_queue(call).await,
-        None => gathered::publish(call).await,
+    let (peer, front, payer) = (call.peer, call.front, rates::payer(&call));
+    let mut given = match call.queue {
+        Some(_) => to_one_queue(call, payer.as_deref()).await,
+        None => gathered::publish(call, payer.as_ref()).await,
     };
+    if let Some(payer) = &payer {
+        tell(payer, front.common.rate_headers, &mut given);
+    }
     // Lines that were looked at one by one were counted so.
     if let Err(problem) = &given {
         front.refused.count(problem);
@@ -66,10 +76,36 @@ pub(super) fn check_taken<B: Backend>(call: &Call<'_, B>) -> Result<(), Problem>
     call.check_body()
 }
 
-async fn to_one_queue<B: Backend>(call: Call<'_, B>) -> Given {
+/// Reads the body of a publish, unless the `estimate` from its length is refused. The messages pay for themselves once they are parsed.
+pub(super) async fn read<B: Backend>(
+    call: &mut Call<'_, B>,
+    payer: Option<&Payer>,
+    takes: Takes,
+    estimate: impl FnOnce(u64) -> Usage,
+) -> Result<(Bytes, Hold), Problem> {
+    let len = call.body.size_hint().exact();
+    takes.check(len)?;
+    let reserved = payer.map(|payer| payer.reserve(Surface::Publish, estimate(len.unwrap_or(0))));
+    let _reserved = reserved.transpose()?;
+    let (front, mut ticket) = (call.front, None);
+    // On HTTP/2 an unread body would hold up the acks on its connection.
+    if let Some(queue) = call.queue.as_ref().filter(|_| call.parts.version < Version::HTTP_2)
+        && let Some(turn) = front.intake.line_up(queue.as_str(), len.unwrap_or(UNKNOWN_LEN))
+    {
+        let turn = timeout(front.common.timers.room, turn).await.ok().and_then(Result::ok);
+        ticket = Some(turn.ok_or_else(Problem::queue_behind)?);
+    }
+    let (body, mut hold) = call.read(takes).await?;
+    let count = |queue: &QueueName| front.intake.count(queue.as_str(), body.len() as u64);
+    hold.attach(call.queue.as_ref().and_then(count));
+    drop(ticket);
+    Ok((body, hold))
+}
+
+async fn to_one_queue<B: Backend>(call: Call<'_, B>, payer: Option<&Payer>) -> Given {
     check_taken(&call)?;
     let media = call.header(CONTENT_TYPE.as_str())?;
-    if media.is_some_and(is_lines) { many(call).await } else { one(call).await }
+    if media.is_some_and(is_lines) { many(call, payer).await } else { one(call, payer).await }
 }
 
 /// Whether a body of this type is lines of JSON. It has no registered name, and goes by several.
@@ -101,7 +137,7 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
     let priority = number("plimsoll-priority", 0..=9)?;
     let headers = call.header("plimsoll-headers")?.map(|text| headers_from_json(text.as_bytes()));
     let message = NewMessage {
-        payload: bytes::Bytes::new(),
+        payload: Bytes::new(),
         headers: headers.transpose()?.unwrap_or_default(),
         content_type: text(CONTENT_TYPE.as_str())?,
         correlation_id: text("plimsoll-correlation-id")?,
@@ -112,6 +148,7 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
         dead_letter: None,
         moved_from: None,
         attributes: Attributes::NONE,
+        tenant: None,
         ttl_ms: number("plimsoll-ttl-ms", 1..=TTL_MAX_MS)?,
         fairness_key: text("plimsoll-fairness-key")?,
         delay_ms: number("plimsoll-delay-ms", 0..=millis(DELAY_MAX))?.unwrap_or_default(),
@@ -126,14 +163,14 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
     Ok(message)
 }
 
-async fn one<B: Backend>(mut call: Call<'_, B>) -> Given {
+async fn one<B: Backend>(mut call: Call<'_, B>, payer: Option<&Payer>) -> Given {
     let mut message = message(&call)?;
-    let backend = &call.front.backend;
-    let takes = Takes::Payload(backend.bounds().payload_max);
-    let (payload, hold) = call.read(takes).await?;
+    let takes = Takes::Payload(call.front.backend.bounds().payload_max);
+    let estimate = |len| Usage::message(len + message.size());
+    let (payload, hold) = read(&mut call, payer, takes, estimate).await?;
     message.payload = payload;
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
-    let answers = backend.publish(name, vec![message], hold).await?;
+    let answers = submit(call.front, call.pass, payer, name, vec![message], hold).await?;
     let stored = answers.into_iter().next().ok_or_else(no_answer)??;
     let status = if stored.duplicate { 200 } else { 201 };
     Ok(Answer::json(status, &StoredResponse::from(&stored)))
@@ -168,24 +205,52 @@ pub(super) fn check_no_single<B: Backend>(call: &Call<'_, B>) -> Result<(), Prob
     Ok(())
 }
 
-async fn many<B: Backend>(mut call: Call<'_, B>) -> Given {
+async fn many<B: Backend>(mut call: Call<'_, B>, payer: Option<&Payer>) -> Given {
     check_no_single(&call)?;
-    let (body, hold) = call.read(Takes::Lines).await?;
+    let (body, hold) = read(&mut call, payer, Takes::Lines, Usage::lines).await?;
     let messages = lines(&body, call.front.backend.bounds())?;
     drop(body);
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
-    Ok(summary(&store(call.front, name, messages, hold).await?, &call.pass.grant, call.id))
+    let answers = store(call.front, call.pass, payer, name, messages, hold).await?;
+    Ok(summary(&answers, &call.pass.grant, call.id))
+}
+
+/// Publishes as many messages as their payer can pay for, and refuses the rest. If the client leaves meanwhile, they stay paid.
+async fn submit<B: Backend>(
+    front: &Front<B>,
+    pass: &Pass,
+    payer: Option<&Payer>,
+    name: &QueueName,
+    mut messages: Vec<NewMessage>,
+    hold: Hold,
+) -> Result<Vec<PublishAnswer>, Fault> {
+    messages.iter_mut().for_each(|message| message.tenant.clone_from(&pass.tenant));
+    let Some(payer) = payer else { return front.backend.publish(name, messages, hold).await };
+    let wanted: Vec<_> = messages.iter().map(|message| Usage::message(message.size())).collect();
+    let taken = payer.take(Surface::Publish, &wanted)?;
+    let admitted = &wanted[..wanted.len() - taken.refused.len()];
+    messages.truncate(admitted.len());
+    let answers = match admitted {
+        [] => Ok(Vec::new()),
+        _ => front.backend.publish(name, messages, hold).await,
+    };
+    payer.settle(&taken, admitted, &answers);
+    let mut answers = answers?;
+    answers.extend(taken.refused.into_iter().map(Err));
+    Ok(answers)
 }
 
 /// Publishes the lines for one queue, and counts those that are refused.
 pub(super) async fn store<B: Backend>(
     front: &Front<B>,
+    pass: &Pass,
+    payer: Option<&Payer>,
     name: &QueueName,
     messages: Vec<NewMessage>,
     hold: Hold,
 ) -> Result<Vec<PublishAnswer>, Problem> {
     let count = messages.len();
-    let answers = front.backend.publish(name, messages, hold).await?;
+    let answers = submit(front, pass, payer, name, messages, hold).await?;
     if answers.len() != count {
         return Err(no_answer());
     }

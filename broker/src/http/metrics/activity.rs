@@ -14,6 +14,8 @@ pub(super) fn write(text: &mut Text, broker: &Broker, surveyed: &[Figures]) {
     let oldest = surveyed.iter().filter_map(|of| of.oldest_ready_ms).max().unwrap_or(0);
     let help = "The age of the oldest ready message of all queues, or 0.";
     text.single("oldest_ready_seconds", "gauge", help, oldest as f64 / 1e3);
+    let held = surveyed.iter().filter(|of| of.is_held).count();
+    text.single("held_queues", "gauge", "Queues that a consumer has put on hold.", held);
     let feed = broker.feed();
     text.single("event_listeners", "gauge", "Clients that listen to events.", feed.listeners());
     let help = "Events that slow listeners have missed.";

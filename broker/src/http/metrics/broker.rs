@@ -57,6 +57,11 @@ pub(super) fn write(text: &mut Text, backend: &impl Backend) {
         text.renamed(old, new, "counter", help, value);
     }
     for (name, help, value) in [
+        (
+            "prefetch_reductions_total",
+            "How often adaptive_prefetch reduced what a consumer may have in flight.",
+            stats.prefetch_reductions,
+        ),
         ("script_runs_total", "Messages that an on_enqueue script got.", stats.script_runs),
         (
             "script_failures_total",

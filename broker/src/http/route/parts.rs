@@ -94,6 +94,10 @@ pub(super) const BUCKET: &[Success] = &[ok("The bucket.", json(schema!(BucketVie
 pub(super) const PAUSED: &[Success] =
     &[ok("Whether the queue is paused now.", json(schema!(Paused)))];
 
+pub(super) const RATES: &[Success] = &[ok("All rates.", json(schema!(crate::api::Rates)))];
+pub(super) const KEEP: &[Field] =
+    &[field("keep", "With `true` the change outlasts restarts, and null forgets a kept value.")];
+
 pub(super) const SESSION: &[Success] =
     &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];
 pub(super) const SET_COOKIE: &[Success] = &[Success {

@@ -509,10 +509,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         endpoint: Endpoint::SetLimits,
         summary: "Changes limits of all data directories at once, until the next start: a JSON merge patch (RFC 7396), in \
                   which null is the default. `memory.limit` cannot be changed.",
-        query: &[field(
-            "keep",
-            "With `true` the change outlasts restarts, and null forgets a kept value.",
-        )],
+        query: KEEP,
         headers: NO_HEADERS,
         body: &[json(schema!(limits))],
         successes: &[Success {
@@ -523,6 +520,31 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         }],
         errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
     },
+    get(
+        "/api/v1/rates",
+        Endpoint::Rates,
+        "Shows the tiers, quotas and the node's rate.",
+        NO_QUERY,
+        RATES,
+    ),
+    Route {
+        method: RouteMethod::Patch,
+        path: "/api/v1/rates",
+        endpoint: Endpoint::SetRates,
+        summary: "Changes rates at once, until the next start: a JSON merge patch (RFC 7396), in which null is the default.",
+        query: KEEP,
+        headers: NO_HEADERS,
+        body: &[json(schema!(object))],
+        successes: RATES,
+        errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
+    },
+    get(
+        "/api/v1/budget",
+        Endpoint::Budget,
+        "Shows the caller's tier, and what is left of its rate and quotas. It costs nothing.",
+        NO_QUERY,
+        &[ok("The budget.", json(schema!(wire::BudgetResponse)))],
+    ),
     get(
         "/api/v1/attention",
         Endpoint::Attention,

@@ -6,6 +6,7 @@ mod gathered;
 pub(super) mod message;
 mod one;
 mod outcome;
+mod rates;
 pub(super) mod request;
 mod response;
 mod stream;
@@ -22,6 +23,7 @@ pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
 pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};
+pub(super) use rates::BudgetResponse;
 pub(super) use request::{
     ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, RejectRequest,
     SettleRequest,

@@ -253,7 +253,7 @@ struct LineProblem {
     /// `ERR_LIMITED` for every refusal that ends by itself (429).
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'static str>,
-    /// For a refusal: `disk`, `memory` or `queue_full`.
+    /// For a refusal: `disk`, `memory`, `queue_full` or `rate_limited`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     message: String,
@@ -384,6 +384,9 @@ pub(in crate::http) struct ConsumerResponse {
     waiting: u64,
     /// The time since its last request.
     idle_ms: u64,
+    /// The most that it may have in flight, while `adaptive_prefetch` has reduced that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefetch: Option<u64>,
 }
 
 /// Consumers, the latest first.
@@ -396,9 +399,9 @@ pub(in crate::http) struct ConsumersResponse {
 
 impl From<&Consumer> for ConsumerResponse {
     fn from(of: &Consumer) -> Self {
-        let Consumer { name, in_flight, waiting, idle } = of;
+        let Consumer { name, in_flight, waiting, idle, prefetch } = of;
         let (in_flight, waiting) = (*in_flight, *waiting);
-        Self { name: name.clone(), in_flight, waiting, idle_ms: millis(*idle) }
+        Self { name: name.clone(), in_flight, waiting, idle_ms: millis(*idle), prefetch: *prefetch }
     }
 }
 

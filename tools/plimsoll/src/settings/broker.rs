@@ -63,10 +63,12 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     let (listen, files): (_, Vec<_>) = listeners.collect::<Result<_, _>>()?;
     access.listen = listen;
     broker.node.limits = limits(&mut from)?;
+    broker.rates = super::rates::take(&mut from)?;
     // Before anything is missed, as it may only be misspelt.
     from.check_all_taken()?;
     from.check_other_variables()?;
     has_addresses?;
+    super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
     Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, shown: from.shown })
 }
@@ -109,6 +111,9 @@ fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
     // The client opens up to 100 streams of deliveries on one connection.
     from.number("http.streams", 100..=10_000, &mut http.streams)?;
     http.body_budget = from.size("http.body_budget", 8 << 20..=64 << 30, None)?;
+    let (default, what) = (json!("both"), "\"both\", \"x\", \"ietf\" or \"off\"");
+    let headers = from.text("http.ratelimit_headers", default, what, |text| text.parse().ok())?;
+    http.ratelimit_headers = headers.unwrap_or_default();
     let timers = &mut http.timers;
     for (name, least, timer) in [
         ("header", "1s", &mut timers.header),
@@ -240,6 +245,10 @@ mod tests {
             ("TLS_CERT", "a", "PLIMSOLL_LISTEN__0__TLS__CERT"),
             ("BROKER_DATA", "a", "PLIMSOLL_BROKER__DATA"),
             ("BROKER__KEY_WINDOW", "4m", "a time from 5m to 1h"),
+            ("RATES__DEFAULT_TIER", "free", "there is no tier \"free\"; rates.tiers has none"),
+            ("RATES__TIERS__FREE__PER_SEC", "1", "did you mean rates.tiers.free.per_second?"),
+            ("RATES__TIERS__FREE__PER_SECOND", "0.5", "expected a whole number from 0"),
+            ("RATES__TIERS__FREE__BURST", "5", "it limits nothing without per_second"),
             ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
             ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),

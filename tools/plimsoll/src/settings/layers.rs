@@ -126,6 +126,13 @@ impl Layers {
         Err(source.wrong(&missing, why))
     }
 
+    /// The paths below a section that are given and not taken yet, without the section.
+    pub(super) fn below(&self, section: &str) -> Vec<String> {
+        let paths =
+            self.given.keys().filter_map(|path| path.strip_prefix(section)?.strip_prefix('.'));
+        paths.map(str::to_owned).collect()
+    }
+
     pub(super) fn keep_listeners(&mut self, count: usize) {
         self.given.retain(|path, _| listener(path).is_none_or(|at| at < count));
     }

@@ -1,0 +1,153 @@
+//! The rates of tenants, read and changed while the broker runs.
+
+use super::kept::without_nulls;
+use super::limits::array_in;
+use super::{Broker, detached, in_time};
+use crate::api::{AttentionItem, Fault, Rates, Setting};
+use crate::audit::Action;
+use crate::catalogue::{Admin, AdminChange, Record};
+use crate::json;
+use crate::rates::Limiter;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Where the rates in force come from.
+#[derive(Debug)]
+pub(super) struct Sources {
+    configured: Rates,
+    /// A copy of the catalogue's patch. It is locked during each change, so that no change undoes another.
+    kept: Mutex<Value>,
+    /// Since when, and why, the kept patch is not used.
+    misfit: Mutex<Option<(u64, String)>>,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Sources {
+    /// Sets the first rates. The broker starts even if the kept ones do not fit: only a running one can change them.
+    pub(super) fn new(configured: Rates, admin: &Admin, limiter: &Limiter, now_ms: u64) -> Self {
+        let kept = Value::from(admin.rates.clone());
+        let rates = patched(&configured, &[&kept]);
+        let misfit = rates.as_ref().err().map(|why| (now_ms, why.to_string()));
+        limiter.set(rates.unwrap_or_else(|_| configured.clone()));
+        Self { configured, kept: kept.into(), misfit: misfit.into() }
+    }
+
+    pub(super) fn attention(&self) -> Option<AttentionItem> {
+        let (since_ms, why) = lock(&self.misfit).clone()?;
+        let detail = format!("the kept rates do not fit the settings, and are not used: {why}");
+        let (reason, level) = ("settings", "soft");
+        Some(AttentionItem { reason, level, device: None, queue: None, since_ms, detail })
+    }
+
+    /// What is kept after this patch, and the rates from then on. Both must be valid.
+    fn plan(&self, now: &Rates, patch: &Value) -> Result<(Map<String, Value>, Rates), Fault> {
+        let mut kept = lock(&self.kept).clone();
+        json::merge(&mut kept, patch);
+        let lasting = patched(&self.configured, &[&kept])?;
+        let rates = match lock(&self.misfit).is_some() {
+            true => lasting,
+            false => patched(now, &[patch, &without_nulls(patch, &json!(self.configured))])?,
+        };
+        Ok((kept.as_object().cloned().unwrap_or_default(), rates))
+    }
+}
+
+fn patched(now: &Rates, patches: &[&Value]) -> Result<Rates, Fault> {
+    let invalid = |why: String| Fault::Invalid(why.into());
+    let mut value = json!(now);
+    for patch in patches {
+        if !patch.is_object() {
+            return Err(invalid("the body must be a JSON object of rates".to_owned()));
+        }
+        if let Some(field) = array_in(patch) {
+            return Err(invalid(format!(
+                "rates.{}: an array is not allowed",
+                field.escape_debug()
+            )));
+        }
+        json::merge(&mut value, patch);
+    }
+    let rates: Rates = serde_path_to_error::deserialize(value).map_err(|error| {
+        let (path, why) = (error.path().to_string(), error.inner().to_string());
+        invalid(format!("rates.{}: {}", path.escape_debug(), json::plain(&why)))
+    })?;
+    rates.check().map_err(|error| invalid(error.to_string()))?;
+    Ok(rates)
+}
+
+impl Broker {
+    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
+        &self.inner.limiter
+    }
+
+    /// The rates in force.
+    #[must_use]
+    pub fn rates(&self) -> Rates {
+        self.inner.limiter.rates()
+    }
+
+    /// Changes them by a JSON merge patch, until the next start. The audit log has the change.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field.
+    pub fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
+        let _one_at_a_time = lock(&self.inner.rates.kept);
+        let rates = patched(&self.rates(), &[patch])?;
+        self.inner.limiter.set(rates.clone());
+        self.inner.audit.note(Action::Rates, None, &patch.to_string());
+        Ok(rates)
+    }
+
+    /// The same for later starts too. Null forgets a kept value: the configured one counts again.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field, or of storage.
+    pub async fn keep_rates(&self, patch: Value) -> Result<Rates, Fault> {
+        let broker = self.clone();
+        let work = async move {
+            let (inner, sources) = (&broker.inner, &broker.inner.rates);
+            let mut keeper = inner.keeper.lock().await;
+            inner.check_running()?;
+            let before = broker.rates();
+            let (kept, mut rates) = sources.plan(&before, &patch)?;
+            if kept != keeper.catalogue.admin().rates {
+                let record = Record::Admin(AdminChange::Rates(kept.clone()));
+                inner.stuck.write(&inner.time, &mut keeper, &record).await?;
+            }
+            // A live change may have come during the write.
+            if let Ok((_, later)) = sources.plan(&broker.rates(), &patch) {
+                rates = later;
+            }
+            let mut copy = lock(&sources.kept);
+            (*copy, *lock(&sources.misfit)) = (kept.into(), None);
+            inner.limiter.set(rates.clone());
+            inner.audit.note(Action::Rates, None, &format!("kept: {patch}"));
+            Ok(rates)
+        };
+        in_time(self.inner.answer_max, detached(work)).await
+    }
+
+    /// The rates that are kept, or were changed since the start. One that was removed is null.
+    pub(super) fn changed_rates(&self) -> Vec<Setting> {
+        let sources = &self.inner.rates;
+        let (configured, now) = (json!(sources.configured), json!(self.rates()));
+        let kept = lock(&sources.kept).clone();
+        let lasting = patched(&sources.configured, &[&kept]);
+        let lasting = lasting.map_or_else(|_| configured.clone(), |rates| json!(rates));
+        let [configured, lasting, mut now] = [&configured, &lasting, &now]
+            .map(|of| json::leaves("rates", of).into_iter().collect::<BTreeMap<_, _>>());
+        for name in configured.keys() {
+            now.entry(name.clone()).or_insert(&Value::Null);
+        }
+        let changed = now.into_iter().filter(|(name, value)| configured.get(name) != Some(value));
+        let setting = |(name, value): (String, &Value)| {
+            let source = if lasting.get(&name) == Some(&value) { "kept" } else { "live" };
+            Setting { name, value: value.clone(), source: source.to_owned() }
+        };
+        changed.map(setting).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! One tenant: its bucket, its quota, and whether it stays above its rate. Pure.
+
+use super::bucket::Bucket;
+use super::quota::{BYTES, DAY, MESSAGES, Quota};
+use crate::api::{Rate, RateLimit, Tier};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A message costs 1 for each so many bytes begun.
+const BYTES_A_TOKEN: u64 = 16 << 10;
+/// The time before a demotion has so many periods, and a tenant must be above its rate in each.
+const PERIODS: u64 = 5;
+
+/// What a request takes of a budget.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    pub(crate) cost: u64,
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Usage {
+    /// A page of messages or dead letters.
+    pub(crate) const PAGE: Self = Self { cost: 10, messages: 0, bytes: 0 };
+
+    /// A new message of this size.
+    pub(crate) fn message(bytes: u64) -> Self {
+        Self { cost: bytes.div_ceil(BYTES_A_TOKEN).max(1), messages: 1, bytes }
+    }
+
+    /// A body of lines that is not read yet. It errs low, because an encoding makes a body longer than its messages.
+    pub(crate) fn lines(len: u64) -> Self {
+        Self { bytes: 1, ..Self::message(len / 2) }
+    }
+
+    /// What a message gets back that was stored before: it costs 1, and is not a new message.
+    pub(super) const fn saved_by_repeat(self) -> Self {
+        Self { cost: self.cost - 1, ..self }
+    }
+
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self {
+            cost: self.cost + other.cost,
+            messages: self.messages + other.messages,
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+/// What is left of one limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Allowance {
+    pub(crate) of: RateLimit,
+    /// The burst, or the quota.
+    pub(crate) limit: u64,
+    /// The time in which all of it comes back.
+    pub(crate) window: Duration,
+    pub(crate) remaining: u64,
+    /// The time until all of it is back.
+    pub(crate) reset: Duration,
+}
+
+impl Allowance {
+    pub(super) fn of_bucket(of: RateLimit, bucket: &Bucket, rate: Rate, now: u64) -> Option<Self> {
+        let limit = rate.capacity();
+        let window = (limit * 1_000_000).checked_div(rate.per_second)?;
+        Some(Self {
+            of,
+            limit,
+            window: Duration::from_micros(window << u8::from(now < bucket.slow_until)),
+            remaining: bucket.remaining(now, rate),
+            reset: Duration::from_micros(bucket.wait(now, rate, limit)),
+        })
+    }
+}
+
+/// Counts the refusals of a tenant by its own rate.
+#[derive(Debug, Default)]
+struct Overage {
+    period_ends: u64,
+    refused: u64,
+    /// In how many periods in a row it was above its rate.
+    periods: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    pub(super) bucket: Bucket,
+    pub(super) quota: Quota,
+    overage: Overage,
+    /// The tier that its last token named.
+    pub(super) token_tier: Option<Arc<str>>,
+    /// The cost that it has paid, and its refused messages.
+    pub(super) paid: u64,
+    pub(super) refused: u64,
+    /// Both together, halved each minute. The busiest tenants have metrics of their own.
+    pub(super) activity: u64,
+    pub(super) has_label: bool,
+}
+
+impl Account {
+    /// How long each of its own limits makes this wait.
+    pub(super) fn waits(&self, now: u64, tier: Tier, usage: Usage) -> [(RateLimit, u64); 3] {
+        let daily = |of, max, more| if more == 0 { 0 } else { self.quota.wait(now, of, max, more) };
+        [
+            (RateLimit::PerSecond, self.bucket.wait(now, tier.rate(), usage.cost)),
+            (RateLimit::MessagesPerDay, daily(MESSAGES, tier.messages_per_day, usage.messages)),
+            (RateLimit::BytesPerDay, daily(BYTES, tier.bytes_per_day, usage.bytes)),
+        ]
+    }
+
+    /// Counts a request that its rate refuses. Says whether it has been above its rate for so long.
+    ///
+    /// A publisher that follows each hint is refused about once for each message. So only twice as many refusals count as above.
+    pub(super) fn stays_above(&mut self, now: u64, rate: Rate, after: u64) -> bool {
+        let (overage, period) = (&mut self.overage, after / PERIODS);
+        if now >= overage.period_ends {
+            let allowed = (2 * rate.per_second).saturating_mul(period) / 1_000_000;
+            let was_above = overage.refused > allowed.max(2) && now < overage.period_ends + period;
+            let periods = if was_above { overage.periods + 1 } else { 0 };
+            *overage = Overage { period_ends: now + period, refused: 0, periods };
+        }
+        overage.refused += 1;
+        let stays = overage.periods >= PERIODS;
+        overage.periods %= PERIODS;
+        stays
+    }
+
+    pub(super) fn allowances(&self, now: u64, tier: Tier) -> impl Iterator<Item = Allowance> {
+        let daily = |of, index, limit| {
+            (limit > 0).then(|| Allowance {
+                of,
+                limit,
+                window: Duration::from_micros(DAY),
+                remaining: limit.saturating_sub(self.quota.used(index)),
+                reset: Duration::from_micros(self.quota.wait(now, index, limit, limit)),
+            })
+        };
+        let all = [
+            Allowance::of_bucket(RateLimit::PerSecond, &self.bucket, tier.rate(), now),
+            daily(RateLimit::MessagesPerDay, MESSAGES, tier.messages_per_day),
+            daily(RateLimit::BytesPerDay, BYTES, tier.bytes_per_day),
+        ];
+        all.into_iter().flatten()
+    }
+}

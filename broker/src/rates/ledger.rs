@@ -1,0 +1,231 @@
+//! The budgets of all tenants and of the node. Pure: times are microseconds that come with each call, and never go back.
+
+use super::account::{Account, Allowance, Usage};
+use super::bucket::Bucket;
+use super::quota::SLOT;
+use crate::api::{Fault, Rate, RateLimit, RateLimited, Rates, Tier};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// With so many accounts, further addresses share one. Tokens have a limit of their own.
+const ACCOUNTS_MAX: usize = 100_000;
+/// What the account of a publisher without a token begins with.
+const ADDRESS: &str = "address:";
+const OTHER_ADDRESSES: &str = "address:other";
+
+/// Who asks.
+#[derive(Clone, Debug)]
+pub(crate) struct Who {
+    pub(crate) account: Arc<str>,
+    /// The tier that its token names.
+    pub(crate) tier: Option<Arc<str>>,
+}
+
+/// What a request wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Surface {
+    Publish,
+    /// A page of messages or dead letters. Only the tenant's own rate counts.
+    Read,
+}
+
+/// What was taken for the first of some messages, and why the others are refused.
+#[derive(Debug)]
+pub(crate) struct Taken {
+    pub(super) surface: Surface,
+    /// When it was taken.
+    pub(super) at: u64,
+    pub(crate) refused: Vec<Fault>,
+    /// The tenant was demoted by this request.
+    pub(super) has_demoted: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    pub(super) rates: Rates,
+    pub(super) node: Bucket,
+    pub(super) accounts: HashMap<Arc<str>, Account>,
+    /// Refused messages by surface and tier.
+    pub(super) refused: BTreeMap<(Surface, String), u64>,
+    /// Refused messages of tenants without a label of their own.
+    pub(super) refused_others: u64,
+    pub(super) demotions: u64,
+    /// Since when tenants are demoted. An entry may outlast its demotion by a minute.
+    pub(super) demoted: BTreeMap<Arc<str>, u64>,
+    /// Tiers that tokens name and that do not exist, and since when that is known.
+    pub(super) unknown_tiers: BTreeMap<Arc<str>, u64>,
+}
+
+/// The tier of an account whose token names this one.
+pub(super) fn tier_of<'a>(
+    rates: &'a Rates,
+    account: &str,
+    named: Option<&str>,
+) -> Option<(&'a str, Tier)> {
+    let names = [rates.tenants.get(account).map(|of| &**of), named, rates.default_tier.as_deref()];
+    let found = names.into_iter().flatten().find_map(|name| rates.tiers.get_key_value(name));
+    found.map(|(name, tier)| (name.as_str(), *tier))
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+impl Ledger {
+    /// The account of a publisher without a token.
+    pub(super) fn account_of_address(&self, address: std::net::IpAddr) -> Arc<str> {
+        let own = format!("{ADDRESS}{address}");
+        let has_room = self.accounts.len() < ACCOUNTS_MAX || self.accounts.contains_key(&*own);
+        if has_room { own.into() } else { OTHER_ADDRESSES.into() }
+    }
+
+    fn node_rate(&self, surface: Surface) -> Rate {
+        if surface == Surface::Publish { self.rates.node } else { Rate::default() }
+    }
+
+    /// Takes what fits, in order. A refusal takes nothing, from any of the limits. Its hint is the time until that message fits
+    /// behind the refused ones before it.
+    ///
+    /// # Errors
+    /// A message that is larger than a whole day's quota.
+    pub(super) fn take(
+        &mut self,
+        now: u64,
+        who: &Who,
+        surface: Surface,
+        wanted: &[Usage],
+    ) -> Result<Taken, Fault> {
+        let node_rate = self.node_rate(surface);
+        let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
+        let tier = found.map(|(_, tier)| tier).unwrap_or_default();
+        let max = tier.bytes_per_day;
+        if let Some(large) = wanted.iter().find(|one| max > 0 && one.bytes > max) {
+            return Err(Fault::LargerThanQuota { len: large.bytes, max });
+        }
+        if let Some(named) = who.tier.as_ref().filter(|of| !self.rates.tiers.contains_key(&***of))
+            && !self.rates.tenants.contains_key(&*who.account)
+        {
+            self.unknown_tiers.entry(Arc::clone(named)).or_insert(now);
+        }
+        let account = self.accounts.entry(Arc::clone(&who.account)).or_default();
+        account.token_tier.clone_from(&who.tier);
+        account.quota.expire(now);
+        let waits = |account: &Account, node: &Bucket, usage: Usage| {
+            let [rate, messages, bytes] = account.waits(now, tier, usage);
+            [rate, messages, bytes, (RateLimit::Node, node.wait(now, node_rate, usage.cost))]
+        };
+        let mut rest = wanted;
+        while let Some((&usage, after)) = rest.split_first()
+            && waits(account, &self.node, usage).iter().all(|(_, wait)| *wait == 0)
+        {
+            account.bucket.take(now, tier.rate(), usage.cost);
+            if node_rate.per_second > 0 {
+                self.node.take(now, node_rate, usage.cost);
+            }
+            if usage.messages > 0 && (tier.messages_per_day > 0 || tier.bytes_per_day > 0) {
+                account.quota.add(now / SLOT, [usage.messages, usage.bytes]);
+            }
+            account.activity += 1;
+            rest = after;
+        }
+        let mut taken = Taken { surface, at: now, refused: Vec::new(), has_demoted: false };
+        let Some(first) = rest.first() else { return Ok(taken) };
+        let after = micros(self.rates.demote_after);
+        if after > 0
+            && account.bucket.wait(now, tier.rate(), first.cost) > 0
+            && account.stays_above(now, tier.rate(), after)
+        {
+            if account.bucket.slow_until <= now {
+                taken.has_demoted = true;
+                self.demotions += 1;
+                self.demoted.insert(Arc::clone(&who.account), now);
+            }
+            account.bucket.slow_down(now, tier.rate(), now + micros(self.rates.demote_for));
+        }
+        let name: Option<Arc<str>> = found.map(|(name, _)| name.into());
+        let demoted_for = account.bucket.slow_until.checked_sub(now).filter(|left| *left > 0);
+        let mut sum = Usage::default();
+        for usage in rest {
+            sum = sum.plus(*usage);
+            let waits = waits(account, &self.node, sum);
+            let (by, wait) = waits.into_iter().max_by_key(|(_, wait)| *wait).unwrap_or(waits[0]);
+            taken.refused.push(Fault::RateLimited(Box::new(RateLimited {
+                tenant: Arc::clone(&who.account),
+                tier: name.clone(),
+                by,
+                limit: match by {
+                    RateLimit::PerSecond => tier.per_second,
+                    RateLimit::MessagesPerDay => tier.messages_per_day,
+                    RateLimit::BytesPerDay => tier.bytes_per_day,
+                    RateLimit::Node => node_rate.per_second,
+                },
+                reasons: waits.iter().filter(|(_, wait)| *wait > 0).map(|(of, _)| *of).collect(),
+                retry_after: Duration::from_micros(wait),
+                demoted_for: demoted_for.map(Duration::from_micros),
+            })));
+        }
+        let count = rest.len() as u64;
+        account.refused += count;
+        account.activity += count;
+        self.refused_others += if account.has_label { 0 } else { count };
+        let tier = name.as_deref().unwrap_or_default().to_owned();
+        *self.refused.entry((surface, tier)).or_default() += count;
+        Ok(taken)
+    }
+
+    /// Gives `back` a part of what was taken, and counts the cost that stays as `paid`.
+    pub(super) fn settle(&mut self, who: &Who, taken: &Taken, back: Usage, paid: u64) {
+        if taken.surface == Surface::Publish {
+            self.node.give_back(back.cost);
+        }
+        let Some(account) = self.accounts.get_mut(&who.account) else { return };
+        account.bucket.give_back(back.cost);
+        if back.messages > 0 {
+            account.quota.give_back(taken.at / SLOT, [back.messages, back.bytes]);
+        }
+        account.paid += if taken.surface == Surface::Publish { paid } else { 0 };
+    }
+
+    /// The name of a tenant's tier, and what it has left. The node's limit is last.
+    pub(super) fn allowances(&mut self, now: u64, who: &Who) -> (Option<String>, Vec<Allowance>) {
+        let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
+        let mut new = Account::default();
+        let account = self.accounts.get_mut(&who.account).unwrap_or(&mut new);
+        account.quota.expire(now);
+        let own = account.allowances(now, found.map(|(_, tier)| tier).unwrap_or_default());
+        let node = Allowance::of_bucket(RateLimit::Node, &self.node, self.rates.node, now);
+        (found.map(|(name, _)| name.to_owned()), own.chain(node).collect())
+    }
+
+    /// The time until now counts at the old rates.
+    pub(super) fn change(&mut self, now: u64, rates: Rates) {
+        for (name, account) in &mut self.accounts {
+            let tier = tier_of(&self.rates, name, account.token_tier.as_deref());
+            account.bucket.take(now, tier.map(|(_, tier)| tier.rate()).unwrap_or_default(), 0);
+            if rates.demote_after.is_zero() {
+                account.bucket.slow_until = 0;
+            }
+        }
+        self.node.take(now, self.rates.node, 0);
+        self.unknown_tiers.clear();
+        self.rates = rates;
+    }
+
+    /// Forgets the accounts that are the same as new ones, and have been quiet for some minutes. Called once a minute.
+    pub(super) fn tidy(&mut self, now: u64) {
+        self.accounts.retain(|name, account| {
+            account.quota.expire(now);
+            account.activity /= 2;
+            let tier = tier_of(&self.rates, name, account.token_tier.as_deref());
+            let rate = tier.map(|(_, tier)| tier.rate()).unwrap_or_default();
+            account.activity > 0
+                || !account.quota.is_empty()
+                || account.bucket.slow_until > now
+                || account.bucket.wait(now, rate, u64::MAX) > 0
+        });
+        self.accounts.shrink_to(self.accounts.len() * 2);
+        let is_demoted = |account: &Account| account.bucket.slow_until > now;
+        self.demoted.retain(|name, _| self.accounts.get(name).is_some_and(is_demoted));
+    }
+}

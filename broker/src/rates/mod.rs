@@ -1,0 +1,197 @@
+//! How fast tenants may publish: token buckets and daily quotas, for every protocol. `docs/rates.md` is the manual.
+//!
+//! The [`Limiter`] is one lock around a pure ledger. Without rates a publish does not take it.
+
+mod account;
+mod bucket;
+mod ledger;
+mod quota;
+mod report;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use account::{Allowance, Usage};
+pub(crate) use ledger::{Surface, Taken, Who};
+pub(crate) use report::{FILL_BOUNDS, OTHER, Report};
+pub(crate) use store::{Keeping, Stored};
+
+use crate::api::{AttentionItem, Fault, PublishAnswer, RateLimit, Rates};
+use crate::audit::{Action, Audit};
+use crate::boot::Time;
+use ledger::Ledger;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// See the top of the file.
+#[derive(Debug)]
+pub(crate) struct Limiter {
+    is_on: AtomicBool,
+    ledger: Mutex<Ledger>,
+    time: Time,
+    /// The ledger's time and the boot time at the start. Setting the wall clock later changes nothing.
+    start: (u64, u64),
+    audit: Audit,
+}
+
+impl Limiter {
+    /// It has no limits until they are [`set`](Self::set).
+    pub(crate) fn new(stored: &Stored, time: Time, audit: Audit) -> Arc<Self> {
+        let mut ledger = Ledger::default();
+        // The wall clock may have been set back since the quotas were stored.
+        let now = stored.restore(&mut ledger).max(time.wall_ms().saturating_mul(1_000));
+        let start = (now, time.boot_us());
+        Arc::new(Self { is_on: false.into(), ledger: ledger.into(), time, start, audit })
+    }
+
+    /// The time is read under the lock, so that the ledger never sees it go back.
+    fn ledger(&self) -> (MutexGuard<'_, Ledger>, u64) {
+        let ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        (ledger, self.start.0 + self.time.boot_us().saturating_sub(self.start.1))
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn rates(&self) -> Rates {
+        self.ledger().0.rates.clone()
+    }
+
+    /// The rates must be checked.
+    pub(crate) fn set(&self, rates: Rates) {
+        let (mut ledger, now) = self.ledger();
+        self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
+        ledger.change(now, rates);
+    }
+
+    /// A publisher without a token.
+    pub(crate) fn anonymous(&self, address: IpAddr) -> Who {
+        Who { account: self.ledger().0.account_of_address(address), tier: None }
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        let (mut ledger, now) = self.ledger();
+        ledger.report(now)
+    }
+
+    pub(crate) fn attention(&self) -> Vec<AttentionItem> {
+        let (ledger, now) = self.ledger();
+        ledger.attention(now, self.time.wall_ms())
+    }
+}
+
+/// Who pays for one request.
+#[derive(Debug)]
+pub(crate) struct Payer {
+    limiter: Arc<Limiter>,
+    who: Who,
+    /// The limit that has refused the request or a part of it, with its longest hint.
+    refused: Mutex<Option<(RateLimit, Duration)>>,
+}
+
+/// What a payer has left.
+#[derive(Clone, Debug)]
+pub(crate) struct Budget {
+    pub(crate) tenant: Arc<str>,
+    pub(crate) tier: Option<String>,
+    pub(crate) allowances: Vec<Allowance>,
+    /// The limit that has refused this request or a part of it, with its longest hint.
+    pub(crate) refused: Option<(RateLimit, Duration)>,
+    pub(crate) wall_ms: u64,
+}
+
+/// Taken in advance. Dropping it gives all back.
+#[derive(Debug)]
+pub(crate) struct Reserved<'a> {
+    payer: &'a Payer,
+    taken: Taken,
+    usage: Usage,
+}
+
+impl Reserved<'_> {
+    pub(crate) fn keep(mut self) {
+        self.usage = Usage::default();
+    }
+}
+
+impl Drop for Reserved<'_> {
+    fn drop(&mut self) {
+        self.payer.limiter.ledger().0.settle(&self.payer.who, &self.taken, self.usage, 0);
+    }
+}
+
+impl Payer {
+    pub(crate) fn new(limiter: &Arc<Limiter>, who: Who) -> Arc<Self> {
+        Arc::new(Self { limiter: Arc::clone(limiter), who, refused: Mutex::new(None) })
+    }
+
+    /// Takes the cost of as many messages as fit, from the first one on.
+    ///
+    /// # Errors
+    /// A message that is larger than a whole day's quota.
+    pub(crate) fn take(&self, surface: Surface, wanted: &[Usage]) -> Result<Taken, Fault> {
+        let (mut ledger, now) = self.limiter.ledger();
+        let taken = ledger.take(now, &self.who, surface, wanted)?;
+        let time = ledger.rates.demote_for;
+        drop(ledger);
+        if taken.has_demoted {
+            let (name, time) = (&self.who.account, humantime::format_duration(time));
+            let detail = format!("{name:?} stayed above its rate, and has half of it for {time}");
+            tracing::warn!("{detail}");
+            self.limiter.audit.note(Action::Demote, None, &detail);
+        }
+        if let Some(Fault::RateLimited(last)) = taken.refused.last() {
+            let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+            if refused.is_none_or(|(_, hint)| hint < last.retry_after) {
+                *refused = Some((last.by, last.retry_after));
+            }
+        }
+        Ok(taken)
+    }
+
+    /// Takes an estimate, all or nothing.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub(crate) fn reserve(&self, surface: Surface, usage: Usage) -> Result<Reserved<'_>, Fault> {
+        let mut taken = self.take(surface, &[usage])?;
+        match taken.refused.pop() {
+            Some(fault) => Err(fault),
+            None => Ok(Reserved { payer: self, taken, usage }),
+        }
+    }
+
+    /// Gives back what was taken for messages that were refused later, or were stored before. One that may be stored is paid for.
+    pub(crate) fn settle(
+        &self,
+        taken: &Taken,
+        admitted: &[Usage],
+        answers: &Result<Vec<PublishAnswer>, Fault>,
+    ) {
+        let (mut back, mut cost) = (Usage::default(), 0);
+        for (at, usage) in admitted.iter().enumerate() {
+            cost += usage.cost;
+            let answer = match answers {
+                Ok(answers) => answers.get(at).map(Result::as_ref),
+                Err(fault) => Some(Err(fault)),
+            };
+            back = back.plus(match answer {
+                Some(Ok(stored)) if stored.duplicate => usage.saved_by_repeat(),
+                None | Some(Ok(_) | Err(Fault::Unknown(_))) => Usage::default(),
+                Some(Err(_)) => *usage,
+            });
+        }
+        self.limiter.ledger().0.settle(&self.who, taken, back, cost - back.cost);
+    }
+
+    pub(crate) fn budget(&self) -> Budget {
+        let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut ledger, now) = self.limiter.ledger();
+        let (tier, allowances) = ledger.allowances(now, &self.who);
+        let (tenant, wall_ms) = (Arc::clone(&self.who.account), self.limiter.time.wall_ms());
+        Budget { tenant, tier, allowances, refused, wall_ms }
+    }
+}

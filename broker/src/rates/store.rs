@@ -1,0 +1,164 @@
+//! Daily quotas to the disk and back: once a minute, and at a stop. The records are in `broker/FORMAT.md`.
+
+use super::Limiter;
+use super::ledger::Ledger;
+use super::quota::SLOT;
+use crate::logs::{QUOTAS, open_whole};
+use plimsoll::{Log, NewRecord, Node, WriteClass};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+const EVERY: Duration = Duration::from_secs(60);
+/// How long the end of a broker waits for the last write.
+const STOP_MAX: Duration = Duration::from_secs(2);
+/// Records of one append.
+const BATCH: usize = 200;
+/// All accounts are written again when the log has so many records for each.
+const RECORDS_AN_ACCOUNT: usize = 128;
+/// A slot beyond the year 10,000 is no time, and would overflow.
+const SLOT_MAX: u64 = 253_402_300_800_000_000 / SLOT;
+
+type Failed = Box<dyn Error + Send + Sync>;
+
+/// Slots of one account, each as number, messages and bytes. A later record replaces the slots that it names.
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    tenant: String,
+    slots: Vec<(u64, u64, u64)>,
+}
+
+/// What the log holds.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    accounts: BTreeMap<String, BTreeMap<u64, [u64; 2]>>,
+    records: usize,
+}
+
+impl Stored {
+    /// A log that cannot be read keeps no broker from starting. Blocks.
+    pub(crate) fn read(node: &Node) -> Self {
+        let mut stored = Self::default();
+        if let Err(error) = stored.read_from(node) {
+            tracing::error!(%error, "daily quotas cannot be read; what was used may be forgotten");
+        }
+        stored
+    }
+
+    fn read_from(&mut self, node: &Node) -> Result<(), Failed> {
+        // Opening makes a log, and a broker must start on a disk without a byte free.
+        if !node.logs()?.iter().any(|name| name.as_str() == QUOTAS) {
+            return Ok(());
+        }
+        let log = open_whole(node, QUOTAS, true)?;
+        let mut reader = log.read_from(log.head())?;
+        while let Some(found) = reader.next()? {
+            self.take(&found.payload);
+        }
+        Ok(())
+    }
+
+    /// What is not a record is skipped.
+    pub(super) fn take(&mut self, payload: &[u8]) {
+        self.records += 1;
+        let Ok(Record { tenant, slots }) = serde_json::from_slice(payload) else { return };
+        let slots = slots.into_iter().filter(|(slot, ..)| *slot <= SLOT_MAX);
+        let known = self.accounts.entry(tenant).or_default();
+        known.extend(slots.map(|(slot, messages, bytes)| (slot, [messages, bytes])));
+    }
+
+    /// Fills a ledger, and says when the newest slot began.
+    pub(super) fn restore(&self, ledger: &mut Ledger) -> u64 {
+        let mut newest = 0;
+        for (tenant, slots) in &self.accounts {
+            let quota = &mut ledger.accounts.entry(tenant.as_str().into()).or_default().quota;
+            for (slot, amounts) in slots {
+                quota.add(*slot, *amounts);
+                newest = newest.max(*slot);
+            }
+            quota.take_changed(false);
+        }
+        newest * SLOT
+    }
+}
+
+impl Ledger {
+    /// The records for what has changed since the last call, or for `all`.
+    pub(super) fn take_records(&mut self, all: bool) -> Vec<Vec<u8>> {
+        let records = self.accounts.iter_mut().filter_map(|(name, account)| {
+            let slots = Some(account.quota.take_changed(all)).filter(|slots| !slots.is_empty())?;
+            serde_json::to_vec(&Record { tenant: name.to_string(), slots }).ok()
+        });
+        records.collect()
+    }
+}
+
+/// The task that tidies the ledger and writes the quotas. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Keeping(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
+
+impl Keeping {
+    pub(crate) fn start(limiter: Arc<Limiter>, node: Node, stored: &Stored) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        Self(Mutex::new(Some((stop, tokio::spawn(run(limiter, node, stored.records, stopped))))))
+    }
+
+    /// Writes what is not written yet, if the disk lets it.
+    pub(crate) async fn stop(&self) {
+        let running = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some((stop, task)) = running else { return };
+        drop(stop);
+        if timeout(STOP_MAX, task).await.is_err() {
+            tracing::warn!("the disk hangs: the last minute of the daily quotas is lost");
+        }
+    }
+}
+
+async fn run(limiter: Arc<Limiter>, node: Node, mut count: usize, mut stop: oneshot::Receiver<()>) {
+    let (mut log, mut has_failed) = (None, false);
+    loop {
+        let stops = tokio::select! { () = sleep(EVERY) => false, _ = &mut stop => true };
+        let (records, is_all) = {
+            let (mut ledger, now) = limiter.ledger();
+            ledger.tidy(now);
+            let is_all = has_failed || count > RECORDS_AN_ACCOUNT * ledger.accounts.len().max(8);
+            (ledger.take_records(is_all), is_all)
+        };
+        if !records.is_empty() {
+            count = records.len() + if is_all { 0 } else { count };
+            let (node, had) = (node.clone(), log.take());
+            let write = move || append(&node, had, &records, is_all);
+            let Ok(result) = tokio::task::spawn_blocking(write).await else { return };
+            if let (Err(why), false) = (&result, has_failed) {
+                tracing::info!(%why, "daily quotas cannot be written; they wait in memory");
+            }
+            has_failed = result.is_err();
+            log = result.ok();
+        }
+        if stops {
+            return;
+        }
+    }
+}
+
+/// If the records are of all accounts, those before them are freed. Blocks.
+fn append(node: &Node, log: Option<Log>, records: &[Vec<u8>], is_all: bool) -> Result<Log, Failed> {
+    let log = match log {
+        Some(log) => log,
+        None => open_whole(node, QUOTAS, true)?,
+    };
+    let before = log.durable();
+    for some in records.chunks(BATCH) {
+        let some: Vec<_> = some.iter().map(|record| NewRecord::new(record)).collect();
+        log.publish(WriteClass::Publish, &some)?;
+    }
+    if is_all {
+        log.truncate_before(before)?;
+    }
+    Ok(log)
+}
