@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_is_kept_to_and_spread() {
+    fn rl_neg_09_a_hint_is_kept_to_and_spread() {
         let mut backoff = Backoff::default();
         let hint = Some(Duration::from_secs(4));
         for (chance, expected) in [(0.0, 4.0), (0.5, 4.5), (1.0, 5.0), (0.0, 4.0)] {

@@ -166,8 +166,8 @@ impl Rates {
         }
         for (tenant, tier) in &self.tenants {
             let path = format!("rates.tenants.{tenant}");
-            if !(1..=TENANT_MAX).contains(&tenant.len()) {
-                return wrong(path, "the name of a tenant has 1 to 64 bytes");
+            if !(1..=TENANT_MAX).contains(&tenant.len()) || tenant.contains(char::is_control) {
+                return wrong(path, "a tenant has 1 to 64 bytes without control characters");
             }
             self.check_exists(path, tier)?;
         }

@@ -3,10 +3,12 @@
 use super::kept::without_nulls;
 use super::limits::array_in;
 use super::{Broker, detached, in_time};
-use crate::api::{AttentionItem, Fault, Rates, Setting};
+use crate::api::{AttentionItem, Fault, NewMessage, Rates, Setting};
 use crate::audit::Action;
 use crate::catalogue::{Admin, AdminChange, Record};
 use crate::json;
+use crate::name::QueueName;
+use crate::owner::Command;
 use crate::rates::Limiter;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -82,6 +84,16 @@ fn patched(now: &Rates, patches: &[&Value]) -> Result<Rates, Fault> {
 impl Broker {
     pub(crate) fn limiter(&self) -> &Arc<Limiter> {
         &self.inner.limiter
+    }
+
+    /// For each message, whether it repeats a known idempotency key.
+    pub(crate) async fn repeats(
+        &self,
+        name: &QueueName,
+        messages: &[NewMessage],
+    ) -> Result<Vec<bool>, Fault> {
+        let keys = messages.iter().map(|message| message.key.clone()).collect();
+        self.look(name, |queue, answer| Command::KnowsKeys(queue, keys, answer)).await
     }
 
     /// The rates in force.

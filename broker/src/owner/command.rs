@@ -29,6 +29,8 @@ pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     Publish(QueueId, Vec<NewMessage>, Held, ReplyTo<Vec<PublishAnswer>>),
+    /// For each idempotency key, whether a publish with it would store nothing new.
+    KnowsKeys(QueueId, Vec<Option<String>>, ReplyTo<Vec<bool>>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),
     Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
     Peek(QueueId, usize, ReplyTo<Vec<StoredMessage>>),
@@ -58,6 +60,7 @@ impl Command {
         match self {
             Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..)) => None,
             Self::Publish(queue, ..)
+            | Self::KnowsKeys(queue, ..)
             | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
@@ -84,6 +87,7 @@ impl Command {
         }
         match self {
             Self::Publish(_, _, _, answer) => no(answer, fault),
+            Self::KnowsKeys(.., answer) => no(answer, fault),
             Self::Receive(.., answer) => no(answer, fault),
             Self::Settle(.., answer) | Self::AckWithResult(.., answer) => no(answer, fault),
             Self::Peek(_, _, answer) => no(answer, fault),

@@ -5,7 +5,7 @@ use super::job::Job;
 use super::upkeep::append_all;
 use super::{Done, Owner};
 use crate::api::{Band, QueueId};
-use crate::dedup::{self, CarriedEntry, DedupIndex};
+use crate::dedup::{self, CarriedEntry, DedupIndex, Look};
 use plimsoll::{Log, Offset};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -72,6 +72,19 @@ impl Idempotency {
 }
 
 impl Owner {
+    /// For each key, whether a publish with it would store nothing new. That does not depend on its content.
+    pub(super) fn knows_keys(&self, queue: QueueId, keys: &[Option<String>]) -> Vec<bool> {
+        let now = self.time.boot_ms();
+        let is_known = |key: &str| match self.idempotency.index.look(queue, key, 0, now) {
+            Look::New => false,
+            Look::InProgress => true,
+            Look::Stored { seq, .. } | Look::OtherContent(seq) => {
+                !self.state.has_lost_its_key(queue, seq)
+            }
+        };
+        keys.iter().map(|key| key.as_deref().is_some_and(is_known)).collect()
+    }
+
     /// Writes dedup entries to the dedup log; the truncation follows in a later turn.
     pub(super) fn carry(&mut self, queue: QueueId, band: Band, entries: Vec<CarriedEntry>) {
         let log = self.idempotency.log.clone();

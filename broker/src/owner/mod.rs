@@ -449,6 +449,9 @@ impl Owner {
             Command::Settle(queue, verb, receipts, error, answer) => {
                 self.settle(queue, verb, &receipts, error, answer)
             }
+            Command::KnowsKeys(queue, keys, answer) => {
+                let _ = answer.send(Ok(self.knows_keys(queue, &keys)));
+            }
             Command::Peek(queue, max, answer) => self.peek(queue, max, answer),
             Command::Dead(queue, after, max, answer) => self.dead(queue, after, max, answer),
             Command::PeekDead(queue, after, max, answer) => {
@@ -543,6 +546,9 @@ impl Owner {
         let queue = event.queue();
         let before = self.strictly_stored(queue);
         self.state.apply(&event, &frame);
+        if let Event::Redriven { .. } = event {
+            self.list_tenants_again(queue);
+        }
         self.journal.push(&Entry::Event(event), then);
         if let Some(before) = before {
             self.note_freed(queue, before);

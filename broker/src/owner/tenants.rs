@@ -113,6 +113,13 @@ impl Owner {
         }
     }
 
+    /// Dead messages live again, and are not listed.
+    pub(super) fn list_tenants_again(&mut self, queue: QueueId) {
+        if let Some(runtime) = self.queues.get_mut(&queue) {
+            runtime.tenants.take_if(|of| of.unread.is_empty());
+        }
+    }
+
     /// Frees the shares of a queue that is far from full.
     pub(super) fn forget_tenants(&mut self, queue: QueueId) {
         let runtime = self.queues.get_mut(&queue).filter(|of| of.tenants.is_some());

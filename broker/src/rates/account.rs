@@ -23,6 +23,9 @@ impl Usage {
     /// A page of messages or dead letters.
     pub(crate) const PAGE: Self = Self { cost: 10, messages: 0, bytes: 0 };
 
+    /// A message that was stored before.
+    pub(crate) const REPEAT: Self = Self { cost: 1, messages: 0, bytes: 0 };
+
     /// A new message of this size.
     pub(crate) fn message(bytes: u64) -> Self {
         Self { cost: bytes.div_ceil(BYTES_A_TOKEN).max(1), messages: 1, bytes }
@@ -30,7 +33,12 @@ impl Usage {
 
     /// A body of lines that is not read yet. It errs low, because an encoding makes a body longer than its messages.
     pub(crate) fn lines(len: u64) -> Self {
-        Self { bytes: 1, ..Self::message(len / 2) }
+        Self::message(len / 2).perhaps_repeated()
+    }
+
+    /// No quota refuses it before it is known to be new.
+    pub(crate) const fn perhaps_repeated(self) -> Self {
+        Self { messages: 0, bytes: 0, ..self }
     }
 
     /// What a message gets back that was stored before: it costs 1, and is not a new message.
@@ -86,24 +94,34 @@ struct Overage {
 #[derive(Debug, Default)]
 pub(super) struct Account {
     pub(super) bucket: Bucket,
+    /// The estimates of its bodies that are being read. In `bucket` they could be saved up, by sending them slowly.
+    pub(super) unread: Bucket,
     pub(super) quota: Quota,
     overage: Overage,
     /// The tier that its last token named.
     pub(super) token_tier: Option<Arc<str>>,
-    /// The cost that it has paid, and its refused messages.
+    /// The cost that it has paid.
     pub(super) paid: u64,
+    /// Its refused messages that were reported under its name, and those that were not reported yet.
     pub(super) refused: u64,
-    /// Both together, halved each minute. The busiest tenants have metrics of their own.
+    pub(super) unreported: u64,
+    /// Its cost and refusals together, halved each minute. The busiest tenants have metrics of their own.
     pub(super) activity: u64,
-    pub(super) has_label: bool,
 }
 
 impl Account {
     /// How long each of its own limits makes this wait.
-    pub(super) fn waits(&self, now: u64, tier: Tier, usage: Usage) -> [(RateLimit, u64); 3] {
+    pub(super) fn waits(
+        &self,
+        now: u64,
+        tier: Tier,
+        usage: Usage,
+        is_estimate: bool,
+    ) -> [(RateLimit, u64); 3] {
+        let unread = if is_estimate { self.unread.wait(now, tier.rate(), usage.cost) } else { 0 };
         let daily = |of, max, more| if more == 0 { 0 } else { self.quota.wait(now, of, max, more) };
         [
-            (RateLimit::PerSecond, self.bucket.wait(now, tier.rate(), usage.cost)),
+            (RateLimit::PerSecond, self.bucket.wait(now, tier.rate(), usage.cost).max(unread)),
             (RateLimit::MessagesPerDay, daily(MESSAGES, tier.messages_per_day, usage.messages)),
             (RateLimit::BytesPerDay, daily(BYTES, tier.bytes_per_day, usage.bytes)),
         ]

@@ -11,15 +11,21 @@ pub(super) struct Bucket {
     /// What was owed at `at`.
     debt: u64,
     at: u64,
+    /// The rate at which the debt was made. A lower one would turn a moment's burst into hours.
+    per_second: u64,
     /// Until then it fills at half of its rate.
     pub(super) slow_until: u64,
 }
 
 impl Bucket {
+    fn pace(&self, rate: Rate) -> u64 {
+        rate.per_second.max(self.per_second)
+    }
+
     fn owed(&self, now: u64, rate: Rate) -> u64 {
         let past = now.saturating_sub(self.at);
         let slowed = self.slow_until.min(now).saturating_sub(self.at);
-        self.debt.saturating_sub((past * 2 - slowed).saturating_mul(rate.per_second))
+        self.debt.saturating_sub((past * 2 - slowed).saturating_mul(self.pace(rate)))
     }
 
     /// How long it takes until this cost fits. One above the burst fits a full bucket, and leaves a debt.
@@ -28,7 +34,7 @@ impl Bucket {
             return 0;
         }
         let may_owe = rate.capacity().saturating_sub(cost) * UNIT;
-        let halves = self.owed(now, rate).saturating_sub(may_owe).div_ceil(rate.per_second);
+        let halves = self.owed(now, rate).saturating_sub(may_owe).div_ceil(self.pace(rate));
         let slowed = halves.min(self.slow_until.saturating_sub(now));
         slowed + (halves - slowed).div_ceil(2)
     }
@@ -36,6 +42,7 @@ impl Bucket {
     pub(super) fn take(&mut self, now: u64, rate: Rate, cost: u64) {
         let added = if rate.per_second == 0 { 0 } else { cost.saturating_mul(UNIT) };
         (self.debt, self.at) = (self.owed(now, rate).saturating_add(added), self.at.max(now));
+        self.per_second = rate.per_second;
     }
 
     pub(super) fn give_back(&mut self, cost: u64) {
@@ -43,8 +50,7 @@ impl Bucket {
     }
 
     pub(super) fn slow_down(&mut self, now: u64, rate: Rate, until: u64) {
-        self.take(now, rate, 0);
-        self.slow_until = until;
+        (self.debt, self.at, self.slow_until) = (self.owed(now, rate), self.at.max(now), until);
     }
 
     /// The whole tokens that it holds.

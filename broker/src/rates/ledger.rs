@@ -26,6 +26,8 @@ pub(crate) struct Who {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Surface {
     Publish,
+    /// A publish whose body is not read yet. It must fit all limits, but takes nothing that others could use.
+    Body,
     /// A page of messages or dead letters. Only the tenant's own rate counts.
     Read,
 }
@@ -48,8 +50,8 @@ pub(super) struct Ledger {
     pub(super) accounts: HashMap<Arc<str>, Account>,
     /// Refused messages by surface and tier.
     pub(super) refused: BTreeMap<(Surface, String), u64>,
-    /// Refused messages of tenants without a label of their own.
-    pub(super) refused_others: u64,
+    /// Those that were reported under the name of their tenant.
+    pub(super) refused_named: u64,
     pub(super) demotions: u64,
     /// Since when tenants are demoted. An entry may outlast its demotion by a minute.
     pub(super) demoted: BTreeMap<Arc<str>, u64>,
@@ -81,7 +83,7 @@ impl Ledger {
     }
 
     fn node_rate(&self, surface: Surface) -> Rate {
-        if surface == Surface::Publish { self.rates.node } else { Rate::default() }
+        if surface == Surface::Read { Rate::default() } else { self.rates.node }
     }
 
     /// Takes what fits, in order. A refusal takes nothing, from any of the limits. Its hint is the time until that message fits
@@ -112,13 +114,18 @@ impl Ledger {
         account.token_tier.clone_from(&who.tier);
         account.quota.expire(now);
         let waits = |account: &Account, node: &Bucket, usage: Usage| {
-            let [rate, messages, bytes] = account.waits(now, tier, usage);
+            let [rate, messages, bytes] = account.waits(now, tier, usage, surface == Surface::Body);
             [rate, messages, bytes, (RateLimit::Node, node.wait(now, node_rate, usage.cost))]
         };
         let mut rest = wanted;
         while let Some((&usage, after)) = rest.split_first()
             && waits(account, &self.node, usage).iter().all(|(_, wait)| *wait == 0)
         {
+            rest = after;
+            if surface == Surface::Body {
+                account.unread.take(now, tier.rate(), usage.cost);
+                continue;
+            }
             account.bucket.take(now, tier.rate(), usage.cost);
             if node_rate.per_second > 0 {
                 self.node.take(now, node_rate, usage.cost);
@@ -126,8 +133,7 @@ impl Ledger {
             if usage.messages > 0 && (tier.messages_per_day > 0 || tier.bytes_per_day > 0) {
                 account.quota.add(now / SLOT, [usage.messages, usage.bytes]);
             }
-            account.activity += 1;
-            rest = after;
+            account.activity += usage.cost;
         }
         let mut taken = Taken { surface, at: now, refused: Vec::new(), has_demoted: false };
         let Some(first) = rest.first() else { return Ok(taken) };
@@ -166,10 +172,10 @@ impl Ledger {
             })));
         }
         let count = rest.len() as u64;
-        account.refused += count;
+        account.unreported += count;
         account.activity += count;
-        self.refused_others += if account.has_label { 0 } else { count };
         let tier = name.as_deref().unwrap_or_default().to_owned();
+        let surface = if surface == Surface::Body { Surface::Publish } else { surface };
         *self.refused.entry((surface, tier)).or_default() += count;
         Ok(taken)
     }
@@ -180,6 +186,9 @@ impl Ledger {
             self.node.give_back(back.cost);
         }
         let Some(account) = self.accounts.get_mut(&who.account) else { return };
+        if taken.surface == Surface::Body {
+            return account.unread.give_back(back.cost);
+        }
         account.bucket.give_back(back.cost);
         if back.messages > 0 {
             account.quota.give_back(taken.at / SLOT, [back.messages, back.bytes]);
@@ -198,16 +207,23 @@ impl Ledger {
         (found.map(|(name, _)| name.to_owned()), own.chain(node).collect())
     }
 
-    /// The time until now counts at the old rates.
-    pub(super) fn change(&mut self, now: u64, rates: Rates) {
-        for (name, account) in &mut self.accounts {
-            let tier = tier_of(&self.rates, name, account.token_tier.as_deref());
-            account.bucket.take(now, tier.map(|(_, tier)| tier.rate()).unwrap_or_default(), 0);
-            if rates.demote_after.is_zero() {
-                account.bucket.slow_until = 0;
-            }
+    /// Whether a daily quota would refuse some of this.
+    pub(super) fn is_over_quota(&self, now: u64, who: &Who, usage: Usage) -> bool {
+        let is_over = |one: &Allowance| match one.of {
+            RateLimit::MessagesPerDay => one.remaining < usage.messages,
+            RateLimit::BytesPerDay => one.remaining < usage.bytes,
+            RateLimit::PerSecond | RateLimit::Node => false,
+        };
+        let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
+        let tier = found.map(|(_, tier)| tier).unwrap_or_default();
+        let account = self.accounts.get(&who.account);
+        account.is_some_and(|account| account.allowances(now, tier).any(|one| is_over(&one)))
+    }
+
+    pub(super) fn change(&mut self, rates: Rates) {
+        if rates.demote_after.is_zero() {
+            self.accounts.values_mut().for_each(|account| account.bucket.slow_until = 0);
         }
-        self.node.take(now, self.rates.node, 0);
         self.unknown_tiers.clear();
         self.rates = rates;
     }

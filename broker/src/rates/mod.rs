@@ -62,9 +62,9 @@ impl Limiter {
 
     /// The rates must be checked.
     pub(crate) fn set(&self, rates: Rates) {
-        let (mut ledger, now) = self.ledger();
+        let (mut ledger, _) = self.ledger();
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
-        ledger.change(now, rates);
+        ledger.change(rates);
     }
 
     /// A publisher without a token.
@@ -152,6 +152,13 @@ impl Payer {
         Ok(taken)
     }
 
+    /// Whether a daily quota would refuse some of these.
+    pub(crate) fn is_over_quota(&self, wanted: &[Usage]) -> bool {
+        let all = wanted.iter().copied().fold(Usage::default(), Usage::plus);
+        let (ledger, now) = self.limiter.ledger();
+        ledger.is_over_quota(now, &self.who, all)
+    }
+
     /// Takes an estimate, all or nothing.
     ///
     /// # Errors
@@ -185,6 +192,11 @@ impl Payer {
             });
         }
         self.limiter.ledger().0.settle(&self.who, taken, back, cost - back.cost);
+    }
+
+    /// Something else has refused the request first, so the limits of this payer are not the reason.
+    pub(crate) fn forget_refusal(&self) {
+        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     pub(crate) fn budget(&self) -> Budget {

@@ -45,18 +45,18 @@ impl Ledger {
     pub(super) fn report(&mut self, now: u64) -> Report {
         let mut report = Report {
             refused: self.refused.clone(),
-            refused_others: self.refused_others,
             node_per_second: self.rates.node.per_second,
             demotions: self.demotions,
             ..Report::default()
         };
         // A counter that begins at 1 has no rate for its first refusal.
         for tier in self.rates.tiers.keys() {
-            report.refused.entry((Surface::Publish, tier.clone())).or_default();
+            for surface in [Surface::Publish, Surface::Read] {
+                report.refused.entry((surface, tier.clone())).or_default();
+            }
         }
         let mut quotas = Vec::new();
         for (name, account) in &mut self.accounts {
-            account.has_label = false;
             account.quota.expire(now);
             report.demoted += usize::from(account.bucket.slow_until > now);
             let found = tier_of(&self.rates, name, account.token_tier.as_deref());
@@ -81,10 +81,16 @@ impl Ledger {
         let accounts = self.accounts.iter_mut().filter(|(name, _)| ***name != *OTHER);
         let mut busiest: Vec<_> = accounts.collect();
         busiest.sort_unstable_by_key(|(_, account)| Reverse(account.activity));
-        for (name, account) in busiest.into_iter().take(NAMED_MAX) {
-            account.has_label = true;
-            report.tenants.push((Arc::clone(name), account.paid, account.refused));
+        // A refusal is reported under one label for good, so that no counter falls.
+        for (rank, (name, account)) in busiest.into_iter().enumerate() {
+            let new = std::mem::take(&mut account.unreported);
+            if rank < NAMED_MAX {
+                account.refused += new;
+                self.refused_named += new;
+                report.tenants.push((Arc::clone(name), account.paid, account.refused));
+            }
         }
+        report.refused_others = self.refused.values().sum::<u64>() - self.refused_named;
         report
     }
 

@@ -29,6 +29,7 @@ type Failed = Box<dyn Error + Send + Sync>;
 /// Slots of one account, each as number, messages and bytes. A later record replaces the slots that it names.
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
+    v: u8,
     tenant: String,
     slots: Vec<(u64, u64, u64)>,
 }
@@ -66,7 +67,7 @@ impl Stored {
     /// What is not a record is skipped.
     pub(super) fn take(&mut self, payload: &[u8]) {
         self.records += 1;
-        let Ok(Record { tenant, slots }) = serde_json::from_slice(payload) else { return };
+        let Ok(Record { v: 1, tenant, slots }) = serde_json::from_slice(payload) else { return };
         let slots = slots.into_iter().filter(|(slot, ..)| *slot <= SLOT_MAX);
         let known = self.accounts.entry(tenant).or_default();
         known.extend(slots.map(|(slot, messages, bytes)| (slot, [messages, bytes])));
@@ -92,7 +93,7 @@ impl Ledger {
     pub(super) fn take_records(&mut self, all: bool) -> Vec<Vec<u8>> {
         let records = self.accounts.iter_mut().filter_map(|(name, account)| {
             let slots = Some(account.quota.take_changed(all)).filter(|slots| !slots.is_empty())?;
-            serde_json::to_vec(&Record { tenant: name.to_string(), slots }).ok()
+            serde_json::to_vec(&Record { v: 1, tenant: name.to_string(), slots }).ok()
         });
         records.collect()
     }

@@ -12,7 +12,7 @@ const ONE: Usage = Usage { cost: 1, messages: 1, bytes: 1 };
 fn ledger(tier: Value, mut rates: Value) -> Ledger {
     (rates["tiers"]["t"], rates["default_tier"]) = (tier, json!("t"));
     let mut ledger = Ledger::default();
-    ledger.change(0, serde_json::from_value(rates).unwrap());
+    ledger.change(serde_json::from_value(rates).unwrap());
     ledger
 }
 
@@ -75,13 +75,27 @@ fn a_refusal_by_the_node_takes_nothing_from_the_tenant() {
 }
 
 #[test]
-fn a_change_of_the_rate_counts_from_its_moment() {
+fn a_lower_rate_counts_at_once_and_the_old_debt_is_paid_at_the_old_rate() {
     let mut ledger = free();
     assert_eq!(wait(&mut ledger, 0, cost(100)), 0);
-    let mut rates = ledger.rates.clone();
-    rates.tiers.get_mut("t").unwrap().per_second = 1;
-    ledger.change(5 * SECOND, rates);
-    assert_eq!(wait(&mut ledger, 5 * SECOND, cost(51)), SECOND);
+    ledger.change(self::ledger(json!({ "per_second": 1 }), json!({})).rates);
+    assert_eq!(wait(&mut ledger, 0, ONE), 10 * SECOND);
+    assert_eq!([0, 0].map(|_| wait(&mut ledger, 10 * SECOND, ONE)), [0, SECOND]);
+}
+
+#[test]
+fn unread_bodies_are_limited_and_take_nothing_from_others_and_cannot_be_saved_up() {
+    let mut ledger = ledger(json!({ "per_second": 10 }), json!({ "node": { "per_second": 10 } }));
+    let begin = |ledger: &mut Ledger, now| ledger.take(now, &who("a"), Surface::Body, &[cost(5)]);
+    let mut open: Vec<_> = (0..3).map(|_| begin(&mut ledger, 0).unwrap()).collect();
+    assert_eq!(open.pop().unwrap().refused.len(), 1);
+    assert!(refusal(&mut ledger, 0, "b", cost(10)).is_none());
+    open.extend((1..9).map(|second| begin(&mut ledger, second * SECOND).unwrap()));
+    let is_stored = |taken: &&super::Taken| {
+        ledger.settle(&who("a"), taken, cost(5), 0);
+        wait(&mut ledger, 9 * SECOND, cost(5)) == 0
+    };
+    assert_eq!(open.iter().filter(is_stored).count(), 2);
 }
 
 #[test]
@@ -115,6 +129,7 @@ fn accounts_and_labels_are_bounded_and_idle_ones_go() {
     let report = ledger.report(0);
     assert_eq!((ledger.accounts.len(), report.tenants.len()), (100_001, 100));
     assert_eq!((&*report.tenants[0].0, report.tenants[0].2), ("address:other", 900));
+    assert_eq!(report.refused_others, 0, "a refusal counts once");
     (1..12).for_each(|minute| ledger.tidy(minute * 60 * SECOND));
     assert!(ledger.accounts.is_empty());
 }
@@ -128,7 +143,7 @@ fn stored_quotas_are_the_last_word_about_each_slot() {
         ledger.take_records(false).iter().for_each(|record| stored.take(record));
     }
     assert!(ledger.take_records(false).is_empty());
-    for wrong in [&b"{"[..], br#"{"tenant":"a","slots":[[18446744073709551615,1,1]]}"#] {
+    for wrong in [&b"{"[..], br#"{"v":1,"tenant":"a","slots":[[18446744073709551615,1,1]]}"#] {
         stored.take(wrong);
     }
     let mut again = new();

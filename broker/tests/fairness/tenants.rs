@@ -3,7 +3,7 @@
 use crate::common::{ack, message, name, receive, start, text};
 use crate::{SOON, publish};
 use futures_util::future::join_all;
-use plimsoll_broker::api::{KeyPart, NewMessage, QueueSettings};
+use plimsoll_broker::api::{KeyPart, NewMessage, QueueSettings, Verb};
 use plimsoll_broker::broker::Broker;
 
 fn of(tenant: &str, count: usize) -> Vec<NewMessage> {
@@ -52,6 +52,23 @@ async fn rl_ten_01_a_tenant_may_fill_a_queue_and_cannot_keep_others_out() {
     assert_eq!([let_in(&broker, "noisy", 20).await, let_in(&broker, "heavy", 20).await], [0, 10]);
     broker.purge(&jobs, false).await.unwrap();
     assert_eq!(let_in(&broker, "noisy", 100).await, 40);
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_message_leaves_its_share_and_a_redrive_brings_it_back() {
+    let (dir, jobs) = (tempfile::tempdir().unwrap(), name("jobs"));
+    let broker = start(dir.path()).await;
+    let settings = QueueSettings { max_queue_depth: 20, ..Default::default() };
+    broker.declare(&jobs, settings, None).await.unwrap();
+    assert_eq!(let_in(&broker, "failing", 10).await, 10);
+    for _ in 0..10 {
+        let receipt = receive(&broker, &jobs, 1, SOON).await.remove(0).receipt;
+        broker.settle(&jobs, Verb::Reject, vec![receipt]).await.unwrap();
+    }
+    assert_eq!(let_in(&broker, "noisy", 30).await, 20);
+    broker.redrive(&jobs, None).await.unwrap();
+    assert_eq!(let_in(&broker, "failing", 10).await, 0);
     broker.stop().await;
 }
 

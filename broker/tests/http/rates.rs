@@ -207,9 +207,30 @@ async fn a_quota_refuses_until_its_hint_and_each_kind_of_header_can_be_off() {
     clock.set_wall(WALL_MS * 2);
     let hint = refused["retry_after_ms"].as_u64().unwrap();
     clock.advance(Duration::from_millis(hint - 1));
-    served.publish("jobs", "").await.is(429, "rate_limited");
+    // Not to the disk: its last sample is a day old, so it would slow the publish, for ever on this clock.
+    served.publish("missing", [0; 25]).await.is(429, "rate_limited");
     clock.advance(Duration::from_millis(1));
-    served.publish("jobs", [0; 25]).await.is(201, "");
+    served.publish("missing", [0; 25]).await.is(404, "QUEUE_NOT_FOUND");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_refuses_neither_a_repeat_nor_for_lines_that_a_full_queue_refused() {
+    let (served, _) = with_tier(json!({ "messages_per_day": 3 }), RateHeaders::Both).await;
+    let statuses = async |queue: &str, keys: &str| -> Value {
+        let line = |key: char| format!("{}\n", json!({ "payload": "x", "idempotency_key": key }));
+        let (path, lines) = (format!("POST /queue/{queue}/messages"), keys.chars().map(line));
+        let reply = served.ask_as(LINES, &path, &lines.collect::<String>()).await.json();
+        let told = |of: &Value| of.get("code").unwrap_or(&of["status"]).clone();
+        reply["results"].as_array().unwrap().iter().map(told).collect()
+    };
+    served.declare_with("small", json!({ "max_queue_depth": 1 })).await;
+    assert_eq!(
+        statuses("small", "abcd").await,
+        json!([201, "QUEUE_FULL", "QUEUE_FULL", "QUEUE_FULL"])
+    );
+    assert_eq!(statuses("jobs", "a").await, json!([201]));
+    assert_eq!(statuses("jobs", "abc").await, json!([200, 201, "rate_limited"]));
+    served.ask_as("Idempotency-Key: b\r\n", PUBLISH, "x").await.is(200, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,7 +23,10 @@ pub(super) fn consumers(said: &Value) -> Markup {
                 th.name scope="row" {
                     @if let Some(name) = consumer["name"].as_str() { (line(name)) } @else { span.quiet { "without a name" } }
                 }
-                td.number { (count(consumer.number("in_flight"))) }
+                td.number {
+                    (count(consumer.number("in_flight")))
+                    @if consumer["prefetch"].is_number() { " " span.quiet { "(reduced to " (bare(&consumer["prefetch"])) ")" } }
+                }
                 td.number { (bare(&consumer["waiting"])) }
                 td.number { (duration(consumer.number("idle_ms"))) }
             }

@@ -85,7 +85,7 @@ pub(super) async fn read<B: Backend>(
 ) -> Result<(Bytes, Hold), Problem> {
     let len = call.body.size_hint().exact();
     takes.check(len)?;
-    let reserved = payer.map(|payer| payer.reserve(Surface::Publish, estimate(len.unwrap_or(0))));
+    let reserved = payer.map(|payer| payer.reserve(Surface::Body, estimate(len.unwrap_or(0))));
     let _reserved = reserved.transpose()?;
     let (front, mut ticket) = (call.front, None);
     // On HTTP/2 an unread body would hold up the acks on its connection.
@@ -166,7 +166,10 @@ fn message<B: Backend>(call: &Call<'_, B>) -> Result<NewMessage, Problem> {
 async fn one<B: Backend>(mut call: Call<'_, B>, payer: Option<&Payer>) -> Given {
     let mut message = message(&call)?;
     let takes = Takes::Payload(call.front.backend.bounds().payload_max);
-    let estimate = |len| Usage::message(len + message.size());
+    let estimate = |len| {
+        let usage = Usage::message(len + message.size());
+        if message.key.is_some() { usage.perhaps_repeated() } else { usage }
+    };
     let (payload, hold) = read(&mut call, payer, takes, estimate).await?;
     message.payload = payload;
     let name = call.queue.as_ref().ok_or_else(no_queue)?;
@@ -226,7 +229,13 @@ async fn submit<B: Backend>(
 ) -> Result<Vec<PublishAnswer>, Fault> {
     messages.iter_mut().for_each(|message| message.tenant.clone_from(&pass.tenant));
     let Some(payer) = payer else { return front.backend.publish(name, messages, hold).await };
-    let wanted: Vec<_> = messages.iter().map(|message| Usage::message(message.size())).collect();
+    let mut wanted: Vec<_> = messages.iter().map(|of| Usage::message(of.size())).collect();
+    // A quota's hint outlasts a key. Who sends a stored message again must hear that it is stored.
+    if messages.iter().any(|message| message.key.is_some()) && payer.is_over_quota(&wanted) {
+        let repeats = front.backend.broker()?.repeats(name, &messages).await?;
+        let repeats = wanted.iter_mut().zip(repeats).filter(|(_, is_repeat)| *is_repeat);
+        repeats.for_each(|(usage, _)| *usage = Usage::REPEAT);
+    }
     let taken = payer.take(Surface::Publish, &wanted)?;
     let admitted = &wanted[..wanted.len() - taken.refused.len()];
     messages.truncate(admitted.len());
@@ -236,7 +245,14 @@ async fn submit<B: Backend>(
     };
     payer.settle(&taken, admitted, &answers);
     let mut answers = answers?;
-    answers.extend(taken.refused.into_iter().map(Err));
+    match answers.last().cloned() {
+        // The rest comes after a refusal that has cost nothing, so its own hints are wrong.
+        Some(refusal @ Err(Fault::Full(_) | Fault::Limited(_))) if !taken.refused.is_empty() => {
+            payer.forget_refusal();
+            answers.resize(wanted.len(), refusal);
+        }
+        _ => answers.extend(taken.refused.into_iter().map(Err)),
+    }
     Ok(answers)
 }
 

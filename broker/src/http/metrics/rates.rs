@@ -10,7 +10,7 @@ pub(super) fn write(text: &mut Text, report: &Report) {
         "Messages and reads that a rate or quota refused.",
     );
     for ((surface, tier), count) in &report.refused {
-        let surface = if *surface == Surface::Publish { "publish" } else { "read" };
+        let surface = if *surface == Surface::Read { "read" } else { "publish" };
         text.sample("rate_limited_total", &[("surface", surface), ("tier", tier)], count);
     }
     let name = "tenant_rate_limited_total";

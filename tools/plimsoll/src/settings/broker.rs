@@ -249,6 +249,8 @@ mod tests {
             ("RATES__TIERS__FREE__PER_SEC", "1", "did you mean rates.tiers.free.per_second?"),
             ("RATES__TIERS__FREE__PER_SECOND", "0.5", "expected a whole number from 0"),
             ("RATES__TIERS__FREE__BURST", "5", "it limits nothing without per_second"),
+            ("RATES__TIER__FREE__BURST", "5", "such as [rates.tiers.free]"),
+            ("RATES__TENANTS__ACME__TIER", "free", "the section [rates.tenants]"),
             ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
             ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
@@ -263,6 +265,14 @@ mod tests {
         assert!(
             with("LISTEN__TLS__CERT", "a").unwrap_err().message().contains("both cert and key")
         );
+    }
+
+    #[test]
+    fn a_tier_without_settings_exists_and_a_tenant_may_have_dots() {
+        let mut layers = Layers::default();
+        let rates = json!({ "tiers": { "open": {} }, "tenants": { "acme.example": "open" } });
+        layers.set("rates", &rates, &super::super::layers::Source::Flag("--set"));
+        assert_eq!(take(layers).unwrap().broker.rates.tenants["acme.example"], "open");
     }
 
     #[test]

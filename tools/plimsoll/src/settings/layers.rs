@@ -91,6 +91,11 @@ impl Layers {
             }
             return;
         }
+        // A tier without settings has no limits, and would leave no trace among the values.
+        let tiers = value["tiers"].as_object().filter(|_| path == "rates").into_iter().flatten();
+        for (name, _) in tiers.filter(|(_, tier)| **tier == json!({})) {
+            self.set(&format!("rates.tiers.{name}.per_second"), &json!(0), source);
+        }
         for (path, value) in leaves(path, value) {
             let path = match (path.strip_prefix("listen."), listener(&path)) {
                 (Some(field), None) => format!("listen.0.{field}"),
@@ -131,6 +136,11 @@ impl Layers {
         let paths =
             self.given.keys().filter_map(|path| path.strip_prefix(section)?.strip_prefix('.'));
         paths.map(str::to_owned).collect()
+    }
+
+    /// Refuses a path if it is given.
+    pub(super) fn refuse(&self, path: &str, why: &str) -> Result<(), Failure> {
+        self.given.get(path).map_or(Ok(()), |(_, source)| Err(source.wrong(path, why)))
     }
 
     pub(super) fn keep_listeners(&mut self, count: usize) {

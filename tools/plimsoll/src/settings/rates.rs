@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 pub(super) fn take(from: &mut Layers) -> Result<Rates, Failure> {
+    refuse_other_shapes(from)?;
     let mut rates = Rates::default();
     let tier_name = |from: &mut Layers, path: &str| {
         from.text(path, Value::Null, "the name of a tier", |name| Some(name.to_owned()))
@@ -29,9 +30,26 @@ pub(super) fn take(from: &mut Layers) -> Result<Rates, Failure> {
     }
     for tenant in from.below("rates.tenants") {
         let tier = tier_name(from, &format!("rates.tenants.{tenant}"))?;
-        rates.tenants.extend(tier.map(|tier| (tenant, tier)));
+        rates.tenants.extend(tier.map(|tier| (tenant.trim_matches('"').to_owned(), tier)));
     }
     Ok(rates)
+}
+
+/// Names the right shape where a similar setting would be a useless hint, or a mistake would pass.
+fn refuse_other_shapes(from: &Layers) -> Result<(), Failure> {
+    for path in from.below("rates") {
+        let why = match path.split('.').collect::<Vec<_>>()[..] {
+            ["tier", ..] | ["tiers"] | ["tiers", _] => {
+                "expected a section such as [rates.tiers.free], with per_second = 10"
+            }
+            ["tenant", ..] | ["tenants"] | ["tenants", _, .., "tier"] => {
+                "expected the section [rates.tenants], with lines such as acme = \"pro\""
+            }
+            _ => continue,
+        };
+        from.refuse(&format!("rates.{path}"), why)?;
+    }
+    Ok(())
 }
 
 /// Refuses settings that do not fit together, and names the source of the first.
