@@ -8,5 +8,5 @@ mod pace;
 mod tests;
 
 pub(crate) use budget::{Budget, BudgetPart, Hold};
-pub(crate) use intake::Intake;
+pub(crate) use intake::{Intake, SMALL};
 pub(crate) use pace::Pace;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// A body up to this size is in the socket's buffer anyway.
-const SMALL: u64 = 16 << 10;
+pub(crate) const SMALL: u64 = 16 << 10;
 /// A queue is behind if a quarter of the memory for bodies waits for it, within these bounds.
 const BEHIND: (u64, u64) = (2 << 20, 16 << 20);
 

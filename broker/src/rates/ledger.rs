@@ -197,14 +197,19 @@ impl Ledger {
     }
 
     /// The name of a tenant's tier, and what it has left. The node's limit is last.
-    pub(super) fn allowances(&mut self, now: u64, who: &Who) -> (Option<String>, Vec<Allowance>) {
+    pub(super) fn allowances(
+        &mut self,
+        now: u64,
+        who: &Who,
+    ) -> (Option<String>, [Option<Allowance>; 4]) {
         let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
         let mut new = Account::default();
         let account = self.accounts.get_mut(&who.account).unwrap_or(&mut new);
         account.quota.expire(now);
         let own = account.allowances(now, found.map(|(_, tier)| tier).unwrap_or_default());
         let node = Allowance::of_bucket(RateLimit::Node, &self.node, self.rates.node, now);
-        (found.map(|(name, _)| name.to_owned()), own.chain(node).collect())
+        let mut all = own.chain(node);
+        (found.map(|(name, _)| name.to_owned()), std::array::from_fn(|_| all.next()))
     }
 
     /// Whether a daily quota would refuse some of this.

@@ -97,7 +97,7 @@ pub(crate) struct Payer {
 pub(crate) struct Budget {
     pub(crate) tenant: Arc<str>,
     pub(crate) tier: Option<String>,
-    pub(crate) allowances: Vec<Allowance>,
+    pub(crate) allowances: [Option<Allowance>; 4],
     /// The limit that has refused this request or a part of it, with its longest hint.
     pub(crate) refused: Option<(RateLimit, Duration)>,
     pub(crate) wall_ms: u64,

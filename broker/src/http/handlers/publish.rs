@@ -5,7 +5,7 @@ use crate::access::{Grant, Pass};
 use crate::api::{
     Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PublishAnswer, TTL_MAX_MS,
 };
-use crate::door::Hold;
+use crate::door::{Hold, SMALL};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::body::Takes;
@@ -85,6 +85,9 @@ pub(super) async fn read<B: Backend>(
 ) -> Result<(Bytes, Hold), Problem> {
     let len = call.body.size_hint().exact();
     takes.check(len)?;
+    // One small message has come with its head, so an early refusal would save nothing.
+    let is_small = takes != Takes::Lines && len.is_some_and(|len| len <= SMALL);
+    let payer = payer.filter(|_| !is_small);
     let reserved = payer.map(|payer| payer.reserve(Surface::Body, estimate(len.unwrap_or(0))));
     let _reserved = reserved.transpose()?;
     let (front, mut ticket) = (call.front, None);

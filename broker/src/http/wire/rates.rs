@@ -37,7 +37,7 @@ struct AllowanceResponse {
 
 impl From<&Budget> for BudgetResponse {
     fn from(budget: &Budget) -> Self {
-        let own = budget.allowances.iter().filter(|one| one.of != RateLimit::Node);
+        let own = budget.allowances.iter().flatten().filter(|one| one.of != RateLimit::Node);
         let limits = own.map(|&Allowance { of, limit, window, remaining, reset }| {
             let (window_ms, reset_ms) = (millis(window), millis(reset));
             AllowanceResponse { name: of, limit, window_ms, remaining, reset_ms }
