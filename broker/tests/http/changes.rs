@@ -47,7 +47,7 @@ async fn every_change_is_held_to_if_match() {
     for (path, methods) in document["paths"].as_object().unwrap() {
         for method in methods.as_object().unwrap().keys().filter(|method| *method != "get") {
             let at = path.replace("{queue}", "jobs").replace("{id}", "1");
-            let body = if path.ends_with("limits") { "{}" } else { "" };
+            let body = if path.ends_with("limits") || path.ends_with("rates") { "{}" } else { "" };
             for tag in ["\"7\"", "W/\"1\"", "\"x\", \"7\""] {
                 let header = format!("If-Match: {tag}\r\n");
                 let reply = conn.ask_with(&method.to_uppercase(), &at, &header, body).await;

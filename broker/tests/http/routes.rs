@@ -42,6 +42,9 @@ pub(crate) async fn operations(served: &Served) -> Vec<(String, String, Value)> 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_answers_as_it_is_documented() {
     let served = Served::new().await;
+    // So that the headers of a budget are there.
+    let rates = r#"{"default_tier":"t","tiers":{"t":{"per_second":100000}}}"#;
+    served.ask_as("", "PATCH /rates", rates).await.is(200, "");
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
             // Tokens would lock this test out, and events never end. `access` and `events` have them.
