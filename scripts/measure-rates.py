@@ -7,7 +7,7 @@ noisy (21 rounds, turns of 2 s): quiet tenants publish 1 KiB to one queue, each 
 other turn one more tenant of that tier sends 1,000 requests a second, from another process at the lowest priority. It has spent its
 burst before the turn counts. The exit code is 1 if a quiet tenant was refused.
 
-cost (43 rounds, turns of 1 s; needs wrk): one publisher with a rate and quotas that never refuse, against no rates.
+cost (1,001 rounds, turns of 100 publishes): one publisher with a rate and quotas that never refuse, against no rates.
 
 A round has a turn of each kind. Ratios are medians of the rounds, with quartiles. Each part has its own broker in a temporary
 directory, so TMPDIR picks the disk. This program runs on the same processors as the broker.
@@ -20,6 +20,7 @@ import json
 import multiprocessing
 import os
 import re
+import socket
 import statistics
 import subprocess
 import sys
@@ -35,6 +36,8 @@ QUIET_RATE = 8
 NOISY_RATE = 100 * SMALL_TIER["per_second"]
 # The start of a turn does not count. In it the noisy tenant spends what its bucket has gained since its last turn.
 LEAD_SECONDS = 0.3
+# A disk changes its speed from one second to the next. Only much shorter turns show a difference of 2%.
+PUBLISHES_A_TURN = 100
 
 
 class Connection:
@@ -173,27 +176,26 @@ async def noisy(options, admin, broker, port, scratch):
 
 
 async def cost(options, admin, broker, port, scratch):
-    rounds, seconds = options.rounds or 43, options.seconds or 1
-    token = await admin.token_of("only")
-    probe = await Connection.open(port, token)
-    script = os.path.join(scratch, "publish.lua")
-    with open(script, "w") as file:
-        file.write(f'wrk.method = "POST"\nwrk.body = "{PAYLOAD}"\nwrk.headers["Authorization"] = "Bearer {token}"\n')
+    rounds, token = options.rounds or 1001, await admin.token_of("only")
+    request = f"{PUBLISH} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(PAYLOAD)}\r\nAuthorization: Bearer {token}\r\n\r\n{PAYLOAD}".encode()
+    # A bare socket, so that this program adds little to either side.
+    publisher = socket.create_connection(("127.0.0.1", port))
+
+    def publish(count, has_rates):
+        for _ in range(count):
+            publisher.sendall(request)
+            said = publisher.recv(4096)
+            assert said.startswith(b"HTTP/1.1 201") and said.endswith(b"}\n"), said
+        assert (b"ratelimit" in said) == has_rates, said
 
     async def turn(has_rates):
         rates = {"tiers": {"t": LARGE_TIER}, "default_tier": "t"} if has_rates else {"tiers": None, "default_tier": None}
         await admin.ask("PATCH /api/v1/rates", rates)
-        status, head, _ = await probe.send(PUBLISH, PAYLOAD)
-        assert status < 300 and (b"ratelimit" in head) == has_rates, head
-        await admin.ask(f"POST {QUEUE}/purge", {})
-        # Freeing the space is no part of the next turn.
-        await asyncio.sleep(0.05)
-        before = processor_seconds(broker.pid)
-        url = f"http://127.0.0.1:{port}{QUEUE}/messages"
-        said = subprocess.run(["wrk", "-t1", "-c1", f"-d{seconds}s", "-s", script, url], stdout=subprocess.PIPE, text=True, check=True).stdout
-        used = processor_seconds(broker.pid) - before
-        assert "Non-2xx" not in said and "Socket errors" not in said, said
-        return float(re.search(r"Requests/sec:\s+([\d.]+)", said)[1]), used / int(re.search(r"(\d+) requests in", said)[1]) * 1e6
+        # The audit log writes the change meanwhile.
+        publish(20, has_rates)
+        before, begun = processor_seconds(broker.pid), time.monotonic()
+        publish(PUBLISHES_A_TURN, has_rates)
+        return PUBLISHES_A_TURN / (time.monotonic() - begun), (processor_seconds(broker.pid) - before) / PUBLISHES_A_TURN * 1e6
 
     await turn(False)
     pairs = await turns(rounds, turn)
