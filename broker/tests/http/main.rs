@@ -31,6 +31,8 @@ mod probes;
 mod rates;
 mod rights;
 mod routes;
+#[path = "../common/still.rs"]
+mod still;
 mod stream;
 mod throttles;
 mod time;

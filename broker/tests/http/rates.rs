@@ -1,7 +1,7 @@
 //! Rates and quotas as publishers meet them. The broker's clock moves only when a test moves it.
 
 use crate::client::{Reply, Served};
-use plimsoll::clock::{Clock, ManualClock};
+use crate::still::StillClock;
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::http::RateHeaders;
 use serde_json::{Value, json};
@@ -12,29 +12,11 @@ const WALL_MS: u64 = 1_800_000_000_000;
 const PUBLISH: &str = "POST /queue/jobs/messages";
 const LINES: &str = "Content-Type: application/x-ndjson\r\n";
 
-/// A manual clock that the pauses of the engine's threads do not move.
-#[derive(Debug)]
-struct Still(Arc<ManualClock>);
-
-impl Clock for Still {
-    fn elapsed(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn unix_millis(&self) -> u64 {
-        self.0.unix_millis()
-    }
-
-    fn sleep(&self, time: Duration) {
-        std::thread::sleep(time);
-    }
-}
-
 /// A queue `jobs`, and the default tier `free`.
-async fn with_tier(tier: Value, headers: RateHeaders) -> (Served, Arc<ManualClock>) {
-    let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::new(WALL_MS)));
+async fn with_tier(tier: Value, headers: RateHeaders) -> (Served, Arc<StillClock>) {
+    let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(StillClock::new(WALL_MS)));
     let mut options = crate::way::options(vec![directory.path().join("data")]);
-    options.clock = Some(Arc::new(Still(Arc::clone(&clock))));
+    options.clock = Some(Arc::<StillClock>::clone(&clock));
     let rates = json!({ "default_tier": "free", "tiers": { "free": tier } });
     options.rates = serde_json::from_value(rates).unwrap();
     let broker = Broker::start(options).await.unwrap();
@@ -43,7 +25,7 @@ async fn with_tier(tier: Value, headers: RateHeaders) -> (Served, Arc<ManualCloc
     (served, clock)
 }
 
-async fn with_rate(per_second: u64, burst: u64) -> (Served, Arc<ManualClock>) {
+async fn with_rate(per_second: u64, burst: u64) -> (Served, Arc<StillClock>) {
     with_tier(json!({ "per_second": per_second, "burst": burst }), RateHeaders::Both).await
 }
 
@@ -204,7 +186,7 @@ async fn a_quota_refuses_until_its_hint_and_each_kind_of_header_can_be_off() {
     assert_eq!(refused["details"]["reasons"], json!(["bytes_per_day"]));
     served.publish("jobs", [0; 24]).await.is(201, "");
     // Setting the wall clock gives nothing.
-    clock.set_wall(WALL_MS * 2);
+    clock.0.set_wall(WALL_MS * 2);
     let hint = refused["retry_after_ms"].as_u64().unwrap();
     clock.advance(Duration::from_millis(hint - 1));
     // Not to the disk: its last sample is a day old, so it would slow the publish, for ever on this clock.

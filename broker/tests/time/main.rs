@@ -13,6 +13,8 @@ mod common;
 mod delays;
 mod leases;
 mod retries;
+#[path = "../common/still.rs"]
+mod still;
 mod throttles;
 mod ttl;
 

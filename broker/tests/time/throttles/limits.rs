@@ -1,7 +1,8 @@
 //! What counts in which bucket, and for how long.
 
-use super::scene::{DAY, Scene, StillClock, TICK, WINDOW, each, overall, set};
+use super::scene::{DAY, Scene, TICK, WINDOW, each, overall, set};
 use crate::common::{ask, receive};
+use crate::still::StillClock;
 use plimsoll_broker::api::{Missing, QueueThrottles, Throttle, Verb};
 use plimsoll_broker::event::Event;
 use serde_json::json;

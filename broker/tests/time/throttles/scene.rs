@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use crate::common::{self, ask, name, text};
-use plimsoll::clock::{Clock, ManualClock};
+use crate::still::StillClock;
 use plimsoll::fs::sim::{NothingPersisted, SimFileSystem};
 use plimsoll::{Log, LogName, Node};
 use plimsoll_broker::api::{
@@ -51,34 +51,6 @@ pub(crate) fn texts(got: &[Delivered]) -> String {
 
 pub(crate) fn receipts(got: &[Delivered]) -> Vec<String> {
     got.iter().map(|one| one.receipt.clone()).collect()
-}
-
-/// A manual clock that the engine's own sleeps do not move: windows are tested to the microsecond.
-#[derive(Debug)]
-pub(crate) struct StillClock(ManualClock);
-
-impl StillClock {
-    pub(crate) fn new(wall_ms: u64) -> Self {
-        Self(ManualClock::new(wall_ms))
-    }
-
-    pub(crate) fn advance(&self, by: Duration) {
-        self.0.advance(by);
-    }
-}
-
-impl Clock for StillClock {
-    fn elapsed(&self) -> Duration {
-        self.0.elapsed()
-    }
-
-    fn unix_millis(&self) -> u64 {
-        self.0.unix_millis()
-    }
-
-    fn sleep(&self, time: Duration) {
-        std::thread::sleep(time);
-    }
 }
 
 #[derive(Clone)]
