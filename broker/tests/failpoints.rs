@@ -21,6 +21,8 @@ mod common;
 mod scene;
 #[path = "steps/sharing/checks.rs"]
 mod sharing;
+#[path = "common/still.rs"]
+mod still;
 #[path = "time/throttles/checks.rs"]
 mod throttles;
 

@@ -12,6 +12,8 @@
 mod common;
 #[path = "time/throttles/scene.rs"]
 mod scene;
+#[path = "common/still.rs"]
+mod still;
 #[path = "lives/throttled.rs"]
 mod throttled;
 

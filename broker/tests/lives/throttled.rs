@@ -2,7 +2,8 @@
 
 use super::{Chance, options};
 use crate::common::{ask, name, text};
-use crate::scene::{StillClock, WINDOW, each, of, overall, receipts, set};
+use crate::scene::{WINDOW, each, of, overall, receipts, set};
+use crate::still::StillClock;
 use futures_util::StreamExt;
 use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, Seeded, What};
