@@ -76,6 +76,7 @@ pub enum Fault {
     SparesKeptWhenShort,
     SpareBudgetNotShared,
     LargeFileAwaited,
+    SmallSparesKeepMainOut,
     ReadOnlyTruncated,
 }
 
@@ -149,6 +150,7 @@ impl Fault {
         Self::SparesKeptWhenShort,
         Self::SpareBudgetNotShared,
         Self::LargeFileAwaited,
+        Self::SmallSparesKeepMainOut,
         Self::ReadOnlyTruncated,
     ];
 }

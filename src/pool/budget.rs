@@ -78,6 +78,17 @@ impl Holding {
         needed <= self.budget
     }
 
+    /// Whether a small spare is to be deleted, so that a main file which a log gives up can be kept.
+    ///
+    /// A log that outruns the worker goes on in small files. As spares these would fill the budget, and keep the main files out for
+    /// good. So beside main files they have only an eighth of it.
+    pub(crate) fn small_gives_way(&self) -> bool {
+        let share = (self.budget / 8).checked_div(self.sizes.small).unwrap_or(0);
+        let small = self.held.small.min(share.max(self.wanted.small));
+        let without = Self { held: ByClass { small, ..self.held }, ..*self };
+        !self.keeps(SizeClass::Main) && without.keeps(SizeClass::Main)
+    }
+
     /// The class of which a file is deleted, as there are more than the budget allows: the largest first.
     pub(crate) fn over(&self) -> Option<SizeClass> {
         let over = self.counted_bytes() > self.budget;
@@ -143,6 +154,15 @@ mod tests {
         assert!(holding([4, 0, 1], 11_100).keeps(SizeClass::Tiny));
         assert!(holding([5, 1, 0], 11_100).keeps(SizeClass::Main));
         assert!(!holding([5, 1, 1], 11_100).keeps(SizeClass::Tiny));
+    }
+
+    #[test]
+    fn small_files_give_way_only_where_that_keeps_a_main_one() {
+        assert!(holding([5, 30, 0], 32_000).small_gives_way());
+        assert!(!holding([5, 21, 0], 32_000).small_gives_way(), "it fits");
+        assert!(holding([5, 5, 1], 24_100).small_gives_way());
+        assert!(!holding([5, 11, 2], 32_000).small_gives_way(), "they would be below their share");
+        assert!(!holding([5, 9, 0], 10_000).small_gives_way(), "it would not fit");
     }
 
     #[test]

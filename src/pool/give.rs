@@ -28,11 +28,25 @@ impl Shelf {
             return Err(io::ErrorKind::NotFound.into());
         }
         let size = header.as_ref().map_or(0, |header| header.capacity);
+        let is_main = header.as_ref().is_ok_and(|header| header.class == SizeClass::Main);
+        if is_main && !planted::is(Fault::SmallSparesKeepMainOut) {
+            self.make_way();
+        }
         if let Some(class) = self.keeps(header) {
             return self.rename_out(path, class);
         }
         self.remove_of_log(path, size)?;
         Ok(GivenUp::DELETED)
+    }
+
+    /// Deletes the small spares that stand in the way of a main file.
+    fn make_way(&self) {
+        while let Some(path) = self.with(|state| {
+            let gives_way = state.holding(self.at).small_gives_way();
+            gives_way.then(|| state.give_away(self.at, SizeClass::Small))?
+        }) {
+            self.delete_over(SizeClass::Small, &path);
+        }
     }
 
     fn rename_out(&self, path: &Path, class: SizeClass) -> io::Result<GivenUp> {

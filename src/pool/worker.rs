@@ -85,7 +85,7 @@ impl Shelf {
         true
     }
 
-    fn delete_over(&self, class: SizeClass, path: &Path) {
+    pub(super) fn delete_over(&self, class: SizeClass, path: &Path) {
         self.with(|state| {
             let book = &mut state.books[self.at];
             match book.short {

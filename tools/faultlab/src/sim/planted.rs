@@ -304,6 +304,8 @@ planted! {
         By::Check("budget_of_a_device", pressure::nodes_on_one_device_keep_within_its_budget);
     planted_large_file_awaited_is_caught: LargeFileAwaited,
         By::Check("a_large_file_in_the_making", pressure::writers_do_not_wait_for_a_large_file);
+    planted_small_spares_keep_main_out_is_caught: SmallSparesKeepMainOut,
+        By::Check("small_spares_give_way", pressure::small_spares_give_way_to_main_files);
     planted_memory_counts_page_cache_is_caught: MemoryCountsPageCache,
         By::Check("case_E4", pressure::case_e4_the_page_cache_is_not_used);
     planted_limit_of_all_memory_ignored_is_caught: LimitOfAllMemoryIgnored,

@@ -290,3 +290,29 @@ pub fn writers_do_not_wait_for_a_large_file() {
     assert!(most < MAIN, "an append made a file of {most} bytes");
     assert_eq!(node.stats().pools[0].kept_back_missing, 0, "what is kept back comes first");
 }
+
+/// Small spares have filled the budget. A busy log still gets its main files back, and does not make new ones for ever.
+pub fn small_spares_give_way_to_main_files() {
+    const MAIN: u64 = MIB;
+    let fs = SimFileSystem::new(1);
+    fs.prepare_dir(Path::new("/data")).unwrap();
+    fs.set_capacity(Some(1 << 30));
+    let mut options = NodeOptions::default();
+    (options.segment_size, options.limits.pool.kept_back) = (MAIN, Size(MIB));
+    options.limits.pool.budget_cap = Size(5 * MAIN);
+    let clock = Arc::new(ManualClock::new(1_700_000_000_000));
+    let node = Node::builder("/data").options(options).clock(clock as Arc<dyn Clock>);
+    let node = node.file_system(Arc::new(fs)).without_threads().open().unwrap();
+    for (name, small) in [("small", true), ("main", false)] {
+        let mut options = LogOptions::default();
+        options.small = small;
+        let log = node.open_log(&LogName::new(name).unwrap(), options).unwrap();
+        while log.bytes().on_disk < 6 * MAIN {
+            log.publish(WriteClass::Publish, &[NewRecord::new(&[7; 30_000])]).unwrap();
+        }
+        log.truncate_before(log.durable()).unwrap();
+    }
+    let pool = &node.stats().pools[0];
+    assert!(pool.ready[2] + pool.coming[2] >= 3, "main files were deleted: {pool:?}");
+    assert!(pool.bytes - pool.kept_back_bytes <= pool.budget, "{pool:?}");
+}
