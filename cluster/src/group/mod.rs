@@ -1,0 +1,295 @@
+//! One copy's part in a Raft group: messages and finished jobs go in, messages and jobs come out. Only this module names the
+//! crate `raft`. What it relies on there was read in the source of 0.7.0: `raft.rs`, `raw_node.rs` and `raft_log.rs`.
+
+mod advance;
+mod convert;
+mod lead;
+mod replay;
+mod storage;
+
+pub(crate) use replay::Replay;
+
+use crate::disk::{DiskFault, Record};
+use crate::id::{CopyId, GroupId, LogId, Position};
+use crate::members::Members;
+use crate::planted::{self, Fault};
+use crate::store::{Ballot, INDEX_MAX, Store};
+use crate::tuning::Tuning;
+use crate::wire::{Body, Message, Snapshot};
+use bytes::Bytes;
+use raft::{Config, RawNode, StateRole};
+use replay::Applied;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use storage::Storage;
+
+const HEARTBEAT_TICKS: usize = 2;
+/// A follower campaigns after once to twice so many ticks without a leader.
+const ELECTION_TICKS: usize = 10;
+/// A disk hangs if no write has ended for so many ticks.
+pub(crate) const HUNG_TICKS: u32 = 20;
+
+/// What a group's entries add up to. All copies apply the same entries, and must come to the same state.
+pub trait Machine {
+    /// Takes the state of [`Machine::snapshot`] in the place of its own. That of a new shard is empty.
+    ///
+    /// # Errors
+    /// The state cannot be read. The copy stops, and is opened again later.
+    fn restore(&mut self, at: Position, state: &Bytes) -> Result<(), String>;
+
+    /// Applies the next committed entry.
+    ///
+    /// # Errors
+    /// As [`Machine::restore`].
+    fn apply(&mut self, at: Position, data: &Bytes) -> Result<(), String>;
+
+    /// Its state. While that is above [`SNAPSHOT_MAX`](crate::wire::SNAPSHOT_MAX), no log is freed and publishes are refused.
+    fn snapshot(&self) -> Bytes;
+}
+
+/// What waits until the log is durable up to `end`.
+#[derive(Debug)]
+struct Waiting {
+    end: u64,
+    ready: u64,
+    messages: Vec<Message>,
+}
+
+pub(crate) struct Group {
+    raw: RawNode<Storage>,
+    me: CopyId,
+    seed: u64,
+    tuning: Tuning,
+    applied: Applied,
+    waiting: VecDeque<Waiting>,
+    /// The offset behind the last term or vote.
+    ballot_end: u64,
+    /// The snapshot that `raft` has accepted, and not given back yet.
+    received: Option<Snapshot>,
+    /// The indexes from which jobs read for followers.
+    reading: BTreeSet<u64>,
+    /// For how many ticks followers have not confirmed a snapshot.
+    snapshot_ticks: BTreeMap<CopyId, u32>,
+    /// Entries were appended that followers were not sent yet.
+    has_proposed: bool,
+    /// The term in which it last proposed, and the bytes of that term that are not applied.
+    proposed: (u64, u64),
+    /// Its last index at the last tick.
+    last_at_tick: u64,
+    /// A leader has said that this copy once confirmed more than it holds.
+    has_lost_entries: bool,
+    /// The machine's state did not fit the last snapshot.
+    is_too_large: bool,
+}
+
+impl fmt::Debug for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Group").field("me", &self.me).finish_non_exhaustive()
+    }
+}
+
+/// Stages what a new group begins with. It is a snapshot, so every later copy begins with one too, and learns the members from it.
+pub(crate) fn found(store: &mut Store, me: CopyId, state: Bytes) {
+    store.set_ballot(Ballot { term: 1, vote: None });
+    store.install(Snapshot {
+        at: Position { index: 1, term: 1 },
+        members: Members::alone(me),
+        state,
+    });
+}
+
+impl Group {
+    /// The replay must have ended.
+    pub(crate) fn new(
+        log: LogId,
+        replay: Replay,
+        seed: u64,
+        tuning: Tuning,
+    ) -> Result<Self, String> {
+        let Replay { store, members, applied, .. } = replay;
+        let config = Config {
+            id: convert::id(log.copy),
+            election_tick: ELECTION_TICKS,
+            heartbeat_tick: HEARTBEAT_TICKS,
+            applied: applied.at.index,
+            max_size_per_msg: 1 << 20,
+            max_inflight_msgs: 32,
+            max_committed_size_per_ready: 4 << 20,
+            check_quorum: true,
+            pre_vote: true,
+            // Nobody waits for a shard's follower to apply. It hears of a commit with the next entry or heartbeat.
+            skip_bcast_commit: log.group != GroupId::Meta,
+            ..Config::default()
+        };
+        let ballot_end = store.writer.end();
+        let (fetched, wanted, wants_snapshot) = Default::default();
+        let storage = Storage { store, members, fetched, wanted, wants_snapshot };
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        Ok(Self {
+            raw: RawNode::new(&config, storage, &logger).map_err(|why| why.to_string())?,
+            me: log.copy,
+            seed: seed ^ config.id.rotate_left(17),
+            tuning,
+            applied,
+            waiting: VecDeque::new(),
+            ballot_end,
+            received: None,
+            reading: BTreeSet::new(),
+            snapshot_ticks: BTreeMap::new(),
+            has_proposed: false,
+            proposed: (0, 0),
+            last_at_tick: 0,
+            has_lost_entries: false,
+            is_too_large: false,
+        })
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.raw.store().store
+    }
+
+    fn store_mut(&mut self) -> &mut Store {
+        &mut self.raw.mut_store().store
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.raw.store().members
+    }
+
+    pub(crate) const fn applied(&self) -> Position {
+        self.applied.at
+    }
+
+    /// False while a snapshot is applied and not written yet.
+    pub(crate) fn is_applied_durable(&self) -> bool {
+        self.raw.raft.raft_log.applied == self.applied.at.index
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.raw.raft.term
+    }
+
+    pub(crate) fn leader(&self) -> Option<CopyId> {
+        convert::copy(self.raw.raft.leader_id)
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.raw.raft.state == StateRole::Leader
+    }
+
+    pub(crate) fn committed(&self) -> u64 {
+        self.raw.raft.raft_log.committed
+    }
+
+    pub(crate) const fn is_too_large(&self) -> bool {
+        self.is_too_large
+    }
+
+    /// Why this copy takes no part.
+    pub(crate) fn trouble(&self) -> Option<&str> {
+        let writer = &self.store().writer;
+        let lost = "this copy has lost entries that it had confirmed: replace the node";
+        let hangs = writer.stalled_ticks() >= HUNG_TICKS;
+        let lost = self.has_lost_entries.then_some(lost);
+        lost.or(writer.no_room()).or(hangs.then_some("the disk does not respond"))
+    }
+
+    pub(crate) fn tick(&mut self) {
+        // `raft` draws the timeout from the thread's random numbers, which no seed replays.
+        let mixed = (self.seed ^ self.term()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let mixed = (mixed ^ mixed >> 29).wrapping_mul(0xBF58_476D_1CE4_E5B9) >> 48;
+        let extra = usize::try_from(mixed).unwrap_or(0) % ELECTION_TICKS;
+        self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS + extra);
+        let is_idle = self.store().writer.is_idle();
+        if self.is_leader() {
+            self.repeat_snapshots();
+            self.raw.tick();
+        } else if is_idle && !self.has_lost_entries {
+            // Only with all entries durable: `raft` asserts that of a lone voter that wins at once.
+            if self.members().has_majority(|copy| copy == self.me) {
+                let _ = self.raw.campaign();
+            } else {
+                self.raw.tick();
+            }
+        }
+        // Under load the next entry carries the commit index, and it needs no sync of its own.
+        let (last, applied) = (self.store().last_index(), self.applied.at.index);
+        if std::mem::replace(&mut self.last_at_tick, last) == last && is_idle {
+            self.store_mut().set_commit(applied);
+        }
+        self.store_mut().writer.tick();
+    }
+
+    /// Takes a message, or drops it as the network may.
+    pub(crate) fn step(&mut self, message: Message) {
+        let log = &self.raw.raft.raft_log;
+        let (last, store) = (log.last_index(), self.store());
+        let is_current = message.term >= self.term();
+        // The leader's window is no bound: `raft` opens it for one more message with each heartbeat.
+        let held_max = self.tuning.pending_bytes + self.tuning.cache_bytes;
+        let has_room = store.writer.is_idle()
+            || store.cache_bytes() < held_max
+            || planted::is(Fault::SlowFollowerTakesAll);
+        let is_wanted = match &message.body {
+            // A voter has had a snapshot. Without one it has lost its log, and its earlier votes with it.
+            Body::Ask { .. } => store.snapshot().is_some() || planted::is(Fault::EmptyCopyVotes),
+            // `raft` would read entries that a snapshot has replaced.
+            Body::TakeOver => log.applied + 1 >= store.first_index(),
+            Body::Heartbeat { commit } if is_current && *commit > last => {
+                self.has_lost_entries |= !planted::is(Fault::EmptyCopyVotes);
+                false
+            }
+            Body::Append { after, entries, .. } => {
+                has_room
+                    && after.index < INDEX_MAX
+                    && entries.iter().zip(after.index + 1..).all(|(of, index)| of.at.index == index)
+            }
+            Body::Snapshot(snapshot) => self.is_applied_durable() && snapshot.at.index < INDEX_MAX,
+            Body::Appended { index, .. } => *index <= last,
+            _ => true,
+        };
+        // Entries and answers would pile up behind a disk that hangs.
+        let is_hung = self.store().writer.stalled_ticks() >= HUNG_TICKS && !self.is_leader();
+        let is_valid = (1..INDEX_MAX).contains(&message.term) && message.from != self.me;
+        if !is_wanted || !is_valid || is_hung || self.has_lost_entries {
+            return;
+        }
+        // The only error is an answer from one that is no member any more.
+        let _ = self.raw.step(convert::to_message(&message));
+        if let Body::Snapshot(snapshot) = message.body
+            && self.raw.snap().is_some_and(|taken| taken.get_metadata().index == snapshot.at.index)
+        {
+            self.received = Some(snapshot);
+        }
+    }
+
+    /// # Errors
+    /// What the log holds is not known any more.
+    pub(crate) fn written(&mut self, result: Result<(), DiskFault>) -> Result<(), String> {
+        self.store_mut().writer.written(result)
+    }
+
+    /// Sends what a job has read to the followers that wait for it.
+    ///
+    /// # Errors
+    /// Entries that should be there cannot be read.
+    pub(crate) fn fetched(
+        &mut self,
+        index: u64,
+        records: Result<Vec<(u64, Record)>, DiskFault>,
+    ) -> Result<(), String> {
+        self.reading.remove(&index);
+        if !self.is_leader() || index < self.store().first_index() {
+            return Ok(());
+        }
+        let records = records.map_err(|why| why.to_string())?;
+        self.raw.mut_store().fetched = self.store().pick(index, &records).map_err(|why| why.0)?;
+        let all = self.raw.raft.prs().iter();
+        let waiting = all.filter(|(_, of)| of.next_idx == index).map(|(id, _)| *id);
+        for id in waiting.filter(|id| *id != self.raw.raft.id).collect::<Vec<_>>() {
+            self.raw.raft.send_append(id);
+        }
+        self.raw.mut_store().fetched = Vec::new();
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Who a node is, and how it comes to a cluster. These calls block on the disk.
+
+use crate::disk::{self, Disk, DiskFault, Record, Work};
+use crate::group;
+use crate::id::{CopyId, GroupId, Key, LogId, NodeId};
+use crate::meta::{About, Command, Meta, Refused};
+use crate::wire::{self, Frame};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::ops::ControlFlow;
+
+const LOG: &str = "cluster/node";
+
+/// Why a node cannot take part.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinError {
+    /// Its disk failed.
+    #[error(transparent)]
+    Disk(#[from] DiskFault),
+    /// The cluster does not take it.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// It holds logs, and does not know whose they are.
+    #[error("{0} is there, and the node's identity is not; only an empty node can join")]
+    NotEmpty(String),
+}
+
+/// A node's place in a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    /// The cluster. It has the key of the node that founded it.
+    pub cluster: Key,
+    /// The node's number there.
+    pub node: NodeId,
+}
+
+/// Who a node is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// It is durable before the node asks to join. So a node that crashes meanwhile joins only once.
+    pub key: Key,
+    /// None until it has founded a cluster, or joined one.
+    pub seat: Option<Seat>,
+}
+
+impl Identity {
+    /// Reads a node's identity. A new node gets `random` as its key.
+    ///
+    /// # Errors
+    /// Of the disk, or [`JoinError::NotEmpty`].
+    pub fn open(disk: &dyn Disk, random: Key) -> Result<Self, JoinError> {
+        let (held, mut last) = (disk.open(LOG)?, None);
+        disk.read(LOG, held.start, &mut |_, head, _| {
+            last = Some(wire::decode("the node's identity", head));
+            ControlFlow::Continue(())
+        })?;
+        if let Some(last) = last {
+            return Ok(last.map_err(DiskFault::from)?);
+        }
+        match disk.list()?.into_iter().find(|log| log != LOG && log.starts_with("cluster/")) {
+            Some(log) => Err(JoinError::NotEmpty(log)),
+            None => Self { key: random, seat: None }.write(disk),
+        }
+    }
+
+    fn write(self, disk: &dyn Disk) -> Result<Self, JoinError> {
+        let record = Record { head: wire::encode(&self, Vec::new()), body: Bytes::new() };
+        disk.append(LOG, disk.open(LOG)?.end, &[record])?;
+        Ok(self)
+    }
+
+    /// Makes a cluster of this node alone, unless it has a seat. The meta group's log comes first. So a founder that has lost that
+    /// log does not found its cluster a second time.
+    ///
+    /// # Errors
+    /// Of the disk, or `about` is too long.
+    pub fn found(self, disk: &dyn Disk, about: About) -> Result<Self, JoinError> {
+        if self.seat.is_some() {
+            return Ok(self);
+        }
+        let mut meta = Meta::default();
+        let node = meta.admit(&self.key)?;
+        meta.apply(Command::Join(self.key, about))?;
+        let copy = CopyId::of_meta(node);
+        let log = &LogId { group: GroupId::Meta, copy }.to_string();
+        let mut store = disk::load(disk, log)?;
+        group::found(&mut store, copy, wire::encode(&meta, Vec::new()).into());
+        while let Some(work) = store.writer.work() {
+            let Work::Write { first, records } = work else { continue };
+            disk.append(log, first, &records)?;
+            store.writer.written(Ok(())).map_err(DiskFault::Failed)?;
+        }
+        Self { seat: Some(Seat { cluster: self.key, node }), ..self }.write(disk)
+    }
+
+    /// What a node without a seat sends to any member, again and again.
+    #[must_use]
+    pub const fn ask(&self, about: About) -> Frame {
+        Frame::Join(self.key, about)
+    }
+
+    /// Takes a frame while it asks. It has a seat afterwards if that was its welcome.
+    ///
+    /// # Errors
+    /// Of the disk, or the cluster has refused it.
+    pub fn answered(self, disk: &dyn Disk, frame: Frame) -> Result<Self, JoinError> {
+        match frame {
+            Frame::Welcome(key, cluster, node) if key == self.key && self.seat.is_none() => {
+                // It may have begun to found a cluster of its own before.
+                disk.delete(
+                    &LogId { group: GroupId::Meta, copy: CopyId::of_meta(node) }.to_string(),
+                )?;
+                Self { seat: Some(Seat { cluster, node }), ..self }.write(disk)
+            }
+            Frame::Unwelcome(key, why) if key == self.key => Err(why.into()),
+            _ => Ok(self),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Frames from and to other nodes, and what is known of them.
+
+use super::Member;
+use crate::group::{Group, Machine};
+use crate::id::{GroupId, Key, LogId, NodeId, Position};
+use crate::levels::Label;
+use crate::meta::{About, Command, Refused, Role};
+use crate::slot::{Lead, Slot};
+use crate::wire::{Beat, Envelope, Frame, Led, Part};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A frame is closed when it has so many bytes.
+const FRAME_BYTES: usize = 1 << 20;
+
+/// A node that was heard.
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    pub(super) heard_at: Duration,
+    pub(super) label: Label,
+    pub(super) beat: Option<Beat>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Peers {
+    pub(super) heard: BTreeMap<NodeId, Peer>,
+    /// What goes to members in this turn.
+    parts: BTreeMap<NodeId, Vec<Part>>,
+    /// The frames of joining, which go to addresses.
+    joining: Vec<(String, Frame)>,
+}
+
+impl Peers {
+    pub(super) fn send(&mut self, to: NodeId, part: Part) {
+        self.parts.entry(to).or_default().push(part);
+    }
+}
+
+fn led(group: GroupId, (leader, lead): (&Group, &Lead)) -> Led {
+    let committed = Position { index: leader.committed(), term: lead.term };
+    Led { group, committed, copies: lead.copies.standings().collect() }
+}
+
+impl<M: Machine + Default> Member<M> {
+    /// Takes a frame. The transport must have made sure that it comes from a node that knows the cluster's secret.
+    pub fn receive(&mut self, now: Duration, frame: Frame) {
+        self.set_time(now);
+        match frame {
+            _ if self.has_left => {}
+            Frame::Join(key, about) => self.answer_join(key, about),
+            Frame::Unwelcome(key, Refused::Gone(node)) if (key, node) == (self.key, self.id()) => {
+                self.leave()
+            }
+            Frame::Member(envelope)
+                if (envelope.cluster, envelope.to) == (self.seat.cluster, self.id()) =>
+            {
+                self.open_envelope(envelope);
+            }
+            _ => {}
+        }
+    }
+
+    fn answer_join(&mut self, key: Key, about: About) {
+        let (address, join) = (about.address.clone(), Command::Join(key, about));
+        let answer = match join.check().and_then(|()| self.meta().admit(&key)) {
+            Err(why) => Frame::Unwelcome(key, why),
+            Ok(node) if self.meta().find(&key).is_some() => {
+                Frame::Welcome(key, self.seat.cluster, node)
+            }
+            Ok(_) => return self.chore(join),
+        };
+        self.peers.joining.push((address, answer));
+    }
+
+    fn open_envelope(&mut self, Envelope { from, label, parts, .. }: Envelope) {
+        let now = self.context.now;
+        let peer = self.peers.heard.entry(from).or_default();
+        (peer.heard_at, peer.label) = (now, label);
+        let has_left = self.meta().role(from) == Some(Role::Left);
+        for part in parts {
+            match part {
+                Part::Beat(beat) => {
+                    self.peers.heard.entry(from).or_default().beat = Some(beat);
+                    if has_left {
+                        self.peers.send(from, Part::HasLeft);
+                    }
+                }
+                _ if has_left => {}
+                Part::Raft(group, message) if message.from.node == from => {
+                    let log = LogId { group, copy: message.to };
+                    if log == self.meta.log {
+                        self.meta.step(now, message, label, &mut self.asked);
+                    } else if let Some(slot) = self.shards.get_mut(&log) {
+                        slot.step(now, message, label, &mut self.asked);
+                    }
+                }
+                Part::Raft(..) => {}
+                Part::Request(number, command) => self.take_request(from, number, command),
+                Part::Declined(number) => self.requests.declined(number, now),
+                Part::HasLeft => self.leave(),
+            }
+        }
+    }
+
+    /// A node that was heard lately.
+    pub(super) fn alive(&self, node: NodeId) -> Option<&Peer> {
+        let since = self.context.now.saturating_sub(self.context.tuning.stale_after);
+        self.peers.heard.get(&node).filter(|peer| peer.heard_at >= since)
+    }
+
+    /// The groups that this node leads.
+    pub(super) fn leads(&self) -> impl Iterator<Item = Led> {
+        let meta = self.meta.leading().map(|leading| led(GroupId::Meta, leading));
+        let of_shard = |slot: &Slot<M>| Some(led(slot.log.group, slot.leading()?));
+        meta.into_iter().chain(self.shards.values().filter_map(of_shard))
+    }
+
+    /// At every other tick, tells all nodes that this one is alive.
+    pub(super) fn beat(&mut self) {
+        if !self.ticks.is_multiple_of(2) {
+            return;
+        }
+        // It may have been removed before it got the list of nodes. Then nobody calls it.
+        if self.meta().nodes.is_empty() {
+            let ask = |to: &String| (to.clone(), Frame::Join(self.key, self.about.clone()));
+            self.peers.joining.extend(self.contacts.iter().map(ask));
+        }
+        let (address, uptime) = (self.about.address.clone(), self.context.now - self.started);
+        let beat = Beat { address, uptime, leads: self.leads().collect() };
+        let (meta, heard) = (self.meta(), self.peers.heard.keys());
+        let all = meta.nodes.keys().chain(heard.filter(|node| !meta.nodes.contains_key(node)));
+        let all = all.filter(|node| **node != self.id() && meta.role(**node) != Some(Role::Left));
+        for node in all.copied().collect::<Vec<_>>() {
+            self.peers.send(node, Part::Beat(beat.clone()));
+        }
+    }
+
+    /// What a node has said itself is newer than what the meta group knows, unless it has fallen silent.
+    fn address(&self, node: NodeId) -> Option<&str> {
+        fn said(peer: Option<&Peer>) -> Option<&str> {
+            Some(&peer?.beat.as_ref()?.address)
+        }
+        let agreed = self.meta().nodes.get(&node).map(|node| node.about.address.as_str());
+        said(self.alive(node)).or(agreed).or_else(|| said(self.peers.heard.get(&node)))
+    }
+
+    /// One frame for each node, with the messages of all groups. A snapshot has one of its own.
+    pub(super) fn frames(&mut self) -> Vec<(String, Frame)> {
+        for (group, message) in self.asked.messages.drain(..) {
+            self.peers.send(message.to.node, Part::Raft(group, message));
+        }
+        let mut frames = std::mem::take(&mut self.peers.joining);
+        let (cluster, from, label) = (self.seat.cluster, self.id(), self.context.label);
+        for (to, parts) in std::mem::take(&mut self.peers.parts) {
+            let Some(address) = self.address(to) else { continue };
+            let mut seal = |parts| {
+                let envelope = Envelope { cluster, from, to, label, parts };
+                frames.push((address.to_owned(), Frame::Member(envelope)));
+            };
+            let (mut open, mut bytes) = (Vec::new(), 0);
+            for part in parts {
+                if part.is_snapshot() {
+                    seal(vec![part]);
+                    continue;
+                }
+                if bytes >= FRAME_BYTES {
+                    seal(std::mem::take(&mut open));
+                    bytes = 0;
+                }
+                bytes += part.size();
+                open.push(part);
+            }
+            if !open.is_empty() {
+                seal(open);
+            }
+        }
+        frames
+    }
+}

@@ -1,0 +1,183 @@
+//! What leaders do by themselves at each tick: change members, hand over, and place copies.
+
+use super::Member;
+use crate::group::{Group, HUNG_TICKS, Machine};
+use crate::id::{CopyId, GroupId, LogId, NodeId};
+use crate::levels::Level;
+use crate::members::Members;
+use crate::meta::{Command, Role};
+use crate::place;
+use crate::planted::{self, Fault};
+use crate::slot::{LATELY, Lead, Slot};
+use std::time::Duration;
+
+/// After a handover that failed, a shard works for about a second before the next one.
+const CALM: Duration = Duration::from_secs(2);
+/// Chores that may get lost are repeated after so many ticks. Leaders are spread at the same pace.
+const CHORE_TICKS: u64 = 10;
+/// A leader whose disk has hung for so many ticks gives up without a successor.
+const GIVE_UP_TICKS: u32 = HUNG_TICKS + 5;
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// Its disk hangs, or it is about to lose its vote. Any voter will do.
+    Must,
+    /// Its node is full. It needs a voter without trouble.
+    Full,
+    /// Its node is draining or leaving. It needs such a voter on an active node.
+    Drains,
+    /// It leads more than its share. It needs such a voter on a warm node that leads two shards less than so many.
+    Spread(usize),
+}
+
+/// What a leader does next.
+#[derive(Debug, Default)]
+struct Step {
+    members: Option<Members>,
+    successor: Option<CopyId>,
+    gives_up: bool,
+}
+
+fn take<M: Machine>(slot: &mut Slot<M>, step: Step, now: Duration) {
+    let Some((group, lead)) = slot.leading_mut() else { return };
+    if step.gives_up {
+        group.step_down();
+    } else if let Some(successor) = step.successor {
+        group.hand_over(successor);
+        lead.calm_until = now + CALM;
+    } else {
+        group.change(step.members);
+    }
+}
+
+impl<M: Machine + Default> Member<M> {
+    pub(super) fn steer(&mut self) {
+        let (now, is_chore_time) = (self.context.now, self.ticks.is_multiple_of(CHORE_TICKS));
+        self.steer_meta();
+        let led = self.shards.values().filter(|slot| slot.leading().is_some());
+        let led: Vec<LogId> = led.map(|slot| slot.log).collect();
+        let mut spread = is_chore_time.then_some(Reason::Spread(led.len()));
+        for log in led {
+            let GroupId::Shard(shard) = log.group else { continue };
+            let Some(leading @ (group, _)) = self.shards.get(&log).and_then(Slot::leading) else {
+                continue;
+            };
+            let placement = self.meta().shards.get(&shard);
+            let target = placement.map(|placement| placement.target());
+            let step = self.next_step(leading, log.copy, target.as_ref(), spread);
+            let has_reached = group.is_settled() && target.as_ref() == Some(group.members());
+            let reached = placement.filter(|of| has_reached && of.reached != of.epoch);
+            if let Some(epoch) = reached.map(|of| of.epoch).filter(|_| self.ticks.is_multiple_of(2))
+            {
+                self.chore(Command::Reached { shard, epoch });
+            }
+            spread = spread.filter(|_| step.successor.is_none());
+            self.shards.entry(log).and_modify(|slot| take(slot, step, now));
+        }
+        if is_chore_time
+            && self.meta().nodes.get(&self.id()).is_some_and(|me| me.about != self.about)
+        {
+            self.chore(Command::Join(self.key, self.about.clone()));
+        }
+    }
+
+    fn steer_meta(&mut self) {
+        let Some(leading @ (group, lead)) = self.meta.leading() else { return };
+        let (meta, me, now) = (self.meta(), self.id(), self.context.now);
+        let keeps_up = |copy| lead.copies.keeps_up(copy, now.saturating_sub(LATELY));
+        let target = place::meta_members(meta, group.members(), me, keeps_up);
+        let step = self.next_step(leading, self.meta.log.copy, Some(&target), None);
+        let has_room = |node| self.level_of(node) == Some(Level::Ok);
+        let is_out = |node: &NodeId| {
+            meta.role(*node) == Some(Role::Leaving)
+                && !group.members().votes(CopyId::of_meta(*node))
+                && meta.shard_on(*node).is_none()
+        };
+        let left =
+            || meta.nodes.keys().copied().find(is_out).map(|of| Command::SetRole(of, Role::Left));
+        // Its plan must build on all that it has proposed.
+        let is_free = group.is_settled() && group.applied().index == group.store().last_index();
+        let plan = || place::next_placement(meta, has_room).or_else(left);
+        if let Some(command) = (is_free
+            || self.ticks.is_multiple_of(CHORE_TICKS) && group.is_settled())
+        .then(plan)
+        .flatten()
+        {
+            self.chore(command);
+        }
+        take(&mut self.meta, step, now);
+    }
+
+    /// The level of a node that is alive.
+    fn level_of(&self, node: NodeId) -> Option<Level> {
+        let own = (node == self.id()).then_some(self.label);
+        own.or_else(|| self.alive(node).map(|peer| peer.label)).map(|label| label.level)
+    }
+
+    fn next_step(
+        &self,
+        leading @ (group, lead): (&Group, &Lead),
+        me: CopyId,
+        target: Option<&Members>,
+        spread: Option<Reason>,
+    ) -> Step {
+        let (members, now) = (group.members(), self.context.now);
+        // Followers get its heartbeats and entries as ever, so only the leader itself can notice.
+        let stalled = group.store().writer.stalled_ticks();
+        let stalled = if planted::is(Fault::HungLeaderStays) { 0 } else { stalled };
+        let is_outgoing = !members.voters.contains(&me);
+        let reason = if stalled >= HUNG_TICKS || is_outgoing {
+            Some(Reason::Must)
+        } else if self.label.level >= Level::Hard {
+            Some(Reason::Full)
+        } else if self.meta().role(me.node).is_some_and(|role| role != Role::Active) {
+            Some(Reason::Drains)
+        } else {
+            spread
+        };
+        let reason = reason.filter(|_| lead.calm_until <= now);
+        let keeps_up = |copy| lead.copies.keeps_up(copy, now.saturating_sub(LATELY));
+        Step {
+            // An outgoing leader leaves the end of a joint change to its successor, which saves an election.
+            members: target
+                .filter(|_| !is_outgoing)
+                .and_then(|target| members.toward(target, keeps_up)),
+            successor: reason.and_then(|reason| self.successor(leading, me, target, reason)),
+            gives_up: stalled >= GIVE_UP_TICKS && !members.has_majority(|copy| copy == me),
+        }
+    }
+
+    fn successor(
+        &self,
+        (group, lead): (&Group, &Lead),
+        me: CopyId,
+        target: Option<&Members>,
+        reason: Reason,
+    ) -> Option<CopyId> {
+        let since = self.context.now.saturating_sub(LATELY);
+        let beat = |node| self.alive(node)?.beat.as_ref();
+        let leads = |node| {
+            beat(node)
+                .map_or(0, |beat| beat.leads.iter().filter(|of| of.group != GroupId::Meta).count())
+        };
+        let voters = lead.copies.standings().filter(|of| group.members().voters.contains(&of.copy));
+        let able = voters.filter(|of| of.copy != me && lead.copies.keeps_up(of.copy, since));
+        let fitting = able.filter(|of| {
+            let (node, is_well) = (of.copy.node, of.trouble.is_none());
+            let stays = self.meta().role(node) == Some(Role::Active)
+                && target.is_none_or(|target| target.voters.contains(&of.copy));
+            let is_warm =
+                beat(node).is_some_and(|beat| beat.uptime >= self.context.tuning.warm_after);
+            match reason {
+                Reason::Must => true,
+                Reason::Full => is_well,
+                Reason::Drains => is_well && stays,
+                Reason::Spread(own) => {
+                    is_well && stays && of.is_in_sync && is_warm && leads(node) + 2 <= own
+                }
+            }
+        });
+        fitting.min_by_key(|of| (of.trouble.is_some(), leads(of.copy.node))).map(|of| of.copy)
+    }
+}

@@ -1,0 +1,117 @@
+//! The whole cluster as one node sees it. It asks nobody: heartbeats bring all of it.
+
+use super::Member;
+use crate::group::Machine;
+use crate::id::{CopyId, GroupId, LogId, NodeId, Position, ShardId};
+use crate::levels::{Label, Standing};
+use crate::members::Members;
+use crate::meta::{About, Role};
+use crate::slot::Slot;
+use std::collections::BTreeMap;
+
+/// A cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// The nodes that have not left.
+    pub nodes: BTreeMap<NodeId, NodeView>,
+    /// The groups that have a leader which was heard lately.
+    pub groups: BTreeMap<GroupId, GroupView>,
+    /// The copies on this node.
+    pub copies: BTreeMap<LogId, CopyView>,
+}
+
+/// A node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeView {
+    /// Its address and zone.
+    pub about: About,
+    /// What it is there for.
+    pub role: Role,
+    /// None if it is silent.
+    pub label: Option<Label>,
+}
+
+/// A group, as its leader has last told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupView {
+    /// The leader.
+    pub leader: NodeId,
+    /// Its term, and the index up to which all is committed.
+    pub committed: Position,
+    /// How each copy is doing.
+    pub copies: Vec<Standing>,
+}
+
+/// A copy on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyView {
+    /// How far it has applied its log, and its members there. None while it is opened.
+    pub applied: Option<(Position, Members)>,
+    /// Bytes of entries that it holds in memory.
+    pub cached_bytes: u64,
+    /// Why it takes no part.
+    pub trouble: Option<String>,
+    /// The meta group names it, as far as this node knows. A copy is kept either way.
+    pub is_listed: bool,
+}
+
+fn copy_view<M: Machine>(slot: &Slot<M>, is_listed: bool) -> (LogId, CopyView) {
+    let applied = slot.group().map(|group| (group.applied(), group.members().clone()));
+    let cached_bytes = slot.group().map_or(0, |group| group.store().cache_bytes());
+    (
+        slot.log,
+        CopyView { applied, cached_bytes, trouble: slot.trouble().map(str::to_owned), is_listed },
+    )
+}
+
+impl<M: Machine + Default> Member<M> {
+    /// The node that leads a shard, as far as this one knows.
+    #[must_use]
+    pub fn leader(&self, shard: ShardId) -> Option<NodeId> {
+        let own = self.slot(shard).and_then(|slot| slot.group()?.leader());
+        own.map(|copy| copy.node).or_else(|| {
+            let beats = self
+                .peers
+                .heard
+                .keys()
+                .filter_map(|node| Some((*node, self.alive(*node)?.beat.as_ref()?)));
+            let claims = beats.filter_map(|(node, beat)| {
+                let led = beat.leads.iter().find(|led| led.group == GroupId::Shard(shard))?;
+                Some((led.committed.term, node))
+            });
+            claims.max().map(|(_, node)| node)
+        })
+    }
+
+    /// All that this node knows.
+    #[must_use]
+    pub fn view(&self) -> View {
+        let (meta, me) = (self.meta(), self.id());
+        let present = meta.nodes.iter().filter(|(_, node)| node.role != Role::Left);
+        let nodes = present.map(|(id, node)| {
+            let label = (*id == me).then_some(self.context.label);
+            let label = label.or_else(|| self.alive(*id).map(|peer| peer.label));
+            (*id, NodeView { about: node.about.clone(), role: node.role, label })
+        });
+        let mut claims: Vec<_> = self.leads().map(|led| (me, led)).collect();
+        for node in self.peers.heard.keys() {
+            let beat = self.alive(*node).and_then(|peer| peer.beat.as_ref());
+            claims.extend(beat.iter().flat_map(|beat| &beat.leads).map(|led| (*node, led.clone())));
+        }
+        // Of two that say they lead, the later term is right.
+        claims.sort_by_key(|(_, led)| led.committed.term);
+        let groups = claims.into_iter().map(|(leader, led)| {
+            (led.group, GroupView { leader, committed: led.committed, copies: led.copies })
+        });
+        let is_listed = |group, copy: CopyId| match group {
+            GroupId::Meta => true,
+            GroupId::Shard(shard) => {
+                meta.shards.get(&shard).is_some_and(|of| of.holders().any(|of| of == copy))
+            }
+        };
+        let shards =
+            self.shards.iter().map(|(log, slot)| copy_view(slot, is_listed(log.group, log.copy)));
+        let copies = shards.chain([copy_view(&self.meta, true)]).collect();
+        View { nodes: nodes.collect(), groups: groups.collect(), copies }
+    }
+}

@@ -1,0 +1,154 @@
+//! The one task that owns a member. It never blocks: jobs run on other threads, and frames go to tasks of their own.
+
+use super::ProposeError;
+use super::links::{Arrived, Links};
+use crate::disk::Done;
+use crate::group::Machine;
+use crate::id::{Position, ShardId};
+use crate::levels::Label;
+use crate::member::{Class, Event, Member, Request, RequestError};
+use crate::meta::Command;
+use bytes::Bytes;
+use plimsoll::Node;
+use plimsoll::clock::{Clock, SystemClock};
+use std::collections::{BTreeMap, VecDeque};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinError, JoinSet};
+
+/// The most frames, and the most calls, of one turn.
+const TURN_MAX: usize = 256;
+
+pub(super) type Proposer = oneshot::Sender<Result<Position, ProposeError>>;
+pub(super) type Requester = oneshot::Sender<Result<u64, RequestError>>;
+pub(super) type Look<M> = Box<dyn FnOnce(&Member<M>) + Send>;
+
+pub(super) enum Call<M> {
+    Propose(ShardId, Class, Bytes, Proposer),
+    Request(Command, Requester),
+    Look(Look<M>),
+    Stop,
+}
+
+pub(super) struct Driver<M> {
+    member: Member<M>,
+    engine: Node,
+    links: Links,
+    jobs: JoinSet<Done>,
+    proposers: BTreeMap<ShardId, VecDeque<(Position, Proposer)>>,
+    requesters: BTreeMap<Request, Requester>,
+    is_ending: bool,
+}
+
+impl<M: Machine + Default> Driver<M> {
+    pub(super) fn new(member: Member<M>, engine: Node, links: Links) -> Self {
+        let (jobs, proposers, requesters) = Default::default();
+        Self { member, engine, links, jobs, proposers, requesters, is_ending: false }
+    }
+
+    /// Until it is stopped, its node has left, or nobody can call it any more.
+    pub(super) async fn run(
+        mut self,
+        mut arrived: mpsc::UnboundedReceiver<Arrived>,
+        mut called: mpsc::Receiver<Call<M>>,
+    ) {
+        let (mut frames, mut calls) = (Vec::new(), Vec::new());
+        let mut timer = std::pin::pin!(tokio::time::sleep(std::time::Duration::ZERO));
+        while !self.is_ending {
+            tokio::select! {
+                _ = arrived.recv_many(&mut frames, TURN_MAX) => {}
+                count = called.recv_many(&mut calls, TURN_MAX) => self.is_ending = count == 0,
+                Some(done) = self.jobs.join_next() => self.done(done),
+                () = &mut timer => {
+                    // Tokio's own clock stands still while the machine sleeps.
+                    let now = SystemClock.elapsed();
+                    self.member.tick(now, Label::from(&self.engine.pressure()));
+                    timer.set(tokio::time::sleep(self.member.next_tick().saturating_sub(now)));
+                }
+            }
+            // All that waits shares this turn's frames and syncs.
+            while let Some(done) = self.jobs.try_join_next() {
+                self.done(done);
+            }
+            frames.extend(std::iter::from_fn(|| arrived.try_recv().ok()).take(TURN_MAX));
+            calls.extend(std::iter::from_fn(|| called.try_recv().ok()).take(TURN_MAX));
+            let now = SystemClock.elapsed();
+            frames.drain(..).for_each(|Arrived { frame, .. }| self.member.receive(now, frame));
+            calls.drain(..).for_each(|call| self.take(call));
+            self.turn();
+        }
+        // Those who wait hear at once that their outcome is unknown, even if the disk hangs.
+        drop((called, self.proposers, self.requesters));
+        self.links.close().await;
+        while self.jobs.join_next().await.is_some() {}
+        // The last handle of the engine waits for its threads.
+        let _ = tokio::task::spawn_blocking(move || drop(self.engine)).await;
+    }
+
+    fn done(&mut self, done: Result<Done, JoinError>) {
+        match done {
+            Ok(done) => self.member.done(SystemClock.elapsed(), done),
+            // Its copy would wait for ever.
+            Err(error) => {
+                tracing::error!(%error, "this node leaves its groups, because a disk job did not end");
+                self.is_ending = true;
+            }
+        }
+    }
+
+    fn take(&mut self, call: Call<M>) {
+        match call {
+            Call::Propose(shard, class, data, proposer) => {
+                match self.member.propose(shard, class, data) {
+                    Ok(at) => self.proposers.entry(shard).or_default().push_back((at, proposer)),
+                    Err(refusal) => _ = proposer.send(Err(refusal.into())),
+                }
+            }
+            Call::Request(command, requester) => {
+                match self.member.request(SystemClock.elapsed(), command) {
+                    Ok(request) => _ = self.requesters.insert(request, requester),
+                    Err(error) => _ = requester.send(Err(error)),
+                }
+            }
+            Call::Look(look) => look(&self.member),
+            Call::Stop => self.is_ending = true,
+        }
+    }
+
+    fn turn(&mut self) {
+        let turn = self.member.turn(SystemClock.elapsed());
+        turn.frames.iter().for_each(|(address, frame)| self.links.send(address, frame));
+        for job in turn.jobs {
+            let engine = self.engine.clone();
+            self.jobs.spawn_blocking(move || job.run(&engine));
+        }
+        turn.events.into_iter().for_each(|event| self.tell(event));
+    }
+
+    fn tell(&mut self, event: Event) {
+        match event {
+            Event::Leads { shard, term } => tracing::info!(term, "this node leads {shard}"),
+            Event::Committed { shard, to } => {
+                let waiting = self.proposers.entry(shard).or_default();
+                while let Some((at, proposer)) =
+                    waiting.pop_front_if(|(at, _)| at.index <= to.index)
+                {
+                    let _ = proposer.send(Ok(at));
+                }
+            }
+            Event::Deposed { shard, term } => {
+                tracing::info!(term, "this node no longer leads {shard}");
+                self.proposers.remove(&shard);
+            }
+            Event::Decided(request, result) => {
+                let _ = self.requesters.remove(&request).map(|requester| requester.send(result));
+            }
+            Event::Failed { log, why } => {
+                tracing::warn!(%log, why, "a copy has stopped, and is opened again")
+            }
+            Event::Left => {
+                tracing::info!("this node has left the cluster");
+                self.is_ending = true;
+            }
+        }
+    }
+}

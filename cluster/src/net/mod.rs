@@ -1,0 +1,235 @@
+//! A member on real sockets, disks and clocks, within a runtime of tokio.
+
+mod drive;
+mod links;
+mod secret;
+
+pub use secret::Secret;
+
+use crate::disk::{Disk, DiskFault};
+use crate::group::Machine;
+use crate::id::{Key, NodeId, Position, ShardId};
+use crate::identity::{Identity, JoinError};
+use crate::member::{Class, Member, Refusal, RequestError, Start};
+use crate::meta::{About, Command};
+use crate::tuning::Tuning;
+use bytes::Bytes;
+use drive::{Call, Driver};
+use links::{Arrived, Links};
+use plimsoll::Node;
+use plimsoll::clock::{Clock, SystemClock};
+use plimsoll::fs::{FileSystem, OsFileSystem};
+use std::sync::PoisonError;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// How often a new node asks to join.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+/// How a node takes part.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Its address as `host:port`, and its zone.
+    pub about: About,
+    /// The cluster's secret.
+    pub secret: Secret,
+    /// Addresses of members. A new node joins through them, or founds a cluster if there are none.
+    pub join: Vec<String>,
+    /// For how long a new node tries to join.
+    pub join_timeout: Duration,
+    /// Times and sizes.
+    pub tuning: Tuning,
+}
+
+/// Why a node does not start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StartError {
+    /// Its disk failed, or the cluster does not take it.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// An address is not one.
+    #[error("{0:?} is not an address that other nodes can reach; write it as host:port")]
+    Address(String),
+    /// Nobody has welcomed it in time; what is known of each address.
+    #[error("cannot join the cluster: {0}")]
+    Unanswered(String),
+}
+
+/// Why an entry is not confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// Nothing was done.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// It may or may not take effect.
+    #[error("this node lost the lead before the entry was confirmed; it may still take effect")]
+    Unknown,
+}
+
+/// A running member. Cheap to clone. It ends with its last handle.
+#[derive(Debug)]
+pub struct Running<M> {
+    id: NodeId,
+    calls: mpsc::Sender<Call<M>>,
+    /// Closed when all has ended.
+    runs: watch::Receiver<()>,
+}
+
+impl<M> Clone for Running<M> {
+    fn clone(&self) -> Self {
+        Self { id: self.id, calls: self.calls.clone(), runs: self.runs.clone() }
+    }
+}
+
+async fn on_disk<T: Send + 'static>(
+    engine: &Node,
+    work: impl FnOnce(&Node) -> Result<T, JoinError> + Send + 'static,
+) -> Result<T, JoinError> {
+    let engine = engine.clone();
+    let done = tokio::task::spawn_blocking(move || work(&engine)).await;
+    done.map_err(|error| DiskFault::Failed(error.to_string()))?
+}
+
+fn random<const N: usize>() -> Result<[u8; N], JoinError> {
+    let mut bytes = [0; N];
+    OsFileSystem.random(&mut bytes).map_err(|error| DiskFault::Failed(error.to_string()))?;
+    Ok(bytes)
+}
+
+fn check_address(address: &str) -> Result<(), StartError> {
+    let is_usable = address.rsplit_once(':').is_some_and(|(host, port)| {
+        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+        let is_host = match address.parse::<std::net::SocketAddr>() {
+            Ok(address) => !address.ip().is_unspecified(),
+            Err(_) => !host.is_empty() && host.bytes().all(is_name),
+        };
+        is_host && port.parse::<u16>().is_ok_and(|port| port > 0)
+    });
+    if is_usable { Ok(()) } else { Err(StartError::Address(address.to_owned())) }
+}
+
+/// Asks until the node has a seat.
+async fn join(
+    mut identity: Identity,
+    engine: &Node,
+    options: &Options,
+    links: &mut Links,
+    arrived: &mut mpsc::UnboundedReceiver<Arrived>,
+) -> Result<Identity, StartError> {
+    let mut again = tokio::time::interval(ASK_AGAIN);
+    let mut end = std::pin::pin!(tokio::time::sleep(options.join_timeout));
+    while identity.seat.is_none() {
+        tokio::select! {
+            _ = again.tick() => {
+                let ask = identity.ask(options.about.clone());
+                options.join.iter().for_each(|address| links.send(address, &ask));
+            }
+            Some(Arrived { frame, .. }) = arrived.recv() => {
+                identity = on_disk(engine, move |disk| identity.answered(disk, frame)).await?;
+            }
+            () = &mut end => {
+                let failures = links.failures.lock().unwrap_or_else(PoisonError::into_inner);
+                let own = &options.about.address;
+                let silent = format!("no answer; it must reach {own}, and a majority of its nodes");
+                let said = |to: &String| format!("{to}: {}", failures.get(to).unwrap_or(&silent));
+                let all: Vec<_> = options.join.iter().map(said).collect();
+                return Err(StartError::Unanswered(all.join("; ")));
+            }
+        }
+    }
+    Ok(identity)
+}
+
+impl<M: Machine + Default + Send + 'static> Running<M> {
+    /// Founds a cluster, joins one, or goes on in the one that `engine` belongs to. `listener` is for other nodes only.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(
+        engine: Node,
+        listener: TcpListener,
+        options: Options,
+    ) -> Result<Self, StartError> {
+        options.join.iter().chain([&options.about.address]).try_for_each(|of| check_address(of))?;
+        let (key, about, founds): (Key, _, _) =
+            (random()?, options.about.clone(), options.join.is_empty());
+        Command::Join(key, about.clone()).check().map_err(JoinError::from)?;
+        let identity = on_disk(&engine, move |disk| {
+            let identity = Identity::open(disk, key)?;
+            if founds { identity.found(disk, about) } else { Ok(identity) }
+        });
+        let identity = identity.await?;
+        let (mut links, mut arrived) = Links::new(options.secret.clone(), listener);
+        let Identity { key, seat } =
+            join(identity, &engine, &options, &mut links, &mut arrived).await?;
+        let seat = seat.ok_or_else(|| StartError::Unanswered(String::new()))?;
+        let logs = on_disk(&engine, |disk| Ok(disk.list()?)).await?;
+        let Options { about, join: contacts, tuning, .. } = options;
+        let start =
+            Start { key, seat, about, contacts, logs, seed: u64::from_le_bytes(random()?), tuning };
+        let driver = Driver::new(Member::new(start, SystemClock.elapsed()), engine, links);
+        let (calls, called) = mpsc::channel(1_024);
+        let (life, runs) = watch::channel(());
+        tokio::spawn(async move {
+            driver.run(arrived, called).await;
+            drop(life);
+        });
+        Ok(Self { id: seat.node, calls, runs })
+    }
+
+    /// Its number.
+    #[must_use]
+    pub const fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Appends an entry to a shard that this node leads, and waits until a majority has it on disk. [`Member::admit`] tells
+    /// beforehand whether a publish should be slowed.
+    ///
+    /// # Errors
+    /// [`ProposeError`] says what is certain.
+    pub async fn propose(
+        &self,
+        shard: ShardId,
+        class: Class,
+        data: Bytes,
+    ) -> Result<Position, ProposeError> {
+        let (proposer, answer) = oneshot::channel();
+        let sent = self.calls.send(Call::Propose(shard, class, data, proposer)).await;
+        sent.map_err(|_| Refusal::NotLeader)?;
+        answer.await.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// Changes what the cluster agrees on, and gives the new revision. Any node takes it.
+    ///
+    /// # Errors
+    /// [`RequestError`] says what is certain.
+    pub async fn request(&self, command: Command) -> Result<u64, RequestError> {
+        let (requester, answer) = oneshot::channel();
+        let sent = self.calls.send(Call::Request(command, requester)).await;
+        sent.map_err(|_| RequestError::Unavailable)?;
+        answer.await.unwrap_or(Err(RequestError::Unknown))
+    }
+
+    /// Reads from the member, as [`Member::view`] does. The member stands still meanwhile. None if it has ended.
+    pub async fn look<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Member<M>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (seen, answer) = oneshot::channel();
+        self.calls.send(Call::Look(Box::new(|member| _ = seen.send(look(member))))).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Waits until it has given up its port and its engine: it was stopped, or its node has left the cluster.
+    pub async fn ended(&self) {
+        let _ = self.runs.clone().changed().await;
+    }
+
+    /// Ends it as a crash would, and waits for that.
+    pub async fn stop(&self) {
+        let _ = self.calls.send(Call::Stop).await;
+        self.ended().await;
+    }
+}

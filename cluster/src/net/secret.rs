@@ -1,0 +1,204 @@
+//! TLS 1.3 between nodes that share a secret. No certificates are needed: all derive one Ed25519 key from the secret, and each
+//! side of a connection must prove that it has this key (raw public keys, RFC 7250).
+
+use ring::hkdf::{HKDF_SHA256, Salt};
+use rustls::client::AlwaysResolvesClientRawPublicKeys;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme,
+};
+use std::fmt;
+use std::sync::Arc;
+use tokio_rustls::{TlsAcceptor, TlsConnector, rustls};
+
+/// Whoever connects sees the public key, and can try guesses against it at leisure.
+const SECRET_MIN: usize = 32;
+/// What comes before the 32 bytes of an Ed25519 key in PKCS #8: RFC 8410, section 7.
+const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+
+/// What all nodes of a cluster know, and nobody else. Whoever has it can join, and read and change everything.
+#[derive(Clone)]
+pub struct Secret {
+    pub(super) acceptor: TlsAcceptor,
+    pub(super) connector: TlsConnector,
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secret").finish_non_exhaustive()
+    }
+}
+
+impl Secret {
+    /// Takes at least 32 random bytes or characters. White space at both ends does not count, so a file may end with a newline.
+    ///
+    /// # Errors
+    /// A sentence: it is too short.
+    pub fn new(secret: &[u8]) -> Result<Self, String> {
+        let secret = secret.trim_ascii();
+        if secret.len() < SECRET_MIN {
+            let len = secret.len();
+            return Err(format!(
+                "the cluster's secret has {len} bytes, and needs {SECRET_MIN} random ones"
+            ));
+        }
+        let mut seed = [0; 32];
+        let key = Salt::new(HKDF_SHA256, b"plimsoll cluster").extract(secret);
+        let derived = key.expand(&[b"tls 1"], HKDF_SHA256).and_then(|key| key.fill(&mut seed));
+        derived.map_err(|why| why.to_string())?;
+        Self::of_key(PrivateKeyDer::Pkcs8([&PKCS8[..], &seed].concat().into()))
+            .map_err(|why| why.to_string())
+    }
+
+    fn of_key(key: PrivateKeyDer<'static>) -> Result<Self, Error> {
+        #[allow(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but is small and quick to build"
+        )]
+        let provider: Arc<CryptoProvider> = rustls::crypto::ring::default_provider().into();
+        let key = provider.key_provider.load_private_key(key)?;
+        let public = key.public_key().ok_or(Error::NoCertificatesPresented)?.to_vec();
+        let own = Arc::new(CertifiedKey::new(vec![public.clone().into()], key));
+        let algorithms = provider.signature_verification_algorithms;
+        let same = Arc::new(SameKey { public: public.into(), algorithms });
+        let versions = &[&rustls::version::TLS13];
+        let server = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(versions)?
+            .with_client_cert_verifier(same.clone())
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own.clone())));
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(versions)?
+            .dangerous()
+            .with_custom_certificate_verifier(same)
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
+        // Nodes read nothing from a connection that they have made, so they would get no ticket.
+        let mut server = server;
+        server.send_tls13_tickets = 0;
+        Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
+    }
+}
+
+/// Accepts only the cluster's key.
+#[derive(Debug)]
+struct SameKey {
+    public: SubjectPublicKeyInfoDer<'static>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl SameKey {
+    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
+        if **shown == *self.public { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+    }
+}
+
+/// The methods that both verifiers have.
+macro_rules! signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            _: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let Self { public, algorithms } = self;
+            rustls::crypto::verify_tls13_signature_with_raw_key(message, public, signed, algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            vec![SignatureScheme::ED25519]
+        }
+
+        fn requires_raw_public_keys(&self) -> bool {
+            true
+        }
+    };
+}
+
+impl ServerCertVerifier for SameKey {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.check(shown).map(|()| ServerCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+impl ClientCertVerifier for SameKey {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check(shown).map(|()| ClientCertVerified::assertion())
+    }
+
+    signatures!();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client that trusts the server, shows the key of one secret, and signs with that of another.
+    fn client(server: &Secret, shown: &Secret, signing: &Secret) -> TlsConnector {
+        let key = |of: &Secret| {
+            of.connector.config().client_auth_cert_resolver.resolve(&[], &[]).unwrap()
+        };
+        let own = CertifiedKey::new(key(shown).cert.clone(), key(signing).key.clone());
+        let mut config = ClientConfig::clone(server.connector.config());
+        config.client_auth_cert_resolver =
+            Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.into()));
+        Arc::new(config).into()
+    }
+
+    /// Whether the client accepts the server, and the server the client.
+    async fn shake(client: TlsConnector, server: &Secret) -> [bool; 2] {
+        let ((near, far), name) = (tokio::io::duplex(1 << 16), "a".try_into().unwrap());
+        let (client, server) =
+            tokio::join!(client.connect(name, near), server.acceptor.accept(far));
+        [client.is_ok(), server.is_ok()]
+    }
+
+    #[tokio::test]
+    async fn c58_each_side_must_have_the_secret() {
+        let [ours, padded, other] = ["a".repeat(32), "a".repeat(32) + "\r\n", "b".repeat(32)]
+            .map(|secret| Secret::new(secret.as_bytes()).unwrap());
+        assert_eq!(shake(padded.connector, &ours).await, [true, true]);
+        assert_eq!(shake(ours.connector.clone(), &other).await, [false, false]);
+        assert_eq!(shake(client(&ours, &other, &other), &ours).await, [true, false]);
+        assert_eq!(
+            shake(client(&ours, &ours, &other), &ours).await,
+            [true, false],
+            "it only knows the public key"
+        );
+        assert!(Secret::new(b"short").unwrap_err().contains("has 5 bytes"));
+    }
+}

@@ -1,0 +1,207 @@
+//! A Raft log on a log of the engine, which is never cut at its end: a later entry with the same index voids the earlier one.
+//!
+//! A crash may leave any prefix of a write. So term and vote come before the entries, and each entry carries what was committed
+//! before it. With the whole commit index first, an entry that the lost ones would have voided counts as committed. With all of it
+//! last, a copy can hold two changes of members and not know that the first one holds.
+
+mod item;
+mod load;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub(crate) use item::Ballot;
+pub(crate) use load::{INDEX_MAX, Loader};
+pub(crate) use writer::Writer;
+
+use crate::disk::{Record, Work};
+use crate::id::Position;
+use crate::planted::{self, Fault};
+use crate::wire::{Entry, Snapshot, Unreadable};
+use bytes::Bytes;
+use item::{Assembler, Item, Whole};
+use std::collections::VecDeque;
+
+/// All that memory keeps of an entry for long.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    term: u64,
+    offset: u64,
+}
+
+/// It shows what is staged, whether that is durable yet or not.
+#[derive(Debug)]
+pub(crate) struct Store {
+    ballot: Ballot,
+    commit: u64,
+    /// None until a new copy has got its first one.
+    snapshot: Option<Snapshot>,
+    /// The entry before the first of `places`.
+    before: Position,
+    places: VecDeque<Place>,
+    /// The newest entries, and all that are not applied.
+    cache: VecDeque<Entry>,
+    cache_bytes: u64,
+    pub(crate) writer: Writer,
+}
+
+/// What an entry counts as, in memory and on the disk.
+pub(crate) fn weight(data: &Bytes) -> u64 {
+    64 + data.len() as u64
+}
+
+fn nth(index: u64, first: u64) -> Option<usize> {
+    usize::try_from(index.checked_sub(first)?).ok()
+}
+
+impl Store {
+    pub(crate) const fn ballot(&self) -> Ballot {
+        self.ballot
+    }
+
+    pub(crate) const fn commit(&self) -> u64 {
+        self.commit
+    }
+
+    pub(crate) const fn snapshot(&self) -> Option<&Snapshot> {
+        self.snapshot.as_ref()
+    }
+
+    pub(crate) const fn cache_bytes(&self) -> u64 {
+        self.cache_bytes
+    }
+
+    pub(crate) const fn first_index(&self) -> u64 {
+        self.before.index + 1
+    }
+
+    pub(crate) fn last_index(&self) -> u64 {
+        self.before.index + self.places.len() as u64
+    }
+
+    fn place(&self, index: u64) -> Option<Place> {
+        self.places.get(nth(index, self.first_index())?).copied()
+    }
+
+    pub(crate) fn term(&self, index: u64) -> Option<u64> {
+        let before = (index == self.before.index).then_some(self.before.term);
+        before.or_else(|| self.place(index).map(|place| place.term))
+    }
+
+    /// The entries from `index` on, if they are in memory.
+    pub(crate) fn cached(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
+        let from = nth(index, self.cache.front()?.at.index)?;
+        Some(self.cache.range(from.min(self.cache.len())..))
+    }
+
+    fn stage_state(&mut self) {
+        let ballot = match planted::is(Fault::VoteNotWritten) {
+            true => Ballot { vote: None, ..self.ballot },
+            false => self.ballot,
+        };
+        self.writer.stage(Item::State { ballot, commit: self.commit }.records(&Bytes::new()));
+    }
+
+    pub(crate) fn set_ballot(&mut self, ballot: Ballot) {
+        self.ballot = ballot;
+        self.stage_state();
+    }
+
+    /// All entries up to `commit` must be staged.
+    pub(crate) fn set_commit(&mut self, commit: u64) {
+        if commit > self.commit {
+            self.commit = commit;
+            self.stage_state();
+        }
+    }
+
+    /// Stages an entry in the place of that with its index, and of all behind it.
+    pub(crate) fn put(&mut self, entry: Entry, commit: u64) {
+        let Entry { at, is_change, .. } = entry;
+        if planted::is(Fault::CommitBeforeEntries) {
+            self.set_commit(commit);
+        } else if !planted::is(Fault::CommitAfterEntries) {
+            self.commit = self.commit.max(commit.min(at.index - 1));
+        }
+        self.places.truncate(nth(at.index, self.first_index()).unwrap_or(0));
+        self.places.push_back(Place { term: at.term, offset: self.writer.end() });
+        let commit = self.commit.min(at.index - 1);
+        self.writer.stage(Item::Entry { at, commit, is_change }.records(&entry.data));
+        while let Some(void) = self.cache.pop_back_if(|last| last.at.index >= at.index) {
+            self.cache_bytes -= weight(&void.data);
+        }
+        self.keep(entry);
+    }
+
+    /// Keeps the next entry in memory.
+    pub(crate) fn keep(&mut self, entry: Entry) {
+        self.cache_bytes += weight(&entry.data);
+        self.cache.push_back(entry);
+    }
+
+    /// Forgets the data of entries up to `applied`, which are durable, until at most `max` bytes are left.
+    pub(crate) fn evict(&mut self, applied: u64, max: u64) {
+        while self.cache_bytes > max
+            && let Some(entry) = self.cache.pop_front_if(|first| first.at.index <= applied)
+        {
+            self.cache_bytes -= weight(&entry.data);
+        }
+    }
+
+    /// Takes a snapshot from the leader in the place of all entries.
+    pub(crate) fn install(&mut self, snapshot: Snapshot) {
+        self.places.clear();
+        self.evict(u64::MAX, 0);
+        self.before = snapshot.at;
+        self.stage_snapshot(snapshot, true);
+    }
+
+    /// Takes a snapshot of what this copy has applied, and frees the entries up to `free_to`.
+    pub(crate) fn compact(&mut self, snapshot: Snapshot, free_to: u64) {
+        while self.before.index < free_to.min(snapshot.at.index)
+            && let Some(place) = self.places.pop_front()
+        {
+            self.before = Position { index: self.before.index + 1, term: place.term };
+        }
+        self.evict(self.before.index, 0);
+        self.stage_snapshot(snapshot, false);
+    }
+
+    fn stage_snapshot(&mut self, snapshot: Snapshot, is_received: bool) {
+        let first = self.places.front().filter(|_| !planted::is(Fault::SnapshotFreesLaterEntries));
+        let needed = first.map_or(self.writer.end(), |place| place.offset);
+        let (at, members) = (snapshot.at, snapshot.members.clone());
+        self.writer.stage(Item::Snapshot { at, members, is_received }.records(&snapshot.state));
+        self.commit = self.commit.max(at.index);
+        // The last one may be among what is freed.
+        self.stage_state();
+        self.writer.free_then(needed);
+        self.snapshot = Some(snapshot);
+    }
+
+    /// What reads the entry at `index`, and some behind it.
+    pub(crate) fn read(&self, index: u64) -> Option<Work> {
+        let end = self.place(index + 1).map_or(self.writer.end(), |next| next.offset);
+        Some(Work::Read { index, offsets: self.place(index)?.offset..end })
+    }
+
+    /// The entries from `index` on that are among these records.
+    pub(crate) fn pick(
+        &self,
+        index: u64,
+        records: &[(u64, Record)],
+    ) -> Result<Vec<Entry>, Unreadable> {
+        let (mut assembler, mut entries) = (Assembler::default(), Vec::new());
+        for (offset, record) in records {
+            let whole = assembler.push(*offset, &record.head, &record.body)?;
+            if let Some(Whole { offset, item: Item::Entry { at, is_change, .. }, data }) = whole
+                && at.index == index + entries.len() as u64
+                && let Some(place) = self.place(at.index)
+                && (place.offset == offset || planted::is(Fault::VoidEntryRead))
+            {
+                entries.push(Entry { at, is_change, data: data.into() });
+            }
+        }
+        Ok(entries)
+    }
+}

@@ -1,0 +1,26 @@
+//! Short runs of the lab. CI has longer ones, the planted faults and the real processes.
+#![allow(clippy::unwrap_used, missing_docs, reason = "a test: what it cannot have ends it")]
+
+use std::process::Command;
+
+fn holds(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO_BIN_EXE_clusterlab")).args(arguments).output().unwrap();
+    let said = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{said}");
+    said
+}
+
+#[test]
+fn every_scene_holds() {
+    assert!(holds(&["scenes", "--seeds", "2"]).contains("one disk fills up"));
+}
+
+#[test]
+fn random_runs_hold() {
+    assert!(holds(&["runs", "--runs", "50"]).contains(" 50  runs"));
+}
+
+#[test]
+fn random_runs_hold_on_the_engine() {
+    assert!(holds(&["runs", "--runs", "10", "--disks", "engine"]).contains(" 10  runs"));
+}
