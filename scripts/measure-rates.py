@@ -116,7 +116,8 @@ async def flood(pipe, port, token, connections):
 
 
 def run_flood(*arguments):
-    os.nice(19)
+    # With nice(2) it would keep a processor for its time slice, while the broker waits: see sched(7).
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     asyncio.run(flood(*arguments))
 
 

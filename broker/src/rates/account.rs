@@ -100,8 +100,11 @@ pub(super) struct Account {
     overage: Overage,
     /// The tier that its last token named.
     pub(super) token_tier: Option<Arc<str>>,
-    /// The cost that it has paid.
+    /// The tier that it was last told. Its name is not copied for each answer.
+    pub(super) tier: Option<Arc<str>>,
+    /// The cost that it has paid, and the most of that which was reported: a counter must not fall when some is given back.
     pub(super) paid: u64,
+    pub(super) reported_paid: u64,
     /// Its refused messages that were reported under its name, and those that were not reported yet.
     pub(super) refused: u64,
     pub(super) unreported: u64,
@@ -144,7 +147,7 @@ impl Account {
         stays
     }
 
-    pub(super) fn allowances(&self, now: u64, tier: Tier) -> impl Iterator<Item = Allowance> {
+    pub(super) fn allowances(&self, now: u64, tier: Tier) -> [Option<Allowance>; 3] {
         let daily = |of, index, limit| {
             (limit > 0).then(|| Allowance {
                 of,
@@ -154,11 +157,10 @@ impl Account {
                 reset: Duration::from_micros(self.quota.wait(now, index, limit, limit)),
             })
         };
-        let all = [
+        [
             Allowance::of_bucket(RateLimit::PerSecond, &self.bucket, tier.rate(), now),
             daily(RateLimit::MessagesPerDay, MESSAGES, tier.messages_per_day),
             daily(RateLimit::BytesPerDay, BYTES, tier.bytes_per_day),
-        ];
-        all.into_iter().flatten()
+        ]
     }
 }

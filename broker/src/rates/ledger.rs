@@ -134,6 +134,7 @@ impl Ledger {
                 account.quota.add(now / SLOT, [usage.messages, usage.bytes]);
             }
             account.activity += usage.cost;
+            account.paid += if surface == Surface::Publish { usage.cost } else { 0 };
         }
         let mut taken = Taken { surface, at: now, refused: Vec::new(), has_demoted: false };
         let Some(first) = rest.first() else { return Ok(taken) };
@@ -180,8 +181,8 @@ impl Ledger {
         Ok(taken)
     }
 
-    /// Gives `back` a part of what was taken, and counts the cost that stays as `paid`.
-    pub(super) fn settle(&mut self, who: &Who, taken: &Taken, back: Usage, paid: u64) {
+    /// Gives `back` a part of what was taken.
+    pub(super) fn settle(&mut self, who: &Who, taken: &Taken, back: Usage) {
         if taken.surface == Surface::Publish {
             self.node.give_back(back.cost);
         }
@@ -193,7 +194,9 @@ impl Ledger {
         if back.messages > 0 {
             account.quota.give_back(taken.at / SLOT, [back.messages, back.bytes]);
         }
-        account.paid += if taken.surface == Surface::Publish { paid } else { 0 };
+        if taken.surface == Surface::Publish {
+            account.paid = account.paid.saturating_sub(back.cost);
+        }
     }
 
     /// The name of a tenant's tier, and what it has left. The node's limit is last.
@@ -201,15 +204,19 @@ impl Ledger {
         &mut self,
         now: u64,
         who: &Who,
-    ) -> (Option<String>, [Option<Allowance>; 4]) {
+    ) -> (Option<Arc<str>>, [Option<Allowance>; 4]) {
         let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
-        let mut new = Account::default();
-        let account = self.accounts.get_mut(&who.account).unwrap_or(&mut new);
+        let mut new = None;
+        let account = self.accounts.get_mut(&who.account);
+        let account = account.unwrap_or_else(|| new.insert(Account::default()));
         account.quota.expire(now);
-        let own = account.allowances(now, found.map(|(_, tier)| tier).unwrap_or_default());
+        let (name, tier) = found.unzip();
+        let [rate, messages, bytes] = account.allowances(now, tier.unwrap_or_default());
         let node = Allowance::of_bucket(RateLimit::Node, &self.node, self.rates.node, now);
-        let mut all = own.chain(node);
-        (found.map(|(name, _)| name.to_owned()), std::array::from_fn(|_| all.next()))
+        if account.tier.as_deref() != name {
+            account.tier = name.map(Arc::from);
+        }
+        (account.tier.clone(), [rate, messages, bytes, node])
     }
 
     /// Whether a daily quota would refuse some of this.
@@ -222,7 +229,7 @@ impl Ledger {
         let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
         let tier = found.map(|(_, tier)| tier).unwrap_or_default();
         let account = self.accounts.get(&who.account);
-        account.is_some_and(|account| account.allowances(now, tier).any(|one| is_over(&one)))
+        account.is_some_and(|account| account.allowances(now, tier).iter().flatten().any(is_over))
     }
 
     pub(super) fn change(&mut self, rates: Rates) {

@@ -88,15 +88,22 @@ impl Limiter {
 pub(crate) struct Payer {
     limiter: Arc<Limiter>,
     who: Who,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
     /// The limit that has refused the request or a part of it, with its longest hint.
-    refused: Mutex<Option<(RateLimit, Duration)>>,
+    refused: Option<(RateLimit, Duration)>,
+    /// What was left after its last publish, unless some was given back. So a usual publish looks at the ledger only once: after a
+    /// sync, that is out of the processor's caches.
+    left: Option<Budget>,
 }
 
 /// What a payer has left.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
-    pub(crate) tenant: Arc<str>,
-    pub(crate) tier: Option<String>,
+    pub(crate) tier: Option<Arc<str>>,
     pub(crate) allowances: [Option<Allowance>; 4],
     /// The limit that has refused this request or a part of it, with its longest hint.
     pub(crate) refused: Option<(RateLimit, Duration)>,
@@ -119,13 +126,26 @@ impl Reserved<'_> {
 
 impl Drop for Reserved<'_> {
     fn drop(&mut self) {
-        self.payer.limiter.ledger().0.settle(&self.payer.who, &self.taken, self.usage, 0);
+        self.payer.limiter.ledger().0.settle(&self.payer.who, &self.taken, self.usage);
     }
 }
 
 impl Payer {
-    pub(crate) fn new(limiter: &Arc<Limiter>, who: Who) -> Arc<Self> {
-        Arc::new(Self { limiter: Arc::clone(limiter), who, refused: Mutex::new(None) })
+    pub(crate) fn new(limiter: &Arc<Limiter>, who: Who) -> Self {
+        Self { limiter: Arc::clone(limiter), who, seen: Mutex::default() }
+    }
+
+    pub(crate) fn tenant(&self) -> &str {
+        &self.who.account
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn left(&self, ledger: &mut Ledger, now: u64) -> Budget {
+        let (tier, allowances) = ledger.allowances(now, &self.who);
+        Budget { tier, allowances, refused: None, wall_ms: self.limiter.time.wall_ms() }
     }
 
     /// Takes the cost of as many messages as fit, from the first one on.
@@ -136,6 +156,7 @@ impl Payer {
         let (mut ledger, now) = self.limiter.ledger();
         let taken = ledger.take(now, &self.who, surface, wanted)?;
         let time = ledger.rates.demote_for;
+        self.seen().left = (surface == Surface::Publish).then(|| self.left(&mut ledger, now));
         drop(ledger);
         if taken.has_demoted {
             let (name, time) = (&self.who.account, humantime::format_duration(time));
@@ -144,7 +165,7 @@ impl Payer {
             self.limiter.audit.note(Action::Demote, None, &detail);
         }
         if let Some(Fault::RateLimited(last)) = taken.refused.last() {
-            let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+            let refused = &mut self.seen().refused;
             if refused.is_none_or(|(_, hint)| hint < last.retry_after) {
                 *refused = Some((last.by, last.retry_after));
             }
@@ -178,9 +199,8 @@ impl Payer {
         admitted: &[Usage],
         answers: &Result<Vec<PublishAnswer>, Fault>,
     ) {
-        let (mut back, mut cost) = (Usage::default(), 0);
+        let mut back = Usage::default();
         for (at, usage) in admitted.iter().enumerate() {
-            cost += usage.cost;
             let answer = match answers {
                 Ok(answers) => answers.get(at).map(Result::as_ref),
                 Err(fault) => Some(Err(fault)),
@@ -191,19 +211,24 @@ impl Payer {
                 Some(Err(_)) => *usage,
             });
         }
-        self.limiter.ledger().0.settle(&self.who, taken, back, cost - back.cost);
+        if back != Usage::default() {
+            self.limiter.ledger().0.settle(&self.who, taken, back);
+            self.seen().left = None;
+        }
     }
 
     /// Something else has refused the request first, so the limits of this payer are not the reason.
     pub(crate) fn forget_refusal(&self) {
-        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.seen().refused = None;
     }
 
+    /// For the end of a request.
     pub(crate) fn budget(&self) -> Budget {
-        let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut ledger, now) = self.limiter.ledger();
-        let (tier, allowances) = ledger.allowances(now, &self.who);
-        let (tenant, wall_ms) = (Arc::clone(&self.who.account), self.limiter.time.wall_ms());
-        Budget { tenant, tier, allowances, refused, wall_ms }
+        let Seen { refused, left } = std::mem::take(&mut *self.seen());
+        let left = left.unwrap_or_else(|| {
+            let (mut ledger, now) = self.limiter.ledger();
+            self.left(&mut ledger, now)
+        });
+        Budget { refused, ..left }
     }
 }

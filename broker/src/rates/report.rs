@@ -62,7 +62,7 @@ impl Ledger {
             let found = tier_of(&self.rates, name, account.token_tier.as_deref());
             let Some((tier_name, tier)) = found else { continue };
             let mut used = None;
-            for allowance in account.allowances(now, tier) {
+            for allowance in account.allowances(now, tier).into_iter().flatten() {
                 let left = share_left(&allowance);
                 if allowance.of != RateLimit::PerSecond {
                     used = Some(f64::max(1.0 - left, used.unwrap_or(0.0)));
@@ -87,7 +87,8 @@ impl Ledger {
             if rank < NAMED_MAX {
                 account.refused += new;
                 self.refused_named += new;
-                report.tenants.push((Arc::clone(name), account.paid, account.refused));
+                account.reported_paid = account.reported_paid.max(account.paid);
+                report.tenants.push((Arc::clone(name), account.reported_paid, account.refused));
             }
         }
         report.refused_others = self.refused.values().sum::<u64>() - self.refused_named;

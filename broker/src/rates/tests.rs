@@ -92,7 +92,7 @@ fn unread_bodies_are_limited_and_take_nothing_from_others_and_cannot_be_saved_up
     assert!(refusal(&mut ledger, 0, "b", cost(10)).is_none());
     open.extend((1..9).map(|second| begin(&mut ledger, second * SECOND).unwrap()));
     let is_stored = |taken: &&super::Taken| {
-        ledger.settle(&who("a"), taken, cost(5), 0);
+        ledger.settle(&who("a"), taken, cost(5));
         wait(&mut ledger, 9 * SECOND, cost(5)) == 0
     };
     assert_eq!(open.iter().filter(is_stored).count(), 2);

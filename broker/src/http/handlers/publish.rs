@@ -22,6 +22,7 @@ use http::header::CONTENT_TYPE;
 use http::{StatusCode, Version};
 use http_body::Body;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -34,11 +35,14 @@ const UNKNOWN_LEN: u64 = 64 << 10;
 
 pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Given {
     let (peer, front, payer) = (call.peer, call.front, rates::payer(&call));
-    let mut given = match call.queue {
-        Some(_) => to_one_queue(call, payer.as_deref()).await,
-        None => gathered::publish(call, payer.as_ref()).await,
+    let shared;
+    let (mut given, payer) = if call.queue.is_some() {
+        (to_one_queue(call, payer.as_ref()).await, payer.as_ref())
+    } else {
+        shared = payer.map(Arc::new);
+        (gathered::publish(call, shared.as_ref()).await, shared.as_deref())
     };
-    if let Some(payer) = &payer {
+    if let Some(payer) = payer {
         tell(payer, front.common.rate_headers, &mut given);
     }
     // Lines that were looked at one by one were counted so.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 type Given = Result<Answer, Problem>;
 
-fn payer_at<B: Backend>(call: &Call<'_, B>, limiter: &Arc<Limiter>) -> Arc<Payer> {
+fn payer_at<B: Backend>(call: &Call<'_, B>, limiter: &Arc<Limiter>) -> Payer {
     let who = match &call.pass.account {
         Some(account) => Who { account: Arc::clone(account), tier: call.pass.tier.clone() },
         None => limiter.anonymous(call.front.gate.client_network(call.link, call.parts)),
@@ -22,7 +22,7 @@ fn payer_at<B: Backend>(call: &Call<'_, B>, limiter: &Arc<Limiter>) -> Arc<Payer
 }
 
 /// Nobody pays while there are no rates.
-pub(super) fn payer<B: Backend>(call: &Call<'_, B>) -> Option<Arc<Payer>> {
+pub(super) fn payer<B: Backend>(call: &Call<'_, B>) -> Option<Payer> {
     let limiter = call.front.backend.broker().ok()?.limiter();
     limiter.is_on().then(|| payer_at(call, limiter))
 }
@@ -43,8 +43,8 @@ pub(super) async fn page<B: Backend>(
 }
 
 pub(super) fn budget<B: Backend>(call: &Call<'_, B>) -> Given {
-    let budget = payer_at(call, call.front.backend.broker()?.limiter()).budget();
-    Ok(Answer::json(200, &BudgetResponse::from(&budget)))
+    let payer = payer_at(call, call.front.backend.broker()?.limiter());
+    Ok(Answer::json(200, &BudgetResponse::from(&payer)))
 }
 
 pub(super) fn show<B: Backend>(call: &Call<'_, B>) -> Given {

@@ -2,7 +2,7 @@
 
 use super::millis;
 use crate::api::RateLimit;
-use crate::rates::{Allowance, Budget};
+use crate::rates::{Allowance, Payer};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,14 +35,15 @@ struct AllowanceResponse {
     reset_ms: u64,
 }
 
-impl From<&Budget> for BudgetResponse {
-    fn from(budget: &Budget) -> Self {
+impl From<&Payer> for BudgetResponse {
+    fn from(payer: &Payer) -> Self {
+        let budget = payer.budget();
         let own = budget.allowances.iter().flatten().filter(|one| one.of != RateLimit::Node);
         let limits = own.map(|&Allowance { of, limit, window, remaining, reset }| {
             let (window_ms, reset_ms) = (millis(window), millis(reset));
             AllowanceResponse { name: of, limit, window_ms, remaining, reset_ms }
         });
-        let (tenant, tier) = (budget.tenant.to_string(), budget.tier.clone());
+        let (tenant, tier) = (payer.tenant().to_owned(), budget.tier.as_deref().map(str::to_owned));
         Self { tenant, tier, limits: limits.collect() }
     }
 }
