@@ -23,11 +23,18 @@ const PIECE: usize = 16 << 10;
 pub(super) trait PendingHandoff: Send {
     /// They are with their receiver.
     fn done(&mut self);
+
+    /// So many of them are, from the first on.
+    fn done_first(&mut self, count: usize);
 }
 
 impl PendingHandoff for crate::broker::Handoff {
     fn done(&mut self) {
         Self::done(self);
+    }
+
+    fn done_first(&mut self, count: usize) {
+        Self::done_first(self, count);
     }
 }
 
@@ -100,17 +107,20 @@ pub(super) struct Sequel {
 
 impl Sequel {
     pub(super) async fn send(&self, body: Vec<u8>) {
-        self.hand_over(body, None, Hold::default()).await;
+        let _ = self.parts.send(Part::new(body.into(), None, Hold::default(), &self.peer)).await;
     }
 
-    /// Sends a part with messages. If the client has left, their deliveries are undone.
+    /// Sends a part with messages, which end at `ends`. Each is handed over with its own last byte, since a client may act on it before
+    /// it reads the next. If the client leaves, the other deliveries are undone.
     pub(super) async fn hand_over(
         &self,
-        body: Vec<u8>,
-        hand_off: Option<Box<dyn PendingHandoff>>,
+        (body, ends): (Vec<u8>, Vec<usize>),
+        hand_off: Box<dyn PendingHandoff>,
         hold: Hold,
     ) {
-        let _ = self.parts.send(Part::new(body.into(), hand_off, hold, &self.peer)).await;
+        let mut part = Part::new(body.into(), Some(hand_off), hold, &self.peer);
+        part.ends = ends;
+        let _ = self.parts.send(part).await;
     }
 
     /// Waits until the connection has begun to take the last part; `false` if the client has left.
@@ -186,6 +196,8 @@ impl Body for AnswerBody {
 /// Bytes of an answer that are there at once; of most answers all.
 pub(super) struct Part {
     left: Bytes,
+    /// Where the messages of a stream's part end. The last end is its length.
+    ends: Vec<usize>,
     hand_off: Option<Box<dyn PendingHandoff>>,
     hold: Hold,
     /// Watched while it is not taken to its end.
@@ -205,13 +217,23 @@ impl Part {
         hold: Hold,
         peer: &Arc<Peer>,
     ) -> Self {
-        let mut this = Self { left: body, hand_off, hold, watched: None };
+        let mut this = Self { left: body, ends: Vec::new(), hand_off, hold, watched: None };
         if this.left.is_empty() {
             this.end();
         } else {
             this.watched = Some((Arc::clone(peer), peer.answer_begins()));
         }
         this
+    }
+
+    /// The connection has taken a piece, and more is left.
+    fn goes_on(&mut self) {
+        if let Some((peer, answer)) = &self.watched {
+            peer.answer_goes_on(*answer);
+        }
+        if let (Some(hand_off), Some(len)) = (&mut self.hand_off, self.ends.last()) {
+            hand_off.done_first(self.ends.partition_point(|end| end + self.left.len() <= *len));
+        }
     }
 
     /// The connection has it all.
@@ -245,8 +267,8 @@ impl Body for Part {
         let piece = self.left.split_to(len);
         if self.left.is_empty() {
             self.end();
-        } else if let Some((peer, answer)) = &self.watched {
-            peer.answer_goes_on(*answer);
+        } else {
+            self.goes_on();
         }
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
@@ -279,6 +301,10 @@ mod tests {
     impl PendingHandoff for Counted {
         fn done(&mut self) {
             self.0.fetch_add(1, Ordering::Relaxed);
+        }
+
+        fn done_first(&mut self, _: usize) {
+            unreachable!("only a stream is read message by message");
         }
     }
 

@@ -29,7 +29,9 @@ pub struct Handoff(Option<InTransit>);
 struct InTransit {
     owner: mpsc::UnboundedSender<HandoffOutcome>,
     queue: QueueId,
+    /// Those that are not handed over yet, and how many are.
     items: Vec<DeliveryId>,
+    handed: usize,
     lease_ms: u64,
     leased_ms: u64,
     tokens: Tokens,
@@ -44,7 +46,7 @@ impl Handoff {
         leased_ms: u64,
         tokens: Tokens,
     ) -> Self {
-        Self(Some(InTransit { owner, queue, items, lease_ms, leased_ms, tokens }))
+        Self(Some(InTransit { owner, queue, items, handed: 0, lease_ms, leased_ms, tokens }))
     }
 
     pub(crate) fn none() -> Self {
@@ -56,8 +58,24 @@ impl Handoff {
         self.tell(true);
     }
 
+    /// The same for the first `count` of them. The others are still on their way.
+    pub(crate) fn done_first(&mut self, count: usize) {
+        let Some(transit) = self.0.as_mut().filter(|transit| transit.handed < count) else {
+            return;
+        };
+        let more = (count - std::mem::replace(&mut transit.handed, count)).min(transit.items.len());
+        transit.tokens.spend_before(count);
+        let _ = transit.owner.send(HandoffOutcome {
+            queue: transit.queue,
+            items: transit.items.drain(..more).collect(),
+            lease_ms: Some(transit.lease_ms),
+            leased_ms: transit.leased_ms,
+        });
+    }
+
     fn tell(&mut self, done: bool) {
-        let Some(InTransit { owner, queue, items, lease_ms, leased_ms, tokens }) = self.0.take()
+        let Some(InTransit { owner, queue, items, lease_ms, leased_ms, tokens, .. }) =
+            self.0.take()
         else {
             return;
         };

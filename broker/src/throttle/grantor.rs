@@ -58,6 +58,7 @@ impl Grantor {
             return Ok(Tokens::default());
         }
         let tokens = self.ledger().request(queue, buckets, now)?;
+        let tokens = tokens.into_iter().map(|token| (0, token)).collect();
         Ok(Tokens(Some(Box::new(Granted { grantor: Arc::clone(self), tokens, watched: None }))))
     }
 
@@ -90,12 +91,15 @@ pub(crate) struct Tokens(Option<Box<Granted>>);
 #[derive(Debug)]
 struct Granted {
     grantor: Arc<Grantor>,
-    tokens: Vec<Token>,
+    /// Each with the number of its delivery in the batch, in that order.
+    tokens: Vec<(usize, Token)>,
     watched: Option<Arc<()>>,
 }
 
 impl Tokens {
-    pub(crate) fn add(&mut self, more: Self) {
+    /// Adds those of the `nth` delivery.
+    pub(crate) fn add(&mut self, nth: usize, mut more: Self) {
+        more.0.iter_mut().flat_map(|more| &mut more.tokens).for_each(|(of, _)| *of = nth);
         match (&mut self.0, more.0) {
             (Some(all), Some(mut more)) => all.tokens.append(&mut more.tokens),
             (None, more) => self.0 = more,
@@ -104,7 +108,7 @@ impl Tokens {
     }
 
     pub(crate) fn buckets(&self) -> impl Iterator<Item = BucketId> {
-        self.0.iter().flat_map(|granted| &granted.tokens).map(|token| token.bucket)
+        self.0.iter().flat_map(|granted| &granted.tokens).map(|(_, token)| token.bucket)
     }
 
     /// A reference that lives while the tokens are pending; none if there are no tokens.
@@ -113,12 +117,17 @@ impl Tokens {
     }
 
     /// Their deliveries are handed over now.
-    pub(crate) fn spend(self) {
-        let Some(mut granted) = self.0 else { return };
-        let tokens = std::mem::take(&mut granted.tokens);
-        let mut ledger = granted.grantor.ledger();
-        let now = granted.grantor.time.boot_us();
-        tokens.into_iter().for_each(|token| ledger.spend(token, now));
+    pub(crate) fn spend(mut self) {
+        self.spend_before(usize::MAX);
+    }
+
+    /// The deliveries before the `nth` are handed over now.
+    pub(crate) fn spend_before(&mut self, nth: usize) {
+        let Some(Granted { grantor, tokens, .. }) = self.0.as_deref_mut() else { return };
+        let count = tokens.partition_point(|(of, _)| *of < nth);
+        let mut ledger = grantor.ledger();
+        let now = grantor.time.boot_us();
+        tokens.drain(..count).for_each(|(_, token)| ledger.spend(token, now));
     }
 }
 
@@ -126,7 +135,7 @@ impl Drop for Granted {
     fn drop(&mut self) {
         if !self.tokens.is_empty() && !planted!("token_kept") {
             let mut ledger = self.grantor.ledger();
-            self.tokens.iter().for_each(|token| ledger.give_back(*token));
+            self.tokens.iter().for_each(|(_, token)| ledger.give_back(*token));
         }
     }
 }

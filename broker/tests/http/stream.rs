@@ -108,3 +108,29 @@ async fn messages_that_a_stream_does_not_keep_lose_no_attempt() {
     let got = got.as_array().unwrap().iter().map(|one| json!([one["id"], one["attempts"]]));
     assert_eq!(got.collect::<serde_json::Value>(), json!([["4", 1], ["5", 1], ["6", 1]]));
 }
+
+/// More than a connection takes at once is on its way, and the client leaves after the first message.
+#[tokio::test(flavor = "multi_thread")]
+async fn q5_q6_t5_a_message_that_was_read_stays_leased_when_later_ones_are_undone() {
+    let served = with_jobs(0).await;
+    for _ in 0..100 {
+        served.publish("jobs", vec![b'x'; 20_000]).await;
+    }
+    served.publish("jobs", "one more than the throttle allows").await;
+    let throttles = json!([{ "name": "api", "limits": [{ "count": 100, "per_ms": 3_600_000 }] }]);
+    let ask =
+        json!({ "credit": 100, "lease_ms": 600_000, "consumer": "w", "throttles": throttles });
+    let mut slow = served.connect_small().await;
+    slow.send(request("POST", STREAM, "", ask.to_string().as_bytes())).await;
+    slow.head().await;
+    assert_eq!(slow.message().await["id"], "1");
+    drop(slow);
+    until("the rest is undone", async || served.broker.stats().undone > 0).await;
+    // The throttle counts those that stay leased, and has the tokens of the others back.
+    until("100 in flight", async || {
+        let got = served.receive("jobs", json!({ "max": 100, "lease_ms": 600_000 })).await;
+        assert_ne!(got["messages"][0]["id"], "1", "a message that was read is taken back");
+        got["reason"] == "throttled" && served.show("jobs").await["messages"]["in_flight"] == 100
+    })
+    .await;
+}

@@ -141,8 +141,8 @@ impl<B: Backend> Stream<B> {
         }
         let (body, count) = (self.encoding.messages(&messages), messages.len() as u64);
         drop(messages);
-        let hold = room(&self.front, body.len()).await?;
-        self.sequel.hand_over(body, Some(hand_off), hold).await;
+        let hold = room(&self.front, body.0.len()).await?;
+        self.sequel.hand_over(body, hand_off, hold).await;
         self.sent.fetch_add(count, Ordering::Relaxed);
         Ok(())
     }

@@ -48,6 +48,8 @@ impl RecordedHandoff {
 }
 
 impl PendingHandoff for RecordedHandoff {
+    fn done_first(&mut self, _: usize) {}
+
     fn done(&mut self) {
         self.tell(true);
     }

@@ -118,11 +118,13 @@ impl Encoding {
         out
     }
 
-    pub(in crate::http) fn messages(self, messages: &[Delivered]) -> Vec<u8> {
+    /// Their bytes, and where each of them ends.
+    pub(in crate::http) fn messages(self, messages: &[Delivered]) -> (Vec<u8>, Vec<usize>) {
         /// About how long the JSON of a delivery is without its payload.
         const FIELDS: usize = 320;
         let sizes = messages.iter().map(|one| one.message.content.payload.len() + FIELDS);
         let mut out = Vec::with_capacity(sizes.sum());
+        let mut ends = Vec::with_capacity(messages.len());
         for one in messages {
             match self {
                 Self::Lines => json::put_line(&mut out, &MessageOut::from(one)),
@@ -131,8 +133,9 @@ impl Encoding {
                     frames::put(&mut out, &fields, &one.message.content.payload);
                 }
             }
+            ends.push(out.len());
         }
-        out
+        (out, ends)
     }
 }
 

@@ -79,7 +79,7 @@ impl Scheduler {
                 self.schedule.confirm(state, pick, &loaded.message.content, now)
             {
                 bytes += loaded.bytes();
-                batch.tokens.add(tokens);
+                batch.tokens.add(batch.chosen.len(), tokens);
                 batch.chosen.push(Chosen { loaded, attempt, attempts, first_delivered_ms });
             } else {
                 self.note_expiry(&loaded);
