@@ -7,6 +7,7 @@ set -euo pipefail
 readonly TOOLS=(
     c++:g++                # builds libFuzzer and Luau
     python3:python3        # the independent reader
+    ip:iproute2            # partitions between the nodes of a cluster
     strace:strace          # failed and lying system calls
     mkfs.ext4:e2fsprogs    # small loop mounts, one of each file system
     mkfs.xfs:xfsprogs

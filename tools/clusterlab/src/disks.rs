@@ -123,12 +123,13 @@ impl Drive {
     }
 
     pub(crate) fn start(&mut self) {
-        self.set_full(false);
         self.has_failed = false;
         match &mut self.medium {
             Medium::Memory(memory) => memory.fails.set(false),
             Medium::Engine(fs, node) => {
                 fs.clear_faults();
+                // A start of the engine on a full disk is the fault lab's case.
+                fs.set_capacity(None);
                 let mut options = NodeOptions::default();
                 // The smallest files, so that logs roll and free all the time.
                 (options.segment_size, options.limits.pool.kept_back) = (64 << 10, Size(128 << 10));

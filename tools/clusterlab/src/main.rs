@@ -1,4 +1,5 @@
-//! The command `clusterlab`: 0 where all held, 1 where something did not, 2 for wrong use. `README.md` says what it tries.
+//! The command `clusterlab`: 0 where all held, 1 where something did not, 2 for wrong use, 77 where this machine cannot.
+//! `README.md` says what it tries.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -10,6 +11,7 @@
 mod chain;
 mod chance;
 mod disks;
+mod namespaces;
 mod oracle;
 mod processes;
 mod random;
@@ -67,6 +69,9 @@ enum Command {
         /// For how long faults come.
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
+        /// Give each a network namespace, and cut paths between them too. Needs root and iproute2.
+        #[arg(long)]
+        partitions: bool,
     },
     /// Measures three copies beside one log, with entries of 1 KiB. TMPDIR picks the disk.
     Speed {
@@ -185,10 +190,24 @@ fn main() -> ExitCode {
         // These tell each panic as a finding.
         std::panic::set_hook(Box::new(|_| {}));
     }
+    if matches!(command, Command::Processes { .. } | Command::Speed { .. })
+        && let Err(why) = tempfile::tempdir()
+    {
+        eprintln!("clusterlab: TMPDIR takes no directory: {why}");
+        return ExitCode::from(2);
+    }
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let has_held = match command {
-        Command::Processes { seed, seconds } => {
-            let result = attempt(|| processes::run(seed, Duration::from_secs(seconds)));
+        Command::Processes { seed, seconds, partitions } => {
+            let network = match partitions.then(namespaces::Namespaces::new).transpose() {
+                Ok(network) => network,
+                Err(why) => {
+                    eprintln!("clusterlab: there are no network namespaces here: {why}");
+                    return ExitCode::from(77);
+                }
+            };
+            let result =
+                attempt(|| processes::run(seed, Duration::from_secs(seconds), network.as_ref()));
             println!("{}", result.as_ref().unwrap_or_else(|why| why));
             result.is_ok()
         }

@@ -1,7 +1,8 @@
-//! Three real processes, with real sockets and disks, under load. They are killed and stopped, and tell what they apply and confirm.
+//! Three real processes, with real sockets and disks, under load. They are killed, stopped and cut off, and tell what they apply and confirm.
 
 use crate::chain::{self, Chain, STEPS, Step};
 use crate::chance::Chance;
+use crate::namespaces::{self, Namespaces};
 use crate::oracle::Oracle;
 use bytes::Bytes;
 use nix::sys::signal::{Signal, kill};
@@ -155,6 +156,7 @@ impl Told {
 
 struct Nodes<'a> {
     dir: &'a Path,
+    network: Option<&'a Namespaces>,
     addresses: [String; 3],
     children: [Option<(Child, JoinHandle<()>)>; 3],
     starts: u64,
@@ -164,7 +166,12 @@ struct Nodes<'a> {
 impl Nodes<'_> {
     fn start(&mut self, node: usize) {
         self.starts += 1;
-        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+        let program = std::env::current_exe().unwrap();
+        let mut command = std::process::Command::new(&program);
+        if let Some(network) = self.network {
+            command = network.command(node);
+            command.arg(program);
+        }
         command
             .arg("node")
             .arg(self.dir.join(node.to_string()))
@@ -214,13 +221,17 @@ impl Drop for Nodes<'_> {
 }
 
 /// Gives a line of figures. A broken promise is a panic.
-pub(crate) fn run(seed: u64, time: Duration) -> String {
+pub(crate) fn run(seed: u64, time: Duration, network: Option<&Namespaces>) -> String {
     let (dir, mut chance) = (tempfile::tempdir().unwrap(), Chance(seed));
-    // Connections get their ports on 127.0.0.1, so none takes the port of a node that is down.
-    let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.2:0").unwrap());
-    let addresses = listeners.map(|listener| listener.local_addr().unwrap().to_string());
+    let addresses = if network.is_some() {
+        [0, 1, 2].map(|node| format!("{}:7273", namespaces::host(node)))
+    } else {
+        // Connections get their ports on 127.0.0.1, so none takes the port of a node that is down.
+        let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.2:0").unwrap());
+        listeners.map(|listener| listener.local_addr().unwrap().to_string())
+    };
     let (children, told) = Default::default();
-    let mut nodes = Nodes { dir: dir.path(), addresses, children, starts: 0, told };
+    let mut nodes = Nodes { dir: dir.path(), network, addresses, children, starts: 0, told };
     (0..3).for_each(|node| nodes.start(node));
     nodes.wait("the cluster does not form", |told| told.is_whole);
     let (begun, mut faults) = (Instant::now(), 0);
@@ -230,7 +241,16 @@ pub(crate) fn run(seed: u64, time: Duration) -> String {
         let leader = nodes.told.lock().unwrap().last.map(|(node, _)| node);
         let node = leader.filter(|_| !chance.one_in(3)).unwrap_or_else(|| chance.below(3));
         let absence = chance.millis(0..6_000);
-        match chance.below(5) {
+        match chance.below(if network.is_some() { 9 } else { 5 }) {
+            kind @ 5.. => {
+                let [a, b] = [1, 2].map(|step| (node + step) % 3);
+                let cuts = [(node, a), (node, b), (a, node), (b, node)];
+                // All that it sends, all that it is sent, both, or only one path.
+                let cuts = [&cuts[..2], &cuts[2..], &cuts[..], &cuts[..1]][kind - 5];
+                cuts.iter().for_each(|(from, to)| network.unwrap().cut(*from, *to));
+                sleep(2 * absence);
+                cuts.iter().for_each(|(from, to)| network.unwrap().mend(*from, *to));
+            }
             0 => {
                 (0..3).for_each(|node| nodes.kill(node));
                 (0..3).for_each(|node| nodes.start(node));

@@ -55,7 +55,35 @@ pub(crate) fn run(seed: u64, disks: Disks, is_verbose: bool) -> World {
     world.heal();
     end_draining(&mut world);
     world.settle();
+    if world.running().count() >= 3 && chance.one_in(3) {
+        lose_a_machine(&mut world);
+    }
     world
+}
+
+/// One machine is lost with its disk, in the middle of work. It is removed, and perhaps replaced.
+fn lose_a_machine(world: &mut World) {
+    let lost = world.chance.pick(&world.running().collect::<Vec<_>>());
+    let (node, at_step) = (world.member(lost).id(), world.chance.below(30));
+    for step in 0..40 {
+        work(world);
+        let time = world.chance.millis(0..4);
+        world.run_for(time);
+        if step == at_step {
+            world.lose(lost);
+        }
+    }
+    if world.hosts.len() < HOSTS_MAX && world.chance.one_in(2) {
+        world.add_host("");
+    }
+    let stays = |world: &World| world.oracle.meta().unwrap().nodes[&node].role == Role::Active;
+    for _ in 0..20 {
+        if stays(world) {
+            world.request(world.running().next().unwrap(), Command::SetRole(node, Role::Leaving));
+            let _ = world.decision();
+        }
+    }
+    world.settle();
 }
 
 fn work(world: &mut World) {
