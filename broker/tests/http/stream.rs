@@ -123,6 +123,7 @@ async fn q5_q6_t5_a_message_that_was_read_stays_leased_when_later_ones_are_undon
     let mut slow = served.connect_small().await;
     slow.send(request("POST", STREAM, "", ask.to_string().as_bytes())).await;
     slow.head().await;
+    slow.line().await;
     assert_eq!(slow.message().await["id"], "1");
     drop(slow);
     until("the rest is undone", async || served.broker.stats().undone > 0).await;

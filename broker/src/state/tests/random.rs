@@ -362,7 +362,9 @@ impl World {
             let fresh = message.is == Is::Fresh;
             match (keep, message.attempts()) {
                 (true, _) => message.die(reason, at_ms),
-                (false, 0) => message.is = Is::Passed,
+                (false, 0) if fresh => message.is = Is::Passed,
+                // It has come back from a move, so it may stand behind the cursor. Its event outlasts a restart all the same.
+                (false, 0) => message.is = Is::Purged,
                 (false, _) => message.is = Is::DeadPurged(reason),
             }
             let durable = &mut model.durable[index(place.band)];
@@ -633,6 +635,21 @@ impl World {
 
 proptest! {
     #![proptest_config(ProptestConfig::default())]
+
+    #[test]
+    fn a_message_that_is_back_from_a_move_stays_removed(which: Index) {
+        let mut world = World::new();
+        for command in [
+            Command::Publish { band: 4, sizes: vec![1, 1], unreadable: None },
+            Command::Withdraw { which: vec![which], moves: true },
+            Command::Moved { arrived: 0 },
+            Command::Remove { max: 1, keep: false },
+            Command::Restart { other_boot: false, after: 0 },
+        ] {
+            world.run(0, command);
+            world.check();
+        }
+    }
 
     #[test]
     fn q1_q4_q5_q6_the_state_is_that_of_a_plain_list_of_messages(
