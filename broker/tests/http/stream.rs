@@ -129,7 +129,7 @@ async fn q5_q6_t5_a_message_that_was_read_stays_leased_when_later_ones_are_undon
     until("the rest is undone", async || served.broker.stats().undone > 0).await;
     // The throttle counts those that stay leased, and has the tokens of the others back.
     until("100 in flight", async || {
-        let got = served.receive("jobs", json!({ "max": 100, "lease_ms": 600_000 })).await;
+        let got = served.receive("jobs", json!({ "max": 32, "lease_ms": 600_000 })).await;
         assert_ne!(got["messages"][0]["id"], "1", "a message that was read is taken back");
         got["reason"] == "throttled" && served.show("jobs").await["messages"]["in_flight"] == 100
     })
