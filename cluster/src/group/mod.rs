@@ -194,6 +194,13 @@ impl Group {
         lost.or(writer.no_room()).or(hangs.then_some("the disk does not respond"))
     }
 
+    /// `raft` must know that all entries are durable: it asserts that of a lone voter, which wins at once. And it must know of the
+    /// last snapshot, or it would read entries which that has replaced.
+    fn may_campaign(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        log.persisted == log.last_index() && self.is_applied_durable()
+    }
+
     pub(crate) fn tick(&mut self) {
         // `raft` draws the timeout from the thread's random numbers, which no seed replays.
         let mixed = (self.seed ^ self.term()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -204,8 +211,7 @@ impl Group {
         if self.is_leader() {
             self.repeat_snapshots();
             self.raw.tick();
-        } else if is_idle && !self.has_lost_entries {
-            // Only with all entries durable: `raft` asserts that of a lone voter that wins at once.
+        } else if is_idle && self.may_campaign() && !self.has_lost_entries {
             if self.members().has_majority(|copy| copy == self.me) {
                 let _ = self.raw.campaign();
             } else {
@@ -222,8 +228,7 @@ impl Group {
 
     /// Takes a message, or drops it as the network may.
     pub(crate) fn step(&mut self, message: Message) {
-        let log = &self.raw.raft.raft_log;
-        let (last, store) = (log.last_index(), self.store());
+        let (last, store) = (self.raw.raft.raft_log.last_index(), self.store());
         let is_current = message.term >= self.term();
         // The leader's window is no bound: `raft` opens it for one more message with each heartbeat.
         let held_max = self.tuning.pending_bytes + self.tuning.cache_bytes;
@@ -233,8 +238,7 @@ impl Group {
         let is_wanted = match &message.body {
             // A voter has had a snapshot. Without one it has lost its log, and its earlier votes with it.
             Body::Ask { .. } => store.snapshot().is_some() || planted::is(Fault::EmptyCopyVotes),
-            // `raft` would read entries that a snapshot has replaced.
-            Body::TakeOver => log.applied + 1 >= store.first_index(),
+            Body::TakeOver => self.may_campaign(),
             Body::Heartbeat { commit } if is_current && *commit > last => {
                 self.has_lost_entries |= !planted::is(Fault::EmptyCopyVotes);
                 false
