@@ -1,5 +1,5 @@
-//! What a node of a cluster reads: frames from other nodes, and the records of its logs. A node that gets any of them may stop a copy,
-//! and open it again. It must not panic, and a frame that is read must be read the same once it is written again.
+//! What a node of a cluster reads: frames from other nodes, and the records of its logs. No record may make a node panic.
+//! A frame must be read the same once it is written again. Frames are only parsed here: no member gets them.
 
 #![no_main]
 
