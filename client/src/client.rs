@@ -5,7 +5,7 @@ use crate::gather::Gather;
 use crate::message::{Line, PAYLOAD_MAX};
 use crate::queue::{Audit, Queue, QueueSummary, behind};
 use crate::receive::Receipt;
-use crate::transport::{Ask, Lane, Reply, TlsFiles, Transport, Wire, segment};
+use crate::transport::{Ask, Lane, Reply, TlsFiles, Transport, Wire, bases, segment};
 use http::{HeaderValue, Method};
 use std::fmt::{self, Write};
 use std::path::PathBuf;
@@ -45,6 +45,7 @@ impl fmt::Debug for Client {
 #[derive(Clone, Debug)]
 pub struct ClientBuilder {
     url: String,
+    more: Vec<String>,
     wire: Wire,
     is_transparent: bool,
     token: Option<Result<HeaderValue, Error>>,
@@ -54,6 +55,13 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
+    /// Adds the URL of another node of the same [cluster](crate#clusters).
+    #[must_use]
+    pub fn address(mut self, url: impl Into<String>) -> Self {
+        self.more.push(url.into());
+        self
+    }
+
     /// Sends this token with each request. Space around it does not count.
     #[must_use]
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
@@ -130,11 +138,13 @@ impl ClientBuilder {
     /// The client. It does not connect yet.
     ///
     /// # Errors
-    /// The URL is not `http://host:port` or `https://host:port`, with a path if a proxy needs one. The token or a file cannot be read.
+    /// The URL is not `http://host:port` or `https://host:port`, with a path if a proxy needs one. An address is given twice, or
+    /// there are more than 64. The token or a file cannot be read.
     pub fn build(self) -> Result<Client, Error> {
         let token = self.token.clone().transpose()?;
+        let bases = bases(&self.url, &self.more)?;
         let transport =
-            Transport::new(&self.url, self.wire, self.is_transparent, token, &self.tls)?;
+            Transport::new(&bases, self.wire, self.is_transparent, token.as_ref(), &self.tls)?;
         self.build_over(transport)
     }
 
@@ -159,11 +169,13 @@ impl ClientBuilder {
 }
 
 impl Client {
-    /// Settings of a client of the broker at this URL, such as `http://127.0.0.1:7272`.
+    /// Settings of a client of the broker at this URL, such as `http://127.0.0.1:7272`. For a [cluster](crate#clusters), give up to
+    /// 64 URLs separated by commas.
     pub fn builder(url: impl Into<String>) -> ClientBuilder {
         let publish_timeout = Duration::from_secs(30);
         ClientBuilder {
             url: url.into(),
+            more: Vec::new(),
             wire: Wire::H2,
             is_transparent: false,
             token: None,

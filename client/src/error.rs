@@ -178,6 +178,11 @@ impl Error {
         self.0.status.is_some() && self.0.code.is_none()
     }
 
+    /// Nothing of the request was sent.
+    pub(crate) fn is_unsent(&self) -> bool {
+        self.0.status.is_none() && !self.is_unknown()
+    }
+
     /// The broker is too old for the route of this request, or a proxy does not let it pass.
     pub(crate) fn lacks_route(&self) -> bool {
         let refused = matches!(self.0.status, Some(300..=407 | 415 | 501));

@@ -53,6 +53,12 @@
 //! [credit](Subscribe::credit) above 1 gets its messages as they come, without asking for them. Behind an HTTP proxy both need
 //! [`ClientBuilder::transparent_proxy`].
 //!
+//! # Clusters
+//!
+//! Give the URLs of up to 64 nodes, separated by commas or with [`ClientBuilder::address`]. The client contacts no others. It sends a
+//! queue's requests to the node that owns it, and avoids a node that fails or answers 503. A request to a node that hangs ends after
+//! 2.5 s. Publishes, acks and subscriptions then go on at another node.
+//!
 //! # Errors
 //!
 //! [`Error::advice`] says what to do: [wait](Advice::Wait), [try again](Advice::Retry), [fix something](Advice::Fix), or look

@@ -39,7 +39,7 @@ impl<T: Item> Part<T> {
 /// What a caller is told.
 pub(super) enum Outcome<T: Item> {
     Results(Results<T>),
-    /// The request was refused for its route, or perhaps for another caller's item.
+    /// The request was refused for its route, or perhaps for another caller's item. Or it was not sent, and there are other addresses.
     Refused(Error),
 }
 
@@ -64,6 +64,7 @@ struct QueueLine<'a> {
     #[serde(borrow)]
     queue: Cow<'a, str>,
     status: u16,
+    owner: Option<u64>,
 }
 
 impl<T: Item> Batch<T> {
@@ -119,7 +120,7 @@ impl<T: Item> Batch<T> {
         }
     }
 
-    pub(super) async fn send(&self, transport: &Transport) {
+    pub(super) async fn send(&self, transport: &Transport, at: usize) {
         let mut parts = {
             let mut filling = lock(&self.filling);
             filling.is_closed = true;
@@ -132,11 +133,12 @@ impl<T: Item> Batch<T> {
         for part in parts {
             waiting.entry(Arc::clone(&part.queue)).or_default().push(part);
         }
-        let Err(error) = self.exchange(transport, &mut waiting, patience).await else { return };
+        let Err(error) = self.exchange(transport, at, &mut waiting, patience).await else { return };
         let is_malformed = matches!(error.status(), Some(400 | 413));
+        let goes_elsewhere = error.is_unsent() && transport.count() > 1;
         for part in waiting.into_values().flatten() {
             let may_be_others = is_shared && (is_malformed || part.would_give_up(&error));
-            let _ = part.tell.send(match error.lacks_route() || may_be_others {
+            let _ = part.tell.send(match error.lacks_route() || goes_elsewhere || may_be_others {
                 true => Outcome::Refused(error.clone()),
                 false => Outcome::Results(vec![Err(error.clone()); part.items.len()]),
             });
@@ -147,6 +149,7 @@ impl<T: Item> Batch<T> {
     async fn exchange(
         &self,
         transport: &Transport,
+        at: usize,
         waiting: &mut Waiting<T>,
         patience: Duration,
     ) -> Result<(), Error> {
@@ -154,7 +157,7 @@ impl<T: Item> Batch<T> {
         for (queue, parts) in &*waiting {
             queues.push((&**queue, parts.iter().flat_map(|part| &*part.items).collect()));
         }
-        let mut open = transport.open_gathered(T::together(&queues)?, patience).await?;
+        let mut open = transport.open_gathered(at, T::together(&queues)?, patience).await?;
         if !open.is(LINES) {
             return Err(open.whole().await?.unexpected());
         }
@@ -177,6 +180,7 @@ impl<T: Item> Batch<T> {
         let head: QueueLine<'_> =
             serde_json::from_slice(&line).map_err(|error| open.lost(error))?;
         let Some(parts) = waiting.remove(&*head.queue) else { return Ok(()) };
+        open.note(&head.queue, head.status, head.owner);
         self.is_answered.store(waiting.is_empty(), Ordering::Relaxed);
         let count = parts.iter().map(|part| part.items.len()).sum();
         let mut results = T::results(&Reply::of_line(head.status, line.clone()), count).into_iter();

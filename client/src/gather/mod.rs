@@ -1,5 +1,7 @@
 //! While a request is under way, what other callers ask for goes together in the next one, whatever their queues.
 //!
+//! Each address has batches of its own, so a queue's items go to its owner.
+//!
 //! Each batch has a task, which waits for the batch before it and then sends. A caller that is alone waits for nothing.
 
 mod batch;
@@ -41,7 +43,8 @@ pub(crate) type Results<T> = Vec<Result<<T as Item>::Done, Error>>;
 /// Gathers one kind of items for a client.
 pub(crate) struct Gather<T: Item> {
     transport: Arc<Transport>,
-    state: Mutex<State<T>>,
+    /// One for each address.
+    states: Vec<Mutex<State<T>>>,
 }
 
 struct State<T: Item> {
@@ -72,8 +75,10 @@ impl<T: Item> Drop for Sending<T> {
 
 impl<T: Item> Gather<T> {
     pub(crate) fn new(transport: Arc<Transport>) -> Self {
-        let state = State { newest: Weak::new(), over: None, is_crowded: false, apart_until: None };
-        Self { transport, state: Mutex::new(state) }
+        let state =
+            || State { newest: Weak::new(), over: None, is_crowded: false, apart_until: None };
+        let states = (0..transport.count()).map(|_| Mutex::new(state())).collect();
+        Self { transport, states }
     }
 
     /// Sends items that fit into one request, once, and waits at most `patience` for their results.
@@ -90,7 +95,8 @@ impl<T: Item> Gather<T> {
         let until = Instant::now() + patience;
         let (tell, outcome) = oneshot::channel();
         let part = Part { queue: Arc::clone(queue), items: Arc::clone(&items), patience, tell };
-        let Some(_sending) = self.join(part) else {
+        let at = self.transport.choose(queue);
+        let Some(_sending) = self.join(at, part) else {
             return Box::pin(self.apart(queue, &items, patience)).await;
         };
         let refusal = match timeout_at(until + GRACE, outcome).await {
@@ -99,10 +105,13 @@ impl<T: Item> Gather<T> {
             Ok(Err(_)) => {
                 return failed(Error::new(Advice::Unknown, "the runtime of the request has ended"));
             }
-            Err(_) => return failed(self.transport.late(patience)),
+            Err(_) => return failed(self.transport.late(at, patience)),
         };
+        if refusal.is_unsent() && Instant::now() >= until {
+            return failed(refusal);
+        }
         if refusal.lacks_route() {
-            lock(&self.state).apart_until = Some(Instant::now() + APART);
+            lock(&self.states[at]).apart_until = Some(Instant::now() + APART);
         }
         let left = (until - Instant::now()).max(patience.min(Duration::from_secs(1)));
         let mut results = Box::pin(self.apart(queue, &items, left)).await;
@@ -116,9 +125,9 @@ impl<T: Item> Gather<T> {
     }
 
     /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now.
-    fn join(&self, mut part: Part<T>) -> Option<Arc<Sending<T>>> {
-        let mut state = lock(&self.state);
-        if !self.transport.may_gather()
+    fn join(&self, at: usize, mut part: Part<T>) -> Option<Arc<Sending<T>>> {
+        let mut state = lock(&self.states[at]);
+        if !self.transport.may_gather(at)
             || state.apart_until.is_some_and(|until| Instant::now() < until)
         {
             return None;
@@ -138,7 +147,7 @@ impl<T: Item> Gather<T> {
         let (transport, own) = (Arc::clone(&self.transport), Arc::clone(&batch));
         let task = tokio::spawn(async move {
             own.wait_for_turn(before, expects_more).await;
-            own.send(&transport).await;
+            own.send(&transport, at).await;
             drop(is_over);
         });
         let sending = Arc::new(Sending { batch, task: task.abort_handle(), runtime });

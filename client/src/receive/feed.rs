@@ -3,6 +3,7 @@
 use super::keeper::Keeper;
 use super::stream::{CREDIT_MAX, Next, Stream};
 use super::{Delivery, Receive, Received};
+use crate::client::ANSWER;
 use crate::error::Error;
 use crate::queue::Queue;
 use crate::retry::Backoff;
@@ -19,6 +20,8 @@ const BATCH_MAX: usize = 32;
 const WAIT: Duration = Duration::from_secs(30);
 /// How long a subscription does without a stream that did not work for it.
 const NO_STREAM: Duration = Duration::from_secs(60);
+/// The same where a node of a cluster has failed it.
+const NO_STREAM_YET: Duration = Duration::from_secs(1);
 /// How long the end of a stream is waited for.
 const END_MAX: Duration = Duration::from_secs(2);
 
@@ -180,7 +183,7 @@ impl Feed {
         let suits = (2..=CREDIT_MAX).contains(&self.credit)
             && self.free.available_permits() + 1 == self.credit
             && Instant::now() >= self.streams_from;
-        suits && self.queue.client.transport().may_stream().await
+        suits && self.queue.client.transport().may_stream(self.queue.name()).await
     }
 
     fn give(&self, delivery: Delivery, permit: OwnedSemaphorePermit, link: Option<Arc<Link>>) {
@@ -211,12 +214,19 @@ impl Feed {
     async fn stream(&mut self) -> Result<(), Error> {
         let shared = Arc::clone(&self.shared);
         let _streaming = shared.streaming.write().await;
+        let begun = Instant::now();
         // Also if the subscription is dropped meanwhile: only an open stream can give its first messages back.
         let mut stream = match Stream::open(&self.queue, &self.ask, self.credit).await {
             Ok(stream) => stream,
             // An older broker, or a proxy that refuses or buffers streams.
             Err(error) if error.lacks_route() || error.is_unknown() => {
-                self.streams_from = Instant::now() + NO_STREAM;
+                let is_cluster = self.queue.client.transport().count() > 1;
+                let is_node = is_cluster
+                    && !error.lacks_route()
+                    && !error.is_foreign()
+                    && begun.elapsed() < ANSWER;
+                self.streams_from =
+                    Instant::now() + if is_node { NO_STREAM_YET } else { NO_STREAM };
                 return Ok(());
             }
             Err(error) => return Err(error),

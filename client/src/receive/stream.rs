@@ -52,10 +52,9 @@ impl Stream {
         }
         let path = queue_path(queue.name())? + "/stream";
         let request = Ask::new(Lane::Stream, Method::POST, path, body.to_string());
-        let transport = queue.client.transport();
-        let mut open = transport.open(request, ANSWER).await?;
+        let mut open = queue.client.transport().open(request, ANSWER).await?;
         if !open.is(frames::MEDIA_TYPE) {
-            let reply = timeout(ANSWER, open.whole()).await.map_err(|_| transport.late(ANSWER))?;
+            let reply = timeout(ANSWER, open.whole()).await.map_err(|_| open.late(ANSWER))?;
             return Err(reply?.unexpected());
         }
         let first = serde_json::from_slice::<Notice>(&frame(&mut open).await?.0).ok();

@@ -24,13 +24,15 @@ async fn serve(stream: TcpStream, odd: String, closes: bool, seen: Seen) -> std:
     loop {
         let mut head = String::new();
         while stream.read_line(&mut head).await? > 2 {}
-        let Some(len) = head.lines().find_map(|line| line.strip_prefix("content-length: ")) else {
+        let len = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        let Some(len) = len.or(head.starts_with("GET ").then_some("0")) else {
             return Ok(());
         };
         let mut body = vec![0; len.parse().unwrap()];
         stream.read_exact(&mut body).await?;
         let is_probe = head.starts_with("GET /behind/healthz HTTP/1.1\r\n");
-        is_direct |= is_probe;
+        // The probe of a pool has no length.
+        is_direct |= is_probe && head.contains("content-length");
         if !is_probe {
             seen.lock().unwrap().push((body, is_direct));
         }
@@ -112,4 +114,21 @@ async fn a_proxy_gets_only_the_requests_of_the_first_release() {
         queue.publish("a").await.unwrap();
     }
     assert!(seen.lock().unwrap().iter().all(|(body, _)| body.starts_with(b"{\"payload\"")));
+}
+
+#[tokio::test]
+async fn the_address_after_a_broken_one_gets_direct_connections_too() {
+    let broken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let first = format!("http://{}", broken.local_addr().unwrap());
+    tokio::spawn(async move { while broken.accept().await.is_ok() {} });
+    let (url, seen) =
+        listen(format!("{OK}Content-Length: {}\r\n\r\n{LINE}", LINE.len()), false).await;
+    let client = Client::builder(first).address(url).http1().transparent_proxy().build().unwrap();
+    for _ in 0..5_000 {
+        assert_eq!(client.queue("jobs").publish("a").await.unwrap().id, 7);
+        if seen.lock().unwrap().iter().any(|(_, is_direct)| *is_direct) {
+            return;
+        }
+    }
+    panic!("a busy client got no direct connection");
 }

@@ -3,6 +3,7 @@
 
 mod buffered;
 mod change;
+mod cluster;
 mod direct;
 mod gather;
 mod publish;

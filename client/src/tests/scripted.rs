@@ -115,6 +115,8 @@ pub(super) enum Answer {
     Maintenance,
     /// The request is carried out, and its answer gets lost.
     Lost,
+    /// A stream that opens, and brings nothing.
+    Stream,
     /// Never answered.
     None,
 }
@@ -125,6 +127,7 @@ impl Answer {
     }
 }
 
+type Owner = dyn Fn(&str) -> u64 + Send + Sync;
 type Script = dyn Fn(&Asked) -> Answer + Send + Sync;
 
 #[derive(Clone)]
@@ -137,6 +140,8 @@ pub(super) struct Server {
     no_gathering: Option<Answer>,
     /// Nobody listens.
     away: bool,
+    /// Its number in a cluster, and that of each queue's owner. Such a server gives streams to its script.
+    node: Option<(u64, Arc<Owner>)>,
 }
 
 impl Server {
@@ -149,6 +154,7 @@ impl Server {
             requests: Arc::default(),
             no_gathering: None,
             away,
+            node: None,
         }
     }
 
@@ -166,6 +172,20 @@ impl Server {
 
     pub(super) fn without_gathering(self, answer: Answer) -> Self {
         Self { no_gathering: Some(answer), ..self }
+    }
+
+    pub(super) fn node(
+        self,
+        number: u64,
+        owner: impl Fn(&str) -> u64 + Send + Sync + 'static,
+    ) -> Self {
+        Self { node: Some((number, Arc::new(owner))), ..self }
+    }
+
+    /// The owner of a queue, if that is another node.
+    fn passes_to(&self, queue: &str) -> Option<u64> {
+        let (number, owner) = self.node.as_ref()?;
+        Some(owner(queue)).filter(|owner| owner != number)
     }
 
     /// How many requests went over the wire.
@@ -204,12 +224,21 @@ impl Server {
         let asked = Asked { at, connection, what, if_match, body };
         self.requests.fetch_add(1, Ordering::Relaxed);
         let queues = asked.by_queue();
-        match &self.no_gathering {
-            _ if asked.what.ends_with("/stream") => respond(Answer::error(404, "NOT_FOUND")).await,
+        let mut response = match &self.no_gathering {
+            _ if asked.what.ends_with("/stream") && self.node.is_none() => {
+                respond(Answer::error(404, "NOT_FOUND")).await
+            }
             _ if queues.is_empty() => respond(self.run(&asked)).await,
             Some(answer) => respond(answer.clone()).await,
             None => self.answer_each(queues).await,
+        }?;
+        if let Some((number, _)) = self.node {
+            response.headers_mut().insert("plimsoll-node", number.into());
         }
+        if let Some(owner) = asked.what.split('/').nth(4).and_then(|queue| self.passes_to(queue)) {
+            response.headers_mut().insert("plimsoll-owner", owner.into());
+        }
+        Ok(response)
     }
 
     fn run(&self, asked: &Asked) -> Answer {
@@ -223,6 +252,9 @@ impl Server {
         for (queue, asked) in queues {
             match self.run(&asked) {
                 Answer::Said(status, mut line) if status != 400 && is_brokers(&line) => {
+                    if let Some(owner) = self.passes_to(&queue) {
+                        line["owner"] = owner.into();
+                    }
                     (line["queue"], line["status"]) = (queue.into(), status.into());
                     text += &format!("{line}\n");
                 }
@@ -244,6 +276,14 @@ async fn respond(answer: Answer) -> io::Result<Response<Sent>> {
             Response::builder().status(503).header(header::RETRY_AFTER, 3_600),
             "<html>We will be back soon</html>".to_owned(),
         ),
+        Answer::Stream => {
+            let mut first = Vec::new();
+            frames::put(&mut first, &[br#"{"stream":"s"}"#], b"");
+            let head = Response::builder().header(header::CONTENT_TYPE, frames::MEDIA_TYPE);
+            return Ok(head
+                .body(Sent { text: String::from_utf8(first).unwrap(), hangs: true })
+                .unwrap());
+        }
         Answer::Lost => return Err(io::Error::other("lost")),
         Answer::None => std::future::pending().await,
     };

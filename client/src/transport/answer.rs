@@ -15,6 +15,10 @@ pub(super) struct Head {
     /// Its media type, if that is one of lines or frames.
     pub(super) kind: Option<&'static str>,
     retry_after: Option<Duration>,
+    /// The node of a cluster that responds.
+    pub(super) node: Option<u64>,
+    /// The node that it passed the request on to.
+    pub(super) owner: Option<u64>,
 }
 
 impl Head {
@@ -25,7 +29,14 @@ impl Head {
         let after = header("retry-after");
         let retry_after =
             after.and_then(|after| retry_after(after, header("date"), SystemTime::now));
-        Self { status, kind, retry_after }
+        let number = |name| header(name)?.parse().ok();
+        Self {
+            status,
+            kind,
+            retry_after,
+            node: number("plimsoll-node"),
+            owner: number("plimsoll-owner"),
+        }
     }
 }
 

@@ -1,23 +1,27 @@
 //! A response whose body is read as it comes.
 
 use super::answer::Head;
+use super::cluster::Watch;
 use super::direct::Connection;
-use super::{ANSWER_MAX, Reply, chain, frames};
+use super::{ANSWER_MAX, HUNG, Reply, chain, frames};
 use crate::error::Error;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// See the top of the file. No call loses bytes when its future is dropped.
 #[derive(Debug)]
 pub(crate) struct Open {
-    head: Head,
+    pub(super) head: Head,
     /// None after its end.
     body: Option<Source>,
     read: BytesMut,
     base: Arc<str>,
+    /// Only with several addresses.
+    pub(super) watch: Option<Box<Watch>>,
 }
 
 #[derive(Debug)]
@@ -28,7 +32,7 @@ pub(super) enum Source {
 
 impl Open {
     pub(super) fn new(head: Head, body: Source, base: Arc<str>) -> Self {
-        Self { head, body: Some(body), read: BytesMut::new(), base }
+        Self { head, body: Some(body), read: BytesMut::new(), base, watch: None }
     }
 
     /// Whether it is a success of this media type.
@@ -38,7 +42,19 @@ impl Open {
 
     /// The error of a response that did not come to its end.
     pub(crate) fn lost(&self, why: impl std::fmt::Display) -> Error {
+        self.watch.iter().for_each(|watch| watch.failed());
         super::lost(&self.base, why)
+    }
+
+    /// The error of a response that did not come to its end in time.
+    pub(crate) fn late(&self, patience: Duration) -> Error {
+        self.watch.iter().for_each(|watch| watch.failed());
+        super::late(&self.base, patience)
+    }
+
+    /// Takes note of the line of one queue among many.
+    pub(crate) fn note(&self, queue: &str, status: u16, owner: Option<u64>) {
+        self.watch.iter().for_each(|watch| watch.answered(Some(queue), status, owner));
     }
 
     /// Reads more; `false` at the end.
@@ -46,20 +62,21 @@ impl Open {
         match &mut self.body {
             None => return Ok(false),
             Some(Source::Pooled { body, .. }) => {
-                let Some(frame) = body.frame().await else { return Ok(false) };
+                let frame = watched(&mut self.watch, body.frame()).await;
+                let Some(frame) = frame.ok_or_else(|| self.lost(HUNG))? else { return Ok(false) };
                 if let Some(data) = frame.map_err(|error| self.lost(chain(&error)))?.data_ref() {
                     self.read.extend_from_slice(data);
                 }
             }
             Some(Source::Direct(connection)) => {
-                let filled = connection.fill(&mut self.read).await;
+                let filled = watched(&mut self.watch, connection.fill(&mut self.read)).await;
                 // Before any caller is answered: its next request finds the connection free.
                 if connection.is_at_end()
                     && let Some(Source::Direct(connection)) = self.body.take()
                 {
                     connection.give_back();
                 }
-                filled.map_err(|error| self.lost(error))?;
+                filled.ok_or_else(|| self.lost(HUNG))?.map_err(|error| self.lost(error))?;
             }
         }
         if self.read.len() > ANSWER_MAX {
@@ -103,5 +120,13 @@ impl Open {
                 return Ok(None);
             }
         }
+    }
+}
+
+/// None if the node hangs.
+async fn watched<T>(watch: &mut Option<Box<Watch>>, read: impl Future<Output = T>) -> Option<T> {
+    match watch {
+        None => Some(read.await),
+        Some(watch) => watch.unless_hung(read).await,
     }
 }

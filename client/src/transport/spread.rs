@@ -1,7 +1,7 @@
 //! Connections for requests that stay open: streams, and receives that wait. There are as many as these need, because one that had to wait
 //! for a place would not get its queue's messages meanwhile.
 
-use super::Pool;
+use super::address::Pool;
 use crate::lock;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -2,17 +2,22 @@
 
 use crate::error::{Advice, Error};
 use http::Uri;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use std::borrow::Cow;
 
 /// What stands in a path as it is (RFC 3986, unreserved).
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// The most addresses of a client.
+pub(super) const ADDRESSES_MAX: usize = 64;
+const QUEUES: &str = "/api/v1/queue/";
 
 fn wrong(url: &str, why: &str) -> Error {
     Error::new(Advice::Fix, format!("{url:?} is not the URL of a broker: {why}"))
 }
 
 /// What stands before `/api`, without a slash at the end.
-pub(super) fn base(url: &str) -> Result<String, Error> {
+fn base(url: &str) -> Result<String, Error> {
     let uri: Uri = url.parse().map_err(|error| wrong(url, &format!("{error}")))?;
     let Some(scheme @ ("http" | "https")) = uri.scheme_str() else {
         return Err(wrong(url, "expected one such as http://127.0.0.1:7272"));
@@ -27,6 +32,40 @@ pub(super) fn base(url: &str) -> Result<String, Error> {
         return Err(wrong(url, "its port is not a number from 1 to 65535"));
     }
     Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
+}
+
+/// The entries of a list. A lone URL may have commas in its path.
+fn entries(urls: &str) -> Vec<&str> {
+    let Some((first, rest)) = urls.split_once(',') else { return vec![urls] };
+    let has_path = first.split_once("://").is_some_and(|(_, after)| after.contains('/'));
+    let is_one = has_path && !rest.contains("://");
+    if is_one { vec![urls] } else { urls.split(',').map(str::trim).collect() }
+}
+
+/// The bases of URLs that are separated by commas, and of `more` single ones.
+pub(crate) fn bases(urls: &str, more: &[String]) -> Result<Vec<String>, Error> {
+    let mut all = entries(urls);
+    all.extend(more.iter().map(String::as_str));
+    let mut bases = Vec::new();
+    for (url, number) in all.iter().zip(1..) {
+        let checked = base(url).and_then(|base| match bases.contains(&base) {
+            true => Err(Error::invalid(&format_args!("{url:?} is given twice"))),
+            false if number > ADDRESSES_MAX => Err(Error::invalid(&format_args!(
+                "{url:?} is beyond the limit of {ADDRESSES_MAX} addresses"
+            ))),
+            false => Ok(base),
+        });
+        bases.push(checked.map_err(|error| match all.len() {
+            1 => error,
+            count => error.within(format_args!("address {number} of {count}")),
+        })?);
+    }
+    Ok(bases)
+}
+
+/// The queue that a path names.
+pub(super) fn queue_of(path: &str) -> Option<Cow<'_, str>> {
+    percent_decode_str(path.strip_prefix(QUEUES)?.split(['/', '?']).next()?).decode_utf8().ok()
 }
 
 /// A name as one segment of a path or a value of a query.
@@ -45,7 +84,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), Error> {
 /// The path of a queue.
 pub(crate) fn queue_path(name: &str) -> Result<String, Error> {
     check_name(name)?;
-    Ok(format!("/api/v1/queue/{}", segment(name)))
+    Ok(format!("{QUEUES}{}", segment(name)))
 }
 
 #[cfg(test)]
@@ -76,6 +115,39 @@ mod tests {
         ] {
             assert_eq!(base(url).unwrap_err().advice(), Advice::Fix, "{url}");
         }
+    }
+
+    #[test]
+    fn commas_part_addresses_but_not_the_path_of_a_lone_one() {
+        let more = ["http://c/x,y".to_owned()];
+        assert_eq!(
+            bases("http://a:1/, https://b/p", &more).unwrap(),
+            ["http://a:1", "https://b/p", "http://c/x,y"]
+        );
+        assert_eq!(bases("http://gate/a,b", &[]).unwrap(), ["http://gate/a,b"]);
+        let many =
+            |count| (1..=count).map(|n| format!("http://n{n}")).collect::<Vec<_>>().join(",");
+        assert_eq!(bases(&many(64), &[]).unwrap().len(), 64);
+        for (urls, says) in [
+            ("http://a:1,b:2", r#"address 2 of 2: "b:2" is not the URL"#),
+            ("http://a,,http://b", r#"address 2 of 3: "" is not the URL"#),
+            ("http://a,http://a/", r#"address 2 of 2: "http://a/" is given twice"#),
+            (&many(65), r#"address 65 of 65: "http://n65" is beyond the limit of 64"#),
+        ] {
+            let error = bases(urls, &[]).unwrap_err();
+            assert!(
+                error.advice() == Advice::Fix && error.to_string().starts_with(says),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_path_tells_its_queue() {
+        for rest in ["", "/ack", "?a=b/c"] {
+            assert_eq!(queue_of(&(queue_path("eu/ä?").unwrap() + rest)).unwrap(), "eu/ä?");
+        }
+        assert_eq!(queue_of("/api/v1/queue?limit=1"), None);
     }
 
     #[test]
