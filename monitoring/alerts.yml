@@ -71,8 +71,10 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Nobody receives from queue {{ $labels.queue }}"}
       - alert: PlimsollQueueFallsBehind
+        # On a node that takes a queue over, the age jumps from 0. That is no growth.
         expr: >-
           plimsoll_queue_oldest_ready_seconds > 900 and delta(plimsoll_queue_oldest_ready_seconds[10m]) > 0
+          and min_over_time(plimsoll_queue_oldest_ready_seconds[10m]) > 0
           and plimsoll_queue_consumers > 0 and plimsoll_queue_paused == 0
         for: 5m
         labels: {severity: warning}
@@ -94,3 +96,26 @@ groups:
         expr: plimsoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "The certificate {{ $labels.cert }} expires within 14 days"}
+      # Only nodes of a cluster have these metrics. What all nodes see is one alert for all targets that differ only in `instance`.
+      # A node without a majority cannot tell how the others are, so its view does not count.
+      - alert: PlimsollNodeDoesNotServe
+        expr: plimsoll_cluster_serving == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "The node {{ $labels.instance }} takes no requests for queues: /ui/cluster on it says why"}
+      - alert: PlimsollShardsWithoutOwner
+        expr: max without (instance) (plimsoll_cluster_shards_without_owner and plimsoll_cluster_serving == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Shards without an owner: {{ $value }}. Their queues cannot be reached"}
+      - alert: PlimsollNodeSilent
+        expr: max without (instance) (plimsoll_cluster_nodes - plimsoll_cluster_nodes_alive and plimsoll_cluster_serving == 1) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "Silent nodes: {{ $value }}. `plimsoll cluster status` names them"}
+      - alert: PlimsollCopyOutOfSync
+        # Neither a new owner nor another trouble starts the time again.
+        expr: max without (instance, trouble) (plimsoll_copy_in_sync) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The copy of shard {{ $labels.shard }} on node {{ $labels.node }} has been out of sync for 15 minutes"}

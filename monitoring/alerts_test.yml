@@ -224,3 +224,80 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, tenant: shop, tier: free}
             exp_annotations: {summary: "Tenant shop has used more than 90% of a daily quota"}
+  # Node c is cut off: for a moment at 5 minutes, and from 11 on. It sees no owner and nobody else, while a and b go on.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_cluster_serving{job="p",instance="a"}', values: '1x40'}
+      - {series: 'plimsoll_cluster_serving{job="p",instance="b"}', values: '1x40'}
+      - {series: 'plimsoll_cluster_serving{job="p",instance="c"}', values: '1x4 0 1x4 0x29'}
+      - {series: 'plimsoll_cluster_nodes{job="p",instance="a"}', values: '3x40'}
+      - {series: 'plimsoll_cluster_nodes{job="p",instance="b"}', values: '3x40'}
+      - {series: 'plimsoll_cluster_nodes{job="p",instance="c"}', values: '3x40'}
+      - {series: 'plimsoll_cluster_nodes_alive{job="p",instance="a"}', values: '3x4 2 3x4 2x29'}
+      - {series: 'plimsoll_cluster_nodes_alive{job="p",instance="b"}', values: '3x4 2 3x4 2x29'}
+      - {series: 'plimsoll_cluster_nodes_alive{job="p",instance="c"}', values: '3x4 1 3x4 1x29'}
+      - {series: 'plimsoll_cluster_shards_without_owner{job="p",instance="a"}', values: '0x40'}
+      - {series: 'plimsoll_cluster_shards_without_owner{job="p",instance="c"}', values: '0x4 8 0x4 8x29'}
+    alert_rule_test:
+      - {alertname: PlimsollNodeDoesNotServe, eval_time: 5m, exp_alerts: []}
+      - alertname: PlimsollNodeDoesNotServe
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p, instance: c}
+            exp_annotations: {summary: "The node c takes no requests for queues: /ui/cluster on it says why"}
+      - {alertname: PlimsollNodeSilent, eval_time: 12m, exp_alerts: []}
+      - alertname: PlimsollNodeSilent
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p}
+            exp_annotations: {summary: "Silent nodes: 1. `plimsoll cluster status` names them"}
+      - {alertname: PlimsollShardsWithoutOwner, eval_time: 20m, exp_alerts: []}
+  # An election at 5 minutes, and two shards that are lost from 11 on. Another cluster is fine.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_cluster_serving{cluster="x",instance="a"}', values: '1x40'}
+      - {series: 'plimsoll_cluster_serving{cluster="x",instance="b"}', values: '1x40'}
+      - {series: 'plimsoll_cluster_serving{cluster="y",instance="c"}', values: '1x40'}
+      - {series: 'plimsoll_cluster_shards_without_owner{cluster="x",instance="a"}', values: '0x4 3 0x4 2x29'}
+      - {series: 'plimsoll_cluster_shards_without_owner{cluster="x",instance="b"}', values: '0x4 3 0x4 2x29'}
+      - {series: 'plimsoll_cluster_shards_without_owner{cluster="y",instance="c"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: PlimsollShardsWithoutOwner, eval_time: 5m, exp_alerts: []}
+      - alertname: PlimsollShardsWithoutOwner
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: x}
+            exp_annotations: {summary: "Shards without an owner: 2. Their queues cannot be reached"}
+  # The copy on node 3 stays out of sync, through another trouble and another owner. That on node 2 catches up.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_copy_in_sync{instance="a",shard="0",node="3",trouble="none"}', values: '1x4 stale'}
+      - {series: 'plimsoll_copy_in_sync{instance="a",shard="0",node="3",trouble="silent"}', values: '_x5 0x6 stale'}
+      - {series: 'plimsoll_copy_in_sync{instance="b",shard="0",node="3",trouble="behind"}', values: '_x12 0x28'}
+      - {series: 'plimsoll_copy_in_sync{instance="b",shard="1",node="2",trouble="none"}', values: '0x12 1x27'}
+    alert_rule_test:
+      - {alertname: PlimsollCopyOutOfSync, eval_time: 19m, exp_alerts: []}
+      - alertname: PlimsollCopyOutOfSync
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, shard: "0", node: "3"}
+            exp_annotations: {summary: "The copy of shard 0 on node 3 has been out of sync for 15 minutes"}
+  # Node b takes over an old backlog that shrinks, and an unread queue. The zeros of the other node set off nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'plimsoll_queue_oldest_ready_seconds{instance="b",queue="draining"}', values: '0x10 9000-50x29'}
+      - {series: 'plimsoll_queue_consumers{instance="b",queue="draining"}', values: '0x10 1x29'}
+      - {series: 'plimsoll_queue_paused{instance="b",queue="draining"}', values: '0x40'}
+      - {series: 'plimsoll_queue_ready{instance="a",queue="unread"}', values: '7x10 0x29'}
+      - {series: 'plimsoll_queue_ready{instance="b",queue="unread"}', values: '0x10 7x29'}
+      - {series: 'plimsoll_queue_consumers{instance="a",queue="unread"}', values: '0x40'}
+      - {series: 'plimsoll_queue_consumers{instance="b",queue="unread"}', values: '0x40'}
+      - {series: 'plimsoll_queue_paused{instance="a",queue="unread"}', values: '0x40'}
+      - {series: 'plimsoll_queue_paused{instance="b",queue="unread"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: PlimsollQueueFallsBehind, eval_time: 17m, exp_alerts: []}
+      - alertname: PlimsollQueueWithoutConsumer
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b, queue: unread}
+            exp_annotations: {summary: "Nobody receives from queue unread"}

@@ -2,10 +2,14 @@
 
 mod directory;
 pub mod ends;
+mod log;
 mod open;
+mod reader;
 
 pub use directory::Directory;
-pub(crate) use open::{NotWhole, open_whole};
+pub(crate) use log::{Log, Ticket};
+pub(crate) use open::{NotWhole, Store, open_whole};
+pub(crate) use reader::Reader;
 
 use crate::api::{Band, QueueId};
 
@@ -26,6 +30,9 @@ pub const RESULTS: &str = "broker/results";
 
 /// The log of what tenants have used of their daily quotas, in the first data directory.
 pub const QUOTAS: &str = "broker/quotas";
+
+/// The log that only a node of a cluster has. The logs of its shards may lag behind those of their groups.
+pub const CLUSTER_NODE: &str = plimsoll_cluster::identity::LOG;
 
 /// What the names of all queues' logs begin with.
 pub const QUEUES: &str = "broker/queue/";
@@ -88,6 +95,12 @@ pub fn parse_queue(name: &str) -> Option<(QueueId, Band)> {
 #[allow(clippy::cast_possible_truncation, reason = "less than `shards`")]
 pub const fn shard(queue: QueueId, shards: u8) -> u8 {
     (queue.0 % shards as u64) as u8
+}
+
+/// The shard whose owner writes this log, if one does.
+pub(crate) fn shard_of(name: &str) -> Option<u8> {
+    let is_own = |shard: &u8| [events, dedup, side, ends].iter().any(|of| of(*shard) == name);
+    parse_queue(name).map(|(id, _)| shard(id, SHARDS)).or_else(|| (0..SHARDS).find(is_own))
 }
 
 #[cfg(test)]

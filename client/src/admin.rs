@@ -80,6 +80,27 @@ pub struct Setting {
     pub source: String,
 }
 
+/// See [`Client::change_cluster`]. Nodes and shards go by their numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClusterChange {
+    /// A node's shards and copies move to active nodes, as far as there are any.
+    Drain(u32),
+    /// A node drains no more.
+    Activate(u32),
+    /// A node is removed for good, also a dead one.
+    Leave(u32),
+    /// A copy moves.
+    Move {
+        /// Its shard.
+        shard: u32,
+        /// The node that has it.
+        from: u32,
+        /// An active node without a copy of that shard.
+        to: u32,
+    },
+}
+
 impl Client {
     pub(crate) async fn get(&self, path: &str) -> Result<Reply, Error> {
         self.ask(Ask::new(Lane::Other, Method::GET, path.to_owned(), "")).await
@@ -100,6 +121,31 @@ impl Client {
     /// The broker does not answer, or the token lacks the right `watch`.
     pub async fn node(&self) -> Result<Value, Error> {
         self.get("/api/v1/node").await?.read()
+    }
+
+    /// Nodes, shards and copies: the JSON of `GET /api/v1/cluster`.
+    ///
+    /// # Errors
+    /// As [`Client::node`].
+    pub async fn cluster(&self) -> Result<Value, Error> {
+        self.get("/api/v1/cluster").await?.read()
+    }
+
+    /// Asks the cluster for a change, and gives the same JSON. Copies move afterwards.
+    ///
+    /// # Errors
+    /// The change does not fit, the cluster has no majority, or the token lacks the right `admin`.
+    pub async fn change_cluster(&self, change: ClusterChange) -> Result<Value, Error> {
+        let (verb, body) = match change {
+            ClusterChange::Drain(node) => ("drain", json!({ "node": node })),
+            ClusterChange::Activate(node) => ("activate", json!({ "node": node })),
+            ClusterChange::Leave(node) => ("leave", json!({ "node": node })),
+            ClusterChange::Move { shard, from, to } => {
+                ("move", json!({ "shard": shard, "from": from, "to": to }))
+            }
+        };
+        let path = format!("/api/v1/cluster/{verb}");
+        self.ask(Ask::new(Lane::Other, Method::POST, path, body.to_string())).await?.read()
     }
 
     /// What an operator should know now: the JSON of `GET /api/v1/attention`.

@@ -90,7 +90,7 @@ mod tests;
 mod throttle;
 mod transport;
 
-pub use admin::{CreatedToken, Grant, Setting, Token};
+pub use admin::{ClusterChange, CreatedToken, Grant, Setting, Token};
 pub use client::{Client, ClientBuilder};
 pub use error::{Advice, Error, Refusal};
 pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};

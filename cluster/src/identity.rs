@@ -9,7 +9,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
-const LOG: &str = "cluster/node";
+/// The log that says who a node is.
+pub const LOG: &str = "cluster/node";
 
 /// Why a node cannot take part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -12,6 +12,7 @@ pub mod levels;
 pub mod member;
 pub mod members;
 pub mod meta;
+pub mod mirror;
 pub mod net;
 mod place;
 #[doc(hidden)]

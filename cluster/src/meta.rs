@@ -16,7 +16,9 @@ pub const SHARDS_MAX: usize = 1_024;
 pub const TEXT_MAX: usize = 512;
 /// The most bytes of one value.
 pub const VALUE_MAX: usize = 1 << 20;
-/// The most bytes of all values with their names. They must fit a snapshot.
+/// The most bytes of records that are appended at once. They must fit an entry.
+pub const RECORDS_MAX: usize = 15 << 20;
+/// The most bytes of all values with their names, and of the journal. They must fit a snapshot.
 pub const VALUES_MAX: usize = 48 << 20;
 
 /// What a node says of itself.
@@ -101,6 +103,28 @@ pub struct Value {
     pub bytes: Bytes,
 }
 
+/// Numbered records that all nodes read in the same order. The broker keeps its catalogue there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Journal {
+    /// The number of the first record.
+    pub first: u64,
+    /// The records.
+    pub records: Vec<Bytes>,
+}
+
+impl Journal {
+    /// The number of the next record.
+    #[must_use]
+    pub const fn end(&self) -> u64 {
+        self.first + self.records.len() as u64
+    }
+}
+
+/// What records count as.
+pub(crate) fn size_of_records(records: &[Bytes]) -> usize {
+    records.iter().map(|record| 8 + record.len()).sum()
+}
+
 /// A change of what the cluster agrees on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each variant explains its fields")]
@@ -119,6 +143,10 @@ pub enum Command {
     Reached { shard: ShardId, epoch: u32 },
     /// Sets or deletes a value, if it has the `expected` revision. None expects that there is no such value.
     Put { name: String, expected: Option<u64>, value: Option<Bytes> },
+    /// Adds records to the [`Journal`], if it ends `at` this number. With `replaces` they stand for all before them, which go.
+    Append { at: u64, records: Vec<Bytes>, replaces: bool },
+    /// Changes nothing. A node that has applied its own barrier knows all that was agreed before it asked.
+    Barrier,
 }
 
 /// Why a command changed nothing.
@@ -172,6 +200,9 @@ impl Command {
                 at_most("bytes of a name", name.len(), TEXT_MAX)?;
                 at_most("bytes of a value", value.as_ref().map_or(0, Bytes::len), VALUE_MAX)
             }
+            Self::Append { records, .. } => {
+                at_most("bytes of records", size_of_records(records), RECORDS_MAX)
+            }
             Self::Place { nodes, .. } => at_most("nodes", nodes.len(), NODES_MAX),
             _ => Ok(()),
         }
@@ -189,6 +220,8 @@ pub struct Meta {
     pub shards: BTreeMap<ShardId, Placement>,
     /// All values, by name.
     pub values: BTreeMap<String, Value>,
+    /// The journal.
+    pub journal: Journal,
     values_bytes: usize,
 }
 
@@ -260,6 +293,8 @@ impl Meta {
                 placement.former.clear();
             }
             Command::Put { name, expected, value } => self.put(name, expected, value)?,
+            Command::Append { at, records, replaces } => self.append(at, records, replaces)?,
+            Command::Barrier => {}
         }
         self.revision += 1;
         Ok(self.revision)
@@ -303,6 +338,20 @@ impl Meta {
         let copies: BTreeSet<_> = nodes.iter().copied().map(copy).collect();
         let former = old.holders().filter(|copy| !copies.contains(copy)).collect();
         self.shards.insert(shard, Placement { epoch: since, reached: old.reached, copies, former });
+        Ok(())
+    }
+
+    fn append(&mut self, at: u64, records: Vec<Bytes>, replaces: bool) -> Result<(), Refused> {
+        let end = self.journal.end();
+        check(at == end, || Refused::OtherRevision(Some(end)))?;
+        let freed = if replaces { size_of_records(&self.journal.records) } else { 0 };
+        let all = self.values_bytes.saturating_sub(freed) + size_of_records(&records);
+        at_most("bytes of values", all, VALUES_MAX)?;
+        self.values_bytes = all;
+        if replaces {
+            self.journal = Journal { first: end, records: Vec::new() };
+        }
+        self.journal.records.extend(records);
         Ok(())
     }
 

@@ -45,6 +45,8 @@ faults![
     HeartbeatAnswerWaits,
     TicksMadeUpFor,
     HungLeaderStays,
+    SnapshotWrittenBeforeData,
+    SnapshotTakenWithoutData,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

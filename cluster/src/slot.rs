@@ -8,7 +8,6 @@ use crate::member::Event;
 use crate::planted::{self, Fault};
 use crate::tuning::Tuning;
 use crate::wire::{Body, Message};
-use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -132,6 +131,7 @@ impl<M: Machine> Slot<M> {
         if let (Some(Lead { term, told: Some(_), .. }), GroupId::Shard(shard)) =
             (self.lead.take(), self.log.group)
         {
+            self.machine.set_lead(None);
             asked.events.push(Event::Deposed { shard, term });
         }
     }
@@ -166,6 +166,7 @@ impl<M: Machine> Slot<M> {
         self.guard(context.now, asked, |slot, _| {
             if let Stage::Running(group) = &mut slot.stage {
                 group.tick();
+                group.step_offered(&mut slot.machine);
             }
             slot.watch(context);
             Ok(())
@@ -210,7 +211,7 @@ impl<M: Machine> Slot<M> {
                 }
             }
             if let Stage::Running(group) = &mut slot.stage {
-                group.step(message);
+                group.step(message, &mut slot.machine);
             }
             Ok(())
         });
@@ -223,7 +224,7 @@ impl<M: Machine> Slot<M> {
                 (Stage::Busy, Outcome::Opened(store)) => {
                     let mut store = *store.map_err(|why| why.to_string())?;
                     if slot.may_found && store.snapshot().is_none() {
-                        group::found(&mut store, slot.log.copy, Bytes::new());
+                        group::found(&mut store, slot.log.copy, slot.machine.first_state());
                     }
                     slot.stage = Stage::Replaying(Replay::new(store, &mut slot.machine)?.into());
                 }
@@ -261,7 +262,12 @@ impl<M: Machine> Slot<M> {
 
     fn proceed(&mut self, context: &Context, asked: &mut Asked) -> Result<(), String> {
         match std::mem::replace(&mut self.stage, Stage::Busy) {
-            Stage::Closed(from) if self.jobs == 0 && from <= context.now => {
+            // Its log goes last: while that is there, a start knows what else to delete.
+            Stage::Closed(from)
+                if self.jobs == 0
+                    && from <= context.now
+                    && (!self.is_retired || self.machine.retire()) =>
+            {
                 self.start(if self.is_retired { Work::Delete } else { Work::Open }, asked);
             }
             Stage::Replaying(replay) if self.jobs == 0 => match replay.work() {
@@ -309,6 +315,10 @@ impl<M: Machine> Slot<M> {
             }
             Some(_) => None,
         };
-        asked.events.extend(shard.and_then(event));
+        let event = shard.and_then(event);
+        if let Some(Event::Leads { .. }) = event {
+            self.machine.set_lead(Some(term));
+        }
+        asked.events.extend(event);
     }
 }

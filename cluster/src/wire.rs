@@ -3,7 +3,7 @@
 use crate::id::{CopyId, GroupId, Key, NodeId, Position};
 use crate::levels::{Label, Standing};
 use crate::members::Members;
-use crate::meta::{About, Command, Refused};
+use crate::meta::{About, Command, Refused, size_of_records};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -193,6 +193,7 @@ impl Part {
             }
             Self::Raft(_, Message { body: Body::Snapshot(snapshot), .. }) => snapshot.state.len(),
             Self::Request(_, Command::Put { value: Some(value), .. }) => value.len(),
+            Self::Request(_, Command::Append { records, .. }) => size_of_records(records),
             _ => 0,
         }
     }

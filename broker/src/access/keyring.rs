@@ -28,9 +28,13 @@ pub(crate) struct Pass {
 
 impl Pass {
     fn new(grant: Grant, token: Option<&Digest>, time: &Time) -> Arc<Self> {
+        Self::of_account(grant, token.map(|token| format!("token:{}", token.id()).into()), time)
+    }
+
+    fn of_account(grant: Grant, own: Option<Arc<str>>, time: &Time) -> Arc<Self> {
         let tenant: Option<Arc<str>> = grant.tenant.as_deref().map(Arc::from);
         Arc::new(Self {
-            account: tenant.clone().or_else(|| Some(format!("token:{}", token?.id()).into())),
+            account: tenant.clone().or(own),
             tenant,
             tier: grant.tier.as_deref().map(Arc::from),
             grant,
@@ -95,6 +99,11 @@ impl Keyring {
     /// The pass of a request without a token, unless tokens are needed.
     pub(crate) fn anonymous(&self) -> Option<Arc<Pass>> {
         self.anonymous.is_valid().then(|| Arc::clone(&self.anonymous))
+    }
+
+    /// The pass of a request that another node has admitted. That node ends the request if its token is revoked.
+    pub(crate) fn vouched(&self, grant: Grant, account: Option<Arc<str>>) -> Arc<Pass> {
+        Pass::of_account(grant, account, &self.time)
     }
 
     pub(crate) fn require_tokens(&self) {

@@ -1,7 +1,9 @@
 //! One queue at a glance, and the orders of lists.
 
 use super::Trail;
-use crate::api::{QueueSummary, QueueTotals};
+use crate::api::{Counts, QueueSummary, QueueTotals};
+use crate::name::QueueName;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 
 /// How long a death makes its queue [`Concern::Dying`], in seconds.
@@ -10,7 +12,7 @@ const DYING_FOR: u64 = 3_600;
 const BEHIND_AFTER: u64 = 60;
 
 /// Why a queue deserves a look, the worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Concern {
@@ -40,9 +42,30 @@ pub(crate) struct Surveyed {
     pub(crate) is_held: bool,
 }
 
+/// A [`QueueSummary`] as nodes tell each other.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "QueueSummary")]
+struct Summary {
+    #[serde(serialize_with = "write_name", deserialize_with = "read_name")]
+    name: QueueName,
+    revision: u64,
+    counts: Counts,
+    paused: bool,
+    trouble: Option<String>,
+}
+
+fn write_name<S: Serializer>(name: &QueueName, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(name.as_str())
+}
+
+fn read_name<'de, D: Deserializer<'de>>(from: D) -> Result<QueueName, D::Error> {
+    QueueName::new(&String::deserialize(from)?).map_err(serde::de::Error::custom)
+}
+
 /// See the top of the file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
+    #[serde(with = "Summary")]
     pub(crate) summary: QueueSummary,
     pub(crate) totals: QueueTotals,
     pub(crate) concerns: Vec<Concern>,

@@ -233,7 +233,7 @@ pub struct Paused {
 }
 
 /// How many messages a queue holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct Counts {
     /// Waiting for delivery, first or again.

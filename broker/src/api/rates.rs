@@ -55,6 +55,24 @@ impl Default for Rates {
     }
 }
 
+impl Rates {
+    /// One node's share of each tier. Quotas are divided among all nodes, because one that is down may have used its part.
+    pub(crate) fn share(&self, (alive, all): (u64, u64)) -> Self {
+        // Zero would mean no limit.
+        let part = |whole: u64, among: u64| (whole / among.max(1)).max(whole.min(1));
+        let mut share = self.clone();
+        for tier in share.tiers.values_mut() {
+            *tier = Tier {
+                per_second: part(tier.per_second, alive),
+                burst: part(tier.burst, alive),
+                messages_per_day: part(tier.messages_per_day, all),
+                bytes_per_day: part(tier.bytes_per_day, all),
+            };
+        }
+        share
+    }
+}
+
 /// A token bucket. A message costs 1 for each 16 KiB begun.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]

@@ -2,7 +2,7 @@
 
 /// What happened to a queue's messages since the start of the broker. Numbers only rise; a queue that is deleted and declared again
 /// begins at 0.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueTotals {
     /// Confirmed publishes. A duplicate is none.

@@ -45,6 +45,7 @@ pub(crate) enum Action {
     DeadTrimmed,
     Pressure,
     Rates,
+    Cluster,
     Demote,
 }
 
@@ -63,6 +64,7 @@ impl Action {
             Self::DeadTrimmed => "dead_trimmed",
             Self::Pressure => "pressure",
             Self::Rates => "rates",
+            Self::Cluster => "cluster",
             Self::Demote => "demote",
         }
     }

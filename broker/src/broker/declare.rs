@@ -1,9 +1,10 @@
 //! The catalogue: declarations and deletions, one after the other, each durable before it is told.
 
 use super::Inner;
+use super::cluster::{Agreed, shard_for};
 use crate::api::{Counts, Declared, Deleted, Fault, QueueSettings};
 use crate::audit::{Action, counted};
-use crate::catalogue::{Catalogue, Record};
+use crate::catalogue::{Catalogue, QueueMeta, Record};
 use crate::logs::{CATALOGUE, open_whole};
 use crate::name::QueueName;
 use crate::owner::{Change, Command, Handle, stopping};
@@ -26,12 +27,23 @@ pub(super) struct Keeper {
     pub(super) since: u64,
     /// The log holds a change that is not in the catalogue: only a start reads it.
     pub(super) is_behind: bool,
+    /// The log ends with the mark of a cluster.
+    pub(super) is_marked: bool,
+    /// In a cluster, records go there and not to the log.
+    pub(super) agreed: Option<Agreed>,
 }
 
 impl Keeper {
+    pub(super) const fn new(catalogue: Catalogue, log: Log, node: Node, since: u64) -> Self {
+        Self { catalogue, log, node, since, is_behind: false, is_marked: false, agreed: None }
+    }
+
     /// Writes a record and applies it.
     pub(super) async fn write(&mut self, record: &Record) -> Result<(), Fault> {
-        self.append(vec![record.encode()]).await?;
+        match &mut self.agreed {
+            Some(agreed) => agreed.append(vec![record.encode()], false).await?,
+            None => drop(self.append(vec![record.encode()]).await?),
+        }
         let applied = self.catalogue.apply(record);
         applied.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
         self.since += 1;
@@ -85,6 +97,12 @@ impl Keeper {
         self.since = 0;
         step!("catalogue_compact", return);
         let mut records: Vec<_> = self.catalogue.compaction().iter().map(Record::encode).collect();
+        if let Some(agreed) = &mut self.agreed {
+            if let Err(error) = agreed.append(records, true).await {
+                tracing::warn!(%error, "the catalogue cannot be compacted");
+            }
+            return;
+        }
         let mut begin = None;
         // A part at a time: the log takes no more at once. Nothing else is written between, as this holds the catalogue.
         while !records.is_empty() {
@@ -124,6 +142,21 @@ impl Inner {
         }
     }
 
+    /// Lists a queue that is declared or changed. Its owner is told before anybody can ask for it, and in the order of the catalogue.
+    pub(super) fn enlist(&self, meta: &QueueMeta) -> Result<Told<()>, Fault> {
+        let owner = self.owner_of(meta)?;
+        let told = tell(owner, |answer| Change::Declare(Box::new(meta.clone()), answer));
+        self.registry.put(meta, owner);
+        told
+    }
+
+    /// The same for a queue that is deleted.
+    pub(super) fn unlist(&self, meta: &QueueMeta) -> Result<Told<Deleted>, Fault> {
+        self.registry.remove(&meta.name);
+        self.audit.forget_trims(meta.name.as_str());
+        tell(self.owner_of(meta)?, |answer| Change::Delete(meta.id, answer))
+    }
+
     pub(super) async fn declare(
         self: Arc<Self>,
         name: QueueName,
@@ -131,16 +164,18 @@ impl Inner {
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
         self.check_script(&name, &settings).await?;
-        let mut keeper = self.keeper.lock().await;
-        self.check_running()?;
+        let mut keeper = self.current().await?;
         let now = self.time.wall_ms();
-        let (declared, record) = keeper.catalogue.plan_declare_among(
-            self.shards_used,
-            &name,
-            &settings,
-            if_match,
-            now,
-        )?;
+        let catalogue = &keeper.catalogue;
+        let (declared, record) = match self.cluster() {
+            Some(cluster) => {
+                let shard = shard_for(catalogue, &name, &settings, &cluster.choices())?;
+                catalogue.plan_declare_in(|of| of == shard, &name, &settings, if_match, now)?
+            }
+            None => {
+                catalogue.plan_declare_among(self.shards_used, &name, &settings, if_match, now)?
+            }
+        };
         let Some(record) = record else { return Ok(declared) };
         if declared == Declared::Created && keeper.catalogue.len() >= self.queues_max {
             let why =
@@ -150,11 +185,9 @@ impl Inner {
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let meta = keeper.catalogue.get(&name).cloned();
         let meta = meta.ok_or_else(|| Fault::NoQueue(name.clone()))?;
-        let owner = self.owner_of(&meta)?.clone();
-        // The owner is told before anybody can ask for it, and in the order of the catalogue. Its answer is not waited for with
-        // the catalogue in hand: a shard whose disk fails would keep all others from being declared.
-        let told = tell(&owner, |answer| Change::Declare(Box::new(meta.clone()), answer));
-        self.registry.put(&meta, &owner);
+        // Its owner's answer is not waited for with the catalogue in hand: a shard whose disk fails would keep all others from being
+        // declared.
+        let told = self.enlist(&meta);
         let settings = serde_json::to_string(&meta.settings).unwrap_or_default();
         let said = format!("revision {}: {settings}", meta.revision);
         self.audit.note(Action::Declare, Some(name.as_str()), &said);
@@ -167,14 +200,11 @@ impl Inner {
         name: QueueName,
         if_match: Option<u64>,
     ) -> Result<Deleted, Fault> {
-        let mut keeper = self.keeper.lock().await;
-        self.check_running()?;
+        let mut keeper = self.current().await?;
         let (meta, record) = keeper.catalogue.plan_delete(&name, if_match, self.time.wall_ms())?;
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let troubled = self.registry.find(&name).is_ok_and(|listed| listed.is_troubled());
-        self.registry.remove(&name);
-        self.audit.forget_trims(name.as_str());
-        let told = tell(self.owner_of(&meta)?, |answer| Change::Delete(meta.id, answer));
+        let told = self.unlist(&meta);
         drop(keeper);
         let deleted = match told {
             Ok(told) => answered(told).await,
@@ -191,17 +221,20 @@ impl Inner {
     }
 }
 
+/// Where an owner answers.
+type Told<T> = oneshot::Receiver<Result<T, Fault>>;
+
 /// Tells an owner of a change, and gives where it answers. Waits for nothing.
 fn tell<T>(
     owner: &Handle,
     change: impl FnOnce(crate::owner::ReplyTo<T>) -> Change,
-) -> Result<oneshot::Receiver<Result<T, Fault>>, Fault> {
+) -> Result<Told<T>, Fault> {
     let (answer, told) = oneshot::channel();
     owner.declared.send(change(answer)).map_err(|_| stopping())?;
     Ok(told)
 }
 
-async fn answered<T>(told: oneshot::Receiver<Result<T, Fault>>) -> Result<T, Fault> {
+async fn answered<T>(told: Told<T>) -> Result<T, Fault> {
     told.await.unwrap_or_else(|_| Err(Fault::Unknown("the queue's shard did not respond".into())))
 }
 

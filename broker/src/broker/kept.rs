@@ -7,7 +7,7 @@ use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::{Admin, AdminChange, Record};
 use crate::json;
-use plimsoll::Limits;
+use plimsoll::{Limits, Node};
 use serde_json::{Map, Value, json};
 use std::sync::{Mutex, PoisonError};
 
@@ -42,6 +42,22 @@ impl Kept {
             since_ms,
             detail,
         })
+    }
+
+    /// Another node has changed what is kept. That replaces live changes too.
+    pub(super) fn follow(&self, kept: &Map<String, Value>, nodes: &[Node]) {
+        self.patch.lock().unwrap_or_else(PoisonError::into_inner).clone_from(kept);
+        let Ok(limits) = patched(&self.configured, &self.patch()) else { return };
+        for node in nodes {
+            let mut limits = limits.clone();
+            limits.memory.limit = node.limits().memory.limit;
+            // It may wait for locks that are held during disk calls.
+            let node = node.clone();
+            tokio::task::spawn_blocking(move || {
+                node.set_limits(limits)
+                    .inspect_err(|error| tracing::warn!(%error, "the kept limits are not used"))
+            });
+        }
     }
 
     /// What is kept after this patch, and what is to be applied now. Both must give valid limits.
@@ -82,8 +98,7 @@ impl Broker {
         let broker = self.clone();
         let work = async move {
             let inner = &broker.inner;
-            let mut keeper = inner.keeper.lock().await;
-            inner.check_running()?;
+            let mut keeper = inner.current().await?;
             let (kept, live) = inner.kept.plan(&broker.limits(), &patch)?;
             if kept != keeper.catalogue.admin().limits {
                 let record = Record::Admin(AdminChange::Limits(kept.clone()));

@@ -3,6 +3,7 @@
 mod attention;
 mod audit;
 mod back;
+mod cluster;
 mod dead;
 mod declare;
 mod filter;
@@ -22,6 +23,8 @@ mod transfer;
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
 
+pub use cluster::ClusterOptions;
+pub(crate) use cluster::{CatchingUp, Cluster, ClusterChange, ClusterView, Peer, Route};
 pub use options::BrokerOptions;
 pub(crate) use outcome::Standing;
 pub(crate) use survey::QueueHistory;
@@ -152,6 +155,7 @@ struct Inner {
     /// How long publishes took to be confirmed.
     confirms: Histogram,
     waits: Arc<Histogram>,
+    cluster: Option<Arc<Cluster>>,
 }
 
 impl Inner {
@@ -191,8 +195,30 @@ impl Broker {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
-        let broker = Self { inner: Arc::new(start::start(options).await?) };
+        Self::begin(options, None).await
+    }
+
+    /// The same as a node of a cluster. Its calls then work for the queues that this node owns; an [HTTP server](crate::http) passes
+    /// requests for the others on. It runs until it is [stopped](Broker::stop).
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_in_cluster(
+        options: BrokerOptions,
+        cluster: ClusterOptions,
+    ) -> Result<Self, StartError> {
+        Self::begin(options, Some(cluster)).await
+    }
+
+    async fn begin(
+        options: BrokerOptions,
+        cluster: Option<ClusterOptions>,
+    ) -> Result<Self, StartError> {
+        let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
         broker.apply_kept_limits().await;
+        if let Some(cluster) = broker.cluster() {
+            cluster.begin(&broker, &broker.inner.keeper.lock().await.log);
+        }
         Ok(broker)
     }
 
@@ -242,6 +268,9 @@ impl Broker {
             let _ = ended.await;
         }
         drop(keeper);
+        if let Some(cluster) = &inner.cluster {
+            cluster.stop().await;
+        }
         tokio::join!(inner.end_audit(), inner.outcomes_writer.stop(), inner.quotas.stop());
         let closing: Vec<_> = inner
             .nodes
@@ -381,7 +410,10 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
-        let work = Arc::clone(&self.inner).declare(name.clone(), settings, if_match);
+        let name = name.clone();
+        let declare =
+            move |inner: Arc<Inner>| inner.declare(name.clone(), settings.clone(), if_match);
+        let work = Arc::clone(&self.inner).again(declare);
         in_time(self.inner.answer_max, detached(work)).await
     }
 
@@ -390,7 +422,8 @@ impl Broker {
     /// # Errors
     /// No such queue, another revision, or of storage.
     pub async fn delete(&self, name: &QueueName, if_match: Option<u64>) -> Result<Deleted, Fault> {
-        let work = Arc::clone(&self.inner).delete(name.clone(), if_match);
+        let name = name.clone();
+        let work = Arc::clone(&self.inner).again(move |inner| inner.delete(name.clone(), if_match));
         in_time(self.inner.answer_max, detached(work)).await
     }
 
@@ -470,6 +503,9 @@ impl Broker {
         declaration: Option<Arc<Declaration>>,
     ) -> Result<Received, Fault> {
         ask.check(self.bounds())?;
+        if let Some(declaration) = declaration.as_ref().filter(|_| self.cluster().is_some()) {
+            Box::pin(self.claim(name, declaration)).await?;
+        }
         // Given up, it is undone: nothing stays leased.
         let time = self.inner.answer_max + ask.wait;
         self.ask_within(name, time, |queue, answer| {

@@ -31,11 +31,18 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Sources {
     /// Sets the first rates. The broker starts even if the kept ones do not fit: only a running one can change them.
     pub(super) fn new(configured: Rates, admin: &Admin, limiter: &Limiter, now_ms: u64) -> Self {
-        let kept = Value::from(admin.rates.clone());
-        let rates = patched(&configured, &[&kept]);
-        let misfit = rates.as_ref().err().map(|why| (now_ms, why.to_string()));
-        limiter.set(rates.unwrap_or_else(|_| configured.clone()));
-        Self { configured, kept: kept.into(), misfit: misfit.into() }
+        let sources = Self { configured, kept: Mutex::default(), misfit: Mutex::default() };
+        sources.follow(admin, limiter, now_ms);
+        sources
+    }
+
+    /// Sets the rates that the catalogue keeps, in the place of live changes too.
+    pub(super) fn follow(&self, admin: &Admin, limiter: &Limiter, now_ms: u64) {
+        let mut kept = lock(&self.kept);
+        *kept = admin.rates.clone().into();
+        let rates = patched(&self.configured, &[&kept]);
+        *lock(&self.misfit) = rates.as_ref().err().map(|why| (now_ms, why.to_string()));
+        limiter.set(rates.unwrap_or_else(|_| self.configured.clone()));
     }
 
     pub(super) fn attention(&self) -> Option<AttentionItem> {
@@ -122,8 +129,7 @@ impl Broker {
         let broker = self.clone();
         let work = async move {
             let (inner, sources) = (&broker.inner, &broker.inner.rates);
-            let mut keeper = inner.keeper.lock().await;
-            inner.check_running()?;
+            let mut keeper = inner.current().await?;
             let before = broker.rates();
             let (kept, mut rates) = sources.plan(&before, &patch)?;
             if kept != keeper.catalogue.admin().rates {

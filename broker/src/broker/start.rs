@@ -1,19 +1,20 @@
 //! Starting: storage, catalogue, shards. Reads little, and writes only what a first start needs, so that a broker starts on a
 //! disk without a byte free.
 
+use super::cluster::{self, ClusterOptions, Vacant};
 use super::declare::Keeper;
 use super::stuck::Stuck;
 use super::transfer::Transfers;
-use super::{BrokerOptions, Inner, StartError};
+use super::{BrokerOptions, Inner, ShardLog, StartError};
 use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
 use crate::boot::Time;
 use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
 use crate::feed::Feed;
-use crate::logs::{self, Directory, ends, ends::lock};
+use crate::logs::{self, Directory, Store, ends, ends::lock};
 use crate::outcome::{Outcomes, Writing};
-use crate::owner::{self, Files, Layout, Owner, Registry, Shared};
+use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::schedule::Budget;
@@ -138,7 +139,8 @@ fn random(fs: &Arc<dyn FileSystem>) -> Result<[u8; 16], StartError> {
 /// Where a node has its files.
 fn files(fs: &Arc<dyn FileSystem>, node: &Node) -> Files {
     let mut dirs = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs);
-    Files { fs: Arc::clone(fs), dir: dirs.next().unwrap_or_default(), given_up: BTreeSet::new() }
+    let (store, dir) = (Store::Local(node.clone()), dirs.next().unwrap_or_default());
+    Files { store, fs: Arc::clone(fs), dir, given_up: BTreeSet::new() }
 }
 
 /// Refuses a directory whose catalogue, or whose mark of whose it is, was there and is not: it would be taken for a new one.
@@ -233,8 +235,12 @@ fn known(
     let log = open(&node, logs::CATALOGUE)?;
     let mut loader = Loader::default();
     let mut reader = log.read_from(log.head()).map_err(data)?;
+    let mut is_marked = false;
     while let Some(record) = reader.next().map_err(data)? {
-        loader.push(record.offset, &record.payload).map_err(data)?;
+        is_marked |= record.payload == cluster::MARK;
+        if !is_marked {
+            loader.push(record.offset, &record.payload).map_err(data)?;
+        }
     }
     let since = loader.records_since();
     let catalogue = loader.finish().map_err(data)?;
@@ -259,7 +265,7 @@ fn known(
         let more = marked.iter().map(|(node, _, _)| files(fs, node).dir.display().to_string());
         return Err(too_many(format.directories.len(), &more.collect::<Vec<_>>().join(", ")));
     }
-    Ok((nodes, Keeper { catalogue, log, node, since, is_behind: false }))
+    Ok((nodes, Keeper { is_marked, ..Keeper::new(catalogue, log, node, since) }))
 }
 
 /// Refuses directories without a catalogue that were a broker's.
@@ -328,7 +334,7 @@ fn first_start(
     let line = Record::Format(format).encode();
     log.publish(WriteClass::Coordination, &[NewRecord::new(&line)]).map_err(data)?;
     let node = first.clone();
-    Ok((nodes, Keeper { catalogue, log, node, since: 0, is_behind: false }))
+    Ok((nodes, Keeper::new(catalogue, log, node, 0)))
 }
 
 /// The logs of queues that are there.
@@ -362,7 +368,11 @@ fn sweep(
     }
     left.sort();
     for logs in left.chunk_by(|one, next| one.0 == next.0) {
-        owner::forget(node, logs[0].0, logs.iter().map(|(_, name)| name.as_str().to_owned()));
+        owner::forget(
+            &Store::Local(node.clone()),
+            logs[0].0,
+            logs.iter().map(|(_, name)| name.as_str().to_owned()),
+        );
     }
     for (_, name) in left {
         match node.delete_log(&name) {
@@ -375,7 +385,13 @@ fn sweep(
     Ok((present, given_up))
 }
 
-pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
+pub(super) async fn start(
+    options: BrokerOptions,
+    cluster: Option<ClusterOptions>,
+) -> Result<Inner, StartError> {
+    if cluster.is_some() && options.data.len() > 1 {
+        return Err(data("a node of a cluster has one data directory"));
+    }
     if options.data.is_empty() {
         return Err(data("no data directory is named"));
     }
@@ -390,10 +406,15 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     step!("start_catalogue");
     let of_logs = Arc::clone(&fs);
     let opened = tokio::task::spawn_blocking(move || open_catalogue(nodes, &of_logs));
-    let (nodes, keeper) = opened.await.map_err(data)??;
+    let (nodes, mut keeper) = opened.await.map_err(data)??;
+    let cluster = match cluster {
+        Some(cluster) => Some(Box::pin(cluster::join(&mut keeper, cluster, &options.node)).await?),
+        None if keeper.is_marked => return Err(cluster::not_alone()),
+        None => None,
+    };
     step!("start_shards");
     let format = keeper.catalogue.format().clone();
-    let registry = Arc::new(Registry::default());
+    let registry = Arc::new(Registry::new(cluster.is_some()));
     let in_flight = Arc::new(AtomicU64::new(0));
     let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
@@ -413,7 +434,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     let admin = keeper.catalogue.admin();
     let rates = super::rates::Sources::new(options.rates.clone(), admin, &limiter, time.wall_ms());
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
-    let mut loading = Vec::new();
+    let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;
         let shared = Arc::new(Shared {
@@ -424,7 +445,8 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
             in_flight: Arc::clone(&in_flight),
             in_flight_max: options.in_flight_max,
             snapshot_bytes: options.snapshot_bytes,
-            shard_log: options.shard_log,
+            // In a cluster all logs of a shard share the syncs of its group anyway.
+            shard_log: if cluster.is_some() { ShardLog::Never } else { options.shard_log },
             young_bytes: AtomicU64::new(0),
             young_max: options.node.segment_size.clamp(256 << 10, YOUNG_MAX),
             movers: Arc::new(Semaphore::new(MOVERS)),
@@ -438,19 +460,34 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
             grantor: Arc::clone(&grantor),
             index_budget: index_budget.share(),
         });
+        let layout = |shard| Layout {
+            dir,
+            shard,
+            key: format.receipt_key,
+            key_window_ms: options.key_window_ms(),
+        };
+        if let Some(cluster) = &cluster {
+            for shard in 0..format.shards {
+                let ((handle, inbox), shared) = (Inbox::open(), Arc::clone(&shared));
+                cluster.add(Vacant {
+                    shared,
+                    layout: layout(shard),
+                    files: files(&fs, node),
+                    inbox,
+                });
+                owners.push(handle);
+            }
+            let owner_of = |meta: &QueueMeta| &owners[usize::from(keeper.catalogue.shard(meta.id))];
+            keeper.catalogue.iter().for_each(|meta| registry.put(meta, owner_of(meta)));
+            continue;
+        }
         let (sweeping, catalogue) = (node.clone(), keeper.catalogue.clone());
         let present = tokio::task::spawn_blocking(move || sweep(&sweeping, &catalogue, dir));
         let (present, given_up) = present.await.map_err(data)??;
         let present = Arc::new(present);
         let files = Files { given_up, ..files(&fs, node) };
         for shard in 0..format.shards {
-            let layout = Layout {
-                dir,
-                shard,
-                key: format.receipt_key,
-                key_window_ms: options.key_window_ms(),
-            };
-            let catalogue = &keeper.catalogue;
+            let (layout, catalogue) = (layout(shard), &keeper.catalogue);
             let listed: Vec<(QueueMeta, _)> = catalogue
                 .iter()
                 .filter(|meta| {
@@ -462,8 +499,7 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
                 (Arc::clone(&shared), Arc::clone(&present), files.clone());
             let time = time.clone();
             loading.push(tokio::task::spawn_blocking(move || {
-                let loaded =
-                    owner::load(&shared.node, &time, layout, listed.clone(), &present, files);
+                let loaded = owner::load(&time, layout, listed.clone(), &present, files);
                 (shared, layout, listed, loaded)
             }));
         }
@@ -481,7 +517,6 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
     }
     step!("start_owners");
     owner::expect_again(shards.iter_mut().map(|shard| &mut shard.3));
-    let mut owners = Vec::with_capacity(shards.len());
     for (shared, layout, listed, loaded) in shards {
         // Listed first, so that the owner's first word about its queues is heard.
         let handle = Owner::spawn(shared, layout, loaded, |handle| {
@@ -505,7 +540,11 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time),
         bounds: options.bounds(),
-        queues_max: options.queues_max,
+        queues_max: options.queues_max.min(if cluster.is_some() {
+            cluster::QUEUES_MAX
+        } else {
+            usize::MAX
+        }),
         nodes,
         registry,
         grantor,
@@ -521,5 +560,6 @@ pub(super) async fn start(options: BrokerOptions) -> Result<Inner, StartError> {
         audit_writer: Mutex::new(Some(tokio::spawn(audit_writer))),
         transfers,
         stuck: Stuck::default(),
+        cluster,
     })
 }

@@ -1,6 +1,7 @@
 //! What keeps queues from being declared and deleted, for who looks at what needs attention now: the catalogue's log takes nothing, or a
 //! shard has not taken a queue that is declared already. A queue that is there tells its own trouble.
 
+use super::cluster::is_overtaken;
 use super::declare::Keeper;
 use crate::api::Fault;
 use crate::boot::Time;
@@ -71,7 +72,7 @@ impl Stuck {
         let written = keeper.write(record).await;
         let mut state = self.hold();
         state.writing = None;
-        state.failed = written.as_ref().err().map(|why| Failed {
+        state.failed = written.as_ref().err().filter(|why| !is_overtaken(why)).map(|why| Failed {
             since_ms: state.failed.as_ref().map_or_else(|| time.wall_ms(), |had| had.since_ms),
             why: why.to_string(),
             until: if keeper.is_behind { Duration::MAX } else { time.elapsed() + FAILED_KEPT },

@@ -25,6 +25,7 @@ impl Broker {
         name: &QueueName,
         declaration: Declaration,
     ) -> Result<Vec<ActiveThrottle>, Fault> {
+        self.claim(name, &declaration).await?;
         self.ask(name, |queue, answer| {
             Command::Throttle(queue, ThrottleCommand::Declare(declaration, answer))
         })

@@ -55,7 +55,8 @@ impl Broker {
     /// # Errors
     /// An invalid grant, a first token without the right `admin`, too many tokens, or of storage.
     pub async fn create_token(&self, grant: Grant) -> Result<(Token, Secret), Fault> {
-        in_time(self.inner.answer_max, detached(Arc::clone(&self.inner).create_token(grant))).await
+        let work = Arc::clone(&self.inner).again(move |inner| inner.create_token(grant.clone()));
+        in_time(self.inner.answer_max, detached(work)).await
     }
 
     /// Revokes a token, and returns it if there was one with this id.
@@ -65,7 +66,8 @@ impl Broker {
     pub async fn revoke_token(&self, id: &str) -> Result<Option<Token>, Fault> {
         // First, so that a disk that hangs does not keep a stolen token alive.
         self.inner.keyring.revoke(id);
-        let work = Arc::clone(&self.inner).revoke_token(id.to_owned());
+        let id = id.to_owned();
+        let work = Arc::clone(&self.inner).again(move |inner| inner.revoke_token(id.clone()));
         in_time(self.inner.answer_max, detached(work)).await
     }
 }
@@ -74,8 +76,7 @@ impl Inner {
     async fn create_token(self: Arc<Self>, grant: Grant) -> Result<(Token, Secret), Fault> {
         let created_ms = self.time.wall_ms();
         grant.check(created_ms)?;
-        let mut keeper = self.keeper.lock().await;
-        self.check_running()?;
+        let mut keeper = self.current().await?;
         if self.keyring.anonymous().is_some() && !grant.has(Right::Admin) {
             let why = "the first token needs the right admin, or nobody could create a second one";
             return Err(Fault::Invalid(why.into()));
@@ -95,8 +96,7 @@ impl Inner {
     }
 
     async fn revoke_token(self: Arc<Self>, id: String) -> Result<Option<Token>, Fault> {
-        let mut keeper = self.keeper.lock().await;
-        self.check_running()?;
+        let mut keeper = self.current().await?;
         let found = keeper.catalogue.admin().tokens.values().find(|of| of.sha256.id() == id);
         let Some(token) = found.cloned() else { return Ok(None) };
         let record = Record::Admin(AdminChange::Revoke(token.sha256));

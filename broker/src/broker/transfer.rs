@@ -66,8 +66,7 @@ async fn transfer(registry: Arc<Registry>, source: Arc<Listed>, time: Time) {
             Ok(false) => break,
             Err(fault) => {
                 way.source.letters.wait(Some(fault.to_string()), time.wall_ms());
-                // It was deleted.
-                if way.registry.by_id(way.source.id).is_none() {
+                if way.is_source_gone() {
                     break;
                 }
                 tokio::time::sleep(AGAIN).await;
@@ -102,6 +101,11 @@ pub(super) struct Mover {
 impl Mover {
     pub(super) fn new(registry: Arc<Registry>, source: Arc<Listed>, time: Time) -> Self {
         Self { registry, source, target: None, time }
+    }
+
+    /// The queue was deleted, or its shard has gone to another node.
+    fn is_source_gone(&self) -> bool {
+        self.registry.by_id(self.source.id).is_none_or(|of| !Arc::ptr_eq(&of, &self.source))
     }
 
     /// Moves some; `false` if there is nothing to move.
@@ -141,8 +145,7 @@ impl Mover {
                 Ok(arrived) => return Ok(arrived),
                 Err(fault) => fault,
             };
-            let gone = self.registry.by_id(self.source.id).is_none();
-            if gone || self.source.owner.commands.is_closed() {
+            if self.is_source_gone() || self.source.owner.commands.is_closed() {
                 let why = format!("messages were moving to another queue: {fault}");
                 return Err(Fault::Unknown(why.into()));
             }
@@ -153,6 +156,7 @@ impl Mover {
     /// The target, if it takes publishes now.
     pub(super) async fn willing(&self, name: &QueueName) -> Result<Arc<Listed>, Fault> {
         let target = self.registry.find(name)?;
+        self.registry.check_way(&self.source, &target)?;
         let explained = ask(&target.owner, |answer| Command::Explain(target.id, answer)).await?;
         // A log that has failed is opened again by a publish.
         let refuses = |why: &&Waits| !matches!(why.reason, "delayed" | "storage");

@@ -22,10 +22,24 @@ impl Catalogue {
         self.plan_declare_among(u8::MAX, name, settings, if_match, now_ms)
     }
 
-    /// The same, where a new queue must belong to one of so many shards.
+    /// The same, where a new queue must belong to one of so many shards. They are counted from that of queue 1.
     pub(crate) fn plan_declare_among(
         &self,
         shards: u8,
+        name: &QueueName,
+        settings: &QueueSettings,
+        if_match: Option<u64>,
+        now_ms: u64,
+    ) -> Result<(Declared, Option<Record>), Fault> {
+        let all = self.format().shards;
+        let is_used = |shard| (shard + all - 1) % all < shards.max(1);
+        self.plan_declare_in(is_used, name, settings, if_match, now_ms)
+    }
+
+    /// The same, where a new queue must belong to a shard that `is_wanted`.
+    pub(crate) fn plan_declare_in(
+        &self,
+        is_wanted: impl Fn(u8) -> bool,
         name: &QueueName,
         settings: &QueueSettings,
         if_match: Option<u64>,
@@ -38,7 +52,9 @@ impl Catalogue {
         if if_match.is_some_and(|wanted| queue.is_none() || wanted != at) {
             return Err(Fault::OtherRevision { queue: name.clone(), revision: at });
         }
-        let Some(queue) = queue else { return self.plan_new(shards, name, settings, now_ms) };
+        let Some(queue) = queue else {
+            return self.plan_new(self.free_id(is_wanted), name, settings, now_ms);
+        };
         // Its settings are not all known: these would take their place.
         if let Some(newer) = self.newer(queue.id) {
             return Err(Fault::NotServed(newer.why().into()));
@@ -69,7 +85,7 @@ impl Catalogue {
 
     fn plan_new(
         &self,
-        shards: u8,
+        id: QueueId,
         name: &QueueName,
         settings: &QueueSettings,
         now_ms: u64,
@@ -87,14 +103,15 @@ impl Catalogue {
             return Err(invalid(format!("there are {QUEUES_MAX} queues, and no more are allowed")));
         }
         self.check_letters(name, settings)?;
-        Ok((Declared::Created, Some(declare(self.free_id(shards), name, settings, 1, now_ms))))
+        Ok((Declared::Created, Some(declare(id, name, settings, 1, now_ms))))
     }
 
-    /// The next number that belongs to one of so many shards. They are counted from that of queue 1.
-    fn free_id(&self, shards: u8) -> QueueId {
-        let (next, all) = (self.next_id().0, u64::from(self.format().shards));
-        let nth = next.saturating_sub(1) % all;
-        QueueId(if nth < u64::from(shards.max(1)) { next } else { next.saturating_add(all - nth) })
+    /// The next number that belongs to a shard that is wanted.
+    fn free_id(&self, is_wanted: impl Fn(u8) -> bool) -> QueueId {
+        let next = self.next_id();
+        let mut ids =
+            (0..self.format().shards).map(|more| QueueId(next.0.saturating_add(more.into())));
+        ids.find(|id| is_wanted(self.shard(*id))).unwrap_or(next)
     }
 
     /// Dead letters must go to a queue that is there, and never come back to this one: each would go round for ever. By names, so

@@ -11,6 +11,7 @@ use super::history::History;
 use super::host;
 use super::link::Link;
 use super::refused::Refused;
+use super::relay::{self, Relay};
 use super::rights;
 use super::route::{self, Endpoint, Found};
 use super::scope::Scope;
@@ -36,7 +37,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 /// Its value begins with spaces, which no HTTP proxy passes on. So a client can tell whether there is one.
 const DIRECT: HeaderName = HeaderName::from_static("plimsoll-direct");
@@ -67,6 +68,8 @@ pub(super) struct Front<B> {
     pub(super) meter: Arc<Meter>,
     /// Held while limits are changed, so that no change undoes another.
     pub(super) limits: tokio::sync::Mutex<()>,
+    /// The ways to the other nodes of a cluster.
+    pub(super) relay: Option<Arc<Relay>>,
 }
 
 impl<B> Front<B> {
@@ -111,6 +114,7 @@ impl<B: Backend> Entry<B> {
             budget,
             forms: Budget::new(Some(8 << 20), 0),
             gate: Gate::new(backend.keyring(), &self.common.access),
+            relay: backend.broker().ok().and_then(Relay::new),
             backend,
             common: Arc::clone(&self.common),
             refused: Refused::default(),
@@ -153,7 +157,9 @@ impl<B: Backend> Entry<B> {
     ) -> Response<AnswerBody> {
         let multiplexed = request.version() >= Version::HTTP_2;
         let running = peer.request(multiplexed);
-        let id = self.common.request_id();
+        let passed_on = request.headers().get(REQUEST_ID).filter(|_| link.is_guest);
+        let passed_on = passed_on.and_then(|id| id.to_str().ok());
+        let id = passed_on.map_or_else(|| self.common.request_id(), str::to_owned);
         let (parts, body) = request.into_parts();
         let mut body = Sent::new(Either::Left(body));
         let work = AssertUnwindSafe(self.work(&peer, &link, &parts, &mut body, &id)).catch_unwind();
@@ -187,6 +193,9 @@ impl<B: Backend> Entry<B> {
         if parts.method.is_safe() || pages::is_page(parts.uri.path()) {
             answer.headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
         }
+        if let Some(relay) = self.front.get().and_then(|front| front.relay.as_ref()) {
+            relay.sign(&mut answer);
+        }
         finished(answer, &id, parts.method == Method::HEAD, &peer, running)
     }
 
@@ -199,10 +208,14 @@ impl<B: Backend> Entry<B> {
         id: &str,
     ) -> Result<Answer, Problem> {
         let path = parts.uri.path();
+        if link.is_guest && path.starts_with(relay::OWN) {
+            return Box::pin(relay::answer(self.started().await?, path)).await;
+        }
         let found = route::find(&parts.method, path);
         let asked = host::asked(parts)?;
         // Health checks come by any name, and by none.
         if !matches!(&found, Found::Route(route, _) if route.endpoint.is_probed())
+            && !link.is_guest
             && !asked.as_ref().is_some_and(|asked| link.answers_to(asked.host()))
         {
             self.common.hosts.check(asked.as_ref())?;
@@ -240,6 +253,13 @@ impl<B: Backend> Entry<B> {
             {
                 return Ok(pages::redirect());
             }
+            let relay = self.front.get().and_then(|front| front.relay.as_ref());
+            if let Some(fault) = relay
+                .and_then(|relay| relay.trouble())
+                .filter(|_| route.endpoint == Endpoint::Ready)
+            {
+                return Err(Problem { orderly: true, ..fault.into() });
+            }
             return handlers::probe(route, &self.common, self.front.get().is_some());
         }
         let front = match self.front.get() {
@@ -264,7 +284,10 @@ impl<B: Backend> Entry<B> {
             throttle: named.throttle,
             id,
         };
-        handlers::handle(call).await
+        match &front.relay {
+            Some(relay) => Box::pin(relay.handle(call)).await,
+            None => handlers::handle(call).await,
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use super::error::{Code, Problem};
 use super::link::Link;
 use super::options::AccessOptions;
+use super::relay::Caller;
 use super::websocket;
 use crate::access::{Digest, FailedLogins, Keyring, Pass, Proxies, Secret, Sessions, network_of};
 use http::HeaderValue;
@@ -78,6 +79,10 @@ impl Gate {
 
     /// Finds the pass of a request. A valid token is never limited: one broken worker must not lock out its neighbours.
     pub(super) fn admit(&self, link: &Link, parts: &Parts) -> Result<Arc<Pass>, Problem> {
+        if link.is_guest {
+            let caller = Caller::of(parts).ok_or_else(no_token)?;
+            return Ok(self.keyring.vouched(caller.grant, caller.account.map(Arc::from)));
+        }
         if let Some(pass) = self.keyring.anonymous().filter(|_| link.listen.is_loopback()) {
             return Ok(pass);
         }
@@ -121,7 +126,8 @@ impl Gate {
 
     /// What stands for a client that has no token.
     pub(super) fn client_network(&self, link: &Link, parts: &Parts) -> IpAddr {
-        network_of(self.client(link, parts))
+        let caller = link.is_guest.then(|| Caller::of(parts)).flatten();
+        caller.map_or_else(|| network_of(self.client(link, parts)), |caller| caller.network)
     }
 
     /// Whether the client speaks TLS, with this server or with a trusted proxy.

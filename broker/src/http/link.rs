@@ -28,6 +28,8 @@ pub(super) struct Link {
     pub(super) local: IpAddr,
     pub(super) seat: Seat,
     pub(super) upgrade: Upgrade,
+    /// It comes from another node of the cluster, which has checked its requests.
+    pub(super) is_guest: bool,
 }
 
 impl Link {

@@ -4,6 +4,7 @@
 
 mod activity;
 mod broker;
+mod cluster;
 mod process;
 mod queues;
 mod rates;
@@ -81,6 +82,9 @@ pub(super) async fn text<B: Backend>(
     queues::write(&mut text, &front.backend, &surveyed, prefix);
     broker.inspect(|broker| activity::write(&mut text, broker, &surveyed));
     broker.inspect(|broker| rates::write(&mut text, &broker.limiter().report()));
+    if let Some(relay) = &front.relay {
+        cluster::write(&mut text, relay).await;
+    }
     process::write(&mut text, &front.usage().await);
     text.single("http_connections", "gauge", "Connections now.", front.common.connections());
     let free = front.budget.free();

@@ -31,6 +31,7 @@ mod pages;
 mod path;
 mod rates;
 mod refused;
+mod relay;
 mod rights;
 #[cfg_attr(
     not(all(test, feature = "schema")),

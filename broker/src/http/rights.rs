@@ -12,7 +12,8 @@ const fn needed(endpoint: Endpoint) -> &'static [Right] {
     match endpoint {
         E::Index | E::Health | E::Ready | E::OpenApi | E::Session | E::LogIn | E::LogOut => ANY,
         E::Queues | E::Show | E::Explain | E::QueueHistory | E::Budget => ANY,
-        E::History | E::Finished | E::Events | E::EventSocket | E::Rates => &[Watch],
+        E::History | E::Finished | E::Events | E::EventSocket | E::Rates | E::Cluster => &[Watch],
+        E::Drain | E::Activate | E::Leave | E::MoveCopy => &[Admin],
         E::Outcome => &[Publish, Consume],
         E::Metrics | E::Consumers | E::Node | E::Limits | E::Attention | E::Audit => &[Watch],
         E::DeclareThrottles => &[Consume],
@@ -39,8 +40,10 @@ pub(super) fn check_route(grant: &Grant, endpoint: Endpoint) -> Result<(), Probl
         let why = format!("this needs a token with the right {}", names.join(" or "));
         return Err(Problem::new(Code::Forbidden, why));
     }
-    if matches!(endpoint, Endpoint::Node | Endpoint::Limits | Endpoint::History | Endpoint::Rates)
-        && !grant.covers_all()
+    if matches!(
+        endpoint,
+        Endpoint::Node | Endpoint::Limits | Endpoint::History | Endpoint::Rates | Endpoint::Cluster
+    ) && !grant.covers_all()
     {
         let why = "this is about the whole broker, and needs a token without a prefix";
         return Err(Problem::new(Code::Forbidden, why));

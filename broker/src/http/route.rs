@@ -2,6 +2,7 @@
 
 #[macro_use]
 mod parts;
+mod cluster;
 mod table;
 
 use super::error::Code;
@@ -83,6 +84,11 @@ pub(super) enum Endpoint {
     Bucket,
     Hold,
     Node,
+    Cluster,
+    Drain,
+    Activate,
+    Leave,
+    MoveCopy,
     Limits,
     SetLimits,
     Rates,

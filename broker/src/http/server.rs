@@ -6,12 +6,12 @@ use super::coalesce::Coalescing;
 use super::common::Common;
 use super::front::Entry;
 use super::host::Hosts;
-use super::link::{self, Link};
+use super::link::{self, Io, Link};
 use super::options::{AccessOptions, HttpOptions, Listen, Timers};
 use super::pages::{Api, Pages, Reply};
 use super::watch::{Peer, Verdict};
 use super::websocket::Upgrade;
-use super::{sampler, socket};
+use super::{relay, sampler, socket};
 use crate::api::Setting;
 use crate::broker::Broker;
 use bytes::Bytes;
@@ -190,7 +190,9 @@ impl Listener {
             tokio::spawn(accept(socket, listen, Arc::clone(&entry), options.clone()))
         };
         let accepting = sockets.into_iter().zip(entry.common.access.listen.clone()).map(spawn);
-        let tasks = accepting.chain([tokio::spawn(sampler::run(Arc::clone(&entry)))]).collect();
+        let guests = tokio::spawn(relay::welcome(Arc::clone(&entry), builder(&options)));
+        let tasks =
+            accepting.chain([guests, tokio::spawn(sampler::run(Arc::clone(&entry)))]).collect();
         (Server { address, stopping, tasks }, entry)
     }
 }
@@ -332,8 +334,14 @@ async fn accept<B: Backend>(
         let local = stream.local_addr().unwrap_or(listen.address).ip();
         let (seat, evicted) = entry.common.lobby.enter(remote.ip());
         let upgrade = Upgrade::default();
-        let link =
-            Arc::new(Link { listen: listen.clone(), remote: remote.ip(), local, seat, upgrade });
+        let link = Arc::new(Link {
+            listen: listen.clone(),
+            remote: remote.ip(),
+            local,
+            seat,
+            upgrade,
+            is_guest: false,
+        });
         let kept = are_many && !made_room;
         let (entry, builder) = (Arc::clone(&entry), Arc::clone(&builder));
         connections.spawn(async move {
@@ -367,14 +375,23 @@ async fn connection<B: Backend>(
     let _ = stream.set_nodelay(true);
     let (stream, peer) = (Arc::new(stream), Arc::new(Peer::new(kept)));
     let timers = entry.common.timers;
-    serve(&stream, &peer, &link, entry, builder, &timers).await;
+    let opened = tokio::select! {
+        biased;
+        opened = timeout(timers.header, link.open(&stream, &peer)) => opened,
+        () = entry.common.stopped() => return,
+    };
+    match opened.unwrap_or_else(|late| Err(late.into())) {
+        Ok(io) => serve(io, &stream, &peer, &link, entry, builder, &timers).await,
+        Err(error) => tracing::debug!(%error, client = %link.remote, "a TLS handshake failed"),
+    }
     if peer.lingers() {
         socket::linger(&stream, Instant::now() + timers.linger).await;
     }
 }
 
 /// Serves until the connection has ended, by its client, by a timer or by the front's end.
-async fn serve<B: Backend>(
+pub(super) async fn serve<B: Backend>(
+    io: Box<dyn Io>,
     stream: &Arc<TcpStream>,
     peer: &Arc<Peer>,
     link: &Arc<Link>,
@@ -382,18 +399,7 @@ async fn serve<B: Backend>(
     builder: &Builder<TokioExecutor>,
     timers: &Timers,
 ) {
-    let opened = tokio::select! {
-        biased;
-        opened = timeout(timers.header, link.open(stream, peer)) => opened,
-        () = entry.common.stopped() => return,
-    };
-    let socket = match opened.unwrap_or_else(|late| Err(late.into())) {
-        Ok(socket) => Coalescing::new(socket, Arc::clone(peer)),
-        Err(error) => {
-            tracing::debug!(%error, client = %link.remote, "a TLS handshake failed");
-            return;
-        }
-    };
+    let socket = Coalescing::new(io, Arc::clone(peer));
     let service = service_fn(|request: Request<Incoming>| {
         let answer = Arc::clone(&entry).respond(Arc::clone(peer), Arc::clone(link), request);
         let stream = Arc::clone(stream);

@@ -2,6 +2,7 @@
 
 use plimsoll::error::{OpenError, Stopped};
 use plimsoll::{Log, LogName, LogOptions, Node};
+use plimsoll_cluster::mirror::Lead;
 
 /// Why a log that must be whole cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -27,5 +28,53 @@ pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, No
     match log.stopped() {
         Some(why) => Err(NotWhole::Stopped { log: name, why }),
         None => Ok(log),
+    }
+}
+
+/// Where a shard's owner has its logs.
+#[derive(Clone, Debug)]
+pub(crate) enum Store {
+    /// In the engine of this node.
+    Local(Node),
+    /// On all copies of the shard, for one term. The log is any of this node's engine, which is asked for permits.
+    Replicated(Lead, Log),
+}
+
+impl Store {
+    /// As [`open_whole`].
+    pub(crate) fn open(&self, name: &str, small: bool) -> Result<super::Log, NotWhole> {
+        match self {
+            Self::Local(node) => open_whole(node, name, small).map(super::Log::Local),
+            Self::Replicated(lead, gate) => {
+                let log = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
+                let opened = lead.open(&log).map_err(|why| NotWhole::Stopped { log, why })?;
+                Ok(super::Log::Replicated(opened, gate.clone()))
+            }
+        }
+    }
+
+    /// Deletes a log, if it is there. Blocks.
+    pub(crate) fn delete(&self, name: &str) -> Result<(), String> {
+        let name = LogName::new(name).map_err(|error| error.to_string())?;
+        match self {
+            Self::Local(node) => match node.delete_log(&name) {
+                Ok(()) | Err(OpenError::Missing(_)) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            },
+            Self::Replicated(lead, _) => lead.delete(&name).map_err(|error| error.to_string()),
+        }
+    }
+
+    /// Whether the shard is another node's by now.
+    pub(crate) fn is_deposed(&self) -> bool {
+        matches!(self, Self::Replicated(lead, _) if lead.has_ended())
+    }
+
+    /// Waits for that.
+    pub(crate) async fn deposed(&self) {
+        match self {
+            Self::Local(_) => std::future::pending().await,
+            Self::Replicated(lead, _) => lead.ended().await,
+        }
     }
 }

@@ -2,10 +2,11 @@
 
 use crate::api::Band;
 use crate::event::{Entry, Place, YoungEntry};
+use crate::logs::{Log, Reader};
 use crate::message::{self, MessageHead};
 use crate::young::{Slot, Young};
 use plimsoll::error::ReadError;
-use plimsoll::{Log, LogName, NewRecord, Offset, Reader, Record};
+use plimsoll::{LogName, NewRecord, Offset, Record};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Up to so many entries are passed over by reading on. A new reader costs about as much.
@@ -102,10 +103,7 @@ impl BandReader<'_> {
     ) -> Result<Option<T>, ReadError> {
         loop {
             if let Some(own) = &mut self.own {
-                let taken = own.next_with(|found| {
-                    let record = NewRecord { headers: found.headers, payload: found.payload };
-                    take(found.offset, found.header.millis, record)
-                })?;
+                let taken = own.next_with(&mut take)?;
                 self.position = own.position();
                 if taken.is_some() || self.position >= self.log.young.lock().confirmed_end() {
                     return Ok(taken);
@@ -179,7 +177,7 @@ impl<'a> EntryReader<'a> {
             Some(reader) => reader,
             None => self.log.read_from(at)?,
         };
-        let entry = reader.scan(|found| match found.offset < at {
+        let entry = reader.scan(|offset, found| match offset < at {
             true => std::ops::ControlFlow::Continue(()),
             false => std::ops::ControlFlow::Break(Entry::decode(found.payload).ok()),
         })?;

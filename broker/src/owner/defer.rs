@@ -6,11 +6,12 @@ use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
+use crate::logs::Log;
 use crate::message::{self, Life};
 use crate::state::{Kept, Queue};
 use bytes::Bytes;
+use plimsoll::Offset;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset};
 
 /// The most that are deferred at once.
 pub(super) const MAX: usize = 10_000;

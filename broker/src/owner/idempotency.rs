@@ -6,7 +6,8 @@ use super::upkeep::append_all;
 use super::{Done, Owner};
 use crate::api::{Band, QueueId};
 use crate::dedup::{self, CarriedEntry, DedupIndex, Look};
-use plimsoll::{Log, Offset};
+use crate::logs::Log;
+use plimsoll::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::Tally;
 use super::command::{Change, Command, HandoffOutcome};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 /// The most commands that wait for an owner.
@@ -20,7 +20,7 @@ pub(crate) struct Handle {
 
 /// What an owner hears.
 #[derive(Debug)]
-pub(super) struct Inbox {
+pub(crate) struct Inbox {
     pub(super) commands: mpsc::Receiver<Command>,
     /// Queues declared and deleted. Whoever tells of one holds the catalogue, and must not wait for this shard's disk.
     pub(super) declared: mpsc::UnboundedReceiver<Change>,
@@ -28,13 +28,21 @@ pub(super) struct Inbox {
     pub(super) handed: mpsc::UnboundedReceiver<HandoffOutcome>,
     /// For those who hand deliveries over.
     pub(super) hand: mpsc::UnboundedSender<HandoffOutcome>,
+    tally: Arc<Mutex<Tally>>,
 }
 
-pub(super) fn open(tally: Arc<Mutex<Tally>>) -> (Handle, Inbox) {
-    let (send, commands) = mpsc::channel(COMMANDS_MAX);
-    let (declare, declared) = mpsc::unbounded_channel();
-    let (end, stop) = mpsc::unbounded_channel();
-    let (hand, handed) = mpsc::unbounded_channel();
-    let handle = Handle { commands: send, declared: declare, stop: end, tally };
-    (handle, Inbox { commands, declared, stop, handed, hand })
+impl Inbox {
+    pub(crate) fn open() -> (Handle, Self) {
+        let (send, commands) = mpsc::channel(COMMANDS_MAX);
+        let (declare, declared) = mpsc::unbounded_channel();
+        let (end, stop) = mpsc::unbounded_channel();
+        let ((hand, handed), tally) = (mpsc::unbounded_channel(), Arc::default());
+        let handle =
+            Handle { commands: send, declared: declare, stop: end, tally: Arc::clone(&tally) };
+        (handle, Self { commands, declared, stop, handed, hand, tally })
+    }
+
+    pub(super) fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

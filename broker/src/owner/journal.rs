@@ -4,9 +4,10 @@
 
 use crate::api::Fault;
 use crate::event::Entry;
+use crate::logs::{Log, Ticket};
 use plimsoll::error::{AppendError, CommitError, Outcome};
 use plimsoll::permit::{Decision, PermitError};
-use plimsoll::{Appended, Log, NewRecord, Offset, Ticket, WriteClass};
+use plimsoll::{Appended, NewRecord, Offset, WriteClass};
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;

@@ -8,9 +8,9 @@ use super::load::{Files, Layout};
 use super::queue::Runtime;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId};
-use crate::logs::{self, ends, ends::Ends, ends::Extent};
+use crate::logs::{self, Log, Store, ends, ends::Ends, ends::Extent};
 use plimsoll::error::ReadError;
-use plimsoll::{Log, LogName, NewRecord, Node, Offset, WriteClass};
+use plimsoll::{NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -107,16 +107,11 @@ impl Known {
     /// Reads what is known. Blocks.
     ///
     /// Without it the shard is served all the same: then nobody knows of files that are missing.
-    pub(super) fn read(
-        node: &Node,
-        shard: u8,
-        files: Files,
-        is_there: impl Fn(QueueId) -> bool,
-    ) -> Self {
+    pub(super) fn read(shard: u8, files: Files, is_there: impl Fn(QueueId) -> bool) -> Self {
         let mut known = Self::new(files);
         let mut found = Ends::new();
         let name = logs::ends(shard);
-        let log = match logs::open_whole(node, &name, true) {
+        let log = match known.files.store.open(&name, true) {
             Ok(log) => log,
             Err(error) => {
                 tracing::error!(log = name, %error, "a start may not notice missing files");
@@ -190,7 +185,6 @@ impl Known {
     /// same. Blocks.
     pub(super) fn note_at_start(
         &mut self,
-        node: &Node,
         layout: Layout,
         queues: &BTreeMap<QueueId, Runtime>,
         own: [&Log; 2],
@@ -209,7 +203,7 @@ impl Known {
             return;
         }
         ends.extend(self.of_all(layout));
-        match write(node, layout.shard, self.log.clone(), &ends, false) {
+        match write(&self.files.store, layout.shard, self.log.clone(), &ends, false) {
             Ok(log) => {
                 self.log = Some(log);
                 self.put(ends, |_| true);
@@ -251,12 +245,16 @@ impl Known {
 }
 
 /// Writes ends, and gives the log that holds them. Blocks.
-fn write(node: &Node, shard: u8, log: Option<Log>, ends: &Ends, anew: bool) -> Result<Log, String> {
+fn write(
+    store: &Store,
+    shard: u8,
+    log: Option<Log>,
+    ends: &Ends,
+    anew: bool,
+) -> Result<Log, String> {
     let log = match log.filter(|log| log.stopped().is_none()) {
         Some(log) => log,
-        None => {
-            logs::open_whole(node, &logs::ends(shard), true).map_err(|error| error.to_string())?
-        }
+        None => store.open(&logs::ends(shard), true).map_err(|error| error.to_string())?,
     };
     let mut first = None;
     for records in ends::encode(ends).chunks(RECORDS_AT_ONCE) {
@@ -276,9 +274,9 @@ fn write(node: &Node, shard: u8, log: Option<Log>, ends: &Ends, anew: bool) -> R
 ///
 /// A disk that takes no note still lets them go, as it may need their space: then only `plimsoll verify` misses them, until the
 /// next start.
-pub(crate) fn forget(node: &Node, shard: u8, names: impl IntoIterator<Item = String>) {
+pub(crate) fn forget(store: &Store, shard: u8, names: impl IntoIterator<Item = String>) {
     let ends: Ends = names.into_iter().map(|name| (name, None)).collect();
-    if let Err(error) = write(node, shard, None, &ends, false) {
+    if let Err(error) = write(store, shard, None, &ends, false) {
         tracing::warn!(error, "cannot record that logs were deleted");
     }
 }
@@ -286,7 +284,7 @@ pub(crate) fn forget(node: &Node, shard: u8, names: impl IntoIterator<Item = Str
 /// A log that is opened for its band, with what is noted of it.
 #[derive(Debug)]
 pub(super) struct Notes {
-    node: Node,
+    store: Store,
     shard: u8,
     known: Option<Extent>,
     log: Option<Log>,
@@ -297,7 +295,7 @@ impl Notes {
     pub(super) fn note_freed(self, log: &Log, from: Offset) {
         let ends =
             Ends::from([(log.name().as_str().to_owned(), Some(Extent { from, ..held(log) }))]);
-        if let Err(error) = write(&self.node, self.shard, self.log, &ends, false) {
+        if let Err(error) = write(&self.store, self.shard, self.log, &ends, false) {
             tracing::warn!(log = %log.name(), error, "cannot record that a log was truncated");
         }
     }
@@ -310,7 +308,7 @@ impl Notes {
         }
         let held = held(log);
         let ends = Ends::from([(log.name().as_str().to_owned(), Some(held))]);
-        match write(&self.node, self.shard, self.log, &ends, false) {
+        match write(&self.store, self.shard, self.log, &ends, false) {
             Ok(_) => Some(held),
             // It is tried again beside the publishes.
             Err(error) => {
@@ -322,10 +320,14 @@ impl Notes {
 }
 
 impl Owner {
+    pub(super) const fn store(&self) -> &Store {
+        &self.known.files.store
+    }
+
     pub(super) fn notes(&self, queue: QueueId, band: Band) -> Notes {
         let known = self.known.of(queue, band);
-        let (node, log) = (self.shared.node.clone(), self.known.log.clone());
-        Notes { node, shard: self.layout.shard, known, log }
+        let (store, log) = (self.store().clone(), self.known.log.clone());
+        Notes { store, shard: self.layout.shard, known, log }
     }
 
     /// The event log and the side log, from when there is a message on: before that nothing in them is missed, and an empty broker
@@ -401,10 +403,9 @@ impl Owner {
             ends = all;
         }
         self.known.busy = true;
-        let (node, shard, log) =
-            (self.shared.node.clone(), self.layout.shard, self.known.log.clone());
+        let (store, shard, log) = (self.store().clone(), self.layout.shard, self.known.log.clone());
         let work = self.block(move || {
-            let result = write(&node, shard, log, &ends, anew);
+            let result = write(&store, shard, log, &ends, anew);
             Noted { ends, anew, result }
         });
         self.fly(async move {
@@ -453,17 +454,12 @@ impl Owner {
         if bands.is_empty() {
             return;
         }
-        let (node, shard) = (self.shared.node.clone(), self.layout.shard);
+        let (store, shard) = (self.store().clone(), self.layout.shard);
         let work = self.block(move || {
-            forget(&node, shard, bands.iter().map(|band| logs::queue(queue, *band)));
+            forget(&store, shard, bands.iter().map(|band| logs::queue(queue, *band)));
             for band in bands {
-                let Ok(name) = LogName::new(&logs::queue(queue, band)) else { continue };
-                match node.delete_log(&name) {
-                    // Missing already: that may be why the queue was deleted.
-                    Ok(()) | Err(plimsoll::error::OpenError::Missing(_)) => {}
-                    Err(error) => {
-                        tracing::warn!(%queue, %error, "the log of a deleted queue cannot be removed");
-                    }
+                if let Err(error) = store.delete(&logs::queue(queue, band)) {
+                    tracing::warn!(%queue, %error, "the log of a deleted queue cannot be removed");
                 }
             }
         });

@@ -12,13 +12,13 @@ use crate::catalogue::QueueMeta;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests};
 use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::ends::{self, Extent};
-use crate::logs::{NotWhole, open_whole};
+use crate::logs::{Log, NotWhole, Store};
 use crate::message::{self, Life};
 use crate::state::{self, Frame, Replay, Waiting};
 use crate::young::YoungReplay;
 use plimsoll::error::{OpenError, PublishError, ReadError};
 use plimsoll::fs::FileSystem;
-use plimsoll::{Log, LogName, NewRecord, Node, Offset, WriteClass};
+use plimsoll::{LogName, NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::path::PathBuf;
@@ -94,7 +94,6 @@ const NEWER_EVENTS: &str = "a later version of Plimsoll has written events of th
 /// # Errors
 /// Of opening and reading its logs. Those of queues that cannot be opened stand by themselves: the others are served.
 pub(crate) fn load(
-    node: &Node,
     time: &Time,
     layout: Layout,
     listed: Vec<Catalogued>,
@@ -102,8 +101,9 @@ pub(crate) fn load(
     files: Files,
 ) -> Result<LoadedShard, LoadError> {
     let ids: HashSet<QueueId> = listed.iter().map(|(meta, _)| meta.id).collect();
-    let mut known = Known::read(node, layout.shard, files, |id| ids.contains(&id));
-    let events = open_whole(node, &crate::logs::events(layout.shard), true)?;
+    let store = &files.store.clone();
+    let mut known = Known::read(layout.shard, files, |id| ids.contains(&id));
+    let events = store.open(&crate::logs::events(layout.shard), true)?;
     if let Some(why) = known.missing(&events) {
         // What was acknowledged since then would come back.
         return Err(LoadError::Said(format!("{why}: bring its files back")));
@@ -139,8 +139,8 @@ pub(crate) fn load(
         return Err(LoadError::Said(why));
     }
     let mut mover = Mover::new(young.is_used());
-    let dedup_log = open_whole(node, &crate::logs::dedup(layout.shard), true)?;
-    let side_log = open_whole(node, &crate::logs::side(layout.shard), true)?;
+    let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
+    let side_log = store.open(&crate::logs::side(layout.shard), true)?;
     restore_carried(&mut dedup, &dedup_log, time)?;
     let mut queues = BTreeMap::new();
     let mut next_seq = BTreeMap::new();
@@ -164,7 +164,7 @@ pub(crate) fn load(
         for band in there().filter(|_| !runtime.is_refused()).collect::<Vec<_>>() {
             let from = state.queue(id).map_or(Offset(0), |queue| queue.cursor(band));
             let taken_to = state.queue(id).map_or(Offset(0), |queue| queue.taken_to(band));
-            let own = open_band(node, id, band);
+            let own = open_band(store, id, band);
             let young = SharedYoung::new(young.finish(
                 id,
                 band,
@@ -210,13 +210,13 @@ pub(crate) fn load(
         next_seq.insert(id, next);
         queues.insert(id, runtime);
     }
-    known.note_at_start(node, layout, &queues, [&events, &side_log]);
+    known.note_at_start(layout, &queues, [&events, &side_log]);
     Ok(LoadedShard { state, queues, next_seq, events, dedup, dedup_log, side_log, known, mover })
 }
 
 /// Opens a queue's log. Blocks.
-pub(super) fn open_band(node: &Node, id: QueueId, band: Band) -> Result<Log, LoadError> {
-    Ok(open_whole(node, &crate::logs::queue(id, band), false)?)
+pub(super) fn open_band(store: &Store, id: QueueId, band: Band) -> Result<Log, LoadError> {
+    Ok(store.open(&crate::logs::queue(id, band), false)?)
 }
 
 /// Finds what waits in a band for its time, and until when in boot time. Blocks.
@@ -315,9 +315,10 @@ pub(super) fn shrunk(
     Some(format!("{why}: bring its files back, or delete the queue"))
 }
 
-/// Where a node has its files, for a look at what only their headers say.
+/// Where a shard has its logs, and their files for a look at what only the headers say.
 #[derive(Clone, Debug)]
 pub(crate) struct Files {
+    pub(crate) store: Store,
     pub(crate) fs: Arc<dyn FileSystem>,
     /// The data directory.
     pub(crate) dir: PathBuf,

@@ -74,7 +74,7 @@ impl Owner {
         queue: QueueId,
         band: Band,
     ) -> impl Future<Output = Result<OpenedLog, LoadError>> + Send + use<> {
-        let (node, time) = (self.shared.node.clone(), self.time.clone());
+        let (store, time) = (self.store().clone(), self.time.clone());
         let range = self.state.queue(queue).and_then(|state| state.band(band));
         let (cursor, known) =
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
@@ -84,7 +84,7 @@ impl Owner {
         let young = lane.map(|lane| lane.young.clone()).unwrap_or_default();
         let shard = self.journal.log().clone();
         let work = self.block(move || {
-            let log = BandLog::new(band, open_band(&node, queue, band)?, young, shard);
+            let log = BandLog::new(band, open_band(&store, queue, band)?, young, shard);
             let waiting = waiting(&log, band, cursor, &time)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();

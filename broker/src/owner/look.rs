@@ -190,7 +190,7 @@ impl Owner {
 
     /// Receivers of a broker that stops are told so, and publishes that wait for a log too.
     pub(super) fn turn_away(&mut self) {
-        let fault = super::stopping();
+        let fault = if self.store().is_deposed() { super::elsewhere() } else { super::stopping() };
         let woken = std::mem::take(&mut self.woken);
         for job in self.idempotency.take_all(None).into_iter().chain(woken) {
             job.refuse(&fault);

@@ -48,6 +48,7 @@ mod snapshot;
 mod stored;
 mod survey;
 mod sweep;
+mod takeover;
 mod tenants;
 mod transfer;
 mod upkeep;
@@ -61,7 +62,8 @@ pub(crate) use known::forget;
 pub(crate) use load::{Files, Layout, LoadError, LoadedShard, load};
 pub(crate) use one::Deed;
 pub(crate) use pacing::{Select, ThrottleCommand, Waiting};
-pub(crate) use registry::{Listed, Registry};
+pub(crate) use registry::{Listed, OTHER_SHARD, Registry};
+pub(crate) use takeover::elsewhere;
 pub(crate) use transfer::{Step, Taken, expect_again};
 pub use way::ShardLog;
 
@@ -80,8 +82,7 @@ use crate::throttle::{Grantor, check_order};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use idempotency::Idempotency;
-pub(crate) use inbox::Handle;
-use inbox::Inbox;
+pub(crate) use inbox::{Handle, Inbox};
 use job::Job;
 use journal::{Journal, JournalDone, Then};
 use plimsoll::Node;
@@ -237,7 +238,8 @@ pub(crate) struct Owner {
 /// Who waits for the owner's end.
 #[derive(Debug)]
 struct Stopping {
-    answer: oneshot::Sender<()>,
+    /// None if another node takes over.
+    answer: Option<oneshot::Sender<()>>,
     /// When it ends even if the disk still owes answers.
     until: Duration,
 }
@@ -250,7 +252,6 @@ struct Told {
     dedup: u64,
     /// Bytes of the files that young messages keep.
     young: u64,
-    tally: Arc<std::sync::Mutex<Tally>>,
 }
 
 impl Owner {
@@ -261,9 +262,19 @@ impl Owner {
         loaded: LoadedShard,
         list: impl FnOnce(&Handle),
     ) -> Handle {
-        let told = Told::default();
-        let (handle, inbox) = inbox::open(Arc::clone(&told.tally));
-        let time = shared.time.clone();
+        let (handle, inbox) = Inbox::open();
+        list(&handle);
+        tokio::spawn(Self::new(shared, layout, loaded, inbox).run());
+        handle
+    }
+
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        layout: Layout,
+        loaded: LoadedShard,
+        inbox: Inbox,
+    ) -> Self {
+        let (time, stats) = (shared.time.clone(), *inbox.tally());
         let LoadedShard {
             state,
             queues,
@@ -296,8 +307,8 @@ impl Owner {
             mode: Mode::Running,
             stopping: None,
             trouble: Trouble::default(),
-            stats: Tally::default(),
-            told,
+            stats,
+            told: Told::default(),
             grown: BTreeSet::new(),
             upkeep: upkeep::Upkeep::default(),
             paced: pacing::Paced::default(),
@@ -305,15 +316,16 @@ impl Owner {
             surveying: None,
             next_tick: Duration::ZERO,
         };
-        list(&handle);
         owner.restore_throttles();
         owner.open_closed();
         owner.tell();
-        tokio::spawn(owner.run());
-        handle
+        owner
     }
 
-    async fn run(mut self) {
+    /// Until it is stopped, or another node takes over. Then it gives its inbox back.
+    pub(crate) async fn run(mut self) -> Option<Inbox> {
+        let store = self.store().clone();
+        let mut deposed = pin!(store.deposed());
         // One timer for all turns: it is set only when the next tick moves.
         let (mut timer, mut set_for) = (pin!(sleep(Duration::ZERO)), None);
         loop {
@@ -325,6 +337,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 Some(answer) = self.inbox.stop.recv() => self.begin_stop(answer),
+                () = &mut deposed, if self.stopping.is_none() => self.begin_leaving(),
                 // What it says while the shard is loaded again is for the state that is loaded.
                 Some(handed) = self.inbox.handed.recv(), if runs => {
                     self.end_handoff(handed);
@@ -341,7 +354,7 @@ impl Owner {
                         self.take_commands();
                     }
                     // The broker is gone without a word.
-                    None => return,
+                    None => return None,
                 },
                 () = &mut timer => set_for = None,
             }
@@ -359,7 +372,7 @@ impl Owner {
                 self.next_tick = self.next_tick.min(self.time.elapsed() + TICK);
             }
             if self.ended() {
-                return;
+                return self.leave();
             }
         }
     }
@@ -409,7 +422,8 @@ impl Owner {
 
     /// What was asked before is still done, if the disk lets it.
     fn begin_stop(&mut self, answer: oneshot::Sender<()>) {
-        self.stopping = Some(Stopping { answer, until: self.time.elapsed() + STOP_MAX });
+        self.stopping =
+            Some(Stopping { answer: Some(answer), until: self.time.elapsed() + STOP_MAX });
         self.inbox.commands.close();
         self.mover.look_again();
         while let Ok(command) = self.inbox.commands.try_recv() {
@@ -632,22 +646,7 @@ impl Owner {
         self.idempotency.index.set_max_bytes(most.max(load::DEDUP_BYTES / 8));
         self.stats.marks = self.idempotency.index.len() as u64;
         self.stats.marks_dropped = self.idempotency.index.dropped();
-        *self.told.tally.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = self.stats;
-    }
-
-    /// It was stopped, and all that was under way is answered.
-    fn ended(&mut self) -> bool {
-        let Some(Stopping { until, .. }) = self.stopping else { return false };
-        self.turn_away();
-        let owes = !self.work.is_empty() || (self.mode == Mode::Running && !self.journal.is_idle());
-        if owes && self.time.elapsed() < until {
-            return false;
-        }
-        self.journal.drop_pending("the broker has stopped");
-        if let Some(stopping) = self.stopping.take() {
-            let _ = stopping.answer.send(());
-        }
-        true
+        *self.inbox.tally() = self.stats;
     }
 }
 

@@ -10,10 +10,11 @@ use super::{Done, Mode, Owner};
 use crate::api::{Band, Fault, Full, NewMessage, Published, QueueId, Seq};
 use crate::dedup::Look;
 use crate::feed::Kind;
+use crate::logs::Log;
 use crate::message::{self, MessageHead};
 use plimsoll::error::AppendError;
 use plimsoll::permit::{Decision, Permit, PermitError};
-use plimsoll::{LimitReason, Limited, Log, Offset, WriteClass};
+use plimsoll::{LimitReason, Limited, Offset, WriteClass};
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 

@@ -11,8 +11,9 @@ use super::transfer::Ends;
 use crate::api::{Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
 use crate::catalogue::QueueMeta;
 use crate::event::{Place, Stamp};
+use crate::logs::Log;
 use crate::message::Life;
-use plimsoll::{Log, Offset};
+use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

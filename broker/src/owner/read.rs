@@ -7,11 +7,12 @@ use super::side_log;
 use super::{Done, Owner};
 use crate::api::{Band, Fault, QueueId, RECEIVE_BYTES_MAX, Seq};
 use crate::event::{DeadReason, DeliveryId, End, Event, Note, Place};
+use crate::logs::Log;
 use crate::message::{self, Life};
 use crate::state::{Next, Queue};
 use bytes::Bytes;
 use plimsoll::error::ReadError;
-use plimsoll::{Log, Offset, Record};
+use plimsoll::{Offset, Record};
 
 /// What a read gave.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ use crate::api::{
 };
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
+use crate::logs;
 use crate::name::QueueName;
 use crate::script::{Failing, Pool, QueueScript};
 use crate::state::Queue;
@@ -89,6 +90,26 @@ impl Letters {
 }
 
 impl Listed {
+    fn new(id: QueueId, owner: &Handle, revision: u64) -> Arc<Self> {
+        let zero = || AtomicU64::new(0);
+        Arc::new(Self {
+            id,
+            owner: owner.clone(),
+            revision: AtomicU64::new(revision),
+            ready: zero(),
+            in_flight: zero(),
+            delayed: zero(),
+            redelivered: zero(),
+            dead: zero(),
+            paused: AtomicBool::new(false),
+            full: Mutex::new(None),
+            activity: Mutex::default(),
+            trouble: Mutex::new(None),
+            letters: Letters::default(),
+            script: Mutex::new(None),
+        })
+    }
+
     fn summary(&self, name: &QueueName) -> QueueSummary {
         QueueSummary {
             name: name.clone(),
@@ -158,14 +179,30 @@ struct Queues {
     by_id: HashMap<QueueId, (QueueName, Arc<Listed>)>,
 }
 
+impl Queues {
+    fn insert(&mut self, name: &QueueName, listed: Arc<Listed>) {
+        self.by_id.insert(listed.id, (name.clone(), Arc::clone(&listed)));
+        self.by_name.insert(name.clone(), listed);
+    }
+}
+
+/// Why two queues of a cluster cannot work together, and what helps.
+pub(crate) const OTHER_SHARD: &str = "the queues are in different shards of the cluster; queues share a shard if \
+                                      their names are the same up to the first colon, such as mail:send and mail:dead";
+
 /// All queues.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     queues: RwLock<Queues>,
     pub(crate) scripts: Arc<Pool>,
+    is_clustered: bool,
 }
 
 impl Registry {
+    pub(crate) fn new(is_clustered: bool) -> Self {
+        Self { is_clustered, ..Self::default() }
+    }
+
     fn read(&self) -> std::sync::RwLockReadGuard<'_, Queues> {
         self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -187,27 +224,10 @@ impl Registry {
             listed.set_script(&self.scripts, &meta.settings);
             return;
         }
-        let zero = || AtomicU64::new(0);
-        let listed = Arc::new(Listed {
-            id: meta.id,
-            owner: owner.clone(),
-            revision: AtomicU64::new(meta.revision),
-            ready: zero(),
-            in_flight: zero(),
-            delayed: zero(),
-            redelivered: zero(),
-            dead: zero(),
-            paused: AtomicBool::new(false),
-            full: Mutex::new(None),
-            activity: Mutex::default(),
-            trouble: Mutex::new(None),
-            letters: Letters::default(),
-            script: Mutex::new(None),
-        });
+        let listed = Listed::new(meta.id, owner, meta.revision);
         listed.letters.set(&meta.settings);
         listed.set_script(&self.scripts, &meta.settings);
-        queues.by_id.insert(meta.id, (meta.name.clone(), Arc::clone(&listed)));
-        queues.by_name.insert(meta.name.clone(), listed);
+        queues.insert(&meta.name, listed);
     }
 
     pub(crate) fn remove(&self, name: &QueueName) {
@@ -219,6 +239,15 @@ impl Registry {
 
     pub(crate) fn len(&self) -> usize {
         self.read().by_name.len()
+    }
+
+    pub(crate) fn count_by_shard(&self) -> [usize; logs::SHARDS as usize] {
+        let mut counts = [0; logs::SHARDS as usize];
+        self.read()
+            .by_id
+            .keys()
+            .for_each(|id| counts[usize::from(logs::shard(*id, logs::SHARDS))] += 1);
+        counts
     }
 
     /// What an owner says to those who ask for a queue that it does not have: it was deleted, or its number is not known.
@@ -243,6 +272,24 @@ impl Registry {
         let mut activity = hold(&listed.activity);
         activity.totals = totals;
         activity.trail.note(second, activity::step(queues.by_id.len()), &totals, counts.ready);
+    }
+
+    /// Another node owns a queue, so nothing is known of it here.
+    pub(crate) fn forget(&self, meta: &QueueMeta) {
+        let mut queues = self.write();
+        let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
+        let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
+        *hold(&listed.letters.to) = old.letters.to();
+        *hold(&listed.script) = old.script();
+        queues.insert(&meta.name, listed);
+    }
+
+    /// Whether messages can move between two queues. In a cluster no owner can promise another one to keep what it is sent.
+    pub(crate) fn check_way(&self, from: &Listed, to: &Listed) -> Result<(), Fault> {
+        if self.is_clustered && !from.owner.commands.same_channel(&to.owner.commands) {
+            return Err(Fault::Invalid(OTHER_SHARD.into()));
+        }
+        Ok(())
     }
 
     pub(crate) fn tell_surveyed(&self, id: QueueId, surveyed: Surveyed) {

@@ -3,7 +3,6 @@
 use super::journal::{After, Journal};
 use super::load::{LoadError, LoadedShard, load};
 use super::{Done, Mode, Owner, logs, side_log};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The shortest and the longest time between two loads of one shard.
@@ -59,7 +58,9 @@ impl Owner {
             After::Nothing => {}
             After::Retry => self.trouble.retry_at = Some(self.time.elapsed() + RETRY),
             After::Lost(why) => {
-                if self.mode == Mode::Running {
+                if self.store().is_deposed() {
+                    self.mode = Mode::Draining;
+                } else if self.mode == Mode::Running {
                     tracing::error!(shard = %self.layout, why, "the event log failed; loading the shard again");
                     self.mode = Mode::Draining;
                     self.mover.give_up_turn();
@@ -96,7 +97,7 @@ impl Owner {
     /// Loads the shard again when all that was under way is answered.
     pub(super) fn reload_when_idle(&mut self, now: Duration) {
         let drained = self.mode == Mode::Draining && self.work.is_empty();
-        if drained && now >= self.trouble.reload_at {
+        if drained && !self.store().is_deposed() && now >= self.trouble.reload_at {
             self.reload();
         }
     }
@@ -110,7 +111,7 @@ impl Owner {
                 self.count_landed(landed);
             }
         }
-        let (shared, layout, time) = (Arc::clone(&self.shared), self.layout, self.time.clone());
+        let (layout, time) = (self.layout, self.time.clone());
         let listed = self.queues.values();
         let listed = listed.map(|runtime| (runtime.meta.clone(), runtime.newer.clone())).collect();
         let present = self
@@ -119,7 +120,7 @@ impl Owner {
             .flat_map(|(id, runtime)| runtime.bands().map(|band| (*id, band)))
             .collect();
         let files = self.known.files.clone();
-        let work = self.block(move || load(&shared.node, &time, layout, listed, &present, files));
+        let work = self.block(move || load(&time, layout, listed, &present, files));
         self.fly(async move {
             let loaded = work.await;
             let loaded = match loaded {

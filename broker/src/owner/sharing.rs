@@ -7,10 +7,11 @@ use super::stored::Append;
 use super::way::{self, Facts, Overlaps, ShardLog, Way};
 use crate::api::{Band, QueueId};
 use crate::event::{self, Place};
+use crate::logs::{Log, Ticket};
 use crate::young::Slot;
 use plimsoll::error::AppendError;
 use plimsoll::permit::Permit;
-use plimsoll::{Log, NewRecord, Offset, Ticket};
+use plimsoll::{NewRecord, Offset};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]

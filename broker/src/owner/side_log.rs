@@ -9,9 +9,9 @@ use super::read::message_of;
 use super::{Done, Mode, Owner, upkeep};
 use crate::api::{Band, QueueId};
 use crate::event::{DeliveryId, Place};
-use crate::logs;
+use crate::logs::{self, Log};
 use crate::state::{Kept, Queue};
-use plimsoll::{Level, Log, NewRecord, Offset, Record};
+use plimsoll::{Level, NewRecord, Offset, Record};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -208,13 +208,13 @@ impl Owner {
     fn copy_to_side_log(&mut self, from: Log, items: Vec<(QueueId, Kept)>, again: bool) {
         self.side.busy = true;
         let to = self.side.log.clone();
-        let (node, shard) = (self.shared.node.clone(), self.layout.shard);
+        let (store, shard) = (self.store().clone(), self.layout.shard);
         let work = self.block(move || {
             if to.stopped().is_none() {
                 return copy(&from, &to, &items, again);
             }
             // The next turn copies, if it can be opened.
-            let opened = logs::open_whole(&node, &logs::side(shard), true);
+            let opened = store.open(&logs::side(shard), true);
             let error = opened.as_ref().err().map(ToString::to_string);
             Copied { opened: opened.ok(), error, ..Copied::default() }
         });

@@ -8,10 +8,11 @@ use super::{Done, Owner, sharing};
 use crate::api::{Fault, Published, Seq, Turn};
 use crate::dedup::DedupEntry;
 use crate::event::Place;
+use crate::logs::{Log, Ticket};
 use crate::message::Life;
 use plimsoll::error::{AppendError, CommitError, Outcome};
 use plimsoll::permit::Permit;
-use plimsoll::{Appended, Log, Offset, Ticket};
+use plimsoll::{Appended, Offset};
 
 /// An append of a chunk.
 pub(super) enum Append {

@@ -6,6 +6,7 @@
 use super::queue::Lane;
 use super::{Done, Mode, Owner};
 use crate::api::{Band, QueueId};
+use crate::logs::Log;
 use crate::logs::ends::Extent;
 use plimsoll::error::AppendError;
 use plimsoll::permit::Decision;
@@ -267,12 +268,12 @@ impl Owner {
 }
 
 /// Appends records, each by itself, and waits for the disk. Blocks.
-pub(super) fn append_all(log: &plimsoll::Log, records: &[Vec<u8>]) -> Result<(), String> {
+pub(super) fn append_all(log: &Log, records: &[Vec<u8>]) -> Result<(), String> {
     records.iter().try_for_each(|record| append(log, &[NewRecord::new(record)]).map(|_| ()))
 }
 
 /// Appends records together, and waits for the disk; gives the offset of the first. Blocks.
-pub(super) fn append(log: &plimsoll::Log, records: &[NewRecord<'_>]) -> Result<Offset, String> {
+pub(super) fn append(log: &Log, records: &[NewRecord<'_>]) -> Result<Offset, String> {
     let bytes = records.iter().map(|record| (record.headers.len() + record.payload.len()) as u64);
     let bytes = bytes.sum();
     loop {

@@ -30,6 +30,8 @@ use std::time::Duration;
 pub(crate) struct Limiter {
     is_on: AtomicBool,
     ledger: Mutex<Ledger>,
+    /// The rates as they were set, and the nodes that are alive and that there are. The ledger has this node's share.
+    whole: Mutex<(Rates, (u64, u64))>,
     time: Time,
     /// The ledger's time and the boot time at the start. Setting the wall clock later changes nothing.
     start: (u64, u64),
@@ -43,7 +45,8 @@ impl Limiter {
         // The wall clock may have been set back since the quotas were stored.
         let now = stored.restore(&mut ledger).max(time.wall_ms().saturating_mul(1_000));
         let start = (now, time.boot_us());
-        Arc::new(Self { is_on: false.into(), ledger: ledger.into(), time, start, audit })
+        let whole = Mutex::new((Rates::default(), (1, 1)));
+        Arc::new(Self { is_on: false.into(), ledger: ledger.into(), whole, time, start, audit })
     }
 
     /// The time is read under the lock, so that the ledger never sees it go back.
@@ -57,14 +60,24 @@ impl Limiter {
     }
 
     pub(crate) fn rates(&self) -> Rates {
-        self.ledger().0.rates.clone()
+        self.whole.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
     /// The rates must be checked.
     pub(crate) fn set(&self, rates: Rates) {
+        let mut whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut ledger, _) = self.ledger();
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
-        ledger.change(rates);
+        ledger.change(rates.share(whole.1));
+        whole.0 = rates;
+    }
+
+    /// This node is one of so many that are alive, and of so many in all.
+    pub(crate) fn share_among(&self, alive: u64, all: u64) {
+        let mut whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut whole.1, (alive, all)) != (alive, all) {
+            self.ledger().0.change(whole.0.share(whole.1));
+        }
     }
 
     /// A publisher without a token.

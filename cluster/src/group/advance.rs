@@ -87,6 +87,7 @@ impl Group {
         if !ready.snapshot().is_empty() {
             let snapshot = self.received.take().ok_or("a snapshot is missing")?;
             self.raw.mut_store().members = self.applied.restore(&snapshot, machine)?;
+            self.unsaved = None;
             self.store_mut().install(snapshot);
         }
         let commit = self.committed();
@@ -125,28 +126,37 @@ impl Group {
         Ok(())
     }
 
-    /// Writes a snapshot if one is due. Entries since the one before it stay for copies that may lack them, unless this is a follower
-    /// that is short of space.
+    /// Writes a snapshot once it is due and saved. Entries since the one before it stay for copies that may lack them, unless this is a
+    /// follower that is short of space.
     fn compact(&mut self, machine: &dyn Machine, is_short: bool) {
+        if self.unsaved.is_none() {
+            self.unsaved = self.due_snapshot(machine, is_short);
+        }
+        let is_saved =
+            |_: &mut _| machine.is_saved() || planted::is(Fault::SnapshotWrittenBeforeData);
+        let Some(snapshot) = self.unsaved.take_if(is_saved) else { return };
+        // Whoever asked meanwhile asks again if this one does not do.
+        self.raw.store().wants_snapshot.take();
+        let needless = match self.is_leader() {
+            true => self.members().all().map(|copy| self.matched(copy)).min(),
+            false => is_short.then_some(snapshot.at.index),
+        };
+        let last = self.store().snapshot().map_or(0, |last| last.at.index);
+        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(last));
+    }
+
+    fn due_snapshot(&mut self, machine: &dyn Machine, is_short: bool) -> Option<Snapshot> {
         let is_wanted = self.raw.store().wants_snapshot.take() && !self.is_too_large;
-        let Some(last) = self.store().snapshot() else { return };
+        let last = self.store().snapshot()?;
         let usual = self.tuning.snapshot_bytes;
         let after = if is_short || self.is_too_large { usual.min(SNAPSHOT_SOON) } else { usual };
         let is_due = self.applied.bytes
             >= if self.is_too_large { after } else { after.max(last.state.len() as u64) };
         if last.at == self.applied.at || !(is_due || is_wanted) {
-            return;
+            return None;
         }
-        let needless = match self.is_leader() {
-            true => self.members().all().map(|copy| self.matched(copy)).min(),
-            false => is_short.then_some(self.applied.at.index),
-        };
-        let free_to = needless.unwrap_or(0).max(last.at.index);
         let (members, state) = (self.members().clone(), machine.snapshot());
         (self.applied.bytes, self.is_too_large) = (0, state.len() > SNAPSHOT_MAX);
-        if !self.is_too_large {
-            let snapshot = Snapshot { at: self.applied.at, members, state };
-            self.store_mut().compact(snapshot, free_to);
-        }
+        (!self.is_too_large).then_some(Snapshot { at: self.applied.at, members, state })
     }
 }

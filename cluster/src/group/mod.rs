@@ -45,6 +45,35 @@ pub trait Machine {
 
     /// Its state. While that is above [`SNAPSHOT_MAX`](crate::wire::SNAPSHOT_MAX), no log is freed and publishes are refused.
     fn snapshot(&self) -> Bytes;
+
+    /// The state that a new shard begins with on this node.
+    fn first_state(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    /// Whether all that its last snapshot refers to is on its disk. Until then that snapshot is not written, and frees no entry.
+    fn is_saved(&self) -> bool {
+        true
+    }
+
+    /// Whether its disk has all that a leader's snapshot refers to. If not, it sets out to get that. The snapshot is not accepted
+    /// before, so a copy never confirms what it does not hold.
+    fn prepare(&mut self, _state: &Bytes) -> bool {
+        true
+    }
+
+    /// Whether it holds so much in memory that a follower must take no more entries.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Its copy leads in this term, and it has all that was ever committed. None when that has ended.
+    fn set_lead(&mut self, _term: Option<u64>) {}
+
+    /// Its copy is about to be deleted. Says whether it has deleted all of its own.
+    fn retire(&mut self) -> bool {
+        true
+    }
 }
 
 /// What waits until the log is durable up to `end`.
@@ -66,6 +95,10 @@ pub(crate) struct Group {
     ballot_end: u64,
     /// The snapshot that `raft` has accepted, and not given back yet.
     received: Option<Snapshot>,
+    /// The leader's latest snapshot, while the machine gets what that refers to.
+    offered: Option<Message>,
+    /// Its own next snapshot, while the machine saves what that refers to.
+    unsaved: Option<Snapshot>,
     /// The indexes from which jobs read for followers.
     reading: BTreeSet<u64>,
     /// For how many ticks followers have not confirmed a snapshot.
@@ -134,6 +167,8 @@ impl Group {
             waiting: VecDeque::new(),
             ballot_end,
             received: None,
+            offered: None,
+            unsaved: None,
             reading: BTreeSet::new(),
             snapshot_ticks: BTreeMap::new(),
             has_proposed: false,
@@ -226,8 +261,15 @@ impl Group {
         self.store_mut().writer.tick();
     }
 
+    /// Takes the snapshot that had to wait, if the machine is ready for it.
+    pub(crate) fn step_offered(&mut self, machine: &mut dyn Machine) {
+        if let Some(message) = self.offered.take() {
+            self.step(message, machine);
+        }
+    }
+
     /// Takes a message, or drops it as the network may.
-    pub(crate) fn step(&mut self, message: Message) {
+    pub(crate) fn step(&mut self, message: Message, machine: &mut dyn Machine) {
         let (last, store) = (self.raw.raft.raft_log.last_index(), self.store());
         let is_current = message.term >= self.term();
         // The leader's window is no bound: `raft` opens it for one more message with each heartbeat.
@@ -245,6 +287,7 @@ impl Group {
             }
             Body::Append { after, entries, .. } => {
                 has_room
+                    && !machine.is_full()
                     && after.index < INDEX_MAX
                     && entries.iter().zip(after.index + 1..).all(|(of, index)| of.at.index == index)
             }
@@ -257,6 +300,16 @@ impl Group {
         let is_valid = (1..INDEX_MAX).contains(&message.term) && message.from != self.me;
         if !is_wanted || !is_valid || is_hung || self.has_lost_entries {
             return;
+        }
+        if let Body::Snapshot(snapshot) = &message.body
+            && is_current
+            && snapshot.at.index > self.committed()
+        {
+            self.offered = None;
+            if !machine.prepare(&snapshot.state) && !planted::is(Fault::SnapshotTakenWithoutData) {
+                self.offered = Some(message);
+                return;
+            }
         }
         // The only error is an answer from one that is no member any more.
         let _ = self.raw.step(convert::to_message(&message));

@@ -102,6 +102,15 @@ pub enum Refusal {
     Size(usize),
 }
 
+/// Makes the machine of a copy.
+struct Maker<M>(Box<dyn Fn(ShardId, CopyId) -> M + Send>);
+
+impl<M> std::fmt::Debug for Maker<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Maker")
+    }
+}
+
 /// One node's part in a cluster. `M` is the state of a shard. Times are of a clock that runs on while the machine sleeps.
 #[derive(Debug)]
 pub struct Member<M> {
@@ -115,6 +124,7 @@ pub struct Member<M> {
     ticks: u64,
     meta: Slot<Agreed>,
     shards: BTreeMap<LogId, Slot<M>>,
+    maker: Maker<M>,
     /// The revision of the meta group that `shards` follows.
     followed: Option<u64>,
     /// Its label as it is, with the room for all shards.
@@ -122,17 +132,27 @@ pub struct Member<M> {
     peers: Peers,
     requests: Requests,
     asked: Asked,
+    /// It is about to stop.
+    resigns: bool,
     has_left: bool,
 }
 
-impl<M: Machine + Default> Member<M> {
-    /// It opens its logs in the first turns.
+impl<M: Machine> Member<M> {
+    /// It opens its logs in the first turns. `make` gives the machine of each copy.
     #[must_use]
-    pub fn new(start: Start, now: Duration) -> Self {
+    pub fn new(
+        start: Start,
+        now: Duration,
+        make: impl Fn(ShardId, CopyId) -> M + Send + 'static,
+    ) -> Self {
         let Start { key, seat, about, contacts, logs, seed, tuning } = start;
         let meta = LogId { group: GroupId::Meta, copy: CopyId::of_meta(seat.node) };
         // They run at once, even if the meta group has no majority or is behind.
         let logs = logs.iter().filter_map(|name| LogId::of_shard(name, seat.node));
+        let slot = |log: LogId| match log.group {
+            GroupId::Shard(shard) => Some((log, Slot::new(log, make(shard, log.copy)))),
+            GroupId::Meta => None,
+        };
         Self {
             key,
             seat,
@@ -143,12 +163,14 @@ impl<M: Machine + Default> Member<M> {
             next_tick: now,
             ticks: 0,
             meta: Slot::new(meta, Agreed::new(seat.node)),
-            shards: logs.map(|log| (log, Slot::new(log, M::default()))).collect(),
+            shards: logs.filter_map(slot).collect(),
+            maker: Maker(Box::new(make)),
             followed: None,
             label: Label::default(),
             peers: Peers::default(),
             requests: Requests::new(seed),
             asked: Asked::default(),
+            resigns: false,
             has_left: false,
         }
     }
@@ -177,6 +199,20 @@ impl<M: Machine + Default> Member<M> {
         let log =
             |since| LogId { group: GroupId::Shard(shard), copy: CopyId { node: self.id(), since } };
         self.shards.range(log(0)..=log(u32::MAX)).next_back().map(|(_, slot)| slot)
+    }
+
+    /// The term in which this node leads a shard, from [`Event::Leads`] on.
+    #[must_use]
+    pub fn term(&self, shard: ShardId) -> Option<u64> {
+        let (_, lead) = self.slot(shard)?.leading()?;
+        lead.told.map(|_| lead.term)
+    }
+
+    /// Hands over what it leads from the next tick on, so that its end costs no election. Says whether it still leads a group that has
+    /// another voter.
+    pub fn resign(&mut self) -> bool {
+        self.resigns = true;
+        self.leads().any(|led| led.copies.iter().filter(|of| of.is_voter).count() > 1)
     }
 
     /// When [`Member::tick`] has something to do next.
@@ -298,7 +334,8 @@ impl<M: Machine + Default> Member<M> {
         for (shard, placement) in &meta.shards {
             for copy in placement.holders().filter(|copy| copy.node == me) {
                 let log = LogId { group: GroupId::Shard(*shard), copy };
-                let slot = self.shards.entry(log).or_insert_with(|| Slot::new(log, M::default()));
+                let new = || Slot::new(log, self.maker.0(*shard, copy));
+                let slot = self.shards.entry(log).or_insert_with(new);
                 slot.set_may_found(placement.reached == 0);
             }
         }

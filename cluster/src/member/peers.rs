@@ -41,7 +41,7 @@ fn led(group: GroupId, (leader, lead): (&Group, &Lead)) -> Led {
     Led { group, committed, copies: lead.copies.standings().collect() }
 }
 
-impl<M: Machine + Default> Member<M> {
+impl<M: Machine> Member<M> {
     /// Takes a frame. The transport must have made sure that it comes from a node that knows the cluster's secret.
     pub fn receive(&mut self, now: Duration, frame: Frame) {
         self.set_time(now);

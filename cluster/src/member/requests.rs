@@ -104,7 +104,7 @@ impl Requests {
     }
 }
 
-impl<M: Machine + Default> Member<M> {
+impl<M: Machine> Member<M> {
     /// Asks the cluster for a change. [`Event::Decided`] follows within five seconds.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ const GIVE_UP_TICKS: u32 = HUNG_TICKS + 5;
 /// Why a leader hands over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reason {
-    /// Its disk hangs, or it is about to lose its vote. Any voter will do.
+    /// Its disk hangs, or it is about to stop or to lose its vote. Any voter will do.
     Must,
     /// Its node is full. It needs a voter without trouble.
     Full,
@@ -51,7 +51,7 @@ fn take<M: Machine>(slot: &mut Slot<M>, step: Step, now: Duration) {
     }
 }
 
-impl<M: Machine + Default> Member<M> {
+impl<M: Machine> Member<M> {
     pub(super) fn steer(&mut self) {
         let (now, is_chore_time) = (self.context.now, self.ticks.is_multiple_of(CHORE_TICKS));
         self.steer_meta();
@@ -127,7 +127,7 @@ impl<M: Machine + Default> Member<M> {
         let stalled = group.store().writer.stalled_ticks();
         let stalled = if planted::is(Fault::HungLeaderStays) { 0 } else { stalled };
         let is_outgoing = !members.voters.contains(&me);
-        let reason = if stalled >= HUNG_TICKS || is_outgoing {
+        let reason = if stalled >= HUNG_TICKS || is_outgoing || self.resigns {
             Some(Reason::Must)
         } else if self.label.level >= Level::Hard {
             Some(Reason::Full)

@@ -64,7 +64,7 @@ fn copy_view<M: Machine>(slot: &Slot<M>, is_listed: bool) -> (LogId, CopyView) {
     )
 }
 
-impl<M: Machine + Default> Member<M> {
+impl<M: Machine> Member<M> {
     /// The node that leads a shard, as far as this one knows.
     #[must_use]
     pub fn leader(&self, shard: ShardId) -> Option<NodeId> {

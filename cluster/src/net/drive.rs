@@ -12,7 +12,7 @@ use bytes::Bytes;
 use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
 use std::collections::{BTreeMap, VecDeque};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 
 /// The most frames, and the most calls, of one turn.
@@ -20,12 +20,12 @@ const TURN_MAX: usize = 256;
 
 pub(super) type Proposer = oneshot::Sender<Result<Position, ProposeError>>;
 pub(super) type Requester = oneshot::Sender<Result<u64, RequestError>>;
-pub(super) type Look<M> = Box<dyn FnOnce(&Member<M>) + Send>;
+pub(super) type Act<M> = Box<dyn FnOnce(&mut Member<M>) + Send>;
 
 pub(super) enum Call<M> {
     Propose(ShardId, Class, Bytes, Proposer),
     Request(Command, Requester),
-    Look(Look<M>),
+    Act(Act<M>),
     Stop,
 }
 
@@ -36,13 +36,20 @@ pub(super) struct Driver<M> {
     jobs: JoinSet<Done>,
     proposers: BTreeMap<ShardId, VecDeque<(Position, Proposer)>>,
     requesters: BTreeMap<Request, Requester>,
+    /// That of the meta group.
+    revision: watch::Sender<u64>,
     is_ending: bool,
 }
 
-impl<M: Machine + Default> Driver<M> {
-    pub(super) fn new(member: Member<M>, engine: Node, links: Links) -> Self {
+impl<M: Machine> Driver<M> {
+    pub(super) fn new(
+        member: Member<M>,
+        engine: Node,
+        links: Links,
+        revision: watch::Sender<u64>,
+    ) -> Self {
         let (jobs, proposers, requesters) = Default::default();
-        Self { member, engine, links, jobs, proposers, requesters, is_ending: false }
+        Self { member, engine, links, jobs, proposers, requesters, revision, is_ending: false }
     }
 
     /// Until it is stopped, its node has left, or nobody can call it any more.
@@ -109,7 +116,7 @@ impl<M: Machine + Default> Driver<M> {
                     Err(error) => _ = requester.send(Err(error)),
                 }
             }
-            Call::Look(look) => look(&self.member),
+            Call::Act(act) => act(&mut self.member),
             Call::Stop => self.is_ending = true,
         }
     }
@@ -121,6 +128,8 @@ impl<M: Machine + Default> Driver<M> {
             let engine = self.engine.clone();
             self.jobs.spawn_blocking(move || job.run(&engine));
         }
+        let revision = self.member.meta().revision;
+        self.revision.send_if_modified(|told| std::mem::replace(told, revision) != revision);
         turn.events.into_iter().for_each(|event| self.tell(event));
     }
 

@@ -1,10 +1,11 @@
 //! Connections between nodes. Each carries frames one way, with their length before them. A frame is sent at most once.
 
 use super::Secret;
+use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -22,6 +23,28 @@ const PAUSE: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(30);
 /// The most connections that have not shown the secret yet. The oldest gives way, so that strangers cannot keep nodes out.
 const STRANGERS_MAX: usize = 128;
+
+/// What a connection is for that carries no frames. It begins with this number, which is no frame's length, and the cluster's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub enum Purpose {
+    /// A copy fetches records that it lacks.
+    Fetch = u32::MAX,
+    /// Requests of clients are passed on.
+    Requests = u32::MAX - 1,
+}
+
+/// Such a connection, at the node that has opened it.
+pub type Visit = client::TlsStream<TcpStream>;
+/// The same at the other node. It comes from a node of this cluster.
+pub type Guest = server::TlsStream<TcpStream>;
+
+/// Where guests go, once this node knows its cluster.
+#[derive(Clone, Debug)]
+struct Guests {
+    cluster: Arc<OnceLock<Key>>,
+    to: mpsc::Sender<(Purpose, Guest)>,
+}
 
 /// A share of the bytes that may wait for a connection, or for the member: as many as the largest frame has.
 type Held = OwnedSemaphorePermit;
@@ -49,6 +72,7 @@ pub(super) struct Links {
     /// By address, and whether it is for snapshots.
     links: BTreeMap<(String, bool), Link>,
     tasks: JoinSet<()>,
+    cluster: Arc<OnceLock<Key>>,
     pub(super) failures: Failures,
 }
 
@@ -56,10 +80,21 @@ impl Links {
     pub(super) fn new(
         secret: Secret,
         listener: TcpListener,
-    ) -> (Self, mpsc::UnboundedReceiver<Arrived>) {
+    ) -> (Self, mpsc::UnboundedReceiver<Arrived>, mpsc::Receiver<(Purpose, Guest)>) {
         let ((inbox, arrived), mut tasks) = (mpsc::unbounded_channel(), JoinSet::new());
-        tasks.spawn(listen(listener, secret.clone(), inbox));
-        (Self { secret, links: BTreeMap::new(), tasks, failures: Failures::default() }, arrived)
+        let ((to, guests), cluster) = (mpsc::channel(64), Arc::default());
+        tasks.spawn(listen(
+            listener,
+            secret.clone(),
+            inbox,
+            Guests { cluster: Arc::clone(&cluster), to },
+        ));
+        let (links, failures) = Default::default();
+        (Self { secret, links, tasks, cluster, failures }, arrived, guests)
+    }
+
+    pub(super) fn admit_guests_of(&self, cluster: Key) {
+        let _ = self.cluster.set(cluster);
     }
 
     /// Never waits. A frame is dropped if too much waits already: Raft sends again what is needed.
@@ -105,6 +140,25 @@ async fn connect(address: &str, secret: &Secret) -> io::Result<client::TlsStream
             format!("it is no node of a cluster: {why}")
         })
     })
+}
+
+pub(super) async fn visit(
+    address: &str,
+    secret: &Secret,
+    purpose: Purpose,
+    cluster: Key,
+) -> io::Result<Visit> {
+    let open = async {
+        let mut stream = connect(address, secret).await?;
+        // The other node may leave a large request unread for a while, which this would take for a failure.
+        socket2::SockRef::from(stream.get_ref().0).set_tcp_user_timeout(None)?;
+        stream.write_all(&[&(purpose as u32).to_le_bytes()[..], &cluster].concat()).await?;
+        stream.flush().await?;
+        // Nothing is sent to a node that hangs, so that the outcome is known.
+        stream.read_u8().await?;
+        Ok(stream)
+    };
+    timeout(PATIENCE, open).await?
 }
 
 /// Sends frames to one address, until there have been none for a while.
@@ -156,7 +210,12 @@ async fn carry(
     note(None);
 }
 
-async fn listen(listener: TcpListener, secret: Secret, inbox: mpsc::UnboundedSender<Arrived>) {
+async fn listen(
+    listener: TcpListener,
+    secret: Secret,
+    inbox: mpsc::UnboundedSender<Arrived>,
+    guests: Guests,
+) {
     let (mut strangers, mut members) = (JoinSet::new(), JoinSet::new());
     let (mut oldest, room) = (VecDeque::<AbortHandle>::new(), Arc::new(Semaphore::new(FRAME_MAX)));
     loop {
@@ -174,7 +233,7 @@ async fn listen(listener: TcpListener, secret: Secret, inbox: mpsc::UnboundedSen
             },
             Some(shaken) = strangers.join_next() => {
                 if let Ok(Ok(Ok(stream))) = shaken {
-                    members.spawn(read(stream, inbox.clone(), room.clone()));
+                    members.spawn(read(stream, inbox.clone(), room.clone(), guests.clone()));
                 }
             }
             Some(ended) = members.join_next() => {
@@ -186,15 +245,35 @@ async fn listen(listener: TcpListener, secret: Secret, inbox: mpsc::UnboundedSen
     }
 }
 
+async fn welcome(mut stream: Guest, purpose: Purpose, guests: Guests) -> io::Result<()> {
+    let mut cluster = Key::default();
+    timeout(PATIENCE, stream.read_exact(&mut cluster)).await??;
+    if guests.cluster.get() == Some(&cluster)
+        && let Ok(place) = timeout(PATIENCE, guests.to.reserve()).await?
+    {
+        stream.get_ref().0.set_nodelay(true)?;
+        stream.write_u8(1).await?;
+        stream.flush().await?;
+        place.send((purpose, stream));
+    }
+    Ok(())
+}
+
 async fn read(
-    stream: server::TlsStream<TcpStream>,
+    mut stream: server::TlsStream<TcpStream>,
     inbox: mpsc::UnboundedSender<Arrived>,
     room: Arc<Semaphore>,
+    guests: Guests,
 ) -> io::Result<()> {
+    let mut len = timeout(IDLE, stream.read_u32_le()).await??;
+    if let Some(purpose) =
+        [Purpose::Fetch, Purpose::Requests].into_iter().find(|of| *of as u32 == len)
+    {
+        return welcome(stream, purpose, guests).await;
+    }
     let mut stream = BufReader::with_capacity(64 << 10, stream);
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     loop {
-        let len = timeout(IDLE, stream.read_u32_le()).await??;
         if len as usize > FRAME_MAX {
             return Err(invalid(format!(
                 "a frame has {len} bytes, and at most {FRAME_MAX} are allowed"
@@ -206,5 +285,6 @@ async fn read(
         let held = room.clone().acquire_many_owned(len).await.map_err(io::Error::other)?;
         let frame = Frame::decode(&bytes).map_err(|why| invalid(why.0))?;
         inbox.send(Arrived { frame, _held: held }).map_err(io::Error::other)?;
+        len = timeout(IDLE, stream.read_u32_le()).await??;
     }
 }

@@ -4,12 +4,13 @@ mod drive;
 mod links;
 mod secret;
 
+pub use links::{Guest, Purpose, Visit};
 pub use secret::Secret;
 
 use crate::disk::{Disk, DiskFault};
 use crate::group::Machine;
-use crate::id::{Key, NodeId, Position, ShardId};
-use crate::identity::{Identity, JoinError};
+use crate::id::{CopyId, Key, NodeId, Position, ShardId};
+use crate::identity::{Identity, JoinError, Seat};
 use crate::member::{Class, Member, Refusal, RequestError, Start};
 use crate::meta::{About, Command};
 use crate::tuning::Tuning;
@@ -70,7 +71,9 @@ pub enum ProposeError {
 /// A running member. Cheap to clone. It ends with its last handle.
 #[derive(Debug)]
 pub struct Running<M> {
-    id: NodeId,
+    seat: Seat,
+    secret: Secret,
+    revision: watch::Receiver<u64>,
     calls: mpsc::Sender<Call<M>>,
     /// Closed when all has ended.
     runs: watch::Receiver<()>,
@@ -78,7 +81,14 @@ pub struct Running<M> {
 
 impl<M> Clone for Running<M> {
     fn clone(&self) -> Self {
-        Self { id: self.id, calls: self.calls.clone(), runs: self.runs.clone() }
+        let (secret, revision) = (self.secret.clone(), self.revision.clone());
+        Self {
+            seat: self.seat,
+            secret,
+            revision,
+            calls: self.calls.clone(),
+            runs: self.runs.clone(),
+        }
     }
 }
 
@@ -141,7 +151,7 @@ async fn join(
     Ok(identity)
 }
 
-impl<M: Machine + Default + Send + 'static> Running<M> {
+impl<M: Machine + Send + 'static> Running<M> {
     /// Founds a cluster, joins one, or goes on in the one that `engine` belongs to. `listener` is for other nodes only.
     ///
     /// # Errors
@@ -150,7 +160,23 @@ impl<M: Machine + Default + Send + 'static> Running<M> {
         engine: Node,
         listener: TcpListener,
         options: Options,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, StartError>
+    where
+        M: Default,
+    {
+        Ok(Self::start_with(engine, listener, options, |_, _| M::default()).await?.0)
+    }
+
+    /// The same, where `make` gives the machine of each copy. Also gives the connections that other nodes [open](Running::visit).
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_with(
+        engine: Node,
+        listener: TcpListener,
+        options: Options,
+        make: impl Fn(ShardId, CopyId) -> M + Send + 'static,
+    ) -> Result<(Self, mpsc::Receiver<(Purpose, Guest)>), StartError> {
         options.join.iter().chain([&options.about.address]).try_for_each(|of| check_address(of))?;
         let (key, about, founds): (Key, _, _) =
             (random()?, options.about.clone(), options.join.is_empty());
@@ -160,28 +186,51 @@ impl<M: Machine + Default + Send + 'static> Running<M> {
             if founds { identity.found(disk, about) } else { Ok(identity) }
         });
         let identity = identity.await?;
-        let (mut links, mut arrived) = Links::new(options.secret.clone(), listener);
+        let (mut links, mut arrived, guests) = Links::new(options.secret.clone(), listener);
         let Identity { key, seat } =
             join(identity, &engine, &options, &mut links, &mut arrived).await?;
         let seat = seat.ok_or_else(|| StartError::Unanswered(String::new()))?;
+        links.admit_guests_of(seat.cluster);
         let logs = on_disk(&engine, |disk| Ok(disk.list()?)).await?;
-        let Options { about, join: contacts, tuning, .. } = options;
+        let Options { about, join: contacts, tuning, secret, .. } = options;
         let start =
             Start { key, seat, about, contacts, logs, seed: u64::from_le_bytes(random()?), tuning };
-        let driver = Driver::new(Member::new(start, SystemClock.elapsed()), engine, links);
+        let (member, (told, revision)) =
+            (Member::new(start, SystemClock.elapsed(), make), watch::channel(0));
+        let driver = Driver::new(member, engine, links, told);
         let (calls, called) = mpsc::channel(1_024);
         let (life, runs) = watch::channel(());
         tokio::spawn(async move {
             driver.run(arrived, called).await;
             drop(life);
         });
-        Ok(Self { id: seat.node, calls, runs })
+        Ok((Self { seat, secret, revision, calls, runs }, guests))
     }
 
     /// Its number.
     #[must_use]
     pub const fn id(&self) -> NodeId {
-        self.id
+        self.seat.node
+    }
+
+    /// The key of its cluster.
+    #[must_use]
+    pub const fn cluster(&self) -> Key {
+        self.seat.cluster
+    }
+
+    /// The revision of the meta group, as this node applies it.
+    #[must_use]
+    pub fn revision(&self) -> watch::Receiver<u64> {
+        self.revision.clone()
+    }
+
+    /// Opens a connection to the node with this address, for something other than frames.
+    ///
+    /// # Errors
+    /// It cannot be reached within two seconds, or has another secret.
+    pub async fn visit(&self, address: &str, purpose: Purpose) -> std::io::Result<Visit> {
+        links::visit(address, &self.secret, purpose, self.seat.cluster).await
     }
 
     /// Appends an entry to a shard that this node leads, and waits until a majority has it on disk. [`Member::admit`] tells
@@ -217,9 +266,26 @@ impl<M: Machine + Default + Send + 'static> Running<M> {
         &self,
         look: impl FnOnce(&Member<M>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (seen, answer) = oneshot::channel();
-        self.calls.send(Call::Look(Box::new(|member| _ = seen.send(look(member))))).await.ok()?;
+        self.act(|member| look(member)).await
+    }
+
+    pub(crate) async fn act<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut Member<M>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (done, answer) = oneshot::channel();
+        self.calls.send(Call::Act(Box::new(|member| _ = done.send(act(member))))).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Hands over what it leads, for a second at most.
+    pub async fn resign(&self) {
+        for _ in 0..20 {
+            if self.act(Member::resign).await != Some(true) {
+                return;
+            }
+            tokio::time::sleep(crate::TICK / 2).await;
+        }
     }
 
     /// Waits until it has given up its port and its engine: it was stopped, or its node has left the cluster.

@@ -79,7 +79,7 @@ impl Secret {
             .dangerous()
             .with_custom_certificate_verifier(same)
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
-        // Nodes read nothing from a connection that they have made, so they would get no ticket.
+        // Nodes read nothing from a connection for frames, so they would get no ticket.
         let mut server = server;
         server.send_tls13_tickets = 0;
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })

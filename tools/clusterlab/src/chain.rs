@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use plimsoll_cluster::Machine;
-use plimsoll_cluster::id::{Position, ShardId};
+use plimsoll_cluster::id::{CopyId, Position, ShardId};
 use plimsoll_cluster::wire::SNAPSHOT_MAX;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 const MARK: &[u8] = b"lab";
 
@@ -21,12 +22,49 @@ pub(crate) struct Step {
 thread_local! {
     /// Members make their machines by themselves, so these cannot be handed the oracle.
     pub(crate) static STEPS: RefCell<Vec<Step>> = const { RefCell::new(Vec::new()) };
+    /// The states whose data each copy has on its disk. That outlasts a crash.
+    pub(crate) static SAVED: RefCell<BTreeSet<(Option<Place>, u64)>> = const { RefCell::new(BTreeSet::new()) };
     /// All states are larger than a snapshot may be.
     pub(crate) static IS_HUGE: Cell<bool> = const { Cell::new(false) };
 }
 
+type Place = (ShardId, CopyId);
+
+/// Like a mirror, it has data beside its snapshots. Saving or fetching that takes until it is asked a second time.
 #[derive(Debug, Default)]
-pub(crate) struct Chain(pub(crate) u64);
+pub(crate) struct Chain {
+    pub(crate) hash: u64,
+    /// None on real disks, where it has no such data.
+    place: Option<Place>,
+    /// The last snapshot, and whether it is being saved.
+    saving: Cell<(u64, bool)>,
+    fetching: Option<u64>,
+}
+
+impl Chain {
+    pub(crate) fn new(shard: ShardId, copy: CopyId) -> Self {
+        Self { place: Some((shard, copy)), ..Self::default() }
+    }
+
+    fn has(&self, hash: u64) -> bool {
+        self.place.is_none()
+            || hash == 0
+            || SAVED.with_borrow(|saved| saved.contains(&(self.place, hash)))
+    }
+
+    fn save(&self, hash: u64) {
+        SAVED.with_borrow_mut(|saved| saved.insert((self.place, hash)));
+    }
+
+    fn state(&self) -> Bytes {
+        // Some take several records.
+        self.hash.to_le_bytes().repeat(if self.hash >> 59 == 7 { 9_000 } else { 1 }).into()
+    }
+}
+
+fn hash_of(state: &Bytes) -> u64 {
+    state.first_chunk().map_or(0, |hash| u64::from_le_bytes(*hash))
+}
 
 /// An entry with this id, and so many bytes more.
 pub(crate) fn entry(shard: ShardId, id: u64, more: usize) -> Bytes {
@@ -50,27 +88,41 @@ pub(crate) fn hash(start: u64, bytes: &[u8]) -> u64 {
 
 impl Machine for Chain {
     fn restore(&mut self, _: Position, state: &Bytes) -> Result<(), String> {
-        self.0 = state.first_chunk().map_or(0, |hash| u64::from_le_bytes(*hash));
-        if state.is_empty() || *state == self.snapshot() {
-            Ok(())
-        } else {
-            Err("a wrong snapshot".into())
+        self.hash = hash_of(state);
+        match state.is_empty() || *state == self.state() {
+            true if self.has(self.hash) => Ok(()),
+            true => Err("a snapshot without its data".into()),
+            false => Err("a wrong snapshot".into()),
         }
     }
 
     fn apply(&mut self, at: Position, data: &Bytes) -> Result<(), String> {
         let (shard, id) = name_of(data).ok_or("an entry that nobody proposed")?;
-        let (before, after) = (self.0, hash(self.0, data));
-        self.0 = after;
+        let (before, after) = (self.hash, hash(self.hash, data));
+        self.hash = after;
         STEPS.with_borrow_mut(|steps| steps.push(Step { shard, at, id, before, after }));
         Ok(())
     }
 
-    /// Some take several records.
     fn snapshot(&self) -> Bytes {
-        if IS_HUGE.get() {
-            return vec![0; SNAPSHOT_MAX + 1].into();
+        self.saving.set((self.hash, false));
+        if IS_HUGE.get() { vec![0; SNAPSHOT_MAX + 1].into() } else { self.state() }
+    }
+
+    fn is_saved(&self) -> bool {
+        let (hash, is_done) = self.saving.get();
+        self.saving.set((hash, true));
+        if is_done {
+            self.save(hash);
         }
-        self.0.to_le_bytes().repeat(if self.0 >> 59 == 7 { 9_000 } else { 1 }).into()
+        self.has(hash)
+    }
+
+    fn prepare(&mut self, state: &Bytes) -> bool {
+        let hash = hash_of(state);
+        if self.fetching.replace(hash) == Some(hash) {
+            self.save(hash);
+        }
+        self.has(hash)
     }
 }

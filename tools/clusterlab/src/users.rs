@@ -193,7 +193,7 @@ impl World {
             }
             for (shard, placement) in own {
                 let members = applied(&view, *shard).map(|(_, members)| &members.voters);
-                let state = member.machine(*shard).map(|chain| chain.0);
+                let state = member.machine(*shard).map(|chain| chain.hash);
                 if members != Some(&placement.copies) || state != Some(self.oracle.state_of(*shard))
                 {
                     return Some("a copy does not catch up");

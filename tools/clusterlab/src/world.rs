@@ -1,6 +1,6 @@
 //! Machines, their clocks and their network, in one thread and in simulated time.
 
-use crate::chain::{Chain, IS_HUGE, STEPS};
+use crate::chain::{Chain, IS_HUGE, SAVED, STEPS};
 use crate::chance::Chance;
 use crate::disks::{Disks, Drive};
 use crate::oracle::Oracle;
@@ -107,6 +107,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, disks: Disks, tuning: Tuning) -> Self {
         STEPS.take();
+        SAVED.take();
         IS_HUGE.set(false);
         Self {
             now: Duration::ZERO,
@@ -200,7 +201,7 @@ impl World {
         };
         host.identity = Some(identity);
         let start = |seat| Start { key, seat, about, contacts, logs, seed, tuning: self.tuning };
-        host.member = seat.map(|seat| Member::new(start(seat), now).into());
+        host.member = seat.map(|seat| Member::new(start(seat), now, Chain::new).into());
     }
 
     /// Of the jobs under way, some are done, one is done in part, and the others are not.

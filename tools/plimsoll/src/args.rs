@@ -3,8 +3,8 @@
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::{
-    append, bench, delete, inspect, logs, manual, pool, pressure, queue, read, ready, repair,
-    serve, settings, throttle, token, top, truncate, verify,
+    append, bench, cluster, delete, inspect, logs, manual, pool, pressure, queue, read, ready,
+    repair, serve, settings, throttle, token, top, truncate, verify,
 };
 use clap::{CommandFactory, Parser, Subcommand};
 use serde_json::json;
@@ -47,6 +47,7 @@ enum Command {
     Top(top::Top),
     Throttle(throttle::Throttle),
     Token(token::Token),
+    Cluster(cluster::Cluster),
     Settings(settings::ShowSettings),
     Ready(ready::Ready),
     Append(append::Append),
@@ -73,6 +74,7 @@ impl Cli {
             Command::Top(top) => top.run(self.json),
             Command::Throttle(throttle) => throttle.run(self.json),
             Command::Token(token) => token.run(self.json),
+            Command::Cluster(cluster) => cluster.run(self.json),
             Command::Settings(settings) => settings.run(self.json),
             Command::Ready(ready) => ready.run(self.json),
             Command::Append(append) => append.run(self.json),

@@ -6,16 +6,26 @@ use plimsoll::pressure::DiskReading;
 use serde_json::{Value, json};
 
 /// For programs.
-pub(crate) fn as_json(urls: &[String], disks: &[DiskReading]) -> String {
+pub(crate) fn as_json(urls: &[String], disks: &[DiskReading], node: Option<u32>) -> String {
     let disks: Vec<Value> = disks.iter().map(disk_json).collect();
-    json!({ "url": urls.first(), "urls": urls, "data": disks }).to_string()
+    let mut all = json!({ "url": urls.first(), "urls": urls, "data": disks });
+    if let Some(node) = node {
+        all["node"] = node.into();
+    }
+    all.to_string()
 }
 
 /// For people; `examples` adds the lines to try.
-pub(crate) fn as_text(urls: &[String], disks: &[DiskReading], examples: bool) -> String {
+pub(crate) fn as_text(
+    urls: &[String],
+    disks: &[DiskReading],
+    node: Option<u32>,
+    examples: bool,
+) -> String {
     let version = env!("CARGO_PKG_VERSION");
     let mut lines = vec![styled(BOLD, format_args!("Plimsoll {version} at {}", urls.join(", ")))];
     lines.extend(disks.iter().flat_map(disk_text));
+    lines.extend(node.map(|node| format!("  node   {node} of its cluster")));
     lines.extend(urls.first().map(|url| format!("  watch  {url}/ui/")));
     if examples {
         lines.extend(urls.first().map(|url| try_it(url)));

@@ -8,6 +8,7 @@ mod append;
 mod args;
 mod bench;
 mod bytes_json;
+mod cluster;
 mod confirm;
 mod cost;
 mod delete;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub(crate) struct Remote {
-    /// The URL of the broker [default: http://127.0.0.1:7272]
+    /// The URL of the broker, or those of a cluster's nodes with commas between them [default: http://127.0.0.1:7272]
     #[arg(long, global = true, value_name = "URL", env = "PLIMSOLL_URL", hide_env_values = true)]
     url: Option<String>,
     /// The access token. Prefer the variable: other users can see a command line [env: PLIMSOLL_TOKEN]

@@ -6,11 +6,11 @@ use crate::descriptors::{self, Shares};
 use crate::failure::{Exit, Failure};
 use crate::holder::Holder;
 use crate::logging::{self, LogLevel};
-use crate::settings::{BrokerFlags, BrokerSettings};
+use crate::settings::{BrokerFlags, BrokerSettings, ClusterSettings};
 use crate::{greet, output, signals, store};
 use clap::Args;
 use plimsoll::pressure::DiskReading;
-use plimsoll_broker::broker::{Broker, BrokerOptions, StartError};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, StartError};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
 use plimsoll_dashboard::Dashboard;
@@ -39,16 +39,17 @@ use tokio::time::timeout;
 ///
 /// docs/operating.md says what to watch, and docs/pressure.md what happens when space or memory runs low. /openapi.json
 /// describes all routes.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
   plimsoll serve
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
   plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
-  plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml")]
+  plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml
+  plimsoll serve --cluster 10.0.0.1:7273 --secret-file secret")]
 pub(crate) struct Serve {
     #[command(flatten)]
-    flags: BrokerFlags,
+    pub(crate) flags: BrokerFlags,
     /// What to log: off, error, warn, info, debug or trace, also for a part, such as info,plimsoll_broker=debug. The default is
     /// the variable RUST_LOG, or info
     #[arg(long, value_name = "LEVEL")]
@@ -194,9 +195,14 @@ impl Greeting {
         let disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
         let disks: Vec<DiskReading> = disks.collect();
         let text = match self.as_json {
-            true => greet::as_json(&urls, &disks),
+            true => greet::as_json(&urls, &disks, broker.node_number()),
             // The examples send no token.
-            false => greet::as_text(&urls, &disks, self.examples && !broker.needs_tokens()),
+            false => greet::as_text(
+                &urls,
+                &disks,
+                broker.node_number(),
+                self.examples && !broker.needs_tokens(),
+            ),
         };
         let printed = tokio::task::spawn_blocking(move || output::line(text));
         if !matches!(timeout(LAST_WAIT, printed).await, Ok(Ok(Ok(())))) {
@@ -205,15 +211,41 @@ impl Greeting {
     }
 }
 
+/// Takes the port for other nodes.
+async fn cluster_options(
+    settings: ClusterSettings,
+    secrets: &mut Secrets,
+) -> Result<ClusterOptions, Failure> {
+    let ClusterSettings { listen, address, join, zone, sync_after, .. } = settings;
+    let failed = |error| {
+        Failure::new(Exit::Io, format!("cannot listen on {listen} for other nodes: {error}"))
+    };
+    let listener = tokio::net::TcpListener::bind(listen).await.map_err(failed)?;
+    let address = address.unwrap_or(listener.local_addr().map_err(failed)?.to_string());
+    let secret = secrets.cluster.take().map(|secret| secret.0).unwrap_or_default();
+    let options = ClusterOptions::new(listener, address, &secret);
+    let mut options = options.map_err(|why| secrets::wrong("cluster.secret_file", &why))?;
+    (options.join, options.zone, options.sync_after) = (join, zone, sync_after);
+    Ok(options)
+}
+
 /// Starts the broker and serves it. Health checks are answered meanwhile; all other requests wait.
 async fn start(
     listener: Listener,
-    options: BrokerOptions,
+    (options, cluster): (BrokerOptions, Option<ClusterOptions>),
     secrets: &Secrets,
+    signal: &Notify,
 ) -> Result<(Broker, Server), Failure> {
     let exposed = listener.addresses().iter().find(|of| !of.is_loopback()).map(|of| of.address);
     let listening = listener.listen();
-    let mut starting = pin!(Broker::start(options));
+    let mut starting = pin!(async {
+        let Some(cluster) = cluster else { return Broker::start(options).await };
+        // It may wait long for other nodes, and can end at any step.
+        tokio::select! {
+            started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
+            () = signal.notified() => Err(StartError::Data("interrupted before the cluster had answered".into())),
+        }
+    });
     let started = match timeout(SHORT_START, &mut starting).await {
         Ok(started) => started,
         Err(_) => {
@@ -250,27 +282,35 @@ async fn serve(
     let hangup = Arc::new(Notify::new());
     let told = Arc::clone(&hangup);
     signals::on_hangup(move || told.notify_one())?;
-    let secrets = Secrets::read(&mut settings)?;
-    let BrokerSettings { broker: options, http, access, shown, .. } = settings;
+    let mut secrets = Secrets::read(&mut settings)?;
+    let BrokerSettings { broker: options, http, access, cluster, shown, .. } = settings;
     // First: an address that cannot be had is told before anything is made or recovered.
     let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
     let listener =
         listener.showing(shown).with_pages(move |request, api| dashboard.respond(request, api));
+    let cluster = match cluster {
+        Some(cluster) => Some(cluster_options(cluster, &mut secrets).await?),
+        None => None,
+    };
     let addresses = listener.addresses().to_vec();
     let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);
     let began = Instant::now();
-    let (broker, server) = start(listener, options, &secrets).await?;
+    let (broker, server) = start(listener, (options, cluster), &secrets, &signal).await?;
     tokio::spawn(secrets.watch(broker.clone(), hangup));
     event_loop.commit_for(broker.nodes());
-    if crashed {
+    if crashed && broker.node_number().is_none() {
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
     }
     holders.clone().write(Holder::write).await;
     tell_systemd(NotifyState::Ready);
     greeting.print(&addresses, &broker).await;
-    signal.notified().await;
+    tokio::select! {
+        () = signal.notified() => {}
+        () = broker.left() => {}
+    }
     tell_systemd(NotifyState::Stopping);
+    broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");
     server.stop().await;
     // While the directories are still this broker's.

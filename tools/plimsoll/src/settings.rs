@@ -1,6 +1,7 @@
 //! `--settings FILE`: the limits that a command works with, and what `serve` takes beside them.
 
 mod broker;
+mod cluster;
 mod flags;
 mod layers;
 mod rates;
@@ -10,6 +11,7 @@ use crate::encoding;
 use crate::failure::Failure;
 pub(crate) use broker::{BrokerSettings, TlsFiles};
 use clap::Args;
+pub(crate) use cluster::ClusterSettings;
 pub(crate) use flags::BrokerFlags;
 use plimsoll::{Limits, NodeOptions};
 use plimsoll_broker::json;
@@ -25,7 +27,7 @@ use std::path::{Path, PathBuf};
 const LEN_MAX: u64 = 1 << 20;
 
 const LIMITS: &str = "limits";
-const SECTIONS: [&str; 6] = [LIMITS, "broker", "listen", "access", "http", "rates"];
+const SECTIONS: [&str; 7] = [LIMITS, "broker", "listen", "access", "http", "rates", "cluster"];
 
 /// The option.
 #[derive(Args, Debug, Default)]

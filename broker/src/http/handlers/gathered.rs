@@ -6,17 +6,20 @@ use crate::http::answer::{Answer, Sequel};
 use crate::http::backend::Backend;
 use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
+use crate::http::relay::Passed;
 use crate::http::rights;
 use crate::http::scope::{Scope, conceal};
 use crate::http::watch::Peer;
-use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
-use crate::json;
+use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, frames_of, messages_by_queue};
+use crate::name::QueueName;
 use crate::rates::{Payer, Usage};
+use crate::{frames, json};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use http::header::CONTENT_TYPE;
 use plimsoll::Limited;
 use serde::Serialize;
+use serde_json::json;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,33 @@ use tokio::time::timeout;
 const TOGETHER: Duration = Duration::from_millis(20);
 /// Similar names are suggested in requests for at most so many queues: each search compares up to 2,000 names.
 const NEAR_MAX: usize = 4;
+
+/// A queue's line, from this node or from its owner.
+enum Line<T> {
+    Own(QueueLine<T>),
+    Passed(Passed),
+}
+
+impl<T: Serialize> Line<T> {
+    fn of(passed: Result<Passed, Problem>, queue: &QueueName, id: &str) -> Self {
+        passed
+            .map_or_else(|problem| Self::Own(QueueLine::failed(queue, &problem, id)), Self::Passed)
+    }
+
+    const fn status(&self) -> u16 {
+        match self {
+            Self::Own(line) => line.status,
+            Self::Passed(passed) => passed.status,
+        }
+    }
+
+    fn put(&self, body: &mut Vec<u8>) {
+        match self {
+            Self::Own(line) => json::put_line(body, line),
+            Self::Passed(passed) => body.extend_from_slice(&passed.line),
+        }
+    }
+}
 
 pub(super) async fn publish<B: Backend>(
     mut call: Call<'_, B>,
@@ -39,26 +69,39 @@ pub(super) async fn publish<B: Backend>(
     let queues = messages_by_queue(&body, encoding, call.front.backend.bounds())?;
     drop(body);
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
+    let via = call.front.relay.as_ref().map(|relay| relay.for_lines(&call));
     let lines = queues.into_iter().map(|(name, messages)| {
         // A queue whose disk hangs keeps only its own part of the budget.
         let size = |message: &NewMessage| message.size() + size_of::<NewMessage>() as u64;
         let (hold, payer) = (hold.split(messages.iter().map(size).sum()), payer.cloned());
         let (front, pass, id) = (Arc::clone(call.front), Arc::clone(call.pass), Arc::clone(&id));
+        let via = via.clone();
         async move {
             if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
-                return QueueLine::failed(&name, &problem, &id);
+                return Line::Own(QueueLine::failed(&name, &problem, &id));
             }
-            match publish::store(&front, &pass, payer.as_deref(), &name, messages, hold).await {
-                Ok(answers) => {
-                    let (status, response) = publish::results(&answers, &pass.grant, &id);
-                    let mut line = QueueLine::new(&name, status, response.results);
-                    line.problem = response.problem;
-                    line
-                }
-                Err(problem) => {
-                    QueueLine::failed(&name, &explained(&front.scope(&pass), problem, count), &id)
-                }
+            if let Some(via) = via
+                && let Some(passed) =
+                    Box::pin(via.line(&name, frames::MEDIA_TYPE, || frames_of(&name, &messages)))
+                        .await
+            {
+                return Line::of(passed, &name, &id);
             }
+            Line::Own(
+                match publish::store(&front, &pass, payer.as_deref(), &name, messages, hold).await {
+                    Ok(answers) => {
+                        let (status, response) = publish::results(&answers, &pass.grant, &id);
+                        let mut line = QueueLine::new(&name, status, response.results);
+                        line.problem = response.problem;
+                        line
+                    }
+                    Err(problem) => QueueLine::failed(
+                        &name,
+                        &explained(&front.scope(&pass), problem, count),
+                        &id,
+                    ),
+                },
+            )
         }
     });
     let lines = lines.map(Box::pin).collect();
@@ -73,13 +116,25 @@ pub(super) async fn publish<B: Backend>(
 pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
     let queues = call.json::<AcksRequest>().await?.by_queue()?;
     let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
+    let via = call.front.relay.as_ref().map(|relay| relay.for_lines(&call));
     let lines = queues.into_iter().map(|(name, receipts)| {
         let (front, pass, id) = (Arc::clone(call.front), Arc::clone(call.pass), Arc::clone(&id));
+        let via = via.clone();
         async move {
             if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
-                return QueueLine::failed(&name, &problem, &id);
+                return Line::Own(QueueLine::failed(&name, &problem, &id));
             }
-            match front.backend.settle(&name, Verb::Ack, receipts, None).await {
+            let body = || {
+                json!({ "queues": [{ "queue": name.as_str(), "receipts": receipts }] })
+                    .to_string()
+                    .into_bytes()
+            };
+            if let Some(via) = via
+                && let Some(passed) = Box::pin(via.line(&name, "application/json", body)).await
+            {
+                return Line::of(passed, &name, &id);
+            }
+            Line::Own(match front.backend.settle(&name, Verb::Ack, receipts, None).await {
                 Ok(mut results) => {
                     if planted!("neighbours_result") {
                         results.rotate_left(1);
@@ -91,7 +146,7 @@ pub(super) async fn ack<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Pro
                     &explained(&front.scope(&pass), fault.into(), count),
                     &id,
                 ),
-            }
+            })
         }
     });
     Ok(respond(call.peer, lines.map(Box::pin).collect()).await.0)
@@ -107,12 +162,12 @@ fn explained<B: Backend>(scope: &Scope<'_, B>, problem: Problem, queues: usize) 
 /// Responds with the lines that are there in time; the others follow as they come. Also says whether every queue has refused.
 async fn respond<T: Serialize + Send + 'static>(
     peer: &Arc<Peer>,
-    mut lines: Vec<Pin<Box<impl Future<Output = QueueLine<T>> + Send + 'static>>>,
+    mut lines: Vec<Pin<Box<impl Future<Output = Line<T>> + Send + 'static>>>,
 ) -> (Answer, bool) {
     let (mut body, mut all_refused) = (Vec::with_capacity(256), true);
-    let mut put = |line: QueueLine<T>| {
-        all_refused &= line.status == Limited::STATUS;
-        json::put_line(&mut body, &line);
+    let mut put = |line: Line<T>| {
+        all_refused &= line.status() == Limited::STATUS;
+        line.put(&mut body);
     };
     if let [alone] = &mut lines[..] {
         put(alone.await);
@@ -133,14 +188,14 @@ async fn respond<T: Serialize + Send + 'static>(
 }
 
 async fn send_late<T: Serialize>(
-    mut lines: FuturesUnordered<impl Future<Output = QueueLine<T>>>,
+    mut lines: FuturesUnordered<impl Future<Output = Line<T>>>,
     sequel: Sequel,
 ) {
     while let Some(first) = lines.next().await {
         let mut body = Vec::new();
-        json::put_line(&mut body, &first);
+        first.put(&mut body);
         while let Some(Some(line)) = lines.next().now_or_never() {
-            json::put_line(&mut body, &line);
+            line.put(&mut body);
         }
         sequel.send(body).await;
     }

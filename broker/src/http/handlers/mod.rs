@@ -1,6 +1,7 @@
 //! What answers each route. Thin: the broker decides.
 
 mod access;
+mod cluster;
 mod dead;
 mod events;
 mod fields;
@@ -22,6 +23,8 @@ use super::common::Common;
 use super::error::{Code, Problem};
 use super::front::Front;
 use super::link::Link;
+use super::pages::FromPage;
+use super::relay::{Caller, Relay};
 use super::route::{Endpoint, Route};
 use super::scope::{self, Scope};
 use super::watch::Peer;
@@ -37,6 +40,8 @@ use http::request::Parts;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
+
+pub(super) use publish::{check_taken, takes};
 
 /// All routes, fields and errors for programs.
 const OPENAPI: &[u8] = include_bytes!("../../../openapi.json");
@@ -95,6 +100,16 @@ impl<B: Backend> Call<'_, B> {
         self.front.scope(self.pass)
     }
 
+    pub(super) fn is_from_page(&self) -> bool {
+        self.parts.extensions.get::<FromPage>().is_some()
+            || (self.link.is_guest && Caller::of(self.parts).is_some_and(|caller| caller.is_page))
+    }
+
+    /// The ways to other nodes. A request that was passed on goes no further.
+    fn relay(&self) -> Option<&Arc<Relay>> {
+        self.front.relay.as_ref().filter(|_| !self.link.is_guest)
+    }
+
     fn queue(&self) -> Result<&QueueName, Problem> {
         self.queue.as_ref().ok_or_else(|| Problem::new(Code::NotFound, "the path names no queue"))
     }
@@ -121,7 +136,7 @@ impl<B: Backend> Call<'_, B> {
     }
 
     /// Checks what can be checked before a body is read.
-    fn check_body(&self) -> Result<(), Problem> {
+    pub(super) fn check_body(&self) -> Result<(), Problem> {
         // The framing goes by the last coding alone; another before it would be stored as part of the payload.
         if let Some(coding) = self.header(TRANSFER_ENCODING.as_str())?
             && !coding.eq_ignore_ascii_case("chunked")
@@ -145,7 +160,7 @@ impl<B: Backend> Call<'_, B> {
     }
 
     /// Every body is read here, so that a slow one cannot carry a request past the end of its token.
-    async fn read(&mut self, takes: Takes) -> Result<(Bytes, Hold), Problem> {
+    pub(super) async fn read(&mut self, takes: Takes) -> Result<(Bytes, Hold), Problem> {
         let Front { budget, common, .. } = &**self.front;
         let read = body::read(self.body, takes, budget, &common.timers).await?;
         self.pass.is_valid().then_some(read).ok_or_else(Problem::pass_ended)
@@ -225,7 +240,7 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Queues if survey::is_asked_for(&fields) => {
             Box::pin(survey::list(&call, &fields)).await
         }
-        Endpoint::Queues => queue::list(&call, &fields),
+        Endpoint::Queues => Box::pin(queue::list(&call, &fields)).await,
         Endpoint::QueueHistory => Box::pin(survey::history(&call, &fields)).await,
         Endpoint::History => node::history(&call, &fields),
         Endpoint::Outcome => Box::pin(outcome::show(&call, &fields)).await,
@@ -262,6 +277,10 @@ async fn answer<B: Backend>(mut call: Call<'_, B>) -> Result<Answer, Problem> {
         Endpoint::Bucket => Box::pin(throttle::bucket(&call, &fields)).await,
         Endpoint::Hold => Box::pin(throttle::hold(call)).await,
         Endpoint::Node => Ok(node::show(call.front).await),
+        Endpoint::Cluster => Box::pin(cluster::show(&call)).await,
+        Endpoint::Drain | Endpoint::Activate | Endpoint::Leave | Endpoint::MoveCopy => {
+            Box::pin(cluster::change(call)).await
+        }
         Endpoint::Limits => Ok(super::limits::show(&call.front.backend)),
         Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,
         Endpoint::Rates => rates::show(&call),

@@ -69,7 +69,7 @@ pub(super) async fn pause(peer: &Peer, hint: Duration) {
 }
 
 /// Whether this connection takes a publish with such a body now.
-pub(super) fn check_taken<B: Backend>(call: &Call<'_, B>) -> Result<(), Problem> {
+pub(in crate::http) fn check_taken<B: Backend>(call: &Call<'_, B>) -> Result<(), Problem> {
     if call.peer.kept && call.front.common.are_many() {
         let message = "too many connections are open: this one takes everything except publishes";
         return Err(Problem::new(Code::Connections, message));
@@ -113,6 +113,12 @@ async fn to_one_queue<B: Backend>(call: Call<'_, B>, payer: Option<&Payer>) -> G
     check_taken(&call)?;
     let media = call.header(CONTENT_TYPE.as_str())?;
     if media.is_some_and(is_lines) { many(call, payer).await } else { one(call, payer).await }
+}
+
+/// What the body of a publish to one queue may be.
+pub(in crate::http) fn takes<B: Backend>(call: &Call<'_, B>) -> Result<Takes, Problem> {
+    let is_many = call.header(CONTENT_TYPE.as_str())?.is_some_and(is_lines);
+    Ok(if is_many { Takes::Lines } else { Takes::Payload(call.front.backend.bounds().payload_max) })
 }
 
 /// Whether a body of this type is lines of JSON. It has no registered name, and goes by several.

@@ -28,11 +28,19 @@ fn etag(revision: u64) -> String {
     format!("\"{revision}\"")
 }
 
-pub(super) fn list<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Given {
+pub(super) async fn list<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String)]) -> Given {
     let limit = limit(fields)?;
     let mut queues = call.scope().list(field(fields, "after"), limit + 1);
     let more = queues.len() > limit;
     queues.truncate(limit);
+    if let Some(relay) = call.relay() {
+        let all = relay.survey().await;
+        for queue in &mut queues {
+            if let Ok(at) = all.binary_search_by(|of| of.summary.name.cmp(&queue.name)) {
+                *queue = call.scope().figures(all[at].clone()).summary;
+            }
+        }
+    }
     let last = queues.last().filter(|_| more);
     let next = last.map(|queue| queue.name.as_str().to_owned());
     Ok(Answer::json(

@@ -4,7 +4,6 @@ use super::{Call, node};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::error::Problem;
-use crate::http::pages::FromPage;
 use crate::http::rates::tell;
 use crate::http::wire::BudgetResponse;
 use crate::rates::{Limiter, Payer, Surface, Usage, Who};
@@ -32,7 +31,7 @@ pub(super) async fn page<B: Backend>(
     call: &Call<'_, B>,
     read: impl Future<Output = Given>,
 ) -> Given {
-    let payer = payer(call).filter(|_| call.parts.extensions.get::<FromPage>().is_none());
+    let payer = payer(call).filter(|_| !call.is_from_page());
     let Some(payer) = payer else { return read.await };
     let mut given = match payer.reserve(Surface::Read, Usage::PAGE) {
         Ok(reserved) => read.await.inspect(|_| reserved.keep()),

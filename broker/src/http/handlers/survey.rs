@@ -34,7 +34,10 @@ pub(super) async fn list<B: Backend>(call: &Call<'_, B>, fields: &[(&str, String
     let prefixes =
         [field(fields, "prefix").unwrap_or_default(), &call.pass.grant.prefix].map(str::to_owned);
     let part = field(fields, "q").unwrap_or_default().to_uppercase();
-    let all = call.front.backend.broker()?.survey().await;
+    let all = match call.relay() {
+        Some(relay) => relay.survey().await,
+        None => call.front.backend.broker()?.survey().await,
+    };
     let choose = move || {
         let is_wanted = |of: &&Figures| {
             let name = of.summary.name.as_str();

@@ -1,5 +1,6 @@
 //! See [`ROUTES`].
 
+use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
 use super::{Content, Endpoint, Route, RouteMethod, Success};
 use crate::access::Grant;
@@ -491,6 +492,11 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         NO_QUERY,
         &[ok("The node.", json(schema!(NodeResponse)))],
     ),
+    CLUSTER,
+    change_node("/api/v1/cluster/drain", Endpoint::Drain, DRAIN),
+    change_node("/api/v1/cluster/activate", Endpoint::Activate, "Ends the draining of a node."),
+    change_node("/api/v1/cluster/leave", Endpoint::Leave, LEAVE),
+    MOVE_COPY,
     get(
         "/api/v1/limits",
         Endpoint::Limits,

@@ -1,6 +1,6 @@
 //! Requests for many queues, and the lines of their responses.
 
-use super::message::{LineIn, each_frame, each_line};
+use super::message::{LineIn, PairsOut, each_frame, each_line};
 use super::stream::Encoding;
 use crate::api::bounds::Bounds;
 use crate::api::{Fault, NewMessage, SETTLE_MAX};
@@ -35,6 +35,38 @@ pub(in crate::http) fn messages_by_queue(
         Encoding::Frames => each_frame(body, bounds.publish_max, &mut take)?,
     }
     Ok(all)
+}
+
+/// The body that has these messages for a queue, as frames.
+pub(in crate::http) fn frames_of(queue: &QueueName, messages: &[NewMessage]) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        queue: &'a str,
+        headers: PairsOut<'a>,
+        idempotency_key: Option<&'a str>,
+        content_type: Option<&'a str>,
+        correlation_id: Option<&'a str>,
+        priority: u8,
+        ttl_ms: Option<u64>,
+        delay_ms: u64,
+        fairness_key: Option<&'a str>,
+    }
+    let mut body = Vec::new();
+    for message in messages {
+        let line = Line {
+            queue: queue.as_str(),
+            headers: PairsOut(&message.headers),
+            idempotency_key: message.key.as_deref(),
+            content_type: message.content_type.as_deref(),
+            correlation_id: message.correlation_id.as_deref(),
+            priority: message.priority.get(),
+            ttl_ms: message.ttl_ms,
+            delay_ms: message.delay_ms,
+            fairness_key: message.fairness_key.as_deref(),
+        };
+        crate::frames::put(&mut body, &line, &message.payload);
+    }
+    body
 }
 
 /// Deliveries of many queues to acknowledge.
@@ -90,17 +122,26 @@ pub(in crate::http) struct QueueLine<T> {
     /// One for each of its messages or receipts, in their order. Left out if the queue did not look at them.
     #[serde(skip_serializing_if = "Option::is_none")]
     results: Option<Vec<T>>,
+    /// In a cluster, the node that it was passed on to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<u32>,
     #[serde(flatten)]
     pub(in crate::http) problem: Option<ProblemBody>,
 }
 
 impl<T> QueueLine<T> {
     pub(in crate::http) fn new(queue: &QueueName, status: u16, results: Vec<T>) -> Self {
-        Self { queue: queue.as_str().to_owned(), status, results: Some(results), problem: None }
+        Self {
+            queue: queue.as_str().to_owned(),
+            status,
+            results: Some(results),
+            owner: None,
+            problem: None,
+        }
     }
 
     pub(in crate::http) fn failed(queue: &QueueName, problem: &Problem, request: &str) -> Self {
         let (queue, status) = (queue.as_str().to_owned(), problem.code.status());
-        Self { queue, status, results: None, problem: Some(problem.body(request)) }
+        Self { queue, status, results: None, owner: None, problem: Some(problem.body(request)) }
     }
 }

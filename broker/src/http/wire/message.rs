@@ -262,7 +262,7 @@ fn read_line(
 }
 
 #[derive(Debug)]
-struct PairsOut<'a>(&'a [(String, String)]);
+pub(super) struct PairsOut<'a>(pub(super) &'a [(String, String)]);
 
 impl Serialize for PairsOut<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,6 +1,7 @@
 //! What is read and written as JSON.
 
 mod access;
+mod cluster;
 mod dead;
 mod gathered;
 pub(super) mod message;
@@ -18,8 +19,9 @@ mod told_tests;
 pub(super) use access::{
     CreatedResponse, SessionResponse, SettingsResponse, TokenResponse, TokensResponse,
 };
+pub(super) use cluster::{MoveRequest, NodeRequest};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
-pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
+pub(super) use gathered::{AcksRequest, QueueLine, frames_of, messages_by_queue};
 pub(super) use message::{LineIn, MessageOut, MessagesResponse, headers_from_json, lines};
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};

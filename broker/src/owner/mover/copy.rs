@@ -3,12 +3,13 @@
 use super::BandId;
 use crate::dedup::{self, CarriedEntry};
 use crate::event::{Place, STUBS_MAX, Stamp, YoungEntry};
+use crate::logs::{Log, Ticket};
 use crate::owner::band_log::{EntryReader, stub};
 use crate::owner::upkeep::append_all;
 use crate::young::Slot;
 use plimsoll::error::{AppendError, ReadError};
 use plimsoll::permit::Decision;
-use plimsoll::{Log, Offset, Record, Ticket, WriteClass};
+use plimsoll::{Offset, Record, WriteClass};
 
 /// About what a stub takes in memory.
 const STUB_BYTES: u64 = 128;

@@ -3,9 +3,10 @@
 use super::copy::{Item, Round, Task};
 use super::{BandId, RETRY, Source};
 use crate::event::Place;
+use crate::logs::Log;
 use crate::owner::{Owner, STOP_MAX};
 use crate::young::Slot;
-use plimsoll::{Level, Log, Offset, SegmentView};
+use plimsoll::{Level, Offset, SegmentView};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,9 +3,10 @@
 
 use super::*;
 use crate::api::Band;
+use crate::logs::Store;
 use plimsoll::clock::SystemClock;
 use plimsoll::fs::OsFileSystem;
-use plimsoll::{LogName, LogOptions, NewRecord, Node, NodeOptions, WriteClass};
+use plimsoll::{LogName, LogOptions, NewRecord, NodeOptions, WriteClass};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;

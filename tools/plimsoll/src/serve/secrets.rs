@@ -22,7 +22,18 @@ const LEN_MAX: u64 = 4 << 20;
 pub(super) struct Secrets {
     certificates: Vec<(TlsFiles, Arc<Certificate>)>,
     admin: Option<(PathBuf, Secret)>,
+    /// It is read only at the start.
+    pub(super) cluster: Option<Hidden>,
     reader: Reader,
+}
+
+/// The cluster's secret.
+pub(super) struct Hidden(pub(super) Vec<u8>);
+
+impl std::fmt::Debug for Hidden {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Hidden")
+    }
 }
 
 /// Reads files. A pipe, as from `<(…)` in a shell, can be read only once, so its bytes are kept.
@@ -71,7 +82,7 @@ impl Reader {
     }
 }
 
-fn wrong(field: &str, why: &str) -> Failure {
+pub(super) fn wrong(field: &str, why: &str) -> Failure {
     Failure::usage(format!("{field}: {why}")).with("field", field)
 }
 
@@ -93,8 +104,10 @@ impl Secrets {
         let admin =
             settings.admin_token_file.clone().map(|path| reader.token(&path).map(|of| (path, of)));
         let admin = admin.transpose().map_err(|why| wrong("access.admin_token_file", &why))?;
+        let cluster = settings.cluster.as_ref().map(|of| reader.text(&of.secret_file).map(Hidden));
+        let cluster = cluster.transpose().map_err(|why| wrong("cluster.secret_file", &why))?;
         reader.has_started = true;
-        Ok(Self { certificates, admin, reader })
+        Ok(Self { certificates, admin, cluster, reader })
     }
 
     pub(super) fn admin_token(&self) -> Option<&Secret> {

@@ -1,5 +1,6 @@
 //! Every setting of a broker, with its bounds. The defaults are those of the broker's crate. No I/O.
 
+use super::ClusterSettings;
 use super::layers::Layers;
 use crate::failure::Failure;
 use plimsoll::Limits;
@@ -30,6 +31,7 @@ pub(crate) struct BrokerSettings {
     /// For each address.
     pub(crate) tls: Vec<Option<TlsFiles>>,
     pub(crate) admin_token_file: Option<PathBuf>,
+    pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) shown: Vec<Setting>,
 }
 
@@ -64,13 +66,15 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     access.listen = listen;
     broker.node.limits = limits(&mut from)?;
     broker.rates = super::rates::take(&mut from)?;
+    let cluster = super::cluster::take(&mut from)?;
     // Before anything is missed, as it may only be misspelt.
     from.check_all_taken()?;
     from.check_other_variables()?;
     has_addresses?;
     super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
-    Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, shown: from.shown })
+    let (cluster, shown) = (cluster?, from.shown);
+    Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, cluster, shown })
 }
 
 fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 const DEFAULT_FILE: &str = "/etc/plimsoll/plimsoll.toml";
 
 // The defaults are only told here: a value from clap would hide the file and the environment.
-#[derive(Args, Debug, Default, PartialEq)]
+#[derive(Args, Clone, Debug, Default, PartialEq)]
 pub(crate) struct BrokerFlags {
     /// A data directory, one for each device. Always name all of them [default: ./plimsoll-data]
     #[arg(long, value_name = "DIR")]
@@ -35,6 +35,15 @@ pub(crate) struct BrokerFlags {
     /// Accept the token in this file, with the right admin
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
+    /// Be a node of a cluster, and listen here for the other nodes. Without --join it founds one: see docs/cluster.md
+    #[arg(long, value_name = "ADDR", value_parser = address)]
+    cluster: Option<SocketAddr>,
+    /// Join the cluster of the node that has this address as its --cluster. Only an empty node can
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub(crate) join: Vec<String>,
+    /// The file with the secret that all nodes of the cluster share
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<String>,
     /// How many threads handle requests. One is the quickest, until it keeps a whole processor busy [default: 1]
     #[arg(long, value_name = "N")]
     threads: Option<u16>,
@@ -85,6 +94,9 @@ impl BrokerFlags {
         };
         let data: Vec<_> = self.data.iter().map(|dir| dir.to_string_lossy()).collect();
         set("--data", DATA, json!((!data.is_empty()).then_some(data)));
+        set("--cluster", "cluster.listen", json!(self.cluster));
+        set("--join", "cluster.join", json!((!self.join.is_empty()).then_some(&self.join)));
+        set("--secret-file", "cluster.secret_file", json!(self.secret_file));
         set("--threads", "broker.threads", json!(self.threads));
         set("--admin-token-file", "access.admin_token_file", json!(self.admin_token_file));
         for at in 0..listeners {

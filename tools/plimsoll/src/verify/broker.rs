@@ -20,6 +20,9 @@ const LOST: &str = "records that the broker needs are lost: bring this log back 
 
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
 pub(crate) fn findings(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
+    if view::is_of_cluster(dir) {
+        return Vec::new();
+    }
     let mut all = crate::view::missing(dir, settle);
     for finding in refused(dir, settle) {
         // Of a log that is missing one sentence is enough.

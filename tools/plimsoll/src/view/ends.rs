@@ -14,6 +14,9 @@ use std::path::Path;
 /// `settle` lets a broker get on that may be deleting a log while it is looked at. What cannot be listed or read is for others to
 /// tell.
 pub(crate) fn missing(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
+    if is_of_cluster(dir) {
+        return Vec::new();
+    }
     let look = || Store::open_any_layout(dir).and_then(|store| look(&store)).unwrap_or_default();
     let mut found = look();
     if !found.is_empty() {
@@ -22,6 +25,11 @@ pub(crate) fn missing(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
         found.retain(|finding| again.contains(finding));
     }
     found
+}
+
+/// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.
+pub(crate) fn is_of_cluster(dir: &Path) -> bool {
+    dir.join("logs").join(plimsoll_broker::logs::CLUSTER_NODE).is_dir()
 }
 
 fn look(store: &Store) -> Result<Vec<Finding>, Failure> {

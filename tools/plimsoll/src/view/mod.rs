@@ -5,7 +5,7 @@ mod records;
 mod settle;
 mod store;
 
-pub(crate) use ends::missing;
+pub(crate) use ends::{is_of_cluster, missing};
 pub(crate) use records::{Records, since};
 pub(crate) use settle::{Unsettled, recover, settled};
 pub(crate) use store::Store;

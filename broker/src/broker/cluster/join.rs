@@ -1,0 +1,190 @@
+//! Founding a cluster, joining one, or going on in it.
+
+use super::{Agreed, Cluster, ClusterOptions, lock};
+use crate::broker::StartError;
+use crate::broker::declare::Keeper;
+use crate::catalogue::{Admin, Catalogue, Record};
+use crate::logs;
+use plimsoll::{NewRecord, WriteClass};
+use plimsoll_cluster::id::{NodeId, ShardId};
+use plimsoll_cluster::meta::{About, Command};
+use plimsoll_cluster::mirror::{Layout, Mirrors};
+use plimsoll_cluster::net::{Guest, Options, Purpose, Running};
+use plimsoll_cluster::{TICK, Tuning};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+/// The last record of a node's own catalogue. Versions that know no cluster quote its kind when they refuse it.
+pub(in crate::broker) const MARK: &[u8] =
+    br#"{"kind":"this directory belongs to a cluster, and needs a version with --cluster","v":1}"#;
+
+/// How often a start says that it still waits.
+const SAY_EVERY: Duration = Duration::from_secs(10);
+
+fn said(why: impl std::fmt::Display) -> StartError {
+    StartError::Data(why.to_string().into())
+}
+
+/// Why a directory of a cluster does not start by itself.
+pub(in crate::broker) fn not_alone() -> StartError {
+    said("this data directory belongs to a cluster: start it with --cluster, as before")
+}
+
+/// Refuses a broker whose queues would not work in a cluster as they did.
+fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
+    if catalogue.format().shards != logs::SHARDS || catalogue.len() > super::QUEUES_MAX {
+        return Err(said(format!(
+            "a cluster has {} shards, and at most {} queues",
+            logs::SHARDS,
+            super::QUEUES_MAX
+        )));
+    }
+    for queue in catalogue.iter() {
+        let name = queue.name.as_str();
+        if let Some(newer) = catalogue.newer(queue.id) {
+            return Err(said(format!("queue {name:?}: {}", newer.why())));
+        }
+        if let Some(to) = super::place::letters_go_to(catalogue, &queue.settings)
+            && catalogue.shard(to.id) != catalogue.shard(queue.id)
+        {
+            return Err(said(format!(
+                "queue {name:?} sends dead letters to {:?} in another shard, which a cluster cannot: remove that setting first",
+                to.name.as_str()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Gives this node's part, and makes the keeper that of the cluster's catalogue.
+pub(in crate::broker) async fn join(
+    keeper: &mut Keeper,
+    options: ClusterOptions,
+    engine_options: &plimsoll::NodeOptions,
+) -> Result<Arc<Cluster>, StartError> {
+    let ClusterOptions { listener, address, zone, join, join_timeout, sync_after, secret } =
+        options;
+    let (engine, own) = (keeper.node.clone(), keeper.catalogue.clone());
+    let layout = Layout {
+        shards: logs::SHARDS.into(),
+        shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
+        is_small: |name| !name.starts_with(logs::QUEUES),
+        record_max: engine_options.record_max,
+    };
+    let (founds, of) = (join.is_empty(), engine.clone());
+    let mirrors = spawn_blocking(move || {
+        let names = of.logs()?;
+        if names.iter().all(|name| name.as_str() != logs::CLUSTER_NODE) {
+            if founds {
+                check_founder(&own)?;
+            } else if !own.is_empty() || *own.admin() != Admin::default() {
+                return Err(said(
+                    "only an empty node can join a cluster, and this one has queues, tokens or kept settings",
+                ));
+            } else {
+                // Its own event logs have the names of the cluster's, and other records.
+                let mut left = names.iter().filter(|name| logs::shard_of(name.as_str()).is_some());
+                left.try_for_each(|name| of.delete_log(name))?;
+            }
+        }
+        Mirrors::open(&of, layout).map_err(said)
+    });
+    let mirrors = mirrors.await.map_err(said)??;
+    let usual = Tuning::default();
+    // A group's log holds up to twice as much, beside the messages themselves.
+    let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
+    let snapshot_bytes =
+        (disk / 512).min(engine_options.segment_size / 2).clamp(256 << 10, usual.snapshot_bytes);
+    let tuning = Tuning { snapshot_bytes, sync_after, ..usual };
+    let options = Options { about: About { address, zone }, secret, join, join_timeout, tuning };
+    let machines = mirrors.clone();
+    let make = move |shard, copy| machines.machine(shard, copy);
+    let (running, visits) =
+        Running::start_with(engine, listener, options, make).await.map_err(said)?;
+    let (requests, guests) = mpsc::channel(64);
+    let cluster = Arc::new(Cluster {
+        running: running.clone(),
+        mirrors: mirrors.clone(),
+        routes: watch::Sender::default(),
+        guests: Mutex::new(Some(guests)),
+        barrier: Default::default(),
+        claims: Default::default(),
+        concerns: Mutex::default(),
+        vacant: Mutex::default(),
+        tasks: Mutex::default(),
+    });
+    lock(&cluster.tasks).spawn(receive(visits, mirrors.clone(), requests));
+    lock(&cluster.tasks).spawn(async move { mirrors.run(&running).await });
+    match settle(&cluster, keeper).await {
+        Ok(()) => Ok(cluster),
+        Err(error) => {
+            cluster.stop().await;
+            Err(error)
+        }
+    }
+}
+
+async fn receive(
+    mut visits: mpsc::Receiver<(Purpose, Guest)>,
+    mirrors: Mirrors,
+    requests: mpsc::Sender<Guest>,
+) {
+    let mut fetching = JoinSet::new();
+    while let Some((purpose, guest)) = visits.recv().await {
+        while fetching.try_join_next().is_some() {}
+        match purpose {
+            Purpose::Fetch => drop(fetching.spawn(mirrors.clone().serve(guest))),
+            Purpose::Requests => drop(requests.try_send(guest)),
+        }
+    }
+}
+
+/// Marks the directory, and waits for the cluster's catalogue. The founder makes it from its own.
+async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError> {
+    if !keeper.is_marked {
+        let log = keeper.log.clone();
+        let marked =
+            spawn_blocking(move || log.publish(WriteClass::Coordination, &[NewRecord::new(MARK)]));
+        marked.await.map_err(said)?.map_err(said)?;
+    }
+    let (running, mut say_at) = (&cluster.running, Instant::now() + SAY_EVERY);
+    loop {
+        let journal = running.look(|member| member.meta().journal.clone()).await;
+        let journal = journal
+            .ok_or_else(|| said("this node has left its cluster; only an empty one can join"))?;
+        if journal.end() > 0 {
+            keeper.catalogue = super::catalogue::load(&journal).map_err(said)?;
+            keeper.since = journal.records.len() as u64;
+            keeper.agreed = Some(Agreed { running: running.clone(), next: journal.end() });
+            return Ok(());
+        }
+        if running.id() == NodeId(1) {
+            found(cluster, &keeper.catalogue).await;
+        }
+        if Instant::now() >= say_at {
+            say_at += SAY_EVERY;
+            tracing::warn!(
+                "waiting for the cluster's catalogue; a majority of its nodes must be up"
+            );
+        }
+        sleep(TICK / 4).await;
+    }
+}
+
+/// Each step is refused if it was done before.
+async fn found(cluster: &Cluster, own: &Catalogue) {
+    let running = &cluster.running;
+    let add = |shard: u8| running.request(Command::AddShard(ShardId(shard.into()), running.id()));
+    futures_util::future::join_all((0..logs::SHARDS).map(add)).await;
+    if running.look(|member| member.meta().shards.len()).await == Some(logs::SHARDS.into()) {
+        let records = own.compaction().iter().map(Record::encode).map(Into::into).collect();
+        if let Err(error) =
+            running.request(Command::Append { at: 0, records, replaces: true }).await
+        {
+            tracing::debug!(%error, "the catalogue is not the cluster's yet");
+        }
+    }
+}

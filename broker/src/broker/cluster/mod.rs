@@ -1,0 +1,173 @@
+//! A broker as a node of a cluster. The crate `plimsoll-cluster` replicates; here is what that means for queues.
+
+mod catalogue;
+mod claims;
+mod join;
+mod place;
+mod routes;
+mod shards;
+mod status;
+
+pub(super) use catalogue::{Agreed, is_overtaken};
+pub(super) use join::{MARK, join, not_alone};
+pub(super) use place::shard_for;
+pub(crate) use routes::{Peer, Route};
+pub(crate) use status::{CatchingUp, ClusterChange, ClusterView};
+
+use super::{Broker, Inner};
+use crate::owner::{Files, Inbox, Layout, Shared};
+use plimsoll_cluster::mirror::{Mirrors, Replica};
+use plimsoll_cluster::net::{Guest, Purpose, Running, Secret, Visit};
+use routes::Routes;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+/// The most queues of a cluster. Their catalogue must fit one entry.
+pub(super) const QUEUES_MAX: usize = 20_000;
+
+/// How a broker takes part in a cluster.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ClusterOptions {
+    /// Where other nodes connect.
+    pub listener: TcpListener,
+    /// The same as `host:port`, as they reach it.
+    pub address: String,
+    /// Nodes that may fail together have the same one.
+    pub zone: String,
+    /// Addresses of members. A new node joins through them, or founds a cluster if there are none.
+    pub join: Vec<String>,
+    /// For how long a new node tries to join; a minute by default.
+    pub join_timeout: Duration,
+    /// After so long in trouble a copy is out of sync, and after so long without it is in sync again; 30 s by default.
+    pub sync_after: Duration,
+    secret: Secret,
+}
+
+impl ClusterOptions {
+    /// All nodes have the same `secret`, of at least 32 random bytes.
+    ///
+    /// # Errors
+    /// A sentence: it is too short.
+    pub fn new(listener: TcpListener, address: String, secret: &[u8]) -> Result<Self, String> {
+        Ok(Self {
+            listener,
+            address,
+            zone: String::new(),
+            join: Vec::new(),
+            join_timeout: Duration::from_secs(60),
+            sync_after: plimsoll_cluster::Tuning::default().sync_after,
+            secret: Secret::new(secret)?,
+        })
+    }
+}
+
+/// This node's part in its cluster.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    running: Running<Replica>,
+    mirrors: Mirrors,
+    routes: watch::Sender<Routes>,
+    /// Connections on which other nodes pass requests on, until a server takes them.
+    guests: Mutex<Option<mpsc::Receiver<Guest>>>,
+    /// When the last barrier that has passed was begun. Held while one is under way.
+    barrier: tokio::sync::Mutex<Option<tokio::time::Instant>>,
+    claims: claims::Known,
+    /// What needs attention: its level, a sentence, and since when in Unix milliseconds.
+    concerns: Mutex<Vec<(&'static str, String, u64)>>,
+    /// Shards without an owner on this node, until their tasks start.
+    vacant: Mutex<Vec<Vacant>>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+/// What it takes to own a shard.
+#[derive(Debug)]
+pub(super) struct Vacant {
+    pub(super) shared: Arc<Shared>,
+    pub(super) layout: Layout,
+    pub(super) files: Files,
+    pub(super) inbox: Inbox,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Cluster {
+    /// This node's number.
+    pub(crate) const fn node(&self) -> u32 {
+        self.running.id().0
+    }
+
+    pub(super) fn add(&self, shard: Vacant) {
+        lock(&self.vacant).push(shard);
+    }
+
+    pub(crate) fn take_guests(&self) -> Option<mpsc::Receiver<Guest>> {
+        lock(&self.guests).take()
+    }
+
+    /// Opens a connection for requests to another node.
+    pub(crate) async fn visit(&self, peer: &Peer) -> std::io::Result<Visit> {
+        self.running.visit(&peer.address, Purpose::Requests).await
+    }
+
+    /// Starts what follows the cluster, and owns shards when it is this node's turn.
+    pub(super) fn begin(self: &Arc<Self>, broker: &Broker, gate: &plimsoll::Log) {
+        let mut tasks = lock(&self.tasks);
+        tasks.spawn(routes::watch(Arc::clone(self), Arc::clone(&broker.inner)));
+        tasks.spawn(catalogue::follow(Arc::clone(self), Arc::clone(&broker.inner)));
+        for shard in lock(&self.vacant).drain(..) {
+            tasks.spawn(shards::run(
+                Arc::clone(self),
+                Arc::clone(&broker.inner),
+                shard,
+                gate.clone(),
+            ));
+        }
+    }
+
+    /// After the owners have ended.
+    pub(super) async fn stop(&self) {
+        let mut tasks = std::mem::take(&mut *lock(&self.tasks));
+        tasks.shutdown().await;
+        let _ = tokio::time::timeout(crate::owner::STOP_MAX, self.running.stop()).await;
+        self.mirrors.close();
+    }
+}
+
+impl Inner {
+    pub(super) fn cluster(&self) -> Option<&Cluster> {
+        self.cluster.as_deref()
+    }
+}
+
+impl Broker {
+    pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
+        self.inner.cluster.as_ref()
+    }
+
+    /// Its number in its cluster, if it is in one.
+    #[must_use]
+    pub fn node_number(&self) -> Option<u32> {
+        self.cluster().map(|cluster| cluster.node())
+    }
+
+    /// Gives its shards to other nodes, for a second at most. Before a stop, this saves the cluster an election.
+    pub async fn hand_over(&self) {
+        if let Some(cluster) = self.cluster() {
+            cluster.running.resign().await;
+        }
+    }
+
+    /// Waits until this node has left its cluster. Without one it waits for ever.
+    pub async fn left(&self) {
+        match self.cluster() {
+            Some(cluster) => cluster.running.ended().await,
+            None => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Which shard a queue of a cluster belongs to. Pure.
+
+use crate::api::{Fault, QueueSettings};
+use crate::catalogue::{Catalogue, QueueMeta};
+use crate::name::QueueName;
+use crate::owner::OTHER_SHARD;
+
+/// The dead-letter queue that these settings name.
+pub(super) fn letters_go_to<'a>(
+    catalogue: &'a Catalogue,
+    settings: &QueueSettings,
+) -> Option<&'a QueueMeta> {
+    catalogue.get(&QueueName::new(settings.dead_letter_queue.as_deref()?).ok()?)
+}
+
+/// The shard of a queue that is declared. `choices` are the shards for a queue that needs no other, each with whether it is short of
+/// space.
+///
+/// # Errors
+/// It would have to be in two shards.
+pub(in crate::broker) fn shard_for(
+    catalogue: &Catalogue,
+    name: &QueueName,
+    settings: &QueueSettings,
+    choices: &[(u8, bool)],
+) -> Result<u8, Fault> {
+    let family = name.as_str().split_inclusive(':').next().filter(|family| family.ends_with(':'));
+    let is_sender =
+        |of: &QueueMeta| of.settings.dead_letter_queue.as_deref() == Some(name.as_str());
+    let is_sibling =
+        |of: &QueueMeta| family.is_some_and(|family| of.name.as_str().starts_with(family));
+    let (mut beside, mut counts) = (catalogue.get(name), [0_usize; 256]);
+    for queue in catalogue.iter() {
+        counts[usize::from(catalogue.shard(queue.id))] += 1;
+        beside = beside.or((is_sender(queue) || is_sibling(queue)).then_some(queue));
+    }
+    let shard_of = |queue: &QueueMeta| catalogue.shard(queue.id);
+    match (beside.map(shard_of), letters_go_to(catalogue, settings).map(shard_of)) {
+        (Some(own), Some(other)) if own != other => {
+            Err(Fault::Invalid(format!("dead_letter_queue: {OTHER_SHARD}").into()))
+        }
+        (Some(shard), _) | (None, Some(shard)) => Ok(shard),
+        (None, None) => {
+            let best = choices
+                .iter()
+                .min_by_key(|(shard, is_short)| (*is_short, counts[usize::from(*shard)]));
+            Ok(best.map_or(0, |(shard, _)| *shard))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalogue::{Format, Id};
+
+    #[test]
+    fn a_queue_goes_to_its_family_or_its_dead_letters_and_else_where_there_is_most_room() {
+        let id = Id([1; 16]);
+        let format = Format { broker: id, shards: 8, receipt_key: id.0, directories: vec![id] };
+        let mut catalogue = Catalogue::new(format).unwrap();
+        let mut declare = |name: &str, letters: Option<&str>| {
+            let name = QueueName::new(name).unwrap();
+            let dead_letter_queue = letters.map(str::to_owned);
+            let settings = QueueSettings { dead_letter_queue, ..QueueSettings::default() };
+            let shard =
+                shard_for(&catalogue, &name, &settings, &[(1, false), (2, true), (3, false)])
+                    .ok()?;
+            let (_, record) =
+                catalogue.plan_declare_in(|of| of == shard, &name, &settings, None, 0).unwrap();
+            catalogue.apply(&record.unwrap()).unwrap();
+            Some(catalogue.shard(catalogue.get(&name).unwrap().id))
+        };
+        assert_eq!(declare("mail:send", None), Some(1));
+        assert_eq!(declare("mail:bulk:low", None), Some(1));
+        assert_eq!(declare("mail", None), Some(3));
+        assert_eq!(declare("dead", None), Some(3));
+        assert_eq!(declare("jobs", Some("dead")), Some(3));
+        assert_eq!(declare("mail:other", Some("dead")), None);
+    }
+}

@@ -1,0 +1,212 @@
+//! Which node serves a queue.
+
+use super::Cluster;
+use super::catalogue::{WAIT, no_majority};
+use crate::api::Fault;
+use crate::broker::{Broker, Inner};
+use crate::logs::{self, SHARDS};
+use crate::name::QueueName;
+use plimsoll_cluster::TICK;
+use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
+use plimsoll_cluster::levels::Level;
+use plimsoll_cluster::member::{Member, View};
+use plimsoll_cluster::mirror::Replica;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// An owner that is replaced may still answer what it has. It gets so long for that.
+const LAST_WORDS: Duration = Duration::from_millis(500);
+
+/// Another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) node: u32,
+    pub(super) address: Arc<str>,
+}
+
+/// Where a request goes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    Here,
+    There(Peer),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Shard {
+    /// None if this node leads it, or none does.
+    leader: Option<Peer>,
+    /// A copy is at soft or worse.
+    is_short: bool,
+}
+
+/// What this node has heard lately.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Heard {
+    has_majority: bool,
+    nodes: u64,
+    alive: Vec<Peer>,
+    shards: [Shard; SHARDS as usize],
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Routes {
+    heard: Heard,
+    /// It has had a majority since it last caught up with the catalogue.
+    is_current: bool,
+    /// Why it cannot follow the catalogue.
+    pub(super) broken: Option<Fault>,
+    /// Whose owners run here.
+    pub(super) served: [bool; SHARDS as usize],
+}
+
+impl Routes {
+    pub(super) const fn serves(&self) -> bool {
+        self.is_current && self.broken.is_none()
+    }
+
+    fn of(&self, shard: Option<u8>) -> Option<Route> {
+        let route = match shard.map(usize::from) {
+            Some(shard) if !self.served[shard] => {
+                self.heard.shards[shard].leader.clone().map(Route::There)
+            }
+            _ => Some(Route::Here),
+        };
+        route.filter(|_| self.serves())
+    }
+}
+
+fn heard(view: &View, me: NodeId) -> Heard {
+    let peer = |id: NodeId| {
+        let address = view.nodes.get(&id).filter(|_| id != me)?.about.address.as_str().into();
+        Some(Peer { node: id.0, address })
+    };
+    let level = |node| view.nodes.get(&node).and_then(|node| node.label).map(|label| label.level);
+    let mut shards: [Shard; SHARDS as usize] = Default::default();
+    for (id, shard) in (0..).zip(&mut shards) {
+        let Some(group) = view.groups.get(&GroupId::Shard(ShardId(id))) else { continue };
+        let is_short = group.copies.iter().any(|of| level(of.copy.node) > Some(Level::Ok));
+        *shard = Shard { leader: peer(group.leader), is_short };
+    }
+    let alive = view.nodes.iter().filter(|(_, node)| node.label.is_some());
+    Heard {
+        has_majority: view.groups.contains_key(&GroupId::Meta),
+        nodes: view.nodes.len() as u64,
+        alive: alive.filter_map(|(id, _)| peer(*id)).collect(),
+        shards,
+    }
+}
+
+/// Keeps the routes up to date.
+pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
+    let listen = async {
+        let look = |member: &Member<Replica>| {
+            let view = member.view();
+            (heard(&view, member.id()), super::status::status(member, &view).concerns())
+        };
+        while let Some((heard, concerns)) = cluster.running.look(look).await {
+            cluster.note(concerns, inner.time.wall_ms());
+            if cluster.routes.borrow().heard != heard {
+                inner.limiter.share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
+                cluster.routes.send_modify(|routes| {
+                    routes.is_current &= heard.has_majority;
+                    routes.heard = heard;
+                });
+            }
+            sleep(TICK / 2).await;
+        }
+    };
+    // A node that was away may know tokens that were revoked meanwhile.
+    let catch_up = async {
+        let mut routes = cluster.routes.subscribe();
+        while routes.wait_for(|of| of.heard.has_majority && !of.is_current).await.is_ok() {
+            if inner.current().await.is_ok() {
+                cluster.routes.send_modify(|routes| routes.is_current = routes.heard.has_majority);
+            } else {
+                sleep(TICK).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = listen => {}
+        () = catch_up => {}
+    }
+    cluster.routes.send_modify(|routes| routes.is_current = false);
+}
+
+impl Cluster {
+    /// Until when a request that comes at this moment waits for its route.
+    pub(crate) fn deadline() -> Instant {
+        Instant::now() + WAIT
+    }
+
+    /// Why this node takes no requests.
+    pub(crate) fn trouble(&self) -> Option<Fault> {
+        let routes = self.routes.borrow();
+        (!routes.serves()).then(|| routes.broken.clone().unwrap_or_else(no_majority))
+    }
+
+    /// Where a request for a shard goes, or one for none. Waits for a takeover, and for a majority.
+    pub(crate) async fn route(&self, shard: Option<u8>, until: Instant) -> Result<Route, Fault> {
+        if let Some(route) = self.routes.borrow().of(shard) {
+            return Ok(route);
+        }
+        let mut routes = self.routes.subscribe();
+        let found = timeout_at(until, routes.wait_for(|routes| routes.of(shard).is_some())).await;
+        let found = found.ok().and_then(|routes| routes.ok()?.of(shard));
+        found.ok_or_else(|| {
+            let why = format!(
+                "shard {} has no owner; a majority of its copies must be up",
+                shard.unwrap_or(0)
+            );
+            self.trouble().unwrap_or_else(|| Fault::Unavailable(why.into()))
+        })
+    }
+
+    /// Waits until a node can no longer be expected to answer for a shard.
+    pub(crate) async fn replaced(&self, shard: u8, peer: &Peer) {
+        let is_other =
+            |routes: &Routes| routes.heard.shards[usize::from(shard)].leader.as_ref() != Some(peer);
+        let _ = self.routes.subscribe().wait_for(is_other).await;
+        sleep(LAST_WORDS).await;
+    }
+
+    /// The other nodes that are alive.
+    pub(crate) fn peers(&self) -> Vec<Peer> {
+        self.routes.borrow().heard.alive.clone()
+    }
+
+    pub(crate) fn serves(&self, shard: u8) -> bool {
+        self.routes.borrow().served[usize::from(shard)]
+    }
+
+    /// The shards for new queues: one for each node, because queues of one shard share their syncs. The first is that of queue 1.
+    pub(in crate::broker) fn choices(&self) -> Vec<(u8, bool)> {
+        let heard = &self.routes.borrow().heard;
+        let all = (1..=SHARDS)
+            .map(|nth| nth % SHARDS)
+            .take(usize::try_from(heard.nodes).unwrap_or(1).max(1));
+        all.map(|shard| (shard, heard.shards[usize::from(shard)].is_short)).collect()
+    }
+}
+
+impl Broker {
+    /// The shard of a queue, as far as this node knows.
+    pub(crate) fn known_shard(&self, name: &QueueName) -> Option<u8> {
+        self.inner.registry.find(name).ok().map(|listed| logs::shard(listed.id, SHARDS))
+    }
+
+    /// The same, also if another node has only just declared it.
+    pub(crate) async fn shard(&self, name: &QueueName) -> Result<Option<u8>, Fault> {
+        if let Some(shard) = self.known_shard(name) {
+            return Ok(Some(shard));
+        }
+        Box::pin(self.catch_up()).await?;
+        Ok(self.known_shard(name))
+    }
+
+    /// Applies all that was confirmed on any node.
+    pub(crate) async fn catch_up(&self) -> Result<(), Fault> {
+        self.inner.current().await.map(drop)
+    }
+}

@@ -1,0 +1,102 @@
+//! One task for each shard: it waits until this node leads, loads the shard as a start would, and is its owner for that term.
+
+use super::{Cluster, Vacant};
+use crate::api::{Band, QueueId};
+use crate::broker::Inner;
+use crate::catalogue::QueueMeta;
+use crate::logs::{self, Store};
+use crate::owner::{self, Files, Layout, LoadedShard, Owner, Shared};
+use plimsoll_cluster::id::ShardId;
+use plimsoll_cluster::mirror::Lead;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Between two tries to load a shard.
+const AGAIN: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(
+    cluster: Arc<Cluster>,
+    inner: Arc<Inner>,
+    shard: Vacant,
+    gate: plimsoll::Log,
+) {
+    let Vacant { shared, layout, files, mut inbox } = shard;
+    let serve = |is_served| {
+        cluster.routes.send_modify(|of| of.served[usize::from(layout.shard)] = is_served)
+    };
+    loop {
+        let Some(lead) = inbox.stand_in(cluster.mirrors.lead(ShardId(layout.shard.into()))).await
+        else {
+            return;
+        };
+        // The events of a queue that the catalogue lacks would be dropped, so it must be as new as they are.
+        let Some(keeper) = inbox.stand_in(inner.current()).await else { return };
+        let Ok(keeper) = keeper else {
+            sleep(AGAIN / 10).await;
+            continue;
+        };
+        let is_own = |queue: &&QueueMeta| keeper.catalogue.shard(queue.id) == layout.shard;
+        let queues: Vec<_> = keeper.catalogue.iter().filter(is_own).cloned().collect();
+        let next_id = keeper.catalogue.next_id();
+        // The changes that wait are in the catalogue, and those from here on are for the owner.
+        let Some(()) = inbox.stand_in(async {}).await else { return };
+        drop(keeper);
+        let files = Files { store: Store::Replicated(lead.clone(), gate.clone()), ..files.clone() };
+        let (of, at) = (Arc::clone(&shared), lead.clone());
+        let loading =
+            tokio::task::spawn_blocking(move || load(&of, layout, &at, (queues, next_id), files));
+        let Some(loaded) = inbox.hold(loading).await else { return };
+        match loaded.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(loaded) => {
+                let mut owner =
+                    std::pin::pin!(Owner::new(Arc::clone(&shared), layout, loaded, inbox).run());
+                serve(true);
+                let deposed = async {
+                    lead.ended().await;
+                    serve(false);
+                    std::future::pending().await
+                };
+                let back = tokio::select! {
+                    biased;
+                    back = deposed => back,
+                    back = &mut owner => back,
+                };
+                serve(false);
+                let Some(back) = back else { return };
+                inbox = back;
+            }
+            Err(_) if lead.has_ended() => {}
+            Err(error) => {
+                tracing::error!(shard = layout.shard, error, "the shard cannot be loaded");
+                let Some(()) = inbox.stand_in(sleep(AGAIN)).await else { return };
+            }
+        }
+    }
+}
+
+/// Deletes what deleted queues have left, and loads the rest. Blocks.
+fn load(
+    shared: &Shared,
+    layout: Layout,
+    lead: &Lead,
+    (queues, next_id): (Vec<QueueMeta>, QueueId),
+    files: Files,
+) -> Result<LoadedShard, String> {
+    let ids: HashSet<_> = queues.iter().map(|queue| queue.id).collect();
+    let all = lead.logs();
+    let (present, left): (HashSet<(QueueId, Band)>, HashSet<_>) =
+        all.iter().filter_map(|name| logs::parse_queue(name)).partition(|(id, _)| ids.contains(id));
+    let left = left.into_iter().filter(|(id, _)| *id < next_id);
+    let left: Vec<_> = left.map(|(id, band)| logs::queue(id, band)).collect();
+    if !left.is_empty() {
+        owner::forget(&files.store, layout.shard, left.iter().cloned());
+        left.iter().try_for_each(|name| files.store.delete(name))?;
+    }
+    let listed = queues.into_iter().map(|queue| (queue, None)).collect();
+    let mut loaded = owner::load(&shared.time, layout, listed, &present, files)
+        .map_err(|why| why.to_string())?;
+    owner::expect_again([&mut loaded].into_iter());
+    Ok(loaded)
+}

@@ -1,0 +1,313 @@
+//! What operators see of a cluster, and what they can ask of it.
+
+use super::Cluster;
+use super::catalogue::fault_of;
+use crate::api::{AttentionItem, Fault};
+use crate::audit::Action;
+use crate::broker::Broker;
+use crate::logs::SHARDS;
+use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
+use plimsoll_cluster::levels::{Level, Standing, Trouble};
+use plimsoll_cluster::member::{Member, NodeView, View};
+use plimsoll_cluster::meta::{Command, Role};
+use plimsoll_cluster::mirror::Replica;
+#[cfg(feature = "schema")]
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A cluster, as one node sees it.
+#[derive(Debug, Default, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Cluster"))]
+pub(crate) struct ClusterView {
+    /// The number of the node that answers. Null without a cluster; the lists are empty then.
+    pub(crate) node: Option<u32>,
+    /// Why that node takes no requests for queues.
+    pub(crate) trouble: Option<String>,
+    /// The node that leads what the cluster agrees on, and its term.
+    pub(crate) meta: Option<MetaView>,
+    /// The nodes that have not left.
+    pub(crate) nodes: Vec<NodeStatus>,
+    /// All shards.
+    pub(crate) shards: Vec<ShardStatus>,
+}
+
+/// The group that holds the nodes, the catalogue, and where copies belong.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "MetaGroup"))]
+pub(crate) struct MetaView {
+    /// The node that leads it.
+    leader: u32,
+    /// It rises with each election.
+    term: u64,
+    /// The nodes of which a majority must be up.
+    voters: Vec<u32>,
+}
+
+/// A node of a cluster.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "ClusterNode"))]
+pub(crate) struct NodeStatus {
+    /// Its number.
+    pub(crate) node: u32,
+    /// Where other nodes reach it.
+    address: String,
+    /// Nodes that may fail together have the same one.
+    zone: String,
+    /// `active`, `draining` or `leaving`.
+    role: &'static str,
+    /// The worst level of its disk and memory. Null if it has been silent for 3 s.
+    pub(crate) level: Option<&'static str>,
+}
+
+/// A shard.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Shard"))]
+pub(crate) struct ShardStatus {
+    /// Its number.
+    pub(crate) shard: u32,
+    /// The node that serves it. Null during an election, and without a majority of its copies.
+    pub(crate) owner: Option<u32>,
+    /// It rises with each takeover. Null without an owner.
+    pub(crate) term: Option<u64>,
+    /// How many queues it has.
+    pub(crate) queues: usize,
+    /// Copies are being added or removed.
+    moving: bool,
+    /// Its copies.
+    pub(crate) copies: Vec<CopyStatus>,
+}
+
+/// A copy of a shard.
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Copy"))]
+pub(crate) struct CopyStatus {
+    /// The node that has it.
+    pub(crate) node: u32,
+    /// It counts for a majority. A new copy does when it has caught up.
+    pub(crate) voter: bool,
+    /// Its level limits the shard's publishes. That ends after 30 s of trouble, and begins again after 30 s without.
+    pub(crate) in_sync: bool,
+    /// `full`, `silent` or `behind`.
+    pub(crate) trouble: Option<&'static str>,
+    /// Committed entries that it lacks. Null without an owner.
+    pub(crate) lag: Option<u64>,
+    /// What its node says of it, if it fetches records or fails.
+    pub(crate) catching_up: Option<CatchingUp>,
+}
+
+/// What a copy still has to do.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub(crate) struct CatchingUp {
+    /// Records that it has to fetch from other copies.
+    pub(crate) records: u64,
+    /// Bytes that it has fetched since its node started.
+    pub(crate) fetched_bytes: u64,
+    /// Why it cannot write or fetch.
+    pub(crate) error: Option<String>,
+}
+
+/// What an operator asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ClusterChange {
+    Drain(u32),
+    Activate(u32),
+    Leave(u32),
+    Move { shard: u32, from: u32, to: u32 },
+}
+
+fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
+    let role = match node.role {
+        Role::Active => "active",
+        Role::Draining => "draining",
+        Role::Leaving | Role::Left => "leaving",
+    };
+    let level = node.label.map(|label| match label.level {
+        Level::Ok => "ok",
+        Level::Soft(_) => "soft",
+        Level::Hard => "hard",
+        Level::Reserve => "reserve",
+    });
+    NodeStatus {
+        node: id.0,
+        address: node.about.address.clone(),
+        zone: node.about.zone.clone(),
+        role,
+        level,
+    }
+}
+
+fn copy_status(standing: &Standing, committed: u64) -> CopyStatus {
+    let trouble = standing.trouble.map(|trouble| match trouble {
+        Trouble::Full => "full",
+        Trouble::Silent => "silent",
+        Trouble::Behind => "behind",
+    });
+    CopyStatus {
+        node: standing.copy.node.0,
+        voter: standing.is_voter,
+        in_sync: standing.is_in_sync && standing.is_voter,
+        trouble,
+        lag: Some(committed.saturating_sub(standing.matched)),
+        catching_up: None,
+    }
+}
+
+fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardStatus {
+    let (group, placement) =
+        (view.groups.get(&GroupId::Shard(shard)), member.meta().shards.get(&shard));
+    let placed = |node: NodeId| {
+        let trouble =
+            view.nodes.get(&node).is_none_or(|node| node.label.is_none()).then_some("silent");
+        CopyStatus {
+            node: node.0,
+            voter: true,
+            in_sync: false,
+            trouble,
+            lag: None,
+            catching_up: None,
+        }
+    };
+    let copies = match group {
+        Some(group) => {
+            group.copies.iter().map(|of| copy_status(of, group.committed.index)).collect()
+        }
+        None => {
+            placement.iter().flat_map(|of| of.holders()).map(|copy| placed(copy.node)).collect()
+        }
+    };
+    ShardStatus {
+        shard: shard.0,
+        owner: group.map(|group| group.leader.0),
+        term: group.map(|group| group.committed.term),
+        queues: 0,
+        moving: placement.is_some_and(|of| of.reached != of.epoch),
+        copies,
+    }
+}
+
+pub(super) fn status(member: &Member<Replica>, view: &View) -> ClusterView {
+    let meta = view.groups.get(&GroupId::Meta).map(|group| MetaView {
+        leader: group.leader.0,
+        term: group.committed.term,
+        voters: group.copies.iter().filter(|of| of.is_voter).map(|of| of.copy.node.0).collect(),
+    });
+    ClusterView {
+        node: Some(member.id().0),
+        trouble: None,
+        meta,
+        nodes: view.nodes.iter().map(node_status).collect(),
+        shards: (0..SHARDS.into())
+            .map(|shard| shard_status(member, view, ShardId(shard)))
+            .collect(),
+    }
+}
+
+impl ClusterView {
+    /// What is wrong, each with its level.
+    pub(super) fn concerns(&self) -> Vec<(&'static str, String)> {
+        let mut all = Vec::new();
+        for NodeStatus { node, address, level, .. } in &self.nodes {
+            match level {
+                None => all.push(("soft", format!("node {node} at {address} is silent"))),
+                Some(level) if *level != "ok" && Some(*node) != self.node => {
+                    all.push(("soft", format!("node {node} at {address} is at level {level}")));
+                }
+                Some(_) => {}
+            }
+        }
+        let unowned = self.shards.iter().filter(|shard| shard.owner.is_none());
+        let unowned: Vec<_> = unowned.map(|shard| shard.shard.to_string()).collect();
+        if !unowned.is_empty() {
+            all.push(("hard", format!("these shards have no owner: {}", unowned.join(", "))));
+        }
+        let copies = self.shards.iter().flat_map(|shard| &shard.copies);
+        let behind: BTreeSet<_> =
+            copies.filter(|of| of.trouble == Some("behind")).map(|of| of.node).collect();
+        all.extend(behind.iter().map(|node| ("soft", format!("copies on node {node} are behind"))));
+        all
+    }
+}
+
+impl Cluster {
+    /// What the copies on this node still have to do, by shard.
+    pub(crate) async fn catching_up(&self) -> Vec<(u32, CatchingUp)> {
+        let copies = self.running.look(|member| member.view().copies).await.unwrap_or_default();
+        let of_copy =
+            |(log, copy): (plimsoll_cluster::id::LogId, plimsoll_cluster::member::CopyView)| {
+                let GroupId::Shard(shard) = log.group else { return None };
+                let progress = self.mirrors.progress(shard);
+                let (records, error) = (progress.lacking, copy.trouble.or(progress.trouble));
+                let is_news = records > 0 || error.is_some();
+                is_news.then_some((
+                    shard.0,
+                    CatchingUp { records, fetched_bytes: progress.fetched_bytes, error },
+                ))
+            };
+        copies.into_iter().filter_map(of_copy).collect()
+    }
+
+    /// Bytes that this node has fetched, and that it has applied and not written to their logs.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        let all = (0..SHARDS.into()).map(|shard| self.mirrors.progress(ShardId(shard)));
+        all.fold((0, 0), |sum, of| (sum.0 + of.fetched_bytes, sum.1 + of.unwritten_bytes))
+    }
+
+    pub(in crate::broker) fn attention(&self) -> Vec<AttentionItem> {
+        let item = |(level, detail, since_ms): &(&'static str, String, u64)| AttentionItem {
+            reason: "cluster",
+            level,
+            device: None,
+            queue: None,
+            since_ms: *since_ms,
+            detail: detail.clone(),
+        };
+        super::lock(&self.concerns).iter().map(item).collect()
+    }
+
+    /// Takes note of what is wrong at present. What was wrong before keeps its time.
+    pub(super) fn note(&self, concerns: Vec<(&'static str, String)>, now_ms: u64) {
+        let mut noted = super::lock(&self.concerns);
+        let own = self.trouble().map(|why| ("hard", why.to_string()));
+        let since =
+            |detail: &String| noted.iter().find(|of| of.1 == *detail).map_or(now_ms, |of| of.2);
+        let all =
+            own.into_iter().chain(concerns).map(|(level, detail)| (level, since(&detail), detail));
+        *noted = all.map(|(level, since, detail)| (level, detail, since)).collect();
+    }
+}
+
+impl Broker {
+    /// The cluster, without what copies say of themselves.
+    pub(crate) async fn cluster_view(&self) -> ClusterView {
+        let Some(cluster) = self.cluster() else { return ClusterView::default() };
+        let view = cluster.running.look(|member| status(member, &member.view())).await;
+        let mut view = view.unwrap_or_default();
+        view.trouble = cluster.trouble().map(|why| why.to_string());
+        let counts = self.inner.registry.count_by_shard();
+        view.shards.iter_mut().zip(counts).for_each(|(shard, count)| shard.queues = count);
+        view
+    }
+
+    /// Returns when the cluster has agreed to it. Copies move afterwards.
+    pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Fault> {
+        let alone = || Fault::Invalid("this broker is in no cluster; it needs --cluster".into());
+        let cluster = self.cluster().ok_or_else(alone)?;
+        let role = |node, role, said| {
+            (Command::SetRole(NodeId(node), role), format!("node {node} {said}"))
+        };
+        let (command, said) = match change {
+            ClusterChange::Drain(node) => role(node, Role::Draining, "drains"),
+            ClusterChange::Activate(node) => role(node, Role::Active, "is active"),
+            ClusterChange::Leave(node) => role(node, Role::Leaving, "leaves"),
+            ClusterChange::Move { shard, from, to } => (
+                Command::Move { shard: ShardId(shard), from: NodeId(from), to: NodeId(to) },
+                format!("shard {shard} moves from node {from} to node {to}"),
+            ),
+        };
+        cluster.running.request(command).await.map_err(fault_of)?;
+        self.inner.audit.note(Action::Cluster, None, &said);
+        Ok(())
+    }
+}

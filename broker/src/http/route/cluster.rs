@@ -1,0 +1,51 @@
+//! The rows of the table for a cluster.
+
+use super::parts::*;
+use super::{Endpoint, Route, Success};
+use crate::api::FaultKind;
+use crate::broker::ClusterView;
+use crate::http::error::Code;
+use crate::http::wire::{MoveRequest, NodeRequest};
+
+pub(super) const CLUSTER: Route = get(
+    "/api/v1/cluster",
+    Endpoint::Cluster,
+    "Shows the cluster: its nodes, and the owner and copies of each shard. A node without a majority answers too.",
+    NO_QUERY,
+    &[ok("The cluster.", json(schema!(ClusterView)))],
+);
+
+pub(super) const DRAIN: &str =
+    "Moves a node's shards and copies to active nodes, as far as there are any.";
+pub(super) const LEAVE: &str =
+    "Removes a node for good, also a dead one. Its copies move first, or become fewer.";
+
+const AGREED: &[Success] = &[Success {
+    status: 202,
+    ..ok(
+        "The cluster. It has agreed to the change; copies move afterwards.",
+        json(schema!(ClusterView)),
+    )
+}];
+
+pub(super) const fn change_node(
+    path: &'static str,
+    endpoint: Endpoint,
+    summary: &'static str,
+) -> Route {
+    Route {
+        body: const { &[json(schema!(NodeRequest))] },
+        successes: AGREED,
+        errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
+        ..settle(path, endpoint, summary)
+    }
+}
+
+pub(super) const MOVE_COPY: Route = Route {
+    body: &[json(schema!(MoveRequest))],
+    ..change_node(
+        "/api/v1/cluster/move",
+        Endpoint::MoveCopy,
+        "Moves a shard's copy to another node.",
+    )
+};

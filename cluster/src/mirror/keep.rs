@@ -1,0 +1,124 @@
+//! Makes a copy's engine logs follow its entries: frees, deletes and writes, in rounds.
+
+use super::logs::Name;
+use super::{Mirror, State, lock};
+use plimsoll::Offset;
+use plimsoll::clock::{Clock, SystemClock};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Records are written after so long at the latest.
+const EVERY: Duration = Duration::from_secs(5);
+/// Between a round that failed and the next.
+const AGAIN: Duration = Duration::from_millis(250);
+/// A log that the state lacks is left for so long after a restore. The entries that are being replayed may make it.
+const SETTLED: Duration = Duration::from_secs(10);
+/// So many logs wait for their syncs together.
+const TOGETHER: usize = 32;
+
+pub(super) async fn run(mirror: Arc<Mirror>) {
+    loop {
+        let _ = timeout(EVERY, mirror.write.notified()).await;
+        let of = mirror.clone();
+        let round = tokio::task::spawn_blocking(move || of.round()).await;
+        let trouble = round.unwrap_or_else(|error| Err(error.to_string())).err();
+        let was = std::mem::replace(&mut mirror.state().write_trouble, trouble.clone());
+        if let Some(why) = &trouble {
+            if was.is_none() {
+                tracing::warn!(why, "the copy of {} cannot be written; trying again", mirror.shard);
+            }
+            sleep(AGAIN).await;
+            mirror.write.notify_one();
+        }
+    }
+}
+
+/// Whether an engine log belongs to nothing: a committed entry or snapshot says so, or the copy is retired.
+fn is_unwanted(state: &State, name: &str) -> bool {
+    let is_offered = state.target.is_some();
+    state.is_retired
+        || state.logs.as_ref().is_some_and(|logs| !is_offered && !logs.all.contains_key(name))
+}
+
+impl Mirror {
+    fn round(&self) -> Result<(), String> {
+        let _alone = lock(&self.writing);
+        let (applied, changed, strays) = {
+            let mut state = self.state();
+            let now = SystemClock.elapsed();
+            state.target.take_if(|target| now >= target.asked_at + SETTLED);
+            let is_settled = state.is_retired || now >= state.restored_at + SETTLED;
+            let strays = state.locals.keys().filter(|name| is_settled && is_unwanted(&state, name));
+            let strays: Vec<_> = strays.cloned().collect();
+            let changed = state.logs.as_mut().map(|logs| logs.take_changed()).unwrap_or_default();
+            (state.applied, Vec::from_iter(changed), strays)
+        };
+        let (mut result, mut again) = (Ok(()), BTreeSet::new());
+        let mut note = |name: &Name, done: Result<bool, String>| {
+            if done != Ok(true) {
+                again.insert(name.clone());
+            }
+            result = std::mem::replace(&mut result, Ok(())).and(done.map(drop));
+        };
+        // First what makes room.
+        for name in changed.iter().chain(&strays) {
+            note(name, self.free(name).map(|()| true));
+        }
+        for names in changed.chunks(TOGETHER) {
+            for (name, staged) in
+                names.iter().map(|name| (name, self.write(name))).collect::<Vec<_>>()
+            {
+                match staged {
+                    Ok(Some(ticket)) => note(name, self.finish(name, ticket).map(|()| true)),
+                    Ok(None) => note(name, Ok(false)),
+                    Err(why) => note(name, self.finish(name, None).and(Err(why))),
+                }
+            }
+        }
+        let state = &mut *self.state();
+        if again.is_empty() {
+            state.written = state.written.max(applied);
+        }
+        if let Some(logs) = &mut state.logs {
+            again.into_iter().for_each(|name| logs.touch(name));
+        }
+        result
+    }
+
+    fn free(&self, name: &Name) -> Result<(), String> {
+        self.delete(name, |state| is_unwanted(state, name))?;
+        let state = self.state();
+        let floor = state.logs.as_ref().and_then(|logs| logs.all.get(name)).map(|held| held.floor);
+        let Some((floor, local)) = floor.zip(state.locals.get(name).cloned()) else {
+            return Ok(());
+        };
+        drop(state);
+        if floor > local.head() {
+            let freed = local.log.truncate_before(Offset(floor - local.base));
+            freed.map_err(|why| format!("{name}: {why}"))?;
+        }
+        Ok(())
+    }
+
+    /// Stages what a log has in memory. None if records before those have to be fetched.
+    #[allow(clippy::option_option, reason = "the inner one is for `finish`")]
+    fn write(&self, name: &Name) -> Result<Option<Option<plimsoll::Ticket>>, String> {
+        let state = self.state();
+        let held = state.logs.as_ref().and_then(|logs| logs.all.get(name));
+        let Some(held) = held.filter(|_| !state.gone.contains(name)) else { return Ok(Some(None)) };
+        let written = state.written_to(name);
+        if held.has_gap(written) {
+            self.fetch.notify_one();
+            return Ok(None);
+        }
+        let first = written.max(held.tail_start());
+        let records: Vec<_> = held.tail_from(first).cloned().collect();
+        drop(state);
+        if records.is_empty() {
+            return Ok(Some(None));
+        }
+        self.stage(name, &self.local_for(name, first)?, first, &records).map(Some)
+    }
+}

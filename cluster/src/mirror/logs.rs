@@ -1,0 +1,177 @@
+//! What a shard's entries add up to: for each log its range, and its newest records. Pure.
+
+use super::op::{self, Op, Record};
+use crate::wire;
+use bytes::Bytes;
+use plimsoll::LogName;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+pub(super) type Name = Arc<str>;
+
+/// A snapshot: the list of what to fetch.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct List {
+    /// The index of the last entry that has changed a log.
+    pub(super) version: u64,
+    pub(super) logs: Vec<(String, Range<u64>)>,
+}
+
+impl List {
+    pub(super) fn decode(state: &[u8]) -> Result<Self, String> {
+        let list: Self = wire::decode("a list of logs", state).map_err(|why| why.0)?;
+        for (name, range) in &list.logs {
+            LogName::new(name).map_err(|why| why.to_string())?;
+            if range.start > range.end {
+                return Err(format!("{name} begins behind its end"));
+            }
+        }
+        Ok(list)
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        wire::encode(self, Vec::new()).into()
+    }
+}
+
+/// One log.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    /// All before it is truncated.
+    pub(super) floor: u64,
+    pub(super) end: u64,
+    /// The records just before `end` that were not written to an engine log yet.
+    tail: VecDeque<Record>,
+    pub(super) tail_bytes: u64,
+    /// It is in [`Logs::changed`].
+    is_changed: bool,
+}
+
+impl Held {
+    pub(super) fn tail_start(&self) -> u64 {
+        self.end - self.tail.len() as u64
+    }
+
+    /// The records in memory from an offset on; none if it is before them.
+    pub(super) fn tail_from(&self, offset: u64) -> impl Iterator<Item = &Record> {
+        let nth = offset.checked_sub(self.tail_start()).and_then(|nth| usize::try_from(nth).ok());
+        self.tail.range(nth.unwrap_or(usize::MAX).min(self.tail.len())..)
+    }
+
+    /// Drops records from memory.
+    pub(super) fn forget_before(&mut self, offset: u64) {
+        while self.tail_start() < offset
+            && let Some(record) = self.tail.pop_front()
+        {
+            self.tail_bytes -= record.size();
+        }
+        if self.tail.is_empty() {
+            self.tail = VecDeque::new();
+        }
+    }
+
+    /// Whether records are neither in memory nor in an engine log that ends at `written`.
+    pub(super) fn has_gap(&self, written: u64) -> bool {
+        written.max(self.floor) < self.tail_start()
+    }
+}
+
+/// All logs of a shard.
+#[derive(Debug, Default)]
+pub(super) struct Logs {
+    pub(super) version: u64,
+    pub(super) all: BTreeMap<Name, Held>,
+    /// Those that the disk has to follow, deleted ones too.
+    changed: BTreeSet<Name>,
+}
+
+impl Logs {
+    pub(super) fn new(list: List) -> Self {
+        let held = |(name, range): (String, Range<u64>)| {
+            let (floor, end) = (range.start, range.end);
+            (Name::from(name), Held { floor, end, is_changed: true, ..Held::default() })
+        };
+        let all: BTreeMap<_, _> = list.logs.into_iter().map(held).collect();
+        Self { version: list.version, changed: all.keys().cloned().collect(), all }
+    }
+
+    pub(super) fn list(&self) -> List {
+        let logs = self.all.iter().map(|(name, held)| (name.to_string(), held.floor..held.end));
+        List { version: self.version, logs: logs.collect() }
+    }
+
+    /// Applies an entry, and says whether it frees something.
+    ///
+    /// # Errors
+    /// It cannot be read, or does not fit. Some of it may be applied.
+    pub(super) fn apply(&mut self, index: u64, mut entry: Bytes) -> Result<bool, String> {
+        let unreadable = || format!("entry {index} is damaged, or of a later version");
+        let mut frees = false;
+        self.version = index;
+        while !entry.is_empty() {
+            let (name, op) = op::take_op(&mut entry).ok_or_else(unreadable)?;
+            let name = std::str::from_utf8(&name).map_err(|_| unreadable())?;
+            frees |= !matches!(op, Op::Append { .. });
+            self.apply_op(name, op).map_err(|why| format!("entry {index}: {name} {why}"))?;
+        }
+        Ok(frees)
+    }
+
+    fn apply_op(&mut self, name: &str, op: Op) -> Result<(), &'static str> {
+        let held = match (self.all.get_mut(name), &op) {
+            (Some(held), _) => held,
+            (None, Op::Append { first: 0, .. }) if LogName::new(name).is_ok() => {
+                self.all.entry(name.into()).or_default()
+            }
+            (None, _) => return Err("is no log"),
+        };
+        if !std::mem::replace(&mut held.is_changed, true) {
+            self.changed.insert(name.into());
+        }
+        match op {
+            Op::Append { first, .. } if first != held.end => return Err("does not end there"),
+            Op::Append { records, .. } => {
+                held.end += records.len() as u64;
+                held.tail_bytes += records.iter().map(Record::size).sum::<u64>();
+                held.tail.extend(records);
+            }
+            Op::Truncate { before } => {
+                held.floor = before.clamp(held.floor, held.end);
+                held.forget_before(held.floor);
+            }
+            Op::Delete => drop(self.all.remove(name)),
+        }
+        Ok(())
+    }
+
+    /// The logs that have changed since the last call.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<Name> {
+        let changed = std::mem::take(&mut self.changed);
+        for name in &changed {
+            self.all.get_mut(name).into_iter().for_each(|held| held.is_changed = false);
+        }
+        changed
+    }
+
+    /// The disk has to look at this log again.
+    pub(super) fn touch(&mut self, name: Name) {
+        self.changed.insert(name);
+    }
+}
+
+/// Gives any bytes to the parsers of a mirror, for fuzzing.
+#[doc(hidden)]
+pub fn parse(bytes: &[u8]) {
+    let mut logs = Logs::new(List::decode(bytes).unwrap_or_default());
+    let _ = logs.apply(1, Bytes::copy_from_slice(bytes));
+    for held in logs.all.values() {
+        assert!(held.floor <= held.tail_start());
+        assert_eq!(
+            held.tail_from(held.tail_start()).map(Record::size).sum::<u64>(),
+            held.tail_bytes
+        );
+    }
+    assert!(List::decode(&logs.list().encode()).is_ok());
+}

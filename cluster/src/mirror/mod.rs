@@ -1,0 +1,368 @@
+//! Named logs that all copies of a shard hold alike. The leader appends, truncates and deletes through a [`Lead`], as it would on an
+//! engine. Each such operation is a part of an entry of the shard's group, so all logs of a shard share their syncs.
+//!
+//! A copy keeps applied records in memory, and writes them to engine logs later, many at once. So those logs hold committed records
+//! only, never differ between copies, and are never cut at their end. A snapshot is only a list of ranges. A copy that lacks some of
+//! them fetches them from any other copy.
+
+mod fetch;
+mod files;
+mod keep;
+mod lead;
+mod log;
+mod logs;
+mod op;
+
+pub use lead::{Lead, Ticket};
+pub use log::{Log, Reader};
+#[doc(hidden)]
+pub use logs::parse;
+
+use crate::group::Machine;
+use crate::id::{CopyId, Position, ShardId};
+use crate::net::{Guest, Running};
+use bytes::Bytes;
+use files::Local;
+use logs::{List, Logs, Name};
+use plimsoll::Node;
+use plimsoll::clock::{Clock, SystemClock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// Records are written to their logs when entries of so many bytes are applied.
+const WRITE_AT: u64 = 8 << 20;
+/// With so many bytes not written, a leader refuses publishes. A follower takes no entries at twice as many.
+const UNWRITTEN_MAX: u64 = 96 << 20;
+
+/// Which logs of an engine belong to shards.
+#[derive(Clone, Copy, Debug)]
+pub struct Layout {
+    /// Shards are numbered from 0 to below this.
+    pub shards: u32,
+    /// The shard of a log, if it has one. No such name may contain `_`.
+    pub shard_of: fn(&str) -> Option<ShardId>,
+    /// Whether a log stays small, and is written on a full disk too.
+    pub is_small: fn(&str) -> bool,
+    /// The engine's [`record_max`](plimsoll::NodeOptions::record_max).
+    pub record_max: u64,
+}
+
+/// What a copy does beside its group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Records that it still has to fetch.
+    pub lacking: u64,
+    /// Bytes that it has fetched since the node's start.
+    pub fetched_bytes: u64,
+    /// Bytes of entries that are not in their logs yet.
+    pub unwritten_bytes: u64,
+    /// Why it cannot write or fetch.
+    pub trouble: Option<String>,
+}
+
+/// A leader's snapshot that waits for records.
+#[derive(Debug)]
+struct Target {
+    state: Bytes,
+    version: u64,
+    /// The logs that are too short, each with its range.
+    lacking: BTreeMap<Name, std::ops::Range<u64>>,
+    asked_at: Duration,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The epoch of the newest copy. An earlier one on this node is on its way out, and changes nothing.
+    since: u32,
+    /// None until it has a snapshot.
+    logs: Option<Logs>,
+    /// When that came, or the last one.
+    restored_at: Duration,
+    locals: BTreeMap<Name, Local>,
+    /// Logs that another copy knows to be deleted by a later entry.
+    gone: BTreeSet<Name>,
+    target: Option<Target>,
+    /// Bytes of entries that were applied, that the last snapshot includes, and that are in engine logs. A restore counts as one.
+    applied: u64,
+    needed: u64,
+    written: u64,
+    /// Its files are to be deleted.
+    is_retired: bool,
+    lead: Option<Lead>,
+    fetched_bytes: u64,
+    write_trouble: Option<String>,
+    fetch_trouble: Option<String>,
+}
+
+impl State {
+    fn written_to(&self, name: &str) -> u64 {
+        self.locals.get(name).map_or(0, |local| local.end)
+    }
+
+    /// What has to be fetched, and the version at which that is known to exist.
+    fn lacking(&self) -> (u64, Vec<(Name, std::ops::Range<u64>)>) {
+        let rest = |name: &Name, floor: u64, end| {
+            let from = self.written_to(name).max(floor);
+            (from < end && !self.gone.contains(name)).then(|| (name.clone(), from..end))
+        };
+        match (&self.target, &self.logs) {
+            (Some(Target { version, lacking, .. }), _) => (
+                *version,
+                lacking.iter().filter_map(|(name, of)| rest(name, of.start, of.end)).collect(),
+            ),
+            (None, Some(Logs { version, all, .. })) => (
+                *version,
+                all.iter().filter_map(|(name, of)| rest(name, of.floor, of.tail_start())).collect(),
+            ),
+            (None, None) => (0, Vec::new()),
+        }
+    }
+}
+
+/// One shard on this node, whether it has a copy or not.
+#[derive(Debug)]
+struct Mirror {
+    shard: ShardId,
+    engine: Node,
+    layout: Layout,
+    /// Taken before the lock of a [`Lead`]. No disk call is made under it.
+    state: Mutex<State>,
+    /// Held while engine logs are changed.
+    writing: Mutex<()>,
+    /// Wake the tasks that write and fetch.
+    write: Notify,
+    fetch: Notify,
+    leads: watch::Sender<Option<u64>>,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Mirror {
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    fn end_lead(&self, state: &mut State) {
+        if let Some(lead) = state.lead.take() {
+            lead.end();
+            self.leads.send_replace(None);
+        }
+    }
+}
+
+/// All shards of a node. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Mirrors(Arc<[Arc<Mirror>]>);
+
+impl Mirrors {
+    /// Opens the logs of all shards that the engine has. Blocks.
+    ///
+    /// # Errors
+    /// A sentence: a log cannot be opened.
+    pub fn open(engine: &Node, layout: Layout) -> Result<Self, String> {
+        let mut locals = files::open_all(engine, layout)?;
+        let mirror = |shard| {
+            let locals = locals.remove(&shard).unwrap_or_default();
+            Arc::new(Mirror {
+                shard,
+                engine: engine.clone(),
+                layout,
+                state: State { locals, ..State::default() }.into(),
+                writing: Mutex::default(),
+                write: Notify::new(),
+                fetch: Notify::new(),
+                leads: watch::Sender::new(None),
+            })
+        };
+        Ok(Self((0..layout.shards).map(ShardId).map(mirror).collect()))
+    }
+
+    fn get(&self, shard: ShardId) -> Option<&Arc<Mirror>> {
+        self.0.get(shard.0 as usize)
+    }
+
+    /// The machine of a copy, for [`Running::start_with`].
+    #[must_use]
+    pub fn machine(&self, shard: ShardId, copy: CopyId) -> Replica {
+        let mirror = self.get(shard).cloned();
+        if let Some(mirror) = &mirror {
+            let mut state = mirror.state();
+            if state.since < copy.since {
+                mirror.end_lead(&mut state);
+                (state.since, state.logs, state.target, state.is_retired) =
+                    (copy.since, None, None, false);
+            }
+        }
+        Replica { mirror, since: copy.since }
+    }
+
+    /// Proposes, writes and fetches for all shards, until the future is dropped.
+    pub async fn run(&self, running: &Running<Replica>) {
+        let (mut tasks, turns) = (tokio::task::JoinSet::new(), Arc::new(fetch::turns()));
+        for mirror in &*self.0 {
+            tasks.spawn(lead::propose(mirror.clone(), running.clone()));
+            tasks.spawn(keep::run(mirror.clone()));
+            tasks.spawn(fetch::run(mirror.clone(), running.clone(), turns.clone()));
+        }
+        tasks.join_all().await;
+    }
+
+    /// Answers a connection with [`Purpose::Fetch`](crate::net::Purpose::Fetch), until it ends.
+    pub async fn serve(self, guest: Guest) {
+        if let Err(error) = fetch::serve(&self, guest).await {
+            tracing::debug!(%error, "a connection for catching up has ended");
+        }
+    }
+
+    /// Waits until this node leads a shard, and has all its records.
+    pub async fn lead(&self, shard: ShardId) -> Lead {
+        let Some(mirror) = self.get(shard) else { return std::future::pending().await };
+        let mut leads = mirror.leads.subscribe();
+        loop {
+            leads.mark_unchanged();
+            let lead = {
+                let state = mirror.state();
+                state.lead.clone().map(|lead| (lead, state.lacking().1.is_empty()))
+            };
+            match lead {
+                Some((lead, true)) => return lead,
+                Some(_) => tokio::time::sleep(crate::TICK).await,
+                None => drop(leads.changed().await),
+            }
+        }
+    }
+
+    /// How the copy of a shard is doing.
+    #[must_use]
+    pub fn progress(&self, shard: ShardId) -> Progress {
+        let Some(state) = self.get(shard).map(|mirror| mirror.state()) else {
+            return Progress::default();
+        };
+        Progress {
+            lacking: state.lacking().1.iter().map(|(_, range)| range.end - range.start).sum(),
+            fetched_bytes: state.fetched_bytes,
+            unwritten_bytes: state.applied - state.written,
+            trouble: state.write_trouble.clone().or_else(|| state.fetch_trouble.clone()),
+        }
+    }
+
+    /// Ends all leads, after the member has stopped.
+    pub fn close(&self) {
+        self.0.iter().for_each(|mirror| mirror.end_lead(&mut mirror.state()));
+    }
+}
+
+/// The machine of one copy.
+#[derive(Debug)]
+pub struct Replica {
+    mirror: Option<Arc<Mirror>>,
+    since: u32,
+}
+
+impl Replica {
+    fn current(&self) -> Option<(&Arc<Mirror>, MutexGuard<'_, State>)> {
+        let mirror = self.mirror.as_ref()?;
+        Some((mirror, mirror.state())).filter(|(_, state)| state.since == self.since)
+    }
+
+    fn needed(&self) -> Result<(&Arc<Mirror>, MutexGuard<'_, State>), String> {
+        self.current().ok_or_else(|| "this node has a later copy, or no such shard".to_owned())
+    }
+}
+
+impl Machine for Replica {
+    fn restore(&mut self, _: Position, list: &Bytes) -> Result<(), String> {
+        let (logs, (mirror, mut state)) = (Logs::new(List::decode(list)?), self.needed()?);
+        mirror.end_lead(&mut state);
+        (state.logs, state.target, state.restored_at) = (Some(logs), None, SystemClock.elapsed());
+        state.gone.clear();
+        // What was in memory is gone. A round of writing that is under way must not vouch for what comes.
+        state.written = state.applied;
+        state.applied += 1;
+        mirror.write.notify_one();
+        Ok(())
+    }
+
+    fn apply(&mut self, at: Position, data: &Bytes) -> Result<(), String> {
+        let (mirror, mut state) = self.needed()?;
+        // Its tickets must not take the records of another leader for their own.
+        if state.lead.as_ref().is_some_and(|lead| lead.term() != at.term) {
+            mirror.end_lead(&mut state);
+        }
+        let logs = state.logs.as_mut().ok_or("an entry comes before the first snapshot")?;
+        let frees = logs.apply(at.index, data.clone())?;
+        state.applied += data.len() as u64;
+        if frees || state.applied - state.written >= WRITE_AT {
+            mirror.write.notify_one();
+        }
+        if let Some(lead) = &state.lead {
+            lead.confirm(data.len());
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Bytes {
+        let Some((mirror, mut state)) = self.current() else { return Bytes::new() };
+        state.needed = state.applied;
+        mirror.write.notify_one();
+        state.logs.as_ref().map(Logs::list).unwrap_or_default().encode()
+    }
+
+    /// The logs that the node had before it founded its cluster stay where they are.
+    fn first_state(&self) -> Bytes {
+        let range = |(name, local): (&Name, &Local)| (name.to_string(), local.head()..local.end);
+        let logs = self.current().map(|(_, state)| state.locals.iter().map(range).collect());
+        List { version: 0, logs: logs.unwrap_or_default() }.encode()
+    }
+
+    fn is_saved(&self) -> bool {
+        self.current().is_some_and(|(_, state)| state.written >= state.needed)
+    }
+
+    fn prepare(&mut self, list: &Bytes) -> bool {
+        let Some((mirror, mut state)) = self.current() else { return false };
+        let asked_at = SystemClock.elapsed();
+        let target = state.target.take().filter(|target| target.state == *list).or_else(|| {
+            let List { version, logs } = List::decode(list).ok()?;
+            let lacking = logs.into_iter().map(|(name, range)| (name.into(), range)).collect();
+            mirror.fetch.notify_one();
+            Some(Target { state: list.clone(), version, lacking, asked_at })
+        });
+        // The restore says what is wrong with it.
+        let Some(target) = target else { return true };
+        state.target = Some(Target { asked_at, ..target });
+        let lacking: BTreeMap<_, _> = state.lacking().1.into_iter().collect();
+        let is_ready = lacking.is_empty();
+        state
+            .target
+            .iter_mut()
+            .for_each(|of| of.lacking.retain(|name, _| lacking.contains_key(name)));
+        is_ready
+    }
+
+    fn is_full(&self) -> bool {
+        self.current().is_some_and(|(_, state)| state.applied - state.written > 2 * UNWRITTEN_MAX)
+    }
+
+    fn set_lead(&mut self, term: Option<u64>) {
+        let Some((mirror, mut state)) = self.current() else { return };
+        mirror.end_lead(&mut state);
+        if let Some(term) = term {
+            (state.lead, state.target) = (Some(Lead::new(mirror, term)), None);
+            mirror.leads.send_replace(Some(term));
+        }
+    }
+
+    fn retire(&mut self) -> bool {
+        let Some((mirror, mut state)) = self.current() else { return true };
+        mirror.end_lead(&mut state);
+        (state.logs, state.target, state.is_retired) = (None, None, true);
+        (state.written, state.write_trouble, state.fetch_trouble) = (state.applied, None, None);
+        mirror.write.notify_one();
+        state.locals.is_empty()
+    }
+}

@@ -1,0 +1,75 @@
+"""Tries whole brokers as a cluster: real processes, each in a network namespace, with real disks. Needs root.
+
+    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60] [--nodes 3] [--seed N]
+    python3 tools/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
+    python3 tools/clusterlab/brokers PROGRAM catch-up [--gib 10]
+
+TMPDIR picks the disk. The exit code is 1 if a promise was broken, and 77 without namespaces or mounts. The logs of a failed run stay.
+"""
+
+import argparse
+import asyncio
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import traceback
+
+sys.dont_write_bytecode = True
+
+from catch_up import catch_up
+from faults import faults
+from hosts import Unable, enter_hub
+from lab import Lab
+from small_disk import small_disk
+
+SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up}
+SKIPPED = 77
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=os.path.realpath)
+    parser.add_argument("scene", choices=SCENES)
+    parser.add_argument("--seconds", type=float, default=60, help="for how long new faults begin")
+    parser.add_argument("--nodes", type=int, choices=[3, 5], default=3)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--untimed", action="store_true", help="do not judge how long service stops, as on a busy machine")
+    parser.add_argument("--sync-after", type=int, default=30, help="cluster.sync_after, in seconds")
+    parser.add_argument("--gib", type=float, default=10, help="the backlog; it takes three times as much disk")
+    parser.add_argument("--within", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if not options.within:
+        # Nothing of it touches this machine's own network or mounts.
+        unshare = ["unshare", "--net", "--mount"]
+        if subprocess.run([*unshare, "true"]).returncode != 0:
+            return SKIPPED
+        os.execvp("unshare", [*unshare, sys.executable, *sys.argv, "--within"])
+    random.seed(options.seed)
+    signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+    lab, code = Lab(options.program, tempfile.mkdtemp(prefix="plimsoll-cluster-")), 0
+    try:
+        enter_hub()
+        asyncio.run(SCENES[options.scene](lab, options))
+        for host in lab.made:
+            with open(host.log) as log:
+                assert "panicked" not in log.read(), f"node {host.number} has panicked"
+    except Unable as why:
+        print(f"cannot run here: {why}")
+        code = SKIPPED
+    except Exception:
+        traceback.print_exc()
+        code = 1
+    finally:
+        lab.remove()
+    if code == 1:
+        print(f"the logs are in {lab.dir}")
+    else:
+        shutil.rmtree(lab.dir)
+    return code
+
+
+sys.exit(main())

@@ -1,0 +1,109 @@
+"""Brokers as processes, each with a network namespace and a disk of its own, and what can be done to them."""
+
+import glob
+import os
+import shutil
+import signal
+import subprocess
+import time
+
+
+class Unable(Exception):
+    """This machine or user cannot have namespaces or mounts."""
+
+
+def run(line, check=True):
+    done = subprocess.run(line.split(), capture_output=True, text=True)
+    if check and done.returncode != 0:
+        raise Unable(f"{line}: {done.stderr.strip()}")
+
+
+def enter_hub():
+    """Makes a bridge in this process's network namespace, which must be a new one."""
+    run("ip link set lo up")
+    run("ip link add hub up type bridge")
+    run("ip address add 192.0.2.100/24 dev hub")
+
+
+class Host:
+    """One machine. Its address is of the block for documentation (RFC 5737)."""
+
+    def __init__(self, lab, number, disk):
+        """`disk` is the size of a file system of its own, such as "1G", or None for a directory."""
+        self.lab, self.number, self.disk = lab, number, disk
+        self.ip, self.space = f"192.0.2.{number}", f"brokers-{os.getpid()}-{number}"
+        self.dir, self.log = f"{lab.dir}/{number}", f"{lab.dir}/{number}.log"
+        self.process, self.is_mounted = None, False
+        os.mkdir(self.dir)
+
+    def build(self):
+        run(f"ip netns add {self.space}")
+        run(f"ip link add port{self.number} up master hub type veth peer name wire netns {self.space}")
+        run(f"ip -n {self.space} address add {self.ip}/24 dev wire")
+        run(f"ip -n {self.space} link set wire up")
+        if self.disk:
+            run(f"truncate --size {self.disk} {self.dir}.image")
+            run(f"mkfs.ext4 -q -m 0 {self.dir}.image")
+            run(f"mount -o loop {self.dir}.image {self.dir}")
+            self.is_mounted = True
+
+    def start(self, clock=None):
+        """`clock` is an offset and a speed as faketime(1) takes them, such as "+90 x1.1"."""
+        lab, env = self.lab, dict(os.environ)
+        if clock:
+            env.update(LD_PRELOAD=glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0], FAKETIME=clock)
+        others = [host.ip for host in lab.hosts if host is not self]
+        join = ["--join", ",".join(f"{ip}:7273" for ip in others)] if self.number > 1 else []
+        command = ["ip", "netns", "exec", self.space, lab.program, "serve", "--data", f"{self.dir}/data", "--plain"]
+        command += ["--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
+        command += ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
+        with open(self.log, "a") as log:
+            self.process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def end(self, how=signal.SIGKILL):
+        if self.process:
+            self.process.send_signal(how)
+            self.process.wait()
+            self.process = None
+
+    def check_runs(self):
+        assert not self.process or self.process.poll() is None, f"node {self.number} has ended by itself"
+
+    def cut(self, other):
+        """Its packets to that host get lost in silence: they go to a hardware address that nobody has."""
+        run(f"ip -n {self.space} neigh replace {other.ip} lladdr 02:00:00:00:00:99 nud permanent dev wire")
+
+    def mend(self, other):
+        run(f"ip -n {self.space} neigh del {other.ip} dev wire")
+
+    def freeze(self):
+        """Every write to its disk hangs: fsfreeze(8)."""
+        run(f"fsfreeze --freeze {self.dir}")
+
+    def thaw(self):
+        run(f"fsfreeze --unfreeze {self.dir}", check=False)
+
+    def leave_free(self, size):
+        """Another program takes all of its disk but so many bytes; or nothing, for None."""
+        with open(f"{self.dir}/filler", "a") as filler:
+            taken = os.fstat(filler.fileno()).st_size
+            wanted = 0 if size is None else taken + shutil.disk_usage(self.dir).free - size
+            if wanted > taken:
+                os.posix_fallocate(filler.fileno(), 0, wanted)
+            else:
+                filler.truncate(max(wanted, 0))
+
+    def remove(self):
+        if self.is_mounted:
+            self.thaw()
+        self.end()
+        if self.is_mounted:
+            for _ in range(50):
+                run(f"umount {self.dir}", check=False)
+                if not os.path.ismount(self.dir):
+                    break
+                time.sleep(0.1)
+            os.remove(f"{self.dir}.image")
+            self.is_mounted = False
+        shutil.rmtree(self.dir, ignore_errors=True)
+        run(f"ip netns delete {self.space}", check=False)

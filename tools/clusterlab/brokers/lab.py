@@ -1,0 +1,74 @@
+"""A cluster of hosts, and what its operator asks of it."""
+
+import asyncio
+import contextlib
+import secrets
+import time
+
+from hosts import Host
+from users import Caller, NoAnswer
+
+
+def is_whole(view):
+    """Every shard has three copies without trouble."""
+
+    def copies(shard):
+        return [copy for copy in shard["copies"] if copy["voter"] and not copy["trouble"]]
+
+    shards = all(shard["owner"] and not shard["moving"] and len(copies(shard)) == 3 for shard in view["shards"])
+    return shards and not view["trouble"] and len(view["meta"]["voters"]) >= 3
+
+
+class Lab:
+    def __init__(self, program, directory):
+        self.program, self.dir, self.hosts, self.made = program, directory, [], []
+        self.flags, self.pause = [], 0.01
+        # The admin token is the cluster's secret too.
+        self.token, self.secret = secrets.token_hex(24), f"{directory}/secret"
+        with open(self.secret, "w") as file:
+            file.write(self.token)
+        self.begun = time.monotonic()
+
+    def say(self, text):
+        print(f"{time.monotonic() - self.begun:7.1f} s  {text}", flush=True)
+
+    async def add(self, disk):
+        """Starts a new node, and waits until it serves. So nodes have the numbers of their hosts."""
+        host = Host(self, len(self.made) + 1, disk)
+        self.made.append(host)
+        host.build()
+        host.start()
+        self.hosts.append(host)
+        await self.until(f"node {host.number} serves", lambda view: not view["trouble"], host)
+        return host
+
+    def lose(self, host):
+        self.hosts.remove(host)
+        host.remove()
+
+    async def ask(self, line, body=b"", host=None, expected=(200, 201, 202), headers=""):
+        status, answer = await Caller(self.token).ask(host or self.hosts[0], line, body, headers, patience=40)
+        assert status in expected, (line, status, answer)
+        return answer
+
+    async def until(self, what, holds, host=None, seconds=60):
+        """Waits until that holds for a node's view of the cluster, and gives the view."""
+        end, view, caller = time.monotonic() + seconds, None, Caller(self.token)
+        while time.monotonic() < end:
+            for each in self.hosts:
+                each.check_runs()
+            with contextlib.suppress(NoAnswer):
+                status, view = await caller.ask(host or self.hosts[0], "GET /api/v1/cluster", patience=3)
+                if status == 200 and holds(view):
+                    return view
+            await asyncio.sleep(0.1)
+        raise AssertionError(f"not within {seconds} s: {what}; the cluster is {view}")
+
+    async def whole(self, seconds=60):
+        for host in self.hosts:
+            view = await self.until("all shards have three copies", is_whole, host, seconds)
+        return view
+
+    def remove(self):
+        for host in self.made:
+            host.remove()

@@ -1,0 +1,141 @@
+//! `plimsoll cluster`: the nodes of a cluster.
+
+mod demo;
+mod status;
+
+use crate::failure::Failure;
+use crate::serve::Serve;
+use crate::{confirm, output, remote};
+use clap::{Args, Subcommand};
+use plimsoll_client::{Client, ClusterChange};
+use serde_json::Value;
+use std::time::Duration;
+
+/// Show and change a cluster, join one, or try one on this machine
+///
+/// A cluster keeps each message on three nodes, and goes on when one of them is lost. `plimsoll serve --cluster` founds one.
+/// docs/cluster.md is the manual.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Examples:
+  plimsoll cluster demo /tmp/plimsoll-demo
+  plimsoll cluster status
+  plimsoll cluster drain 2")]
+pub(crate) enum Command {
+    /// Show the nodes, and the owner and copies of each shard
+    #[command(after_help = "Example:\n  plimsoll cluster status --url http://127.0.0.1:7272")]
+    Status,
+    /// Serve as a new node of a cluster: the same as `serve --join MEMBER`
+    #[command(
+        after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret"
+    )]
+    Join(Box<Join>),
+    /// Move a node's shards and copies to other nodes, as far as there are any
+    #[command(
+        after_help = "Examples:\n  plimsoll cluster drain 2\n  plimsoll cluster drain 2 --undo"
+    )]
+    Drain {
+        /// Its number
+        node: u32,
+        /// Make it active again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Remove a node for good, also a dead one; its copies move first, or become fewer
+    #[command(after_help = "Example:\n  plimsoll cluster leave 2 --yes --wait")]
+    Leave {
+        /// Its number
+        node: u32,
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+        /// End only when it has left. --url must name another node then
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Move a shard's copy to another node; the new one catches up first
+    #[command(after_help = "Example:\n  plimsoll cluster move 3 --from 1 --to 4")]
+    Move {
+        /// The number of the shard
+        shard: u32,
+        /// The node that has the copy
+        #[arg(long, value_name = "NODE")]
+        from: u32,
+        /// An active node without a copy of that shard
+        #[arg(long, value_name = "NODE")]
+        to: u32,
+    },
+    /// Run three nodes on this machine, each a process of its own, until this is ended
+    #[command(after_help = "Example:\n  plimsoll cluster demo /tmp/plimsoll-demo")]
+    Demo(demo::Demo),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Join {
+    /// The --cluster address of any member
+    member: String,
+    #[command(flatten)]
+    serve: Serve,
+}
+
+pub(crate) type Cluster = remote::Group<Command>;
+
+impl Cluster {
+    pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        let (change, said) = match &self.command {
+            Command::Demo(demo) => return demo.run(as_json),
+            Command::Join(join) => {
+                let mut serve = join.serve.clone();
+                serve.flags.join.push(join.member.clone());
+                return serve.run(as_json);
+            }
+            Command::Status => {
+                let view = remote::run(self.remote.client(), async |of| Ok(of.cluster().await?))?;
+                return if as_json {
+                    output::line(view)
+                } else {
+                    status::lines(&view).iter().try_for_each(output::line)
+                };
+            }
+            &Command::Drain { node, undo: false } => {
+                (ClusterChange::Drain(node), format!("node {node} is draining"))
+            }
+            &Command::Drain { node, undo: true } => {
+                (ClusterChange::Activate(node), format!("node {node} is active"))
+            }
+            &Command::Leave { node, yes, wait } => {
+                confirm::check(yes, format_args!("removing node {node} for good"))?;
+                if !yes && !confirm::ask(format_args!("Remove node {node} for good?"))? {
+                    return output::line("nothing was changed");
+                }
+                (
+                    ClusterChange::Leave(node),
+                    format!("node {node} {}", if wait { "has left" } else { "is leaving" }),
+                )
+            }
+            &Command::Move { shard, from, to } => (
+                ClusterChange::Move { shard, from, to },
+                format!("shard {shard} is moving from node {from} to node {to}"),
+            ),
+        };
+        let view = remote::run(self.remote.client(), async |client| {
+            let view = client.change_cluster(change).await?;
+            match self.command {
+                Command::Leave { node, wait: true, .. } => left(client, node).await,
+                _ => Ok(view),
+            }
+        })?;
+        output::line(if as_json { view.to_string() } else { said })
+    }
+}
+
+/// The cluster, once it lists that node no more.
+async fn left(client: &Client, node: u32) -> Result<Value, Failure> {
+    loop {
+        let view = client.cluster().await?;
+        if status::all(&view["nodes"]).all(|of| of["node"] != node) {
+            return Ok(view);
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
