@@ -56,9 +56,14 @@ impl Client {
 
     /// Reads a route. Like all paths here, `path` is what follows `/api/v1`.
     pub(crate) async fn get(&self, path: &str) -> Answer {
+        self.get_within(READ_TIMEOUT, path).await
+    }
+
+    /// The same with a time limit of the caller's.
+    pub(crate) async fn get_within(&self, limit: Duration, path: &str) -> Answer {
         let call = self.call(Method::GET, path, None);
         let late = |_| Problem::new(StatusCode::GATEWAY_TIMEOUT, "The broker took too long.");
-        parse(tokio::time::timeout(READ_TIMEOUT, call).await.map_err(late)??.body())
+        parse(tokio::time::timeout(limit, call).await.map_err(late)??.body())
     }
 
     /// Calls a route that changes something.

@@ -3,7 +3,7 @@
 use crate::client::Problem;
 use crate::format::{bytes, counted, duration};
 use crate::json::{Fields, joined};
-use crate::pages::parts::queue_link;
+use crate::pages::parts::{cluster_link, queue_link};
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
@@ -16,6 +16,9 @@ const LEVELS: [(&str, &str, &str); 4] = [
     ("hard", "Publishes are refused", "d1342b"),
     ("reserve", "Publishes are refused, and only what frees space is written", "a3195b"),
 ];
+
+/// What it means that this node has no majority, or that shards have no owner.
+const OUTAGE: &str = "Some or all queues cannot be reached";
 
 /// How many of the largest queues a device names.
 const LARGEST_SHOWN: usize = 3;
@@ -39,7 +42,9 @@ impl Health {
         let attention = view.get_if(view.may("watch"), "/attention").await.transpose()?;
         let attention = attention.unwrap_or_default().list("items").to_vec();
         let mut health = Self { node, attention, largest: Vec::new() };
-        if view.sees_node() && (view.path == "/ui/" || health.level() != "ok") {
+        // The list of queues waits for a majority, and attention tells of its loss a little late.
+        let must_not_wait = health.has_outage() || view.path == "/ui/cluster";
+        if view.sees_node() && !must_not_wait && (view.path == "/ui/" || health.level() != "ok") {
             health.largest = largest(view, health.node.list("data").len()).await;
         }
         Ok(health)
@@ -49,6 +54,15 @@ impl Health {
     fn shortages(&self) -> Vec<&Value> {
         let is_shortage = |item: &&Value| matches!(item.text("reason"), "disk" | "memory");
         self.attention.iter().filter(is_shortage).collect()
+    }
+
+    /// What keeps a cluster from serving queues.
+    fn outages(&self) -> impl Iterator<Item = &Value> {
+        self.attention.iter().filter(|of| of["reason"] == "cluster" && of["level"] == "hard")
+    }
+
+    pub(crate) fn has_outage(&self) -> bool {
+        self.outages().next().is_some()
     }
 
     fn rank(&self) -> usize {
@@ -62,13 +76,13 @@ impl Health {
         LEVELS[self.rank()].0
     }
 
-    /// The mark on a ship's hull, in the colour of the level.
+    /// The mark on a ship's hull, in the colour of the level. An outage counts as hard.
     pub(crate) fn icon(&self) -> String {
         format!(
             "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 32 32' \
              fill='none' stroke='%23{}' stroke-width='5'%3E%3Ccircle cx='16' cy='16' r='11'/%3E\
              %3Cpath d='M0 16h32'/%3E%3C/svg%3E",
-            LEVELS[self.rank()].2
+            LEVELS[self.rank().max(if self.has_outage() { rank("hard") } else { 0 })].2
         )
     }
 
@@ -76,6 +90,7 @@ impl Health {
     pub(crate) fn summary(&self) -> String {
         let (level, meaning, _) = LEVELS[self.rank()];
         let items = counted(self.attention.len() as u64, "item");
+        let meaning = if self.has_outage() { OUTAGE } else { meaning };
         format!("Level {level}. {meaning}. {items} for attention.")
     }
 
@@ -108,13 +123,20 @@ impl Health {
         }
     }
 
-    /// The overview always has a banner. Other pages have one above the level ok.
+    /// The overview always has a banner. Other pages have one above the level ok, and in an outage.
     pub(crate) fn banner(&self, view: &View) -> Markup {
         let (level, meaning, _) = LEVELS[self.rank()];
-        let is_shown = level != "ok" || (view.path == "/ui/" && !self.node.is_null());
+        let says_ok = view.path == "/ui/" && !self.node.is_null() && !self.has_outage();
+        let is_shown = level != "ok" || says_ok;
         let is_short = |of: &Value| of.text("level") != "ok";
         html! {
             div #banner data-live data-level=(level) {
+                @if self.has_outage() {
+                    section.banner.hard data-key="cluster" aria-label="State of the cluster" {
+                        p.headline { span.badge.hard { "cluster" } " " strong { (OUTAGE) "." } (cluster_link(view)) }
+                        @for item in self.outages() { p { (sentence(item.text("detail"))) } }
+                    }
+                }
                 @if is_shown {
                     section class={ "banner " (level) } aria-label="Level of the broker" {
                         p.headline { span class={ "badge " (level) } { (level) } " " strong { (meaning) "." } }

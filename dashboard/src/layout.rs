@@ -95,6 +95,7 @@ fn header(view: &View, address: &str) -> Markup {
         ("/ui/", "Overview", is_known),
         ("/ui/queues", "Queues", is_known),
         ("/ui/throttles", "Throttles", view.sees_lists()),
+        ("/ui/cluster", "Cluster", view.sees_node()),
         ("/ui/audit", "Audit", view.may("watch")),
         ("/ui/tokens", "Tokens", view.may("admin")),
         ("/ui/settings", "Settings", view.may("admin")),

@@ -20,6 +20,10 @@ pub(crate) fn text(query: &Params) -> Option<String> {
         "cancelled" => format!("Message {number} was deleted."),
         "deleted" => "The queue was deleted.".to_owned(),
         "revoked" => "The token was revoked.".to_owned(),
+        "draining" => format!("Node {number} is draining."),
+        "activated" => format!("Node {number} is active."),
+        "leaving" => format!("Node {number} is leaving. It is listed until it has no copy."),
+        "moving" => format!("A copy of shard {number} is moving."),
         _ => return None,
     })
 }

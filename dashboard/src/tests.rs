@@ -1,5 +1,7 @@
 //! Pages against an API that is made up. The tests in `tests/browser` use a real broker.
 
+mod cluster;
+
 use crate::{Api, Dashboard, format, params, time};
 use bytes::Bytes;
 use http::{Request, Response};
@@ -13,6 +15,8 @@ const MARKUP: &str = "<img src=x>\"\u{202e}\u{1b}";
 struct Viewer {
     dashboard: Dashboard,
     grant: Value,
+    /// Answers of its own, by the last part of the path. One that is `"hangs"` never comes.
+    answers: Value,
     calls: Arc<Mutex<Vec<String>>>,
 }
 
@@ -34,7 +38,7 @@ fn answer(grant: &Value, path: &str) -> Value {
 impl Viewer {
     fn new(dashboard: &Dashboard, right: &str, prefix: &str) -> Self {
         let grant = json!({ "rights": [right], "prefix": prefix });
-        Self { dashboard: dashboard.clone(), grant, calls: Arc::default() }
+        Self { dashboard: dashboard.clone(), grant, answers: Value::Null, calls: Arc::default() }
     }
 
     fn admin() -> Self {
@@ -43,13 +47,19 @@ impl Viewer {
 
     async fn ask(&self, method: &str, address: &str, form: &'static str) -> Response<Bytes> {
         let (grant, calls) = (self.grant.clone(), Arc::clone(&self.calls));
+        let answers = self.answers.clone();
         let api: Api = Arc::new(move |request| {
             let body = String::from_utf8_lossy(request.body());
             calls.lock().unwrap().push(format!("{} {} {body}", request.method(), request.uri()));
-            let body = answer(&grant, request.uri().path()).to_string();
+            let path = request.uri().path();
+            let own = answers.get(path.rsplit('/').next().unwrap()).cloned();
+            let body = own.unwrap_or_else(|| answer(&grant, path));
             Box::pin(async move {
+                if body == "hangs" {
+                    std::future::pending::<()>().await;
+                }
                 tokio::task::yield_now().await;
-                Response::new(body.into())
+                Response::new(body.to_string().into())
             })
         });
         let request = Request::builder().method(method).uri(address).body(form.into()).unwrap();

@@ -1,6 +1,7 @@
 //! What forms do. Nothing else calls a route that changes something.
 
 mod access;
+mod cluster;
 mod queue;
 
 use crate::client::Problem;
@@ -25,9 +26,10 @@ pub(crate) async fn run(view: &mut View, form: &Params) -> Outcome {
         "/ui/tokens" => access::create_token(view, form).await,
         "/ui/tokens/revoke" => access::revoke_token(view).await,
         "/ui/queues" => queue::declare(view, form).await,
-        path => match path.strip_prefix("/ui/queue/") {
-            Some(action) => queue::run(view, action, form).await,
-            None => Err(Problem::no_page()),
+        path => match path.rsplit_once('/') {
+            Some(("/ui/queue", action)) => queue::run(view, action, form).await,
+            Some(("/ui/cluster", action)) => cluster::run(view, action, form).await,
+            _ => Err(Problem::no_page()),
         },
     }
 }
@@ -42,12 +44,14 @@ fn theme(view: &View, form: &Params) -> Response<Bytes> {
     response
 }
 
+fn no_number(name: &str) -> Problem {
+    Problem::invalid(&format!("The field “{name}” needs a whole number."))
+}
+
 /// The number in a field that may be left empty.
 fn optional_number(form: &Params, name: &str) -> Result<Option<u64>, Problem> {
     match form.number(name) {
-        None if !form.get(name).trim().is_empty() => {
-            Err(Problem::invalid(&format!("The field “{name}” needs a whole number.")))
-        }
+        None if !form.get(name).trim().is_empty() => Err(no_number(name)),
         number => Ok(number),
     }
 }

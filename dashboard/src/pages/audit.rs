@@ -24,7 +24,11 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             @let short = start(detail, DETAIL_SHOWN);
             tr {
                 th scope="row" { (moment(entry.number("at_ms"))) }
-                td { (entry.text("action")) }
+                td {
+                    @if entry.text("action") == "cluster" && view.sees_node() {
+                        a href="/ui/cluster" { "cluster" }
+                    } @else { (entry.text("action")) }
+                }
                 td.name { @if let Some(queue) = entry["queue"].as_str() { (queue_link(queue)) } }
                 td.words {
                     @if short.len() < detail.len() {

@@ -9,7 +9,7 @@ pub(super) fn action(name: &str, action: &str) -> String {
     url(&format!("/ui/queue/{action}"), &[("name", name)])
 }
 
-/// The field for the queue's name, which the server checks before it deletes anything.
+/// The field for the name of a queue or a node, which the server checks before it deletes anything.
 pub(super) fn typed(name: &str) -> Markup {
     html! {
         label {

@@ -1,6 +1,7 @@
 //! The pages. Each asks the API, and returns its content.
 
 mod audit;
+mod cluster;
 mod controls;
 mod dead;
 pub(crate) mod login;
@@ -32,6 +33,7 @@ pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         "/ui/queues" => queues::render(view).await,
         "/ui/queue" => queue::render(view).await,
         "/ui/throttles" => throttles::render(view).await,
+        "/ui/cluster" => cluster::render(view).await,
         // These stand still while somebody reads them. Only their banner is refreshed.
         "/ui/message" if !view.is_page() => Ok(Page::new(message::TITLE, html! {})),
         "/ui/audit" if !view.is_page() => Ok(Page::new(audit::TITLE, html! {})),
@@ -61,7 +63,9 @@ pub(crate) fn problem(view: &View, problem: &Problem, is_post: bool) -> Page {
             p #problem { (sentence(&problem.message)) }
             @if is_post { p.quiet { "The browser's Back button has what you typed." } }
             p {
-                @if queue.is_empty() {
+                @if view.path.starts_with("/ui/cluster/") {
+                    a href="/ui/cluster" { "Back to the cluster" }
+                } @else if queue.is_empty() {
                     a href="/ui/" { "Go to the overview" }
                 } @else {
                     a href=(queue_page(queue)) { "Back to the queue" }

@@ -1,6 +1,6 @@
 //! The page that people leave open.
 
-use super::parts::{QUEUE_HEADS, queue_cells, queue_link, shown, table, tile};
+use super::parts::{QUEUE_HEADS, cluster_link, queue_cells, queue_link, shown, table, tile};
 use crate::chart::{self, Series};
 use crate::client::Problem;
 use crate::format::{count, counted, duration};
@@ -14,6 +14,7 @@ use crate::view::View;
 use maud::{Markup, html};
 use serde_json::Value;
 use std::cmp::Reverse;
+use std::time::Duration;
 
 const SERIES: [Series; 4] = [
     ("published", "Published"),
@@ -25,10 +26,18 @@ const SERIES: [Series; 4] = [
 /// Thousands of queues can be full at once.
 const ATTENTION_SHOWN: usize = 20;
 
+/// A node without a majority refuses the list only after 5 s. One with a majority waits 1 s for others.
+const LIST_WAIT_IN_OUTAGE: Duration = Duration::from_millis(1_500);
+
 pub(super) async fn render(view: &View, health: &Health) -> Result<Page, Problem> {
-    let list = view.client.get("/queue?sort=trouble&limit=10").await?;
+    let path = "/queue?sort=trouble&limit=10";
+    let list = if health.has_outage() {
+        view.client.get_within(LIST_WAIT_IN_OUTAGE, path).await
+    } else {
+        Ok(view.client.get(path).await?)
+    };
     let history = view.get_if(view.sees_node(), &chart::path(view, "/history")).await;
-    let is_empty = list.list("queues").is_empty();
+    let is_empty = list.as_ref().is_ok_and(|list| list.list("queues").is_empty());
     let content = html! {
         h1.unseen { "Overview" }
         // Its commands name the viewer's host, so a refresh only shows or hides it.
@@ -43,7 +52,7 @@ pub(super) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         (shown(history.as_ref(), "The chart", &|history| {
             chart::render(view, history, "Messages per second", "/s", &SERIES)
         }))
-        div #trouble data-live { @if !is_empty { (trouble(&list)) } }
+        div #trouble data-live { @if !is_empty { (shown(Some(&list), "The queues", &trouble)) } }
         div #totals data-live { @if !health.node.is_null() { (totals(&health.node)) } }
     };
     Ok(Page::new("", content))
@@ -81,6 +90,7 @@ fn attention(view: &View, items: &[Value]) -> Markup {
                             @if let Some(queue) = item["queue"].as_str() { (queue_link(queue)) ": " }
                             (sentence(item.text("detail"))) " "
                             span.quiet.whole { "For " (duration(view.now_ms.saturating_sub(item.number("since_ms")))) "." }
+                            @if item.text("reason") == "cluster" { (cluster_link(view)) }
                         }
                     }
                 }

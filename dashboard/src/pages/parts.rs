@@ -5,11 +5,19 @@ use crate::format::{count, counted, maybe_duration, rate};
 use crate::json::Fields;
 use crate::params::{queue_page, url};
 use crate::text::{line, sentence};
+use crate::view::View;
 use maud::{Markup, html};
 use serde_json::Value;
 
 pub(crate) fn queue_link(name: &str) -> Markup {
     html! { a href=(queue_page(name)) { (line(name)) } }
+}
+
+/// For a viewer who may see that page, and is on another.
+pub(crate) fn cluster_link(view: &View) -> Markup {
+    html! {
+        @if view.sees_node() && view.path != "/ui/cluster" { " " a.whole href="/ui/cluster" { "See the cluster" } }
+    }
 }
 
 /// Renders an answer. A part that the viewer may not see is left out, and one that failed says why.

@@ -15,6 +15,7 @@ const PAGES = [
   [queuePage(ODD), "#dead", "rejected"],
   ["/ui/message?name=idle&id=1", "pre", "job 0"],
   ["/ui/throttles", "#throttles tbody", "acme"],
+  ["/ui/cluster", "#cluster", "in no cluster"],
   ["/ui/audit", "tbody", "declare"],
   ["/ui/tokens", "main", "has no token"],
   ["/ui/settings", "tbody", "flag --data"],
@@ -77,6 +78,17 @@ describe("pages", () => {
       assert.equal(await page.locator("#planted, img").count(), 0);
       assert.doesNotMatch((await page.title()) + (await page.innerText("body")), /[\u202e\u001b]/);
       assert.equal((await broker.counts(ODD)).ready, 3, "looking takes nothing");
+    }));
+
+  it("a broker without a cluster says so, and offers no form", () =>
+    inTab(broker, {}, async (page) => {
+      await page.goto("/ui/");
+      await page.getByRole("link", { name: "Cluster", exact: true }).click();
+      await sees(page, "#cluster", "This broker is in no cluster");
+      await page.waitForLoadState();
+      await refresh(page);
+      await sees(page, "#cluster", "docs/cluster.md");
+      assert.equal(await page.locator("main form, main table").count(), 0);
     }));
 
   it("works by keyboard, and in both themes", () =>

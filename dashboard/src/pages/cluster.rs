@@ -1,0 +1,210 @@
+//! The nodes of a cluster, and the copies of its shards. It asks for nothing that needs a majority.
+
+use super::controls::typed;
+use super::parts::table;
+use crate::client::Problem;
+use crate::format::{bytes, count, counted};
+use crate::json::Fields;
+use crate::layout::Page;
+use crate::params::url;
+use crate::text::{line, sentence};
+use crate::view::View;
+use maud::{Markup, html};
+use serde_json::Value;
+
+const TITLE: &str = "Cluster";
+
+/// With so many copies in sync, a shard outlives the loss of a node.
+const COPIES_WANTED: usize = 3;
+
+pub(super) async fn render(view: &View) -> Result<Page, Problem> {
+    let cluster = view.client.get("/cluster").await?;
+    let may_change = view.may("admin");
+    let content = html! {
+        h1 { (TITLE) }
+        div #cluster data-live {
+            @if cluster["node"].is_null() && cluster["trouble"].is_null() {
+                p.card.quiet { "This broker is in no cluster. " code { "docs/cluster.md" } " says how to found one." }
+            } @else {
+                (state(&cluster))
+                (nodes(&cluster, may_change))
+                (shards(&cluster))
+                @if may_change { (move_form(&cluster)) }
+            }
+        }
+    };
+    Ok(Page::new(TITLE, content))
+}
+
+fn is_whole(shard: &Value) -> bool {
+    let is_well = |copy: &&Value| copy.flag("in_sync") && copy["trouble"].is_null();
+    shard.list("copies").iter().filter(is_well).count() >= COPIES_WANTED
+}
+
+fn state(cluster: &Value) -> Markup {
+    let shards = cluster.list("shards");
+    let (level, text) = match cluster["trouble"].as_str() {
+        Some(trouble) => ("hard", trouble),
+        None if shards.iter().any(|shard| shard["owner"].is_null()) => {
+            ("hard", "some shards have no owner")
+        }
+        None if !shards.iter().all(is_whole) => {
+            ("soft", "all shards are served, but some have fewer than three copies in sync")
+        }
+        None if cluster["meta"].list("voters").len() < COPIES_WANTED => {
+            ("soft", "all shards are served, but fewer than three nodes vote on changes")
+        }
+        None if shards.iter().any(|shard| shard.flag("moving")) => {
+            ("ok", "every shard has three copies in sync, and some copies are moving")
+        }
+        None => ("ok", "every shard has three copies in sync"),
+    };
+    html! {
+        p #verdict class={ "banner " (level) } {
+            @if let Some(node) = cluster["node"].as_u64() { "As node " (node) " sees it: " }
+            strong { (line(text)) "." }
+        }
+    }
+}
+
+fn nodes(cluster: &Value, may_change: bool) -> Markup {
+    let mut heads = vec!["Node", "Address", "Zone", "Role", "Level", "#Shards owned", "#Copies"];
+    heads.extend(may_change.then_some("Action"));
+    let rows = html! { @for of in cluster.list("nodes") { (node(cluster, of, may_change)) } };
+    html! {
+        section #nodes.card data-key="nodes" {
+            h2 { "Nodes" }
+            (table("The nodes of the cluster", &heads, &rows))
+            @if may_change {
+                p.quiet { "Draining moves a node's shards and copies to active nodes, as far as there are any." }
+            }
+        }
+    }
+}
+
+fn node(cluster: &Value, node: &Value, may_change: bool) -> Markup {
+    let (number, role, shards) = (node.number("node"), node.text("role"), cluster.list("shards"));
+    let owned = shards.iter().filter(|shard| shard["owner"] == number).count();
+    let copies = shards.iter().flat_map(|shard| shard.list("copies"));
+    let is_asked = cluster["node"] == number;
+    html! {
+        tr data-key=(number) {
+            th.whole scope="row" { (number) @if is_asked { " " span.quiet { "this one" } } }
+            td.name { (line(node.text("address"))) }
+            td { @if node.text("zone").is_empty() { "–" } @else { (line(node.text("zone"))) } }
+            td { @if role == "active" { (role) } @else { span.badge.idle { (line(role)) } } }
+            td {
+                @match node["level"].as_str() {
+                    Some(level) => span class={ "badge " (level) } { (line(level)) },
+                    None => span.badge.hard { "silent" },
+                }
+            }
+            td.number { (owned) }
+            td.number { (copies.filter(|copy| copy["node"] == number).count()) }
+            // A node that has begun to leave takes no other role.
+            @if may_change { td { @if role != "leaving" { (node_forms(number, role, is_asked)) } } }
+        }
+    }
+}
+
+fn node_forms(number: u64, role: &str, is_asked: bool) -> Markup {
+    let action = |to: &str| url(&format!("/ui/cluster/{to}"), &[("node", &number.to_string())]);
+    let (to, label) = if role == "active" { ("drain", "Drain") } else { ("activate", "Activate") };
+    html! {
+        div.actions {
+            form method="post" action=(action(to)) { button { (label) span.unseen { " node " (number) } } }
+            details {
+                summary.whole { "Remove" }
+                p.words {
+                    "This removes the node for good. Its copies move first, or become fewer. It can join again only empty."
+                    @if is_asked { " This page comes from it, so go on at another node." }
+                }
+                form.fields method="post" action=(action("leave")) {
+                    (typed(&format!("node {number}")))
+                    button.danger { "Remove node " (number) }
+                }
+            }
+        }
+    }
+}
+
+fn shards(cluster: &Value) -> Markup {
+    let rows = html! {
+        @for shard in cluster.list("shards") {
+            @let owner = shard["owner"].as_u64();
+            tr data-key=(shard.number("shard")) {
+                th.whole scope="row" {
+                    (shard.number("shard"))
+                    @if shard.flag("moving") { " " span.badge.idle { "moving" } }
+                }
+                td.number { (count(shard.number("queues"))) }
+                td.whole { @if let Some(node) = owner { "node " (node) } @else { span.badge.hard { "none" } } }
+                td.number { (shard["term"].as_u64().map_or_else(|| "–".to_owned(), count)) }
+                td.state { @for of in shard.list("copies") { (copy(of, owner.is_some())) } }
+            }
+        }
+    };
+    html! {
+        section #shards.card data-key="shards" {
+            h2 { "Shards" }
+            (table("The shards and their copies", &["Shard", "#Queues", "Owner", "#Term", "Copies"], &rows))
+        }
+    }
+}
+
+fn copy(copy: &Value, has_owner: bool) -> Markup {
+    let (trouble, news) = (copy.text("trouble"), &copy["catching_up"]);
+    let (level, label) = match (copy.flag("voter"), copy.flag("in_sync")) {
+        (false, _) => ("idle", "new"),
+        // Only an owner knows how far the copies are.
+        _ if !has_owner => ("idle", "unknown"),
+        (_, false) => ("soft", "out of sync"),
+        _ if trouble.is_empty() => ("ok", "in sync"),
+        _ => ("soft", "still in sync"),
+    };
+    let why = match trouble {
+        "full" => "Its node is full",
+        "silent" => "Its node is silent",
+        "behind" => "It is behind",
+        other => other,
+    };
+    html! {
+        div data-key=(copy.number("node")) {
+            span.whole { "node " (copy.number("node")) } " " span class={ "badge " (level) } { (label) }
+            @if !why.is_empty() { " " (sentence(why)) }
+            @match copy.number("lag") {
+                0 => {},
+                1 => " It lacks 1 entry.",
+                lag => { " It lacks " (count(lag)) " entries." },
+            }
+            @if news.number("records") > 0 {
+                " It has " (counted(news.number("records"), "record")) " to fetch, and has fetched "
+                (bytes(news.number("fetched_bytes"))) " so far."
+            }
+            @if let Some(error) = news["error"].as_str() { " " (sentence(error)) }
+        }
+    }
+}
+
+fn move_form(cluster: &Value) -> Markup {
+    let numbers = |list: &str, field: &str, is_offered: fn(&&Value) -> bool| {
+        html! {
+            option value="" { "Choose" }
+            @for of in cluster.list(list).iter().filter(is_offered) {
+                option data-key=(of.number(field)) { (of.number(field)) }
+            }
+        }
+    };
+    html! {
+        details #move.card {
+            summary { "Move a copy" }
+            p { "The copy goes to an active node that has none of that shard. The new copy catches up first." }
+            form.fields method="post" action="/ui/cluster/move" {
+                label { "Shard" select name="shard" required { (numbers("shards", "shard", |_| true)) } }
+                label { "From node" select name="from" required { (numbers("nodes", "node", |_| true)) } }
+                label { "To node" select name="to" required { (numbers("nodes", "node", |of| of["role"] == "active")) } }
+                button { "Move copy" }
+            }
+        }
+    }
+}
