@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Holds monitoring/ to Prometheus's own tool: the alert rules and their tests, the queries of the Grafana dashboard, and the metrics of
-# a running broker. Without promtool on the path it takes Debian's out of its package, so that no server is installed.
+# a running broker and of a cluster. Without promtool on the path it takes Debian's out of its package, so that no server is installed.
 #
 #   scripts/check-monitoring.sh target/release/plimsoll
 set -euo pipefail
 plimsoll=$(realpath "${1:?give the path of the program}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 scratch=$(mktemp -d)
-broker=
-trap '[[ -z $broker ]] || { kill "$broker"; wait "$broker"; }; rm -rf "$scratch"' EXIT
+started=()
+trap 'for pid in "${started[@]}"; do kill "$pid" && wait "$pid" || true; done; rm -rf "$scratch"' EXIT
 
 if ! command -v promtool >/dev/null; then
     # Up to Debian 12 it is a part of the server's package.
@@ -36,11 +36,14 @@ print(json.dumps({"groups": [{"name": "grafana", "rules": rules}]}))
 PYTHON
 promtool check rules "$scratch/queries.yml"
 
+next_url() {
+    read -r -t 60 -u "$greeting" line && python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$line"
+}
+
 exec {greeting}< <(exec "$plimsoll" serve --json --data "$scratch/data" --listen 127.0.0.1:0 \
     --set rates.default_tier=free --set rates.tiers.free.per_second=10 --set rates.tiers.free.messages_per_day=1)
-broker=$!
-read -r -t 60 -u "$greeting" line
-url=$(python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$line")
+started+=($!)
+url=$(next_url)
 # A name that would end its label if it were not escaped.
 queue=$url/api/v1/queue/a%22%7D%5C
 curl -fsS -o /dev/null -X PUT "$queue"
@@ -54,5 +57,22 @@ for series in 'publishes_refused_total{reason="rate_limited"} 1$' 'rate_limited_
     'tenant_rate_limited_total{tenant="address:.*"} 1$' 'tenant_cost_total{tenant=".*"} 1$' 'quota_used_ratio{tenant=".*",tier="free"} 1$' \
     'bucket_fill_ratio_bucket{tier="free",le="+Inf"} 1$'; do
     grep -q "^plimsoll_$series" "$scratch/metrics" || { echo "no sample matches plimsoll_$series"; exit 1; }
+done
+
+exec {greeting}< <(exec "$plimsoll" cluster demo --json "$scratch/cluster")
+started+=($!)
+for node in 1 2 3; do
+    url=$(next_url)
+    curl -fsS -o "$scratch/node-$node" "$url/metrics?queue="
+    promtool check metrics <"$scratch/node-$node"
+done
+# The rules about a cluster need these. Only the owner of a shard reports its copies.
+for series in 'cluster_serving 1$' 'cluster_nodes_alive 3$' 'copy_in_sync{shard="[0-9]*",node="3",trouble="none"} 1$'; do
+    grep -q "^plimsoll_$series" "$scratch"/node-? || { echo "no sample of a cluster matches plimsoll_$series"; exit 1; }
+done
+# A node of a cluster has every metric.
+for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/monitoring.md | sort -u); do
+    grep -q "^# TYPE ${name%_bucket} " "$scratch/node-1" || { echo "there is no $name"; exit 1; }
+    ! grep -q "^# HELP ${name%_bucket} Deprecated" "$scratch/node-1" || { echo "$name is deprecated"; exit 1; }
 done
 echo "promtool has nothing against the metrics"
