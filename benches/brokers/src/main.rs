@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "not the engine: measures it from outside")]
 
 mod judge;
+mod leaders;
 mod ledger;
 mod options;
 mod prove;

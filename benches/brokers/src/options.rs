@@ -17,6 +17,9 @@ pub(crate) struct Options {
     /// Measures each build in each of these ways.
     #[arg(long, value_delimiter = ',', default_value = "open")]
     pub(crate) access: Vec<Access>,
+    /// How many processes each system runs as: 1, or 3 with a replica of every queue on each.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = nodes)]
+    pub(crate) nodes: usize,
     /// Only these rows.
     #[arg(long, value_delimiter = ',', value_name = "ROW", value_parser = ROWS.map(|row| row.id))]
     only: Vec<String>,
@@ -55,6 +58,10 @@ fn build(text: &str) -> Result<Build, &'static str> {
         ("", _) | (_, "") => Err("expected PATH or LABEL=PATH"),
         (label, path) => Ok(Build { label: label.to_owned(), path: path.into() }),
     }
+}
+
+fn nodes(text: &str) -> Result<usize, &'static str> {
+    text.parse().ok().filter(|nodes| matches!(nodes, 1 | 3)).ok_or("expected 1 or 3")
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
@@ -100,6 +107,13 @@ mod tests {
         let builds = parse("--plimsoll old=a/b --plimsoll c").unwrap().plimsoll;
         assert_eq!((&*builds[0].label, builds[0].path.to_str()), ("old", Some("a/b")));
         assert_eq!(builds[1].label, "plimsoll");
+    }
+
+    #[test]
+    fn there_is_one_node_or_three() {
+        assert_eq!(parse("").unwrap().nodes, 1);
+        assert_eq!(parse("--nodes 3").unwrap().nodes, 3);
+        assert!(parse("--nodes 0").is_err() && parse("--nodes 2").is_err());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! All that was measured, by row, system and round.
 
+use crate::prove::Syncs;
 use crate::rows::{Clients, Row};
 use std::time::Duration;
 
@@ -43,6 +44,7 @@ pub(crate) struct Series {
 pub(crate) struct Part {
     pub(crate) row: Row,
     pub(crate) clients: Clients,
+    pub(crate) nodes: usize,
     /// In the order of [`Results::systems`].
     pub(crate) series: Vec<Series>,
     /// What disturbed it.
@@ -53,11 +55,13 @@ pub(crate) struct Part {
 pub(crate) struct About {
     pub(crate) name: String,
     pub(crate) version: String,
-    pub(crate) syncs: Option<usize>,
+    pub(crate) syncs: Option<Syncs>,
 }
 
 pub(crate) struct Results {
     pub(crate) machine: Machine,
+    /// Of each system.
+    pub(crate) nodes: usize,
     pub(crate) rounds: usize,
     pub(crate) length: Duration,
     pub(crate) systems: Vec<About>,

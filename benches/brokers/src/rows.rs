@@ -6,6 +6,9 @@ pub(crate) const PREFETCH: usize = 32;
 pub(crate) const PROCESSOR_TARGET: f64 = 1.5;
 /// The least ratio to the fastest peer where nobody shares a client.
 const TARGET_OF_EACH: f64 = 0.6;
+/// The least ratio to the fastest peer in a cluster, in the rows that have one there.
+const TARGET_OF_CLUSTER: f64 = 1.5;
+const ROWS_OF_CLUSTER: [&str; 4] = ["publish-1", "publish-16", "publish-64", "publish-64-queues"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Clients {
@@ -48,10 +51,11 @@ pub(crate) struct Row {
 
 impl Row {
     /// The least ratio to the fastest peer.
-    pub(crate) fn target(&self, clients: Clients) -> f64 {
-        match clients {
-            Clients::Shared => self.target,
-            Clients::Each => TARGET_OF_EACH,
+    pub(crate) fn target(&self, clients: Clients, nodes: usize) -> Option<f64> {
+        match (nodes, clients) {
+            (1, Clients::Shared) => Some(self.target),
+            (1, Clients::Each) => Some(TARGET_OF_EACH),
+            _ => ROWS_OF_CLUSTER.contains(&self.id).then_some(TARGET_OF_CLUSTER),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Starts the systems and gives them turns: A B C, B C A, …
 
+use crate::leaders::{self, Leaders};
 use crate::options::Options;
 use crate::results::{About, Part, Results, Series, Turn};
 use crate::rows::{Clients, Row};
@@ -7,14 +8,14 @@ use crate::server::{self, Server};
 use crate::systems::{self, Client, Found};
 use crate::turn::Load;
 use crate::{machine, process, prove, quiet, usage};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// A step that takes so long hangs.
+/// A step that takes so long for each node hangs.
 const PATIENCE: Duration = Duration::from_secs(180);
 /// How long a server's count of messages may lag.
 const COUNTED: Duration = Duration::from_secs(10);
@@ -36,9 +37,15 @@ struct Running {
 }
 
 impl Running {
-    async fn start(found: Found, dir: &Path, proof: bool) -> Result<(Self, About)> {
-        let syncs = if proof { Some(prove::syncs(&*found.system, dir).await?) } else { None };
-        let (server, admin) = Server::start(&*found.system, dir, false).await?;
+    async fn start(found: Found, dir: &Path, nodes: usize, proof: bool) -> Result<(Self, About)> {
+        let syncs = if proof { Some(prove::syncs(&found.system, dir, nodes).await?) } else { None };
+        // A peer's cluster is measured all the same, and the results say what it lacks.
+        if let Some(lack) = syncs.as_ref().and_then(prove::Syncs::lack)
+            && (nodes == 1 || !found.peer)
+        {
+            bail!("not durable: {lack}");
+        }
+        let (server, admin) = Server::start(&*found.system, dir, nodes, false).await?;
         let about =
             About { name: found.name.clone(), version: found.system.version(&server)?, syncs };
         Ok((Self { found, admin, server, stored: 0 }, about))
@@ -80,13 +87,15 @@ impl Running {
         row: Row,
         clients: Clients,
         queues: &[String],
+        leaders: Leaders,
         length: Duration,
     ) -> Result<Turn> {
         let (count, users) = match clients {
             Clients::Shared => (1, row.publishers + row.consumers),
             Clients::Each => (row.publishers + row.consumers, 1),
         };
-        let clients = (0..count).map(|_| self.found.system.connect(self.server.port, users));
+        let (system, leaders) = (&self.found.system, Arc::new(leaders));
+        let clients = (0..count).map(|_| leaders::connect(system, &self.server, &leaders, users));
         let clients = try_join_all(clients).await?;
         let (turn, left) =
             Load::new(row, &clients, queues).await?.measure(&self.server, length).await?;
@@ -122,19 +131,24 @@ async fn part(
 ) {
     let queues: Vec<_> =
         (0..row.queues).map(|at| format!("q{}_{at}", results.parts.len())).collect();
-    let mut outcomes = Vec::new();
+    let (nodes, mut outcomes) = (results.nodes, Vec::new());
+    let patience = PATIENCE * nodes as u32;
     for one in &mut *running {
-        outcomes.push(within(PATIENCE, one.declare(&queues)).await.map(|()| Vec::new()));
+        outcomes.push(within(patience, one.declare(&queues)).await.map(|()| Vec::new()));
     }
     let (before, count) = (quiet::sample(), running.len());
     for round in 0..results.rounds {
         eprint!("{}, {}, round {}:", row.id, clients.name(), round + 1);
         for at in (0..count).map(|place| (place + round) % count) {
             let Ok(turns) = &mut outcomes[at] else { continue };
-            calm(running, dir).await;
             eprint!(" {}", running[at].found.name);
-            let turn = running[at].turn(row, clients, &queues, results.length);
-            match within(PATIENCE + results.length * 50, turn).await {
+            let turn = async {
+                let Running { found, server, .. } = &running[at];
+                let leaders = leaders::wait(&*found.system, server, &queues).await?;
+                calm(running, dir).await;
+                running[at].turn(row, clients, &queues, leaders, results.length).await
+            };
+            match within(patience + results.length * 50, turn).await {
                 Ok(turn) => {
                     eprint!(" {:.0}/s", turn.rate);
                     turns.push(turn);
@@ -150,20 +164,21 @@ async fn part(
     let (noise, mut series) = (before.until(&quiet::sample()).note, Vec::new());
     for (one, outcome) in running.iter().zip(outcomes) {
         let (system, deleted) =
-            (one.found.name.clone(), within(PATIENCE, one.delete(&queues)).await);
+            (one.found.name.clone(), within(patience, one.delete(&queues)).await);
         let turns = outcome.and_then(|turns| deleted.map(|()| turns)).unwrap_or_else(|error| {
             results.failures.push(format!("{system} in {}, {}: {error:#}", row.id, clients.name()));
             Vec::new()
         });
         series.push(Series { system, peer: one.found.peer, turns });
     }
-    results.parts.push(Part { row, clients, series, noise });
+    results.parts.push(Part { row, clients, nodes, series, noise });
 }
 
 pub(crate) async fn all(options: &Options) -> Result<Results> {
     let dir =
         options.dir.canonicalize().with_context(|| format!("--dir {}", options.dir.display()))?;
-    let (found, missing) = systems::choose(&options.plimsoll, &options.access, &options.systems)?;
+    let (found, missing) =
+        systems::choose(&options.plimsoll, &options.access, &options.systems, options.nodes)?;
     for why in &missing {
         eprintln!("left out: {why}");
     }
@@ -173,6 +188,7 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
     }
     let mut results = Results {
         machine: machine::look(&dir),
+        nodes: options.nodes,
         rounds: options.rounds(),
         length: options.length(),
         systems: Vec::new(),
@@ -184,7 +200,8 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
     for found in found {
         let name = found.name.clone();
         eprintln!("starting {name}");
-        match within(PATIENCE, Running::start(found, &dir, !options.no_proof)).await {
+        let start = Running::start(found, &dir, options.nodes, !options.no_proof);
+        match within(PATIENCE * options.nodes as u32, start).await {
             Ok((one, about)) => {
                 running.push(one);
                 results.systems.push(about);

@@ -1,8 +1,8 @@
-//! The processes, the port and the directory of a server. All go when it is dropped.
+//! The processes, the ports and the directory of a server or a cluster. All go when it is dropped.
 
 use crate::systems::{Client, System};
-use crate::{prove, usage};
-use anyhow::{Context, Result, bail};
+use crate::{leaders, prove, usage};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
@@ -12,14 +12,22 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 const START: Duration = Duration::from_secs(120);
+/// Under `strace`, a node of RabbitMQ takes minutes to start on a busy machine.
+const LISTEN: Duration = Duration::from_secs(300);
+/// How often a cluster that is stuck is started anew.
+const RESTARTS: usize = 3;
 const STOP: Duration = Duration::from_secs(10);
 const OUTPUT: &str = "output.log";
 
 pub(crate) struct Server {
-    pub(crate) port: u16,
+    /// Where each node listens for clients.
+    pub(crate) ports: Vec<u16>,
+    /// Where each node listens for the others.
+    pub(crate) cluster_ports: Vec<u16>,
     /// The signal that ends it at once. Its data is of no use afterwards.
     pub(crate) stop: Signal,
     /// The user and group that it runs as, if not ours.
@@ -30,14 +38,10 @@ pub(crate) struct Server {
 }
 
 /// Different ports of the loopback address that are free now.
-pub(crate) fn free_ports<const N: usize>() -> Result<[u16; N]> {
-    let (mut ports, mut held) = ([0; N], Vec::new());
-    for port in &mut ports {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-        *port = listener.local_addr()?.port();
-        held.push(listener);
-    }
-    Ok(ports)
+pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>> {
+    let held = (0..count).map(|_| std::net::TcpListener::bind("127.0.0.1:0"));
+    let held = held.collect::<Result<Vec<_>, _>>()?;
+    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }
 
 /// A program on the `PATH`, or where Debian keeps servers.
@@ -49,40 +53,79 @@ pub(crate) fn find(program: &str) -> Result<PathBuf> {
 }
 
 impl Server {
-    /// Starts it in a new directory, under `strace` if `traced`. Returns when a client has connected.
+    /// Starts it in a new directory, under `strace` if `traced`. Returns when a client has connected, and a cluster has formed.
     pub(crate) async fn start(
         system: &dyn System,
         within: &Path,
+        nodes: usize,
+        traced: bool,
+    ) -> Result<(Self, Arc<dyn Client>)> {
+        if let Some(limit) = system.stuck_after().filter(|_| nodes > 1) {
+            for _ in 0..RESTARTS {
+                match timeout(limit, Self::start_once(system, within, nodes, traced)).await {
+                    Ok(started) => return started,
+                    Err(_) => eprintln!("no cluster after {limit:?}; starting it anew"),
+                }
+            }
+        }
+        Self::start_once(system, within, nodes, traced).await
+    }
+
+    async fn start_once(
+        system: &dyn System,
+        within: &Path,
+        nodes: usize,
         traced: bool,
     ) -> Result<(Self, Arc<dyn Client>)> {
         let dir = TempDir::with_prefix_in("plimsoll-brokers-", within)?;
-        let [port] = free_ports()?;
-        let mut server =
-            Self { port, stop: Signal::SIGKILL, user: None, traced, children: Vec::new(), dir };
+        let mut ports = free_ports(2 * nodes)?;
+        let cluster_ports = ports.split_off(nodes);
+        let (stop, children) = (Signal::SIGKILL, Vec::new());
+        let mut server = Self { ports, cluster_ports, stop, user: None, traced, children, dir };
         system.start(&mut server).await?;
         let begun = Instant::now();
-        loop {
+        let client = loop {
             sleep(Duration::from_millis(50)).await;
-            for child in &mut server.children {
-                if let Some(status) = child.try_wait()? {
-                    bail!("the server ended ({status}): {}", server.last_output());
-                }
-            }
-            match timeout(START, system.connect(server.port, 1)).await? {
-                Ok(client) => return Ok((server, client)),
+            server.runs()?;
+            match timeout(START, system.connect(&server.ports, 1)).await? {
+                Ok(client) => break client,
                 Err(_) if begun.elapsed() < START => {}
                 Err(error) => bail!("no answer ({error:#}): {}", server.last_output()),
             }
+        };
+        if let Err(error) = leaders::wait(system, &server, &[]).await {
+            bail!("{error:#}: {}", server.last_output());
         }
+        Ok((server, client))
+    }
+
+    fn runs(&mut self) -> Result<()> {
+        for child in &mut self.children {
+            if let Some(status) = child.try_wait()? {
+                bail!("the server ended ({status}): {}", self.last_output());
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until one of its processes listens on the port.
+    pub(crate) async fn listens(&mut self, port: u16) -> Result<()> {
+        let begun = Instant::now();
+        while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+            self.runs()?;
+            ensure!(begun.elapsed() < LISTEN, "port {port} stays closed: {}", self.last_output());
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
     }
 
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The command for the program that stores the messages.
-    pub(crate) fn command(&self, program: &Path) -> Command {
-        if self.traced { prove::traced(program) } else { Command::new(program) }
+    /// The command for the program that stores the messages of a node.
+    pub(crate) fn command(&self, program: &Path, node: usize) -> Command {
+        if self.traced { prove::traced(program, node) } else { Command::new(program) }
     }
 
     /// Runs a command in the server's directory until the server is dropped.

@@ -77,8 +77,10 @@ fn rates(part: &Part) -> Vec<Line> {
 fn to_fastest(part: &Part) -> Vec<Line> {
     let line = |build| {
         let peer = fastest_peer(&part.series)?;
-        let (ratio, target) = (ratios(build, peer, RATE)?, part.row.target(part.clients));
-        let verdict = verdict(target, ratio.median() >= target);
+        let (ratio, target) =
+            (ratios(build, peer, RATE)?, part.row.target(part.clients, part.nodes));
+        let verdict =
+            target.map_or("-".to_owned(), |least| verdict(least, ratio.median() >= least));
         Some(vec![build.system.clone(), peer.system.clone(), spread(&ratio), verdict])
     };
     builds(part).filter_map(line).collect()
@@ -115,10 +117,10 @@ fn list(title: &str, items: &[String]) -> String {
     if items.is_empty() { items } else { format!("\n### {title}\n\n{items}") }
 }
 
-fn setting(Results { machine, rounds, length, .. }: &Results) -> String {
+fn setting(Results { machine, nodes, rounds, length, .. }: &Results) -> String {
     format!(
         "{} × {}, {} GiB, Linux {}, {} ({}) on {}, load {:.2}.\n\
-         Rounds: {rounds}, with turns of {length:?}. Figures are medians, with quartiles in brackets.\n",
+         Nodes of each system: {nodes}. Rounds: {rounds}, with turns of {length:?}. Figures are medians, with quartiles in brackets.\n",
         machine.processors,
         machine.processor,
         machine.memory_bytes >> 30,
@@ -131,12 +133,15 @@ fn setting(Results { machine, rounds, length, .. }: &Results) -> String {
 }
 
 pub(crate) fn markdown(results: &Results) -> String {
-    let Results { systems, parts, .. } = results;
+    let Results { systems, parts, nodes, .. } = results;
     let names: Vec<&str> = systems.iter().map(|about| &*about.name).collect();
     let proofs = systems.iter().map(|about| {
-        let syncs = about.syncs.map_or("NOT PROVED".to_owned(), |syncs| syncs.to_string());
-        vec![about.name.clone(), about.version.clone(), syncs]
+        let syncs = about.syncs.as_ref().map_or("NOT PROVED".to_owned(), ToString::to_string);
+        vec![about.name.clone(), about.version.clone(), nodes.to_string(), syncs]
     });
+    let lacks = systems
+        .iter()
+        .filter_map(|about| Some(format!("{}: {}", about.name, about.syncs.as_ref()?.lack()?)));
     let noise = parts.iter().filter_map(|part| {
         Some(format!("{}, {}: {}", part.row.id, part.clients.name(), part.noise.as_ref()?))
     });
@@ -146,9 +151,10 @@ pub(crate) fn markdown(results: &Results) -> String {
         setting(results),
         table(
             "Systems",
-            &["system", "version", &format!("syncs in {PUBLISHES} publishes")],
+            &["system", "version", "nodes", &format!("syncs in {PUBLISHES} publishes")],
             proofs,
         ),
+        list("Measured although it syncs too little", &lacks.collect::<Vec<_>>()),
         by_part(parts, "Messages a second", &names, rates),
         by_part(
             parts,
@@ -196,9 +202,20 @@ mod tests {
     fn a_build_is_held_to_the_targets_of_its_row() {
         let row = ROWS.into_iter().find(|row| row.id == "flow-16").unwrap();
         let series = vec![series("new", false, &[8.]), series("redis", true, &[10.])];
-        let part = Part { row, clients: Clients::Shared, series, noise: None };
+        let part = Part { row, clients: Clients::Shared, nodes: 1, series, noise: None };
         assert_eq!(to_fastest(&part), [["new", "redis", "0.80 (0.80 to 0.80)", "1.0: MISSED"]]);
         assert_eq!(to_redis(&part), [["new", "1.25 (1.25 to 1.25)", "1.5: met"]]);
         assert_eq!(to_fastest(&Part { clients: Clients::Each, ..part })[0][3], "0.6: met");
+    }
+
+    #[test]
+    fn a_cluster_has_targets_in_four_rows() {
+        let verdicts = ROWS.map(|row| {
+            let series = vec![series("new", false, &[14.]), series("nats", true, &[10.])];
+            let part = Part { row, clients: Clients::Shared, nodes: 3, series, noise: None };
+            to_fastest(&part).remove(0).remove(3)
+        });
+        assert_eq!(verdicts[..4], ["1.5: MISSED"; 4]);
+        assert_eq!(verdicts[4..], ["-"; 6]);
     }
 }

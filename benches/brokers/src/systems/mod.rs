@@ -11,6 +11,7 @@ mod rabbitmq;
 mod redis;
 
 pub(crate) use self::plimsoll::Access;
+use crate::leaders::Leaders;
 use crate::options::Build;
 use crate::rows::PREFETCH;
 use crate::server::{self, Server};
@@ -21,14 +22,23 @@ use futures_util::{Stream, StreamExt};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[async_trait]
-pub(crate) trait System: Sync {
-    /// Starts the server's processes in its durable mode.
+pub(crate) trait System: Send + Sync {
+    /// Starts the server's processes in its durable mode, a node for each of its ports.
     async fn start(&self, server: &mut Server) -> Result<()>;
+    /// A new cluster that takes no client for so long is started anew.
+    fn stuck_after(&self) -> Option<Duration> {
+        None
+    }
     fn version(&self, server: &Server) -> Result<String>;
-    /// A client for so many publishers and consumers. Fails while the server is not ready.
-    async fn connect(&self, port: u16, users: usize) -> Result<Arc<dyn Client>>;
+    /// A client for so many publishers and consumers. Its new queues get a replica for each port. Fails while the server is not ready.
+    async fn connect(&self, ports: &[u16], users: usize) -> Result<Arc<dyn Client>>;
+    /// Fails while one of the queues lacks a working replica on some node of the cluster.
+    async fn replicated(&self, _server: &Server, _queues: &[String]) -> Result<Leaders> {
+        bail!("it does not run as a cluster")
+    }
 }
 
 #[async_trait]
@@ -86,8 +96,9 @@ fn version_of(program: &Path) -> Result<String> {
 
 const PEERS: [&str; 4] = ["redis", "postgres", "rabbitmq", "nats"];
 
-fn find_peer(name: &str) -> Result<Box<dyn System>> {
+fn find_peer(name: &str, nodes: usize) -> Result<Box<dyn System>> {
     match name {
+        "redis" | "postgres" if nodes > 1 => bail!("it is measured with one node only"),
         #[cfg(feature = "redis")]
         "redis" => redis::find(),
         #[cfg(feature = "postgres")]
@@ -103,7 +114,7 @@ fn find_peer(name: &str) -> Result<Box<dyn System>> {
 pub(crate) struct Found {
     pub(crate) name: String,
     pub(crate) peer: bool,
-    pub(crate) system: Box<dyn System>,
+    pub(crate) system: Arc<dyn System>,
 }
 
 /// The systems that are asked for and there, and why the others are missing.
@@ -111,6 +122,7 @@ pub(crate) fn choose(
     builds: &[Build],
     access: &[Access],
     only: &[String],
+    nodes: usize,
 ) -> Result<(Vec<Found>, Vec<String>)> {
     let mut names = PEERS.to_vec();
     for Build { label, .. } in builds {
@@ -125,7 +137,7 @@ pub(crate) fn choose(
     }
     let wanted = |name: &str| only.is_empty() || only.iter().any(|only| only == name);
     let (mut found, mut missing) = (Vec::new(), Vec::new());
-    let mut add = |name: &str, system: Result<_>| match system {
+    let mut add = |name: &str, system: Result<Box<dyn System>>| match system.map(Arc::from) {
         Ok(system) => {
             found.push(Found { name: name.to_owned(), peer: PEERS.contains(&name), system })
         }
@@ -147,7 +159,7 @@ pub(crate) fn choose(
         }
     }
     for name in PEERS.into_iter().filter(|name| wanted(name)) {
-        add(name, find_peer(name));
+        add(name, find_peer(name, nodes));
     }
     Ok((found, missing))
 }
@@ -164,10 +176,18 @@ mod tests {
     }
 
     #[test]
+    fn peers_without_a_cluster_are_named() {
+        let (found, missing) = choose(&[], &[], &["redis".into(), "postgres".into()], 3).unwrap();
+        assert!(found.is_empty());
+        let why = |name| format!("{name}: it is measured with one node only");
+        assert_eq!(missing, ["redis", "postgres"].map(why));
+    }
+
+    #[test]
     fn builds_are_chosen_by_label_or_together() {
         let count = |labels: [&str; 2], only: &str| {
             let builds = labels.map(|label| Build { label: label.into(), path: ".".into() });
-            choose(&builds, &[Access::Open], &[only.into()]).ok().map(|(found, _)| found.len())
+            choose(&builds, &[Access::Open], &[only.into()], 1).ok().map(|(found, _)| found.len())
         };
         assert_eq!(count(["old", "new"], "plimsoll"), Some(2));
         assert_eq!(count(["old", "new"], "new"), Some(1));

@@ -1,9 +1,10 @@
 //! NATS JetStream: a work queue in files with a durable pull consumer, and `sync_interval: always`.
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
+use crate::leaders::{Leader, Leaders};
 use crate::rows::PREFETCH;
 use crate::server::{self, Server};
-use anyhow::{Error, Result, ensure};
+use anyhow::{Context as _, Error, Result, ensure};
 use async_nats::Subject;
 use async_nats::jetstream::consumer::{PullConsumer, pull};
 use async_nats::jetstream::{self, Context, Message, stream};
@@ -14,6 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const GROUP: &str = "workers";
+/// A node's name is this and its port.
+const NODE: &str = "bench";
+const ANSWER: Duration = Duration::from_secs(30);
+const PROBE: Duration = Duration::from_secs(3);
 
 struct Nats(PathBuf);
 
@@ -28,32 +33,102 @@ pub(super) fn find() -> Result<Box<dyn System>> {
     Ok(Box::new(Nats(program)))
 }
 
+fn settings(server: &Server, node: usize) -> String {
+    let port = server.ports[node];
+    let mut settings = format!(
+        "listen: 127.0.0.1:{port}\njetstream {{ store_dir: data-{node}, sync_interval: always }}\n"
+    );
+    if server.ports.len() > 1 {
+        let others =
+            server.cluster_ports.iter().filter(|&&port| port != server.cluster_ports[node]);
+        let routes: Vec<_> = others.map(|port| format!("\"nats://127.0.0.1:{port}\"")).collect();
+        settings += &format!(
+            "server_name: {NODE}{port}\ncluster {{ name: bench, listen: 127.0.0.1:{}, routes: [{}] }}\n",
+            server.cluster_ports[node],
+            routes.join(", "),
+        );
+    }
+    settings
+}
+
+async fn open(port: u16, timeout: Duration) -> Result<Context> {
+    let mut context = jetstream::new(async_nats::connect(format!("127.0.0.1:{port}")).await?);
+    context.set_timeout(timeout);
+    Ok(context)
+}
+
+/// The port of the leader of a stream or a consumer, if all other nodes follow it.
+fn leader_of(group: Option<&stream::ClusterInfo>, nodes: usize) -> Result<u16> {
+    let group = group.context("it has no replicas")?;
+    let followers = group.replicas.iter().filter(|peer| peer.current && !peer.offline).count();
+    ensure!(followers + 1 == nodes, "{followers} followers are current");
+    let port = group.leader.as_ref().and_then(|name| name.strip_prefix(NODE)?.parse().ok());
+    port.context("it has no leader")
+}
+
 #[async_trait]
 impl System for Nats {
     async fn start(&self, server: &mut Server) -> Result<()> {
-        let jetstream = "jetstream { store_dir: data, sync_interval: always }";
-        let settings = format!("listen: 127.0.0.1:{}\n{jetstream}\n", server.port);
-        std::fs::write(server.dir().join("nats.conf"), settings)?;
-        server.spawn(server.command(&self.0).args(["--config", "nats.conf"]))
+        for node in 0..server.ports.len() {
+            let file = format!("nats-{node}.conf");
+            std::fs::write(server.dir().join(&file), settings(server, node))?;
+            server.spawn(server.command(&self.0, node).args(["--config", &file]))?;
+            if server.ports.len() > 1 {
+                // One after the other, so that they do not dial each other at the same time.
+                server.listens(server.cluster_ports[node]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Now and then a new cluster keeps answering "no suitable peers for placement".
+    fn stuck_after(&self) -> Option<Duration> {
+        Some(Duration::from_secs(20))
     }
 
     fn version(&self, _: &Server) -> Result<String> {
         version_of(&self.0)
     }
 
-    async fn connect(&self, port: u16, _: usize) -> Result<Arc<dyn Client>> {
-        let mut context = jetstream::new(async_nats::connect(format!("127.0.0.1:{port}")).await?);
-        context.set_timeout(Duration::from_secs(30));
-        Ok(Arc::new(context))
+    async fn connect(&self, ports: &[u16], _: usize) -> Result<Arc<dyn Client>> {
+        let replicas = ports.len();
+        if replicas > 1 {
+            // A cluster takes connections before it can place a stream, and may not answer until then.
+            let probe = Connected { context: open(ports[0], PROBE).await?, replicas };
+            probe.declare("probe").await?;
+            probe.delete("probe").await?;
+        }
+        Ok(Arc::new(Connected { context: open(ports[0], ANSWER).await?, replicas }))
+    }
+
+    async fn replicated(&self, server: &Server, queues: &[String]) -> Result<Leaders> {
+        let (context, mut leaders) = (open(server.ports[0], ANSWER).await?, Leaders::new());
+        let nodes = server.ports.len();
+        for queue in queues {
+            let stream = context.get_stream(queue).await?;
+            let publish = leader_of(stream.cached_info().cluster.as_ref(), nodes)
+                .with_context(|| format!("stream {queue}"))?;
+            let consume = leader_of(stream.consumer_info(GROUP).await?.cluster.as_ref(), nodes)
+                .with_context(|| format!("the consumer of {queue}"))?;
+            leaders.insert(queue.clone(), Leader { publish, consume });
+        }
+        Ok(leaders)
     }
 }
 
+struct Connected {
+    context: Context,
+    /// Of new streams. Their consumers inherit it.
+    replicas: usize,
+}
+
 #[async_trait]
-impl Client for Context {
+impl Client for Connected {
     async fn declare(&self, queue: &str) -> Result<()> {
         let stream = stream::Config {
             name: queue.to_owned(),
             storage: stream::StorageType::File,
+            num_replicas: self.replicas,
             // An ack removes its message on the disk. In a plain stream it waits for no sync.
             retention: stream::RetentionPolicy::WorkQueue,
             ..Default::default()
@@ -63,25 +138,25 @@ impl Client for Context {
             max_ack_pending: -1,
             ..Default::default()
         };
-        self.create_stream(stream).await?.create_consumer(group).await?;
+        self.context.create_stream(stream).await?.create_consumer(group).await?;
         Ok(())
     }
 
     async fn delete(&self, queue: &str) -> Result<()> {
-        self.delete_stream(queue).await?;
+        self.context.delete_stream(queue).await?;
         Ok(())
     }
 
     async fn count(&self, queue: &str) -> Result<u64> {
-        Ok(self.get_stream(queue).await?.cached_info().state.messages)
+        Ok(self.context.get_stream(queue).await?.cached_info().state.messages)
     }
 
     async fn publisher(&self, queue: &str) -> Result<Arc<dyn Publisher>> {
-        Ok(Arc::new(Writer { context: self.clone(), subject: queue.to_owned().into() }))
+        Ok(Arc::new(Writer { context: self.context.clone(), subject: queue.to_owned().into() }))
     }
 
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
-        let group = self.get_consumer_from_stream(GROUP, queue).await?;
+        let group = self.context.get_consumer_from_stream(GROUP, queue).await?;
         Ok(Box::new(Reader { group, stream: None, taken: Vec::new() }))
     }
 }

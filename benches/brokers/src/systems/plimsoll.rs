@@ -1,13 +1,15 @@
 //! Plimsoll with its defaults, except that a queue's depth has no limit.
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
+use crate::leaders::Leaders;
 use crate::rows::PREFETCH;
 use crate::server::{Server, find};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use plimsoll_client::{Delivery, Message, Queue, QueueSettings, Subscription};
+use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -40,13 +42,15 @@ impl Access {
 struct Plimsoll {
     program: PathBuf,
     access: Access,
-    /// Holds `token`, `cert` and `key`.
+    /// Holds `token`, `secret`, `cert` and `key`.
     secrets: TempDir,
 }
 
 pub(super) fn at(program: PathBuf, access: Access) -> Result<Box<dyn System>> {
     let secrets = TempDir::new()?;
     std::fs::write(secrets.path().join("token"), TOKEN)?;
+    let secret: String = std::iter::repeat_with(fastrand::alphanumeric).take(48).collect();
+    std::fs::write(secrets.path().join("secret"), secret)?;
     if access == Access::Tls {
         let line = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench -keyout key -out cert \
                     -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
@@ -57,36 +61,77 @@ pub(super) fn at(program: PathBuf, access: Access) -> Result<Box<dyn System>> {
     Ok(Box::new(Plimsoll { program, access, secrets }))
 }
 
+impl Plimsoll {
+    fn client(&self, ports: &[u16]) -> Result<plimsoll_client::Client> {
+        let by = |scheme| {
+            let urls: Vec<_> =
+                ports.iter().map(|port| format!("{scheme}://127.0.0.1:{port}")).collect();
+            plimsoll_client::Client::builder(urls.join(","))
+        };
+        let client = match self.access {
+            Access::Open => by("http"),
+            Access::Token => by("http").token(TOKEN),
+            Access::Tls => by("https").token(TOKEN).ca_file(self.secrets.path().join("cert")),
+        };
+        Ok(client.build()?)
+    }
+}
+
+/// Fails unless each shard in the answer to `GET /api/v1/cluster` is at rest, and in sync on so many nodes.
+fn in_sync(cluster: &Value, nodes: usize) -> Result<()> {
+    ensure!(cluster["trouble"].is_null(), "the cluster has trouble: {}", cluster["trouble"]);
+    let shards = cluster["shards"].as_array().filter(|shards| !shards.is_empty());
+    for shard in shards.context("the cluster has no shards")? {
+        let is_good = |copy: &Value| copy["in_sync"] == true && copy["trouble"].is_null();
+        let copies = shard["copies"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_whole = copies.len() == nodes && copies.iter().all(is_good);
+        ensure!(shard["moving"] == false && is_whole, "a shard is not in sync: {shard}");
+    }
+    Ok(())
+}
+
 #[async_trait]
 impl System for Plimsoll {
     async fn start(&self, server: &mut Server) -> Result<()> {
-        let address = format!("127.0.0.1:{}", server.port);
-        let (mut command, file) =
-            (server.command(&self.program), |name| self.secrets.path().join(name));
-        command.args(["serve", "--listen", &address]);
-        if self.access != Access::Open {
-            command.arg("--admin-token-file").arg(file("token"));
+        let (file, address) =
+            (|name| self.secrets.path().join(name), |port| format!("127.0.0.1:{port}"));
+        for node in 0..server.ports.len() {
+            let mut command = server.command(&self.program, node);
+            command.args(["serve", "--listen", &address(server.ports[node])]);
+            if server.ports.len() > 1 {
+                command.args(["--data", &format!("data-{node}")]);
+                command.args(["--cluster", &address(server.cluster_ports[node])]);
+                command.arg("--secret-file").arg(file("secret"));
+            }
+            if node > 0 {
+                server.listens(server.ports[0]).await?;
+                command.args(["--join", &address(server.cluster_ports[0])]);
+            }
+            if self.access != Access::Open {
+                command.arg("--admin-token-file").arg(file("token"));
+            }
+            if self.access == Access::Tls {
+                command.arg("--tls-cert").arg(file("cert")).arg("--tls-key").arg(file("key"));
+            }
+            server.spawn(&mut command)?;
         }
-        if self.access == Access::Tls {
-            command.arg("--tls-cert").arg(file("cert")).arg("--tls-key").arg(file("key"));
-        }
-        server.spawn(&mut command)
+        Ok(())
     }
 
     fn version(&self, _: &Server) -> Result<String> {
         version_of(&self.program)
     }
 
-    async fn connect(&self, port: u16, _: usize) -> Result<Arc<dyn Client>> {
-        let by = |scheme| plimsoll_client::Client::builder(format!("{scheme}://127.0.0.1:{port}"));
-        let client = match self.access {
-            Access::Open => by("http"),
-            Access::Token => by("http").token(TOKEN),
-            Access::Tls => by("https").token(TOKEN).ca_file(self.secrets.path().join("cert")),
-        };
-        let client = client.build()?;
+    async fn connect(&self, ports: &[u16], _: usize) -> Result<Arc<dyn Client>> {
+        let client = self.client(ports)?;
         client.queues().await?;
         Ok(Arc::new(client))
+    }
+
+    /// Every queue is in a shard, and the client finds the owners by itself.
+    async fn replicated(&self, server: &Server, _: &[String]) -> Result<Leaders> {
+        in_sync(&self.client(&server.ports)?.cluster().await?, server.ports.len())?;
+        Ok(Leaders::new())
     }
 }
 
@@ -149,5 +194,31 @@ impl Consumer for Reader {
     async fn ack(&mut self) -> Result<()> {
         try_join_all(self.taken.drain(..).map(Delivery::ack)).await?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn every_shard_must_rest_with_three_good_copies() {
+        let copy = json!({ "in_sync": true, "trouble": null });
+        let shard = json!({ "moving": false, "copies": [copy, copy, copy] });
+        let good = json!({ "trouble": null, "shards": [shard, shard] });
+        in_sync(&good, 3).unwrap();
+        for (path, value) in [
+            ("/trouble", json!("no majority")),
+            ("/shards", json!([])),
+            ("/shards/1/moving", json!(true)),
+            ("/shards/1/copies", json!([copy, copy])),
+            ("/shards/1/copies/2/in_sync", json!(false)),
+            ("/shards/1/copies/2/trouble", json!("behind")),
+        ] {
+            let mut bad = good.clone();
+            *bad.pointer_mut(path).unwrap() = value;
+            assert!(in_sync(&bad, 3).is_err(), "{path}");
+        }
     }
 }

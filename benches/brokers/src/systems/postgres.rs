@@ -89,19 +89,20 @@ impl System for Postgres {
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
         // After SIGKILL its shared memory would stay.
         server.stop = Signal::SIGQUIT;
-        let mut command = server.command(&self.initdb.with_file_name("postgres"));
-        server.spawn(command.args(["-Ddata", &format!("--port={}", server.port)]).args(SETTINGS))
+        let mut command = server.command(&self.initdb.with_file_name("postgres"), 0);
+        server
+            .spawn(command.args(["-Ddata", &format!("--port={}", server.ports[0])]).args(SETTINGS))
     }
 
     fn version(&self, _: &Server) -> Result<String> {
         version_of(&self.initdb)
     }
 
-    async fn connect(&self, port: u16, users: usize) -> Result<Arc<dyn Client>> {
+    async fn connect(&self, ports: &[u16], users: usize) -> Result<Arc<dyn Client>> {
         let mut config = Config::new();
         config
             .host("127.0.0.1")
-            .port(port)
+            .port(ports[0])
             .dbname("postgres")
             .user("bench")
             .password(&self.password);

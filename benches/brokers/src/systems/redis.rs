@@ -38,8 +38,8 @@ async fn open(port: u16) -> Result<MultiplexedConnection> {
 #[async_trait]
 impl System for Redis {
     async fn start(&self, server: &mut Server) -> Result<()> {
-        let mut command = server.command(&self.0);
-        command.args(["--bind", "127.0.0.1", "--port", &server.port.to_string()]);
+        let mut command = server.command(&self.0, 0);
+        command.args(["--bind", "127.0.0.1", "--port", &server.ports[0].to_string()]);
         command.args(["--appendonly", "yes", "--appendfsync", "always"]);
         // Snapshots and rewrites would run in the turns of others.
         server.spawn(command.args(["--save", "", "--auto-aof-rewrite-percentage", "0"]))
@@ -49,7 +49,8 @@ impl System for Redis {
         version_of(&self.0)
     }
 
-    async fn connect(&self, port: u16, users: usize) -> Result<Arc<dyn Client>> {
+    async fn connect(&self, ports: &[u16], users: usize) -> Result<Arc<dyn Client>> {
+        let port = ports[0];
         let mut connection = open(port).await?;
         redis::cmd("PING").exec_async(&mut connection).await?;
         Ok(Arc::new(Connected { connection, port, shared: users > 1 }))
