@@ -9,9 +9,9 @@ manifests=$(cargo metadata --quiet --locked --features scripts --format-version 
 # Plimsoll's own crates are listed with their paths.
 tree=(cargo tree --quiet --locked -p plimsoll-command --features scripts --prefix none)
 # A build dependency brings Luau's source. The package mlua-sys lacks the licence file of its repository, which is mlua's.
-# That of maud lacks both of its own. It is under MIT or Apache-2.0, and the text of the latter is the same for all.
+# Those of fxhash, maud and raft-proto lack theirs. They can be had under Apache-2.0, whose text is the same for all.
 crates=$({ "${tree[@]}" --edges normal,no-proc-macro && "${tree[@]}" | grep '^luau0-src '; } |
-    awk '!/ \(\/|^mlua-sys |^maud / { print $1 "-" substr($2, 2) }' | sort -u)
+    awk '!/ \(\/|^mlua-sys |^fxhash |^maud |^raft-proto / { print $1 "-" substr($2, 2) }' | sort -u)
 for crate in $crates; do
     directory=$(dirname "$(grep -m 1 -F "/$crate/Cargo.toml" <<<"$manifests")")
     files=$(find "$directory" -type f -regextype posix-extended \
@@ -24,4 +24,4 @@ for crate in $crates; do
         printf '==== %s: %s\n\n%s\n\n' "$crate" "$file" "$(<"$directory/$file")"
     done <<<"$files"
 done
-printf '==== %s\n\n%s\n\n' 'maud: Apache-2.0' "$(<LICENSE-APACHE)" 'uPlot, in the dashboard' "$(<dashboard/assets/uPlot.LICENSE)"
+printf '==== %s\n\n%s\n\n' 'fxhash, maud, raft-proto: Apache-2.0' "$(<LICENSE-APACHE)" 'uPlot, in the dashboard' "$(<dashboard/assets/uPlot.LICENSE)"

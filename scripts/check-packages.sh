@@ -7,7 +7,7 @@
 set -Eeuo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly CRATES=(plimsoll plimsoll-broker plimsoll-client plimsoll-dashboard plimsoll-command)
+readonly CRATES=(plimsoll plimsoll-cluster plimsoll-broker plimsoll-client plimsoll-dashboard plimsoll-command)
 readonly UNOPTIMISED=(
     --config profile.dev.debug=false
     --config profile.dev.package.plimsoll.opt-level=0

@@ -31,8 +31,8 @@ pub const RESULTS: &str = "broker/results";
 /// The log of what tenants have used of their daily quotas, in the first data directory.
 pub const QUOTAS: &str = "broker/quotas";
 
-/// The log that only a node of a cluster has. The logs of its shards may lag behind those of their groups.
-pub const CLUSTER_NODE: &str = plimsoll_cluster::identity::LOG;
+/// A log that only a node of a cluster has. The logs of its shards may lag behind those of their groups.
+pub const CLUSTER_META: &str = "cluster/meta";
 
 /// What the names of all queues' logs begin with.
 pub const QUEUES: &str = "broker/queue/";

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::ops::ControlFlow;
 
-/// The log that says who a node is.
-pub const LOG: &str = "cluster/node";
+const LOG: &str = "cluster/node";
 
 /// Why a node cannot take part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,18 +49,31 @@ impl Identity {
     /// # Errors
     /// Of the disk, or [`JoinError::NotEmpty`].
     pub fn open(disk: &dyn Disk, random: Key) -> Result<Self, JoinError> {
-        let (held, mut last) = (disk.open(LOG)?, None);
-        disk.read(LOG, held.start, &mut |_, head, _| {
-            last = Some(wire::decode("the node's identity", head));
-            ControlFlow::Continue(())
-        })?;
-        if let Some(last) = last {
-            return Ok(last.map_err(DiskFault::from)?);
+        if let Some(last) = Self::read(disk)? {
+            return Ok(last);
         }
         match disk.list()?.into_iter().find(|log| log != LOG && log.starts_with("cluster/")) {
             Some(log) => Err(JoinError::NotEmpty(log)),
             None => Self { key: random, seat: None }.write(disk),
         }
+    }
+
+    fn read(disk: &dyn Disk) -> Result<Option<Self>, DiskFault> {
+        let (held, mut last) = (disk.open(LOG)?, None);
+        disk.read(LOG, held.start, &mut |_, head, _| {
+            last = Some(wire::decode("the node's identity", head));
+            ControlFlow::Continue(())
+        })?;
+        Ok(last.transpose()?)
+    }
+
+    /// Whether a disk is that of a node which has founded a cluster, or joined one. Makes nothing.
+    ///
+    /// # Errors
+    /// Of the disk.
+    pub fn is_seated(disk: &dyn Disk) -> Result<bool, DiskFault> {
+        let has_one = disk.list()?.iter().any(|log| log == LOG);
+        Ok(has_one && Self::read(disk)?.is_some_and(|identity| identity.seat.is_some()))
     }
 
     fn write(self, disk: &dyn Disk) -> Result<Self, JoinError> {

@@ -108,6 +108,8 @@ pub struct Beat {
     pub uptime: Duration,
     /// The groups that it leads.
     pub leads: Vec<Led>,
+    /// The groups whose machines on this node [could not serve](crate::Machine::is_unfit).
+    pub unfit: Vec<GroupId>,
 }
 
 /// A group as its leader sees it.

@@ -1,4 +1,4 @@
-//! What a node of a cluster reads: frames from other nodes, and the records of its logs. No record may make a node panic.
+//! What a node of a cluster reads: frames from other nodes, the records of its logs, and a mirror's entries. No record may make a node panic.
 //! A frame must be read the same once it is written again. Frames are only parsed here: no member gets them.
 
 #![no_main]
@@ -50,7 +50,6 @@ impl Disk for Logs {
     }
 }
 
-#[derive(Default)]
 struct Nothing;
 
 impl Machine for Nothing {
@@ -96,7 +95,7 @@ fn records(pieces: &[&[u8]]) {
         .unwrap();
     let (key, seat, tuning) = (identity.key, identity.seat.unwrap(), Tuning::default());
     let start = Start { key, seat, about, contacts: Vec::new(), logs: Vec::new(), seed: 1, tuning };
-    let mut member = Member::<Nothing>::new(start, TICK);
+    let mut member = Member::new(start, TICK, |_, _| Nothing);
     for now in (1..8).map(|ticks| TICK * ticks) {
         member.tick(now, Label::default());
         member.turn(now).jobs.into_iter().for_each(|job| member.done(now, job.run(&disk)));
@@ -105,6 +104,7 @@ fn records(pieces: &[&[u8]]) {
 
 fuzz_target!(|bytes: &[u8]| {
     frame(bytes);
+    plimsoll_cluster::mirror::parse(bytes);
     let pieces: Vec<_> = bytes.split(|byte| *byte == 0xfe).collect();
     commands(&pieces);
     records(&pieces);

@@ -21,6 +21,8 @@ pub(crate) struct Pass {
     pub(crate) tier: Option<Arc<str>>,
     /// Whose budget its requests use: the tenant's, or the token's own. None without a token.
     pub(crate) account: Option<Arc<str>>,
+    /// Of its token.
+    pub(crate) digest: Option<Digest>,
     is_revoked: AtomicBool,
     revoked: Notify,
     time: Time,
@@ -28,13 +30,10 @@ pub(crate) struct Pass {
 
 impl Pass {
     fn new(grant: Grant, token: Option<&Digest>, time: &Time) -> Arc<Self> {
-        Self::of_account(grant, token.map(|token| format!("token:{}", token.id()).into()), time)
-    }
-
-    fn of_account(grant: Grant, own: Option<Arc<str>>, time: &Time) -> Arc<Self> {
         let tenant: Option<Arc<str>> = grant.tenant.as_deref().map(Arc::from);
         Arc::new(Self {
-            account: tenant.clone().or(own),
+            account: tenant.clone().or_else(|| Some(format!("token:{}", token?.id()).into())),
+            digest: token.copied(),
             tenant,
             tier: grant.tier.as_deref().map(Arc::from),
             grant,
@@ -101,9 +100,13 @@ impl Keyring {
         self.anonymous.is_valid().then(|| Arc::clone(&self.anonymous))
     }
 
-    /// The pass of a request that another node has admitted. That node ends the request if its token is revoked.
-    pub(crate) fn vouched(&self, grant: Grant, account: Option<Arc<str>>) -> Arc<Pass> {
-        Pass::of_account(grant, account, &self.time)
+    /// The pass of a request that another node has admitted. If this node knows its token too, a revocation ends it here.
+    pub(crate) fn vouched(&self, grant: Grant, digest: Option<Digest>) -> Arc<Pass> {
+        let known = match &digest {
+            Some(digest) => self.lock().stored.get(digest).map(|(_, pass)| Arc::clone(pass)),
+            None => self.anonymous(),
+        };
+        known.unwrap_or_else(|| Pass::new(grant, digest.as_ref(), &self.time))
     }
 
     pub(crate) fn require_tokens(&self) {

@@ -65,8 +65,13 @@ impl Redrive {
             }
             false => Ok(Redriven::default()),
         };
-        let page = ask(&source.owner, |answer| Command::Dead(source.id, None, 1, answer)).await?;
-        done.dead = page.total;
+        let page = ask(&source.owner, |answer| Command::Dead(source.id, None, 1, answer)).await;
+        // A refusal would say that nothing was done.
+        let cut = |fault: Fault| match fault {
+            Fault::Unavailable(why) => Fault::Unknown(why),
+            other => other,
+        };
+        done.dead = page.map_err(cut)?.total;
         match own {
             Ok(own) => done.redriven += own.redriven,
             Err(fault) if moved == 0 || matches!(fault, Fault::Unknown(_)) => return Err(fault),

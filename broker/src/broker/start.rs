@@ -349,6 +349,10 @@ fn sweep(
 ) -> Result<(Present, BTreeSet<u8>), StartError> {
     let (mut present, mut left) = (Present::new(), Vec::new());
     let names = node.logs()?;
+    // A crash may come between joining and the mark.
+    if names.iter().any(|name| name.as_str() == logs::CLUSTER_META) {
+        return Err(cluster::not_alone());
+    }
     let given_up = ends::given_up(names.iter().map(LogName::as_str), catalogue.format().shards);
     for name in names {
         let Some((id, band)) = logs::parse_queue(name.as_str()) else { continue };
@@ -408,7 +412,7 @@ pub(super) async fn start(
     let opened = tokio::task::spawn_blocking(move || open_catalogue(nodes, &of_logs));
     let (nodes, mut keeper) = opened.await.map_err(data)??;
     let cluster = match cluster {
-        Some(cluster) => Some(Box::pin(cluster::join(&mut keeper, cluster, &options.node)).await?),
+        Some(cluster) => Some(Box::pin(cluster::join(&mut keeper, cluster, &options)).await?),
         None if keeper.is_marked => return Err(cluster::not_alone()),
         None => None,
     };

@@ -61,8 +61,8 @@ impl Answer {
     fn new(status: u16, content_type: &'static str, body: Bytes) -> Self {
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let content_type = HeaderValue::from_static(content_type);
-        // With room for those that every answer gets.
-        let mut headers = HeaderMap::with_capacity(6);
+        // With room for those that every answer gets, and for those of a budget.
+        let mut headers = HeaderMap::with_capacity(12);
         headers.insert(CONTENT_TYPE, content_type);
         Self { status, headers, body, hand_off: None, hold: Hold::default(), rest: None }
     }

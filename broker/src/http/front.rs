@@ -179,8 +179,10 @@ impl<B: Backend> Entry<B> {
                 "a request failed"
             );
         }
+        // Another node sends its whole body before it reads the answer.
+        let drains_all = multiplexed || link.is_guest;
         let kept =
-            !slow && body::drain(&mut body, &parts.headers, multiplexed, &self.common.timers).await;
+            !slow && body::drain(&mut body, &parts.headers, drains_all, &self.common.timers).await;
         if !kept && !multiplexed {
             answer = answer.with(CONNECTION, "close");
             peer.linger();

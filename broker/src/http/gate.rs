@@ -81,7 +81,7 @@ impl Gate {
     pub(super) fn admit(&self, link: &Link, parts: &Parts) -> Result<Arc<Pass>, Problem> {
         if link.is_guest {
             let caller = Caller::of(parts).ok_or_else(no_token)?;
-            return Ok(self.keyring.vouched(caller.grant, caller.account.map(Arc::from)));
+            return Ok(self.keyring.vouched(caller.grant, caller.token));
         }
         if let Some(pass) = self.keyring.anonymous().filter(|_| link.listen.is_loopback()) {
             return Ok(pass);

@@ -131,7 +131,11 @@ async fn every_metric_of_the_alerts_the_grafana_dashboard_and_the_manual_exists(
             .filter(|word| word.starts_with("plimsoll_") || word.starts_with("process_"))
             .collect();
         assert!(names.len() > 10);
-        for name in names {
+        // Only a node of a cluster has these. `scripts/check-monitoring.sh` looks at one.
+        let of_clusters = ["cluster_", "shard_term", "copy_", "catch_up_", "requests_passed_on_"];
+        let is_of_clusters =
+            |name: &&str| of_clusters.iter().any(|of| name.starts_with(&format!("plimsoll_{of}")));
+        for name in names.into_iter().filter(|name| !is_of_clusters(name)) {
             let family = name.strip_suffix("_bucket").unwrap_or(name);
             assert!(text.contains(&format!("# TYPE {family} ")), "there is no {name}");
             assert!(!text.contains(&format!("# HELP {family} Deprecated")), "{name} is deprecated");

@@ -10,7 +10,7 @@ const ALLOWED: [(&str, &str); 13] = [
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),
-    ("w!", "Node Limits History Rates"),
+    ("w!", "Node Limits History Rates Cluster"),
     ("wcd", "Dead Throttles Throttle Bucket"),
     ("c", "DeclareThrottles"),
     ("cd", "Hold"),
@@ -18,7 +18,10 @@ const ALLOWED: [(&str, &str); 13] = [
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
     ("d", "Change Delete Purge Pause Resume Cancel Redrive"),
-    ("", "SetLimits SetRates Settings Tokens CreateToken RevokeToken"),
+    (
+        "",
+        "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy",
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,6 +10,9 @@ use raft::eraftpb as pb;
 /// Bytes of entries after which a snapshot is due while only acks come, which are small.
 const SNAPSHOT_SOON: u64 = 64 << 10;
 
+/// For a copy that is catching up, a leader keeps the entries since so many snapshots.
+const SNAPSHOTS_KEPT: usize = 16;
+
 /// What a group asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -142,7 +145,13 @@ impl Group {
             false => is_short.then_some(snapshot.at.index),
         };
         let last = self.store().snapshot().map_or(0, |last| last.at.index);
-        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(last));
+        self.earlier.push_back(last);
+        self.earlier.drain(..self.earlier.len().saturating_sub(SNAPSHOTS_KEPT));
+        let is_awaited = self.is_leader()
+            && !is_short
+            && self.heard.keys().any(|copy| self.matched(*copy) < last);
+        let oldest = self.earlier.front().copied().filter(|_| is_awaited).unwrap_or(last);
+        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(oldest));
     }
 
     fn due_snapshot(&mut self, machine: &dyn Machine, is_short: bool) -> Option<Snapshot> {

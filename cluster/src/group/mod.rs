@@ -67,6 +67,11 @@ pub trait Machine {
         false
     }
 
+    /// Whether it could not serve its shard. Its copy then leads only if no other can.
+    fn is_unfit(&self) -> bool {
+        false
+    }
+
     /// Its copy leads in this term, and it has all that was ever committed. None when that has ended.
     fn set_lead(&mut self, _term: Option<u64>) {}
 
@@ -95,10 +100,14 @@ pub(crate) struct Group {
     ballot_end: u64,
     /// The snapshot that `raft` has accepted, and not given back yet.
     received: Option<Snapshot>,
-    /// The leader's latest snapshot, while the machine gets what that refers to.
+    /// The leader's snapshot, while the machine gets what that refers to.
     offered: Option<Message>,
     /// Its own next snapshot, while the machine saves what that refers to.
     unsaved: Option<Snapshot>,
+    /// The indexes of its earlier snapshots, the latest last.
+    earlier: VecDeque<u64>,
+    /// For how many ticks other copies have been silent, if that is not long.
+    heard: BTreeMap<CopyId, usize>,
     /// The indexes from which jobs read for followers.
     reading: BTreeSet<u64>,
     /// For how many ticks followers have not confirmed a snapshot.
@@ -169,6 +178,8 @@ impl Group {
             received: None,
             offered: None,
             unsaved: None,
+            earlier: VecDeque::new(),
+            heard: BTreeMap::new(),
             reading: BTreeSet::new(),
             snapshot_ticks: BTreeMap::new(),
             has_proposed: false,
@@ -242,6 +253,8 @@ impl Group {
         let mixed = (mixed ^ mixed >> 29).wrapping_mul(0xBF58_476D_1CE4_E5B9) >> 48;
         let extra = usize::try_from(mixed).unwrap_or(0) % ELECTION_TICKS;
         self.raw.raft.set_randomized_election_timeout(ELECTION_TICKS + extra);
+        self.heard.values_mut().for_each(|ticks| *ticks += 1);
+        self.heard.retain(|_, ticks| *ticks <= 2 * ELECTION_TICKS);
         let is_idle = self.store().writer.is_idle();
         if self.is_leader() {
             self.repeat_snapshots();
@@ -305,11 +318,19 @@ impl Group {
             && is_current
             && snapshot.at.index > self.committed()
         {
-            self.offered = None;
+            // Under load the next one may always come before this one's data. The leader keeps the entries in between.
+            if self.offered.take_if(|first| first.term < message.term).is_none()
+                && self.offered.is_some()
+            {
+                return;
+            }
             if !machine.prepare(&snapshot.state) && !planted::is(Fault::SnapshotTakenWithoutData) {
                 self.offered = Some(message);
                 return;
             }
+        }
+        if matches!(message.body, Body::Heard { .. }) {
+            self.heard.insert(message.from, 0);
         }
         // The only error is an answer from one that is no member any more.
         let _ = self.raw.step(convert::to_message(&message));

@@ -115,6 +115,20 @@ impl<M: Machine> Member<M> {
         meta.into_iter().chain(self.shards.values().filter_map(of_shard))
     }
 
+    pub(super) fn unfit(&self, node: NodeId) -> Vec<GroupId> {
+        if node == self.id() {
+            return self
+                .shards
+                .values()
+                .filter(|of| of.machine.is_unfit())
+                .map(|of| of.log.group)
+                .collect();
+        }
+        self.alive(node)
+            .and_then(|peer| Some(peer.beat.as_ref()?.unfit.clone()))
+            .unwrap_or_default()
+    }
+
     /// At every other tick, tells all nodes that this one is alive.
     pub(super) fn beat(&mut self) {
         if !self.ticks.is_multiple_of(2) {
@@ -126,7 +140,8 @@ impl<M: Machine> Member<M> {
             self.peers.joining.extend(self.contacts.iter().map(ask));
         }
         let (address, uptime) = (self.about.address.clone(), self.context.now - self.started);
-        let beat = Beat { address, uptime, leads: self.leads().collect() };
+        let beat =
+            Beat { address, uptime, leads: self.leads().collect(), unfit: self.unfit(self.id()) };
         let (meta, heard) = (self.meta(), self.peers.heard.keys());
         let all = meta.nodes.keys().chain(heard.filter(|node| !meta.nodes.contains_key(node)));
         let all = all.filter(|node| **node != self.id() && meta.role(**node) != Some(Role::Left));

@@ -3,7 +3,7 @@
 use super::Member;
 use crate::group::{Group, HUNG_TICKS, Machine};
 use crate::id::{CopyId, GroupId, LogId, NodeId};
-use crate::levels::Level;
+use crate::levels::{Level, Standing};
 use crate::members::Members;
 use crate::meta::{Command, Role};
 use crate::place;
@@ -23,7 +23,7 @@ const GIVE_UP_TICKS: u32 = HUNG_TICKS + 5;
 enum Reason {
     /// Its disk hangs, or it is about to stop or to lose its vote. Any voter will do.
     Must,
-    /// Its node is full. It needs a voter without trouble.
+    /// Its node is full, or its machine cannot serve. It needs a voter without trouble.
     Full,
     /// Its node is draining or leaving. It needs such a voter on an active node.
     Drains,
@@ -65,7 +65,7 @@ impl<M: Machine> Member<M> {
             };
             let placement = self.meta().shards.get(&shard);
             let target = placement.map(|placement| placement.target());
-            let step = self.next_step(leading, log.copy, target.as_ref(), spread);
+            let step = self.next_step(leading, log, target.as_ref(), spread);
             let has_reached = group.is_settled() && target.as_ref() == Some(group.members());
             let reached = placement.filter(|of| has_reached && of.reached != of.epoch);
             if let Some(epoch) = reached.map(|of| of.epoch).filter(|_| self.ticks.is_multiple_of(2))
@@ -87,7 +87,7 @@ impl<M: Machine> Member<M> {
         let (meta, me, now) = (self.meta(), self.id(), self.context.now);
         let keeps_up = |copy| lead.copies.keeps_up(copy, now.saturating_sub(LATELY));
         let target = place::meta_members(meta, group.members(), me, keeps_up);
-        let step = self.next_step(leading, self.meta.log.copy, Some(&target), None);
+        let step = self.next_step(leading, self.meta.log, Some(&target), None);
         let has_room = |node| self.level_of(node) == Some(Level::Ok);
         let is_out = |node: &NodeId| {
             meta.role(*node) == Some(Role::Leaving)
@@ -118,18 +118,19 @@ impl<M: Machine> Member<M> {
     fn next_step(
         &self,
         leading @ (group, lead): (&Group, &Lead),
-        me: CopyId,
+        log: LogId,
         target: Option<&Members>,
         spread: Option<Reason>,
     ) -> Step {
-        let (members, now) = (group.members(), self.context.now);
+        let (me, members, now) = (log.copy, group.members(), self.context.now);
+        let is_unfit = self.shards.get(&log).is_some_and(|slot| slot.machine.is_unfit());
         // Followers get its heartbeats and entries as ever, so only the leader itself can notice.
         let stalled = group.store().writer.stalled_ticks();
         let stalled = if planted::is(Fault::HungLeaderStays) { 0 } else { stalled };
         let is_outgoing = !members.voters.contains(&me);
         let reason = if stalled >= HUNG_TICKS || is_outgoing || self.resigns {
             Some(Reason::Must)
-        } else if self.label.level >= Level::Hard {
+        } else if self.label.level >= Level::Hard || is_unfit {
             Some(Reason::Full)
         } else if self.meta().role(me.node).is_some_and(|role| role != Role::Active) {
             Some(Reason::Drains)
@@ -143,7 +144,7 @@ impl<M: Machine> Member<M> {
             members: target
                 .filter(|_| !is_outgoing)
                 .and_then(|target| members.toward(target, keeps_up)),
-            successor: reason.and_then(|reason| self.successor(leading, me, target, reason)),
+            successor: reason.and_then(|reason| self.successor(leading, log, target, reason)),
             gives_up: stalled >= GIVE_UP_TICKS && !members.has_majority(|copy| copy == me),
         }
     }
@@ -151,7 +152,7 @@ impl<M: Machine> Member<M> {
     fn successor(
         &self,
         (group, lead): (&Group, &Lead),
-        me: CopyId,
+        LogId { group: id, copy: me }: LogId,
         target: Option<&Members>,
         reason: Reason,
     ) -> Option<CopyId> {
@@ -161,10 +162,13 @@ impl<M: Machine> Member<M> {
             beat(node)
                 .map_or(0, |beat| beat.leads.iter().filter(|of| of.group != GroupId::Meta).count())
         };
+        let is_well = |of: &Standing| {
+            of.trouble.is_none() && beat(of.copy.node).is_none_or(|beat| !beat.unfit.contains(&id))
+        };
         let voters = lead.copies.standings().filter(|of| group.members().voters.contains(&of.copy));
         let able = voters.filter(|of| of.copy != me && lead.copies.keeps_up(of.copy, since));
         let fitting = able.filter(|of| {
-            let (node, is_well) = (of.copy.node, of.trouble.is_none());
+            let (node, is_well) = (of.copy.node, is_well(of));
             let stays = self.meta().role(node) == Some(Role::Active)
                 && target.is_none_or(|target| target.voters.contains(&of.copy));
             let is_warm =
@@ -178,6 +182,6 @@ impl<M: Machine> Member<M> {
                 }
             }
         });
-        fitting.min_by_key(|of| (of.trouble.is_some(), leads(of.copy.node))).map(|of| of.copy)
+        fitting.min_by_key(|of| (!is_well(of), leads(of.copy.node))).map(|of| of.copy)
     }
 }

@@ -29,6 +29,8 @@ pub struct NodeView {
     pub role: Role,
     /// None if it is silent.
     pub label: Option<Label>,
+    /// The groups whose machines there [could not serve](Machine::is_unfit).
+    pub unfit: Vec<GroupId>,
 }
 
 /// A group, as its leader has last told.
@@ -91,7 +93,15 @@ impl<M: Machine> Member<M> {
         let nodes = present.map(|(id, node)| {
             let label = (*id == me).then_some(self.context.label);
             let label = label.or_else(|| self.alive(*id).map(|peer| peer.label));
-            (*id, NodeView { about: node.about.clone(), role: node.role, label })
+            (
+                *id,
+                NodeView {
+                    about: node.about.clone(),
+                    role: node.role,
+                    label,
+                    unfit: self.unfit(*id),
+                },
+            )
         });
         let mut claims: Vec<_> = self.leads().map(|led| (me, led)).collect();
         for node in self.peers.heard.keys() {

@@ -1,13 +1,14 @@
 //! Catching up by ranges. A record is the same on all copies, so any of them may be asked, and a break costs nothing.
 
 use super::log::Reader;
-use super::logs::Name;
+use super::logs::{List, Name};
 use super::{Mirror, Mirrors, Replica, lock, op};
 use crate::id::{GroupId, ShardId};
 use crate::member::Member;
 use crate::net::{Guest, Purpose, Running, Visit};
 use crate::wire::{self, ENTRY_MAX};
 use bytes::Bytes;
+use plimsoll::Level;
 use plimsoll::error::ReadError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,7 @@ struct Ask {
     shard: ShardId,
     /// The log exists at this version.
     version: u64,
+    /// Empty for the list of all logs.
     name: String,
     from: u64,
 }
@@ -43,11 +45,16 @@ struct Ask {
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
     /// If `first` is later than was asked for, all before it is truncated. The log ends at `end`.
-    Records { first: u64, end: u64, records: Bytes },
+    Records {
+        first: u64,
+        end: u64,
+        records: Bytes,
+    },
     /// The log is deleted.
     Gone,
     /// Another copy must be asked; why.
     Refused(String),
+    List(List),
 }
 
 async fn send(to: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
@@ -84,6 +91,7 @@ fn answer(mirror: &Arc<Mirror>, ask: &Ask) -> Result<Answer, String> {
         let logs = state.logs.as_ref().ok_or("it has no copy")?;
         match logs.all.get(&*ask.name) {
             Some(held) => (held.floor.max(ask.from), held.end),
+            None if ask.name.is_empty() => return Ok(Answer::List(logs.list())),
             None if logs.version >= ask.version => return Ok(Answer::Gone),
             None => return Err("it is behind".to_owned()),
         }
@@ -123,6 +131,33 @@ fn sources(member: &Member<Replica>, shard: ShardId) -> Vec<String> {
     alive.map(|node| node.about.address.clone()).collect()
 }
 
+/// While the disk is short of space, frees what the other copies have freed.
+pub(super) async fn make_room(mirror: Arc<Mirror>, running: Running<Replica>) {
+    let shard = mirror.shard;
+    loop {
+        sleep(4 * AGAIN).await;
+        let is_short = mirror.engine.pressure().disks.iter().any(|disk| disk.level > Level::Ok);
+        if !is_short || mirror.state().locals.is_empty() || mirror.state().lead.is_some() {
+            continue;
+        }
+        let Some(leader) = running.look(move |member| sources(member, shard).pop()).await.flatten()
+        else {
+            continue;
+        };
+        let list = async {
+            let mut visit = running.visit(&leader, Purpose::Fetch).await?;
+            send(&mut visit, &Ask { shard, version: 0, name: String::new(), from: 0 }).await?;
+            receive(&mut visit).await
+        };
+        if let Ok(Ok(Answer::List(list))) = timeout(PATIENCE, list).await {
+            let mirror = mirror.clone();
+            if let Ok(Err(why)) = spawn_blocking(move || mirror.prune(list)).await {
+                tracing::debug!(why, "the copy of {shard} cannot make room");
+            }
+        }
+    }
+}
+
 pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: Arc<Semaphore>) {
     let shard = mirror.shard;
     loop {
@@ -131,6 +166,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
             sleep(AGAIN).await;
         }
         while !mirror.state().lacking().1.is_empty() {
+            mirror.state().is_fetching = true;
             let turn = turns.acquire().await;
             let mut trouble = Some("records are missing, and no other copy is alive".to_owned());
             for address in
@@ -152,7 +188,8 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
             }
             mirror.write.notify_one();
         }
-        mirror.state().fetch_trouble = None;
+        let mut state = mirror.state();
+        (state.is_fetching, state.fetch_trouble) = (false, None);
     }
 }
 
@@ -197,6 +234,7 @@ async fn fetch_part(
     };
     match timeout(PATIENCE, exchange).await?? {
         Answer::Refused(why) => Err(io::Error::other(why)),
+        Answer::List(_) => Err(io::Error::other("the answer does not fit the question")),
         Answer::Gone => {
             mirror.state().gone.insert(name.clone());
             Ok(None)

@@ -34,6 +34,24 @@ impl Local {
     pub(super) fn head(&self) -> u64 {
         self.base + self.log.head().0
     }
+
+    pub(super) fn check_whole(&self) -> Result<(), String> {
+        let (log, name) = (&self.log, self.log.name());
+        if let Some(why) = log.stopped() {
+            return Err(format!("{name}: {why}"));
+        }
+        // A gap ends where a file begins.
+        let bases =
+            log.segments().into_iter().map(|file| file.base).filter(|base| *base > log.head());
+        match bases
+            .map(|base| Offset(base.0 - 1))
+            .chain([log.head()])
+            .find_map(|at| log.read_from(at).err())
+        {
+            Some(why) => Err(format!("{name} has a gap: {why}")),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The name of the mirrored log, and the base.

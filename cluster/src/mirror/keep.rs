@@ -1,10 +1,11 @@
 //! Makes a copy's engine logs follow its entries: frees, deletes and writes, in rounds.
 
-use super::logs::Name;
+use super::files::Local;
+use super::logs::{List, Name};
 use super::{Mirror, State, lock};
 use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -40,6 +41,14 @@ fn is_unwanted(state: &State, name: &str) -> bool {
     let is_offered = state.target.is_some();
     state.is_retired
         || state.logs.as_ref().is_some_and(|logs| !is_offered && !logs.all.contains_key(name))
+}
+
+fn truncate(name: &str, local: &Local, floor: u64) -> Result<(), String> {
+    if floor > local.head() {
+        let freed = local.log.truncate_before(Offset(floor - local.base));
+        freed.map_err(|why| format!("{name}: {why}"))?;
+    }
+    Ok(())
 }
 
 impl Mirror {
@@ -87,6 +96,32 @@ impl Mirror {
         result
     }
 
+    /// Frees what another copy knows to be truncated or deleted. A copy without room is sent no entries, and would never learn of that.
+    pub(super) fn prune(&self, list: List) -> Result<(), String> {
+        let _alone = lock(&self.writing);
+        let floors: BTreeMap<_, _> =
+            list.logs.into_iter().map(|(name, range)| (name, range.start)).collect();
+        let locals = self.state().locals.clone();
+        for (name, local) in &locals {
+            if let Some(floor) = floors.get(&**name) {
+                truncate(name, local, *floor)?;
+                continue;
+            }
+            let mut state = self.state();
+            // Else the list may be from before the log was made.
+            if state
+                .logs
+                .as_ref()
+                .is_some_and(|logs| logs.version <= list.version && logs.all.contains_key(name))
+            {
+                state.gone.insert(name.clone());
+                drop(state);
+                self.delete(name, |state| state.gone.contains(name))?;
+            }
+        }
+        Ok(())
+    }
+
     fn free(&self, name: &Name) -> Result<(), String> {
         self.delete(name, |state| is_unwanted(state, name))?;
         let state = self.state();
@@ -95,11 +130,7 @@ impl Mirror {
             return Ok(());
         };
         drop(state);
-        if floor > local.head() {
-            let freed = local.log.truncate_before(Offset(floor - local.base));
-            freed.map_err(|why| format!("{name}: {why}"))?;
-        }
-        Ok(())
+        truncate(name, &local, floor)
     }
 
     /// Stages what a log has in memory. None if records before those have to be fetched.

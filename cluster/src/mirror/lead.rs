@@ -79,7 +79,7 @@ struct Term {
 pub struct Lead(Arc<Term>);
 
 pub(super) fn deposed() -> Stopped {
-    Stopped::Failed("this node no longer leads the shard".into())
+    Stopped::ReadOnly("its shard is changing its owner".into())
 }
 
 impl Lead {
@@ -109,6 +109,13 @@ impl Lead {
         let _ = self.0.ended.subscribe().wait_for(|ended| *ended).await;
     }
 
+    /// This copy cannot serve. Another one takes over if it can.
+    pub fn fail(&self, why: String) {
+        if let Some(mirror) = self.0.mirror.upgrade() {
+            mirror.fail(why);
+        }
+    }
+
     /// The names of the shard's logs.
     #[must_use]
     pub fn logs(&self) -> Vec<String> {
@@ -122,6 +129,14 @@ impl Lead {
     /// # Errors
     /// The term is over, or this copy's files of the log are damaged or missing.
     pub fn open(&self, name: &LogName) -> Result<Log, Stopped> {
+        self.try_open(name).inspect_err(|why| {
+            if !self.has_ended() && !matches!(why, Stopped::Deleted) {
+                self.fail(format!("{name}: {why}"));
+            }
+        })
+    }
+
+    fn try_open(&self, name: &LogName) -> Result<Log, Stopped> {
         let mirror = self.0.mirror.upgrade().ok_or_else(deposed)?;
         let state = mirror.state();
         let mut staged = self.staged();
@@ -175,7 +190,6 @@ impl Lead {
     }
 
     /// What a publish gets that this node's own engine has decided so.
-    #[must_use]
     pub fn admit(&self, own: Decision) -> Decision {
         let (own_wait, permit) = match own {
             Decision::Admit(permit) => (Duration::ZERO, permit),

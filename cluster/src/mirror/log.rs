@@ -128,7 +128,7 @@ impl Log {
         }
         match bytes {
             0 => return Err(AppendError::Empty),
-            ..=APPEND_MAX => {}
+            1..=APPEND_MAX => {}
             len => return Err(AppendError::BatchTooLarge { len, max: APPEND_MAX }),
         }
         let mut staged = lead.staged();
@@ -275,13 +275,19 @@ enum Source {
     Memory(std::vec::IntoIter<op::Record>),
 }
 
-/// The engine's offsets are less by `base`.
-fn shifted(error: ReadError, base: u64) -> ReadError {
-    match error {
-        ReadError::Gone { wanted, next } => {
-            ReadError::Gone { wanted: wanted.plus(base), next: next.plus(base) }
+impl Mirror {
+    /// An error of an engine log, whose offsets are less by `base`. After damage another copy should serve.
+    fn unreadable(&self, error: ReadError, base: u64) -> ReadError {
+        match error {
+            ReadError::Gone { wanted, next } => {
+                ReadError::Gone { wanted: wanted.plus(base), next: next.plus(base) }
+            }
+            ReadError::Damaged(_) => {
+                self.fail(error.to_string());
+                error
+            }
+            other => other,
         }
-        other => other,
     }
 }
 
@@ -318,8 +324,9 @@ impl Reader {
         let lacks = || Stopped::ReadOnly(format!("this node lacks record {wanted}").into());
         let (Local { log, base, end }, held_end) = (local.cloned().ok_or_else(lacks)?, held.end);
         drop(state);
-        let reader =
-            log.read_from(Offset(self.position - base)).map_err(|why| shifted(why, base))?;
+        let reader = log
+            .read_from(Offset(self.position - base))
+            .map_err(|why| self.mirror.unreadable(why, base))?;
         self.source = Source::Engine(reader.into(), base, end.min(held_end));
         Ok(true)
     }
@@ -356,7 +363,7 @@ impl Reader {
                     take(found.offset.plus(*base), found.header.millis, record)
                 });
                 self.position = *base + reader.position().0;
-                taken.map_err(|why| shifted(why, *base))
+                taken.map_err(|why| self.mirror.unreadable(why, *base))
             }
         }
     }

@@ -35,6 +35,8 @@ use tokio::sync::{Notify, watch};
 const WRITE_AT: u64 = 8 << 20;
 /// With so many bytes not written, a leader refuses publishes. A follower takes no entries at twice as many.
 const UNWRITTEN_MAX: u64 = 96 << 20;
+/// For so long a copy that could not serve is not made leader again.
+const FAILURE_KEPT: Duration = Duration::from_secs(600);
 
 /// Which logs of an engine belong to shards.
 #[derive(Clone, Copy, Debug)]
@@ -91,14 +93,22 @@ struct State {
     /// Its files are to be deleted.
     is_retired: bool,
     lead: Option<Lead>,
+    is_fetching: bool,
     fetched_bytes: u64,
     write_trouble: Option<String>,
     fetch_trouble: Option<String>,
+    /// Why its last term as leader was of no use, and until when that counts.
+    failure: Option<(String, Duration)>,
 }
 
 impl State {
     fn written_to(&self, name: &str) -> u64 {
         self.locals.get(name).map_or(0, |local| local.end)
+    }
+
+    fn trouble(&self) -> Option<&String> {
+        let failure = self.failure.as_ref().filter(|(_, until)| SystemClock.elapsed() < *until);
+        self.write_trouble.as_ref().or(self.fetch_trouble.as_ref()).or(failure.map(|(why, _)| why))
     }
 
     /// What has to be fetched, and the version at which that is known to exist.
@@ -146,6 +156,10 @@ impl Mirror {
         lock(&self.state)
     }
 
+    fn fail(&self, why: String) {
+        self.state().failure = Some((why, SystemClock.elapsed() + FAILURE_KEPT));
+    }
+
     fn end_lead(&self, state: &mut State) {
         if let Some(lead) = state.lead.take() {
             lead.end();
@@ -181,6 +195,15 @@ impl Mirrors {
         Ok(Self((0..layout.shards).map(ShardId).map(mirror).collect()))
     }
 
+    /// Refuses logs that no other copy could fetch, before a cluster is founded with them. Blocks.
+    ///
+    /// # Errors
+    /// A sentence: one is damaged, or has a gap from a repair.
+    pub fn check_whole(&self) -> Result<(), String> {
+        let locals = |mirror: &Arc<Mirror>| Vec::from_iter(mirror.state().locals.values().cloned());
+        self.0.iter().flat_map(locals).try_for_each(|local| local.check_whole())
+    }
+
     fn get(&self, shard: ShardId) -> Option<&Arc<Mirror>> {
         self.0.get(shard.0 as usize)
     }
@@ -206,6 +229,7 @@ impl Mirrors {
         for mirror in &*self.0 {
             tasks.spawn(lead::propose(mirror.clone(), running.clone()));
             tasks.spawn(keep::run(mirror.clone()));
+            tasks.spawn(fetch::make_room(mirror.clone(), running.clone()));
             tasks.spawn(fetch::run(mirror.clone(), running.clone(), turns.clone()));
         }
         tasks.join_all().await;
@@ -246,7 +270,7 @@ impl Mirrors {
             lacking: state.lacking().1.iter().map(|(_, range)| range.end - range.start).sum(),
             fetched_bytes: state.fetched_bytes,
             unwritten_bytes: state.applied - state.written,
-            trouble: state.write_trouble.clone().or_else(|| state.fetch_trouble.clone()),
+            trouble: state.trouble().cloned(),
         }
     }
 
@@ -348,6 +372,10 @@ impl Machine for Replica {
         self.current().is_some_and(|(_, state)| state.applied - state.written > 2 * UNWRITTEN_MAX)
     }
 
+    fn is_unfit(&self) -> bool {
+        self.current().is_some_and(|(_, state)| state.is_fetching || state.trouble().is_some())
+    }
+
     fn set_lead(&mut self, term: Option<u64>) {
         let Some((mirror, mut state)) = self.current() else { return };
         mirror.end_lead(&mut state);
@@ -361,7 +389,8 @@ impl Machine for Replica {
         let Some((mirror, mut state)) = self.current() else { return true };
         mirror.end_lead(&mut state);
         (state.logs, state.target, state.is_retired) = (None, None, true);
-        (state.written, state.write_trouble, state.fetch_trouble) = (state.applied, None, None);
+        (state.written, state.write_trouble) = (state.applied, None);
+        (state.fetch_trouble, state.failure) = (None, None);
         mirror.write.notify_one();
         state.locals.is_empty()
     }

@@ -12,9 +12,10 @@ def copies_on(view, node):
 
 async def small_disk(lab, options):
     lab.flags = ["--set", f"cluster.sync_after={options.sync_after}s"]
-    for disk in [None, None, "512M", None]:
+    for disk in [None, None, "600M"]:
         await lab.add(disk)
     await lab.whole()
+    await lab.add(None)
     small = lab.hosts[2]
     # The first two queues are in shards 1 and 2. A copy of the second moves away from the small node.
     for name in ["there", "elsewhere"]:
@@ -38,9 +39,8 @@ async def small_disk(lab, options):
         lab.say(f"node 3 is at {level}")
 
     await publish("there")
-    disk = (await lab.ask("GET /api/v1/node", host=small))["disks"][0]
-    soft, hard, reserve = (disk["thresholds"][level] for level in ["soft", "hard", "reserve"])
-    # Spares count as free, so the node must have given them up before the level is what is left here.
+    disk = (await lab.ask("GET /api/v1/node", host=small))["data"][0]["disks"][0]
+    soft, hard, reserve = (disk[f"{level}_bytes"] for level in ["soft", "hard", "reserve"])
     await fill(reserve // 2, "reserve")
     refused = await publish("there", expected=(429,))
     assert refused["reason"] == "disk" and "node 3" in refused["message"], refused
@@ -70,6 +70,19 @@ async def small_disk(lab, options):
         await lab.ask("POST /api/v1/cluster/drain", {"node": node})
     await lab.until("node 3 owns the shard", lambda view: view["shards"][1]["owner"] == 3)
     while messages := (await lab.ask("POST /api/v1/queue/there/receive", {"max": 32}, small))["messages"]:
+        await lab.ask("POST /api/v1/queue/there/ack", {"receipts": [message["receipt"] for message in messages]})
         stored["there"] -= len(messages)
     assert stored["there"] == 0, f"{stored['there']} messages are missing on node 3"
     lab.say("it delivers all messages")
+    for node in [1, 2, 4]:
+        await lab.ask("POST /api/v1/cluster/activate", {"node": node})
+    # This time the backlog itself fills it. It is sent nothing then, and must still free what the others free.
+    small.leave_free(soft + 50 * MIB)
+    while (await lab.ask("GET /api/v1/cluster"))["nodes"][2]["level"] != "reserve":
+        for _ in range(8):
+            await publish("there", expected=(201, 429, 503), size=250_000)
+    await lab.until("its copies are out of sync", lambda view: not any(copy["in_sync"] for copy in copies_on(view, 3)))
+    lab.say("a backlog has filled it")
+    await lab.ask("POST /api/v1/queue/there/purge")
+    await lab.until("its copies are in sync", lambda view: all(copy["in_sync"] for copy in copies_on(view, 3)), seconds=120)
+    lab.say("the backlog is gone, and its copies are in sync")

@@ -1,16 +1,22 @@
 //! Founding a cluster, joining one, or going on in it.
 
 use super::{Agreed, Cluster, ClusterOptions, lock};
-use crate::broker::StartError;
+use crate::boot::Time;
 use crate::broker::declare::Keeper;
-use crate::catalogue::{Admin, Catalogue, Record};
+use crate::broker::{BrokerOptions, StartError};
+use crate::catalogue::{Admin, Catalogue, QueueMeta, Record};
+use crate::event::Entry;
 use crate::logs;
-use plimsoll::{NewRecord, WriteClass};
+use crate::state::Replay;
+use plimsoll::clock::SystemClock;
+use plimsoll::{NewRecord, Node, WriteClass};
 use plimsoll_cluster::id::{NodeId, ShardId};
+use plimsoll_cluster::identity::Identity;
 use plimsoll_cluster::meta::{About, Command};
 use plimsoll_cluster::mirror::{Layout, Mirrors};
 use plimsoll_cluster::net::{Guest, Options, Purpose, Running};
 use plimsoll_cluster::{TICK, Tuning};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -59,15 +65,73 @@ fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Refuses a broker whose queues share a throttle across shards, as far as it is declared at present. Blocks.
+fn check_throttles(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
+    let mut users = BTreeMap::new();
+    for shard in BTreeSet::from_iter(catalogue.iter().map(|queue| catalogue.shard(queue.id))) {
+        let queues =
+            Vec::from_iter(catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard));
+        let settings = queues.iter().map(|queue| (queue.id, queue.settings.clone())).collect();
+        let mut replay = Replay::new(settings, Time::new(Arc::new(SystemClock)).stamp().into());
+        let log = logs::open_whole(engine, &logs::events(shard), true).map_err(said)?;
+        let mut reader = log.read_from(log.head()).map_err(said)?;
+        while let Some(record) = reader.next().map_err(said)? {
+            Entry::decode(&record.payload).and_then(|entry| replay.take(entry)).map_err(said)?;
+        }
+        let state = replay.finish();
+        for queue in queues {
+            let sets = state.queue(queue.id).into_iter().flat_map(|of| of.sets().values());
+            for throttle in sets.flat_map(|set| &set.throttles) {
+                let first: &QueueMeta = users.entry(throttle.name.clone()).or_insert(queue);
+                if catalogue.shard(first.id) != shard {
+                    let (one, other, name) =
+                        (first.name.as_str(), queue.name.as_str(), &throttle.name);
+                    return Err(said(format!(
+                        "queues {one:?} and {other:?} share the throttle {name:?} across shards, which a cluster cannot: end that first"
+                    )));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a broker that has anything, and deletes its event logs. They have the names of the cluster's, and other records. Blocks.
+fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
+    if !catalogue.is_empty() || *catalogue.admin() != Admin::default() {
+        return Err(said(
+            "only an empty node can join a cluster, and this one has queues, tokens or kept settings",
+        ));
+    }
+    let names = engine.logs()?;
+    let mut left = names.iter().filter(|name| logs::shard_of(name.as_str()).is_some());
+    Ok(left.try_for_each(|name| engine.delete_log(name))?)
+}
+
+/// Every copy must be able to write what an owner accepts, and files are smaller on small disks. Those of a side log have at least a
+/// 512th of the disk, rounded down to a power of two: `ClassSizes::for_file_system`.
+fn check_disk(total: u64, payload_max: usize) -> Result<(), StartError> {
+    let least = 512 * (payload_max as u64 + (20 << 10)).next_power_of_two();
+    if total < least {
+        let (has, needs) = (total >> 20, least >> 20);
+        return Err(said(format!(
+            "this file system has {has} MiB, and a node of a cluster needs {needs} MiB with this broker.payload_max"
+        )));
+    }
+    Ok(())
+}
+
 /// Gives this node's part, and makes the keeper that of the cluster's catalogue.
 pub(in crate::broker) async fn join(
     keeper: &mut Keeper,
     options: ClusterOptions,
-    engine_options: &plimsoll::NodeOptions,
+    BrokerOptions { node: engine_options, payload_max, .. }: &BrokerOptions,
 ) -> Result<Arc<Cluster>, StartError> {
     let ClusterOptions { listener, address, zone, join, join_timeout, sync_after, secret } =
         options;
     let (engine, own) = (keeper.node.clone(), keeper.catalogue.clone());
+    let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
+    check_disk(disk, *payload_max)?;
     let layout = Layout {
         shards: logs::SHARDS.into(),
         shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
@@ -76,26 +140,24 @@ pub(in crate::broker) async fn join(
     };
     let (founds, of) = (join.is_empty(), engine.clone());
     let mirrors = spawn_blocking(move || {
-        let names = of.logs()?;
-        if names.iter().all(|name| name.as_str() != logs::CLUSTER_NODE) {
-            if founds {
-                check_founder(&own)?;
-            } else if !own.is_empty() || *own.admin() != Admin::default() {
-                return Err(said(
-                    "only an empty node can join a cluster, and this one has queues, tokens or kept settings",
-                ));
-            } else {
-                // Its own event logs have the names of the cluster's, and other records.
-                let mut left = names.iter().filter(|name| logs::shard_of(name.as_str()).is_some());
-                left.try_for_each(|name| of.delete_log(name))?;
-            }
+        let is_new = !Identity::is_seated(&of).map_err(said)?;
+        if is_new && founds {
+            check_founder(&own)?;
+            check_throttles(&own, &of)?;
+        } else if is_new {
+            empty_out(&own, &of)?;
         }
-        Mirrors::open(&of, layout).map_err(said)
+        let mirrors = Mirrors::open(&of, layout).map_err(said)?;
+        if is_new {
+            let hint =
+                "a cluster cannot copy that: let workers empty its queue, or delete the queue";
+            mirrors.check_whole().map_err(|why| said(format!("{why}; {hint}")))?;
+        }
+        Ok::<_, StartError>(mirrors)
     });
     let mirrors = mirrors.await.map_err(said)??;
     let usual = Tuning::default();
     // A group's log holds up to twice as much, beside the messages themselves.
-    let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
     let snapshot_bytes =
         (disk / 512).min(engine_options.segment_size / 2).clamp(256 << 10, usual.snapshot_bytes);
     let tuning = Tuning { snapshot_bytes, sync_after, ..usual };

@@ -13,8 +13,8 @@ pub(super) fn letters_go_to<'a>(
     catalogue.get(&QueueName::new(settings.dead_letter_queue.as_deref()?).ok()?)
 }
 
-/// The shard of a queue that is declared. `choices` are the shards for a queue that needs no other, each with whether it is short of
-/// space.
+/// The shard of a queue that is declared. `choices` are the shards for a queue that needs no other, each with a rank. The lowest
+/// is best.
 ///
 /// # Errors
 /// It would have to be in two shards.
@@ -22,7 +22,7 @@ pub(in crate::broker) fn shard_for(
     catalogue: &Catalogue,
     name: &QueueName,
     settings: &QueueSettings,
-    choices: &[(u8, bool)],
+    choices: &[(u8, u8)],
 ) -> Result<u8, Fault> {
     let family = name.as_str().split_inclusive(':').next().filter(|family| family.ends_with(':'));
     let is_sender =
@@ -41,9 +41,8 @@ pub(in crate::broker) fn shard_for(
         }
         (Some(shard), _) | (None, Some(shard)) => Ok(shard),
         (None, None) => {
-            let best = choices
-                .iter()
-                .min_by_key(|(shard, is_short)| (*is_short, counts[usize::from(*shard)]));
+            let best =
+                choices.iter().min_by_key(|(shard, rank)| (*rank, counts[usize::from(*shard)]));
             Ok(best.map_or(0, |(shard, _)| *shard))
         }
     }
@@ -63,9 +62,7 @@ mod tests {
             let name = QueueName::new(name).unwrap();
             let dead_letter_queue = letters.map(str::to_owned);
             let settings = QueueSettings { dead_letter_queue, ..QueueSettings::default() };
-            let shard =
-                shard_for(&catalogue, &name, &settings, &[(1, false), (2, true), (3, false)])
-                    .ok()?;
+            let shard = shard_for(&catalogue, &name, &settings, &[(1, 0), (2, 1), (3, 0)]).ok()?;
             let (_, record) =
                 catalogue.plan_declare_in(|of| of == shard, &name, &settings, None, 0).unwrap();
             catalogue.apply(&record.unwrap()).unwrap();

@@ -36,6 +36,7 @@ pub(crate) enum Route {
 struct Shard {
     /// None if this node leads it, or none does.
     leader: Option<Peer>,
+    is_led: bool,
     /// A copy is at soft or worse.
     is_short: bool,
 }
@@ -86,7 +87,7 @@ fn heard(view: &View, me: NodeId) -> Heard {
     for (id, shard) in (0..).zip(&mut shards) {
         let Some(group) = view.groups.get(&GroupId::Shard(ShardId(id))) else { continue };
         let is_short = group.copies.iter().any(|of| level(of.copy.node) > Some(Level::Ok));
-        *shard = Shard { leader: peer(group.leader), is_short };
+        *shard = Shard { leader: peer(group.leader), is_led: true, is_short };
     }
     let alive = view.nodes.iter().filter(|(_, node)| node.label.is_some());
     Heard {
@@ -180,13 +181,16 @@ impl Cluster {
         self.routes.borrow().served[usize::from(shard)]
     }
 
-    /// The shards for new queues: one for each node, because queues of one shard share their syncs. The first is that of queue 1.
-    pub(in crate::broker) fn choices(&self) -> Vec<(u8, bool)> {
+    /// All shards, each with how bad it is for a new queue. One for each node is enough, because queues of one shard share their syncs.
+    /// The first is that of queue 1.
+    pub(in crate::broker) fn choices(&self) -> Vec<(u8, u8)> {
         let heard = &self.routes.borrow().heard;
-        let all = (1..=SHARDS)
-            .map(|nth| nth % SHARDS)
-            .take(usize::try_from(heard.nodes).unwrap_or(1).max(1));
-        all.map(|shard| (shard, heard.shards[usize::from(shard)].is_short)).collect()
+        let rank = |nth: u8| {
+            let Shard { is_led, is_short, .. } = heard.shards[usize::from(nth % SHARDS)];
+            let is_spare = u64::from(nth) > heard.nodes.max(1);
+            (nth % SHARDS, 4 * u8::from(!is_led) + 2 * u8::from(is_short) + u8::from(is_spare))
+        };
+        (1..=SHARDS).map(rank).collect()
     }
 }
 

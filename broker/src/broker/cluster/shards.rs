@@ -70,6 +70,7 @@ pub(super) async fn run(
             Err(_) if lead.has_ended() => {}
             Err(error) => {
                 tracing::error!(shard = layout.shard, error, "the shard cannot be loaded");
+                lead.fail(error);
                 let Some(()) = inbox.stand_in(sleep(AGAIN)).await else { return };
             }
         }

@@ -88,7 +88,7 @@ pub(crate) struct CopyStatus {
     pub(crate) voter: bool,
     /// Its level limits the shard's publishes. That ends after 30 s of trouble, and begins again after 30 s without.
     pub(crate) in_sync: bool,
-    /// `full`, `silent` or `behind`.
+    /// `full`, `silent`, `behind`, or `incomplete` if it lacks records or cannot read or write some.
     pub(crate) trouble: Option<&'static str>,
     /// Committed entries that it lacks. Null without an owner.
     pub(crate) lag: Option<u64>,
@@ -138,7 +138,7 @@ fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
     }
 }
 
-fn copy_status(standing: &Standing, committed: u64) -> CopyStatus {
+fn copy_status(standing: &Standing, committed: u64, is_unfit: bool) -> CopyStatus {
     let trouble = standing.trouble.map(|trouble| match trouble {
         Trouble::Full => "full",
         Trouble::Silent => "silent",
@@ -147,8 +147,8 @@ fn copy_status(standing: &Standing, committed: u64) -> CopyStatus {
     CopyStatus {
         node: standing.copy.node.0,
         voter: standing.is_voter,
-        in_sync: standing.is_in_sync && standing.is_voter,
-        trouble,
+        in_sync: standing.is_in_sync && standing.is_voter && !is_unfit,
+        trouble: trouble.or(is_unfit.then_some("incomplete")),
         lag: Some(committed.saturating_sub(standing.matched)),
         catching_up: None,
     }
@@ -169,10 +169,14 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
             catching_up: None,
         }
     };
+    let is_unfit =
+        |node| view.nodes.get(&node).is_some_and(|of| of.unfit.contains(&GroupId::Shard(shard)));
     let copies = match group {
-        Some(group) => {
-            group.copies.iter().map(|of| copy_status(of, group.committed.index)).collect()
-        }
+        Some(group) => group
+            .copies
+            .iter()
+            .map(|of| copy_status(of, group.committed.index, is_unfit(of.copy.node)))
+            .collect(),
         None => {
             placement.iter().flat_map(|of| of.holders()).map(|copy| placed(copy.node)).collect()
         }
@@ -223,9 +227,12 @@ impl ClusterView {
             all.push(("hard", format!("these shards have no owner: {}", unowned.join(", "))));
         }
         let copies = self.shards.iter().flat_map(|shard| &shard.copies);
-        let behind: BTreeSet<_> =
-            copies.filter(|of| of.trouble == Some("behind")).map(|of| of.node).collect();
-        all.extend(behind.iter().map(|node| ("soft", format!("copies on node {node} are behind"))));
+        let troubled = copies.filter_map(|of| Some((of.node, of.trouble?)));
+        let troubled: BTreeSet<_> =
+            troubled.filter(|(_, why)| matches!(*why, "behind" | "incomplete")).collect();
+        all.extend(
+            troubled.iter().map(|(node, why)| ("soft", format!("copies on node {node} are {why}"))),
+        );
         all
     }
 }

@@ -31,6 +31,7 @@ const TOGETHER: Duration = Duration::from_millis(20);
 const NEAR_MAX: usize = 4;
 
 /// A queue's line, from this node or from its owner.
+#[allow(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum Line<T> {
     Own(QueueLine<T>),
     Passed(Passed),

@@ -1,6 +1,6 @@
 //! Requests from other nodes. They come over the cluster's port, whose TLS has shown that the sender knows the cluster's secret.
 
-use crate::access::Grant;
+use crate::access::{Digest, Grant};
 use crate::http::answer::Answer;
 use crate::http::backend::Backend;
 use crate::http::error::{Code, Problem};
@@ -37,7 +37,7 @@ pub(super) const CALLER: HeaderName = HeaderName::from_static("x-relayed-for");
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::http) struct Caller {
     pub(in crate::http) grant: Grant,
-    pub(in crate::http) account: Option<String>,
+    pub(in crate::http) token: Option<Digest>,
     pub(in crate::http) network: IpAddr,
     pub(in crate::http) is_page: bool,
 }
@@ -51,7 +51,7 @@ impl Caller {
     pub(super) fn header<B: Backend>(call: &Call<'_, B>) -> HeaderValue {
         let caller = Self {
             grant: call.pass.grant.clone(),
-            account: call.pass.account.as_deref().map(str::to_owned),
+            token: call.pass.digest,
             network: call.front.gate.client_network(call.link, call.parts),
             is_page: call.is_from_page(),
         };

@@ -30,6 +30,8 @@ use tokio::time::{Instant, sleep};
 
 /// Between two tries to reach an owner.
 const AGAIN: Duration = Duration::from_millis(50);
+/// The owner ends the stream of a revoked token itself, with a last line. It gets so long for that.
+const LAST_LINE: Duration = Duration::from_millis(250);
 /// These are about the client's connection, or were checked here.
 const NOT_PASSED: [&str; 12] = [
     "authorization",
@@ -211,6 +213,10 @@ impl Relay {
         sequel: Sequel,
         (pass, common): (Arc<Pass>, Arc<Common>),
     ) {
+        let revoked = async {
+            pass.ended().await;
+            sleep(LAST_LINE).await;
+        };
         let carry = async {
             while let Some(Ok(frame)) = body.frame().await {
                 sequel.send(frame.into_data().unwrap_or_default().into()).await;
@@ -219,7 +225,7 @@ impl Relay {
         tokio::select! {
             biased;
             () = sequel.closed() => {}
-            () = pass.ended() => {}
+            () = revoked => {}
             () = common.stopped() => {}
             () = carry => {}
             () = self.cluster.replaced(shard, &peer) => {}

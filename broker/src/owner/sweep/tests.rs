@@ -3,10 +3,9 @@
 
 use super::*;
 use crate::api::Band;
-use crate::logs::Store;
 use plimsoll::clock::SystemClock;
 use plimsoll::fs::OsFileSystem;
-use plimsoll::{LogName, LogOptions, NewRecord, NodeOptions, WriteClass};
+use plimsoll::{LogName, LogOptions, NewRecord, Node, NodeOptions, WriteClass};
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -42,6 +41,7 @@ fn a_gap_that_a_repair_declared_is_left_to_delivery() {
     let is_gone = |at: &Offset| matches!(log.read_from(*at), Err(ReadError::Gone { .. }));
     let place = Place { band: Band::DEFAULT, offset: (0..50).map(Offset).find(is_gone).unwrap() };
     let mut swept = Swept::default();
+    let log = crate::logs::Log::Local(log);
     let log = BandLog::new(place.band, log.clone(), Default::default(), log);
     look_from(&log, place, &Time::in_boot(Arc::new(SystemClock), 1), &mut swept).unwrap();
     assert!(swept.over.is_empty());

@@ -110,8 +110,12 @@ fn start(dir: &Path, node: usize) -> io::Result<Node> {
     let (file, log) = (settings(dir, node), dir.join(format!("node-{node}.log")));
     let all: toml::Table = fs::read_to_string(&file)?.parse().map_err(io::Error::other)?;
     let address = all.get("listen").and_then(|all| all.get(0)?.get("address")?.as_str());
-    let url =
-        format!("http://{}", address.ok_or(io::Error::other("its settings have no address"))?);
+    let address = address.ok_or(io::Error::other("its settings have no address"))?;
+    let url = format!("http://{address}");
+    // Else whoever answers there would pass for this node.
+    TcpListener::bind(address).map_err(|_| {
+        io::Error::other(format!("{address} is in use; node {node} may run already"))
+    })?;
     let mut command = Command::new(std::env::current_exe()?);
     // A group of its own, so that Ctrl-C reaches it once, from here.
     command

@@ -49,7 +49,7 @@ pub(crate) enum Command {
         /// Do not ask
         #[arg(long)]
         yes: bool,
-        /// End only when it has left. --url must name another node then
+        /// End only when it has left
         #[arg(long)]
         wait: bool,
     },
@@ -121,7 +121,7 @@ impl Cluster {
         let view = remote::run(self.remote.client(), async |client| {
             let view = client.change_cluster(change).await?;
             match self.command {
-                Command::Leave { node, wait: true, .. } => left(client, node).await,
+                Command::Leave { node, wait: true, .. } => left(client, node, view).await,
                 _ => Ok(view),
             }
         })?;
@@ -129,13 +129,15 @@ impl Cluster {
     }
 }
 
-/// The cluster, once it lists that node no more.
-async fn left(client: &Client, node: u32) -> Result<Value, Failure> {
-    loop {
-        let view = client.cluster().await?;
-        if status::all(&view["nodes"]).all(|of| of["node"] != node) {
-            return Ok(view);
-        }
+/// Waits until the cluster lists that node no more, and gives the last view.
+async fn left(client: &Client, node: u32, mut view: Value) -> Result<Value, Failure> {
+    while status::all(&view["nodes"]).any(|of| of["node"] == node) {
         tokio::time::sleep(Duration::from_millis(250)).await;
+        view = match client.cluster().await {
+            // It was the one that answered, and its process ends when it has left.
+            Err(_) if view["node"] == node => break,
+            other => other?,
+        };
     }
+    Ok(view)
 }

@@ -29,7 +29,7 @@ pub(crate) fn missing(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
 
 /// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.
 pub(crate) fn is_of_cluster(dir: &Path) -> bool {
-    dir.join("logs").join(plimsoll_broker::logs::CLUSTER_NODE).is_dir()
+    dir.join("logs").join(plimsoll_broker::logs::CLUSTER_META).is_dir()
 }
 
 fn look(store: &Store) -> Result<Vec<Finding>, Failure> {

@@ -1,0 +1,370 @@
+//! Brokers as a cluster, as their users see it. The cluster lab has partitions, full and hung disks, and load.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "not the engine: a test plants files, waits, and panics when it fails"
+)]
+
+#[path = "cluster/nodes.rs"]
+mod nodes;
+mod support;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use nodes::{Nodes, ask, ask_once, send, until};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read};
+use support::served::{Running, line};
+use support::{Dir, finish, run, signal, spawn};
+
+const THROTTLES: &str =
+    r#"{"throttles":[{"name":"api","limits":[{"count":3,"per_ms":3600000}]}],"lapse_ms":3600000}"#;
+
+fn lines(reply: &nodes::Reply) -> Vec<Value> {
+    reply.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[test]
+fn the_demo_goes_on_without_a_node_and_again_after_its_end() {
+    let dir = Dir::new();
+    let start = || {
+        let mut demo = spawn("cluster demo {}", &dir.data());
+        let mut told = BufReader::new(demo.stdout.take().unwrap());
+        let node = |number: u8| {
+            let line = line(&mut told);
+            let words: Vec<_> = line.split_whitespace().collect();
+            assert!(
+                words.len() == 5
+                    && words[..2] == ["node", &number.to_string()]
+                    && words[3] == "pid",
+                "{line}"
+            );
+            (words[2].to_owned(), Pid::from_raw(words[4].parse().unwrap()))
+        };
+        ([1, 2, 3].map(node), demo)
+    };
+    for (killed, text) in [(0, "first"), (1, "second")] {
+        let (nodes, demo) = start();
+        let urls = nodes.each_ref().map(|(url, _)| url.as_str()).join(",");
+        let with = |words: &str| run(&format!("{words} --url {urls}"), &dir.data()).exits(0);
+        ask(&nodes[2].0, "PUT /queue/jobs", "");
+        assert!(with("cluster status").text().contains("SHARD  QUEUES  OWNER  TERM  COPIES"));
+        run("cluster demo {}", &dir.data()).exits(3).says(&["may run already"]);
+        kill(nodes[killed].1, Signal::SIGKILL).unwrap();
+        with(&format!("queue publish jobs {text}"));
+        let stored = ask(&nodes[2].0, "GET /queue/jobs/messages?max=9", "").json();
+        assert_eq!(
+            (&stored["messages"][0]["payload"], &stored["messages"][killed]["payload"]),
+            (&json!("first"), &json!(text))
+        );
+        signal(&demo, Signal::SIGTERM);
+        finish(demo).exits(0);
+        assert!(nodes.iter().all(|(_, pid)| kill(*pid, None).is_err()));
+    }
+}
+
+#[test]
+fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
+    let mut nodes = Nodes::none();
+    // Its messages are still in the log of their shard.
+    let alone =
+        Running::new("--listen 127.0.0.1:0 --set broker.shard_log=always", &nodes.home(1), &[]);
+    let url = &alone.urls[0];
+    ask(url, "PUT /queue/jobs", "").is(201);
+    for text in ["done", "leased", "ready"] {
+        ask(url, &format!("POST /queue/jobs/messages\nIdempotency-Key: {text}"), text).is(201);
+    }
+    let got = ask(url, "POST /queue/jobs/receive", r#"{"max":2,"lease_ms":600000}"#).json();
+    let receipt = |nth: usize| json!({ "receipt": got["messages"][nth]["receipt"] }).to_string();
+    ask(url, "POST /queue/jobs/ack", &receipt(0)).is(200);
+    nodes.token = ask(url, "POST /tokens", r#"{"rights":["admin"]}"#).json()["token"]
+        .as_str()
+        .map(str::to_owned);
+    drop(alone);
+    (1..=3).for_each(|node| nodes.start(node));
+    nodes.whole();
+    nodes.ask(2, "POST /queue/jobs/messages", "new").is(201);
+    nodes.kill(1);
+    nodes.start(4);
+    nodes.command(2, "leave 1").exits(2).says(&["--yes"]);
+    nodes.command(2, "leave 1 --yes --wait").exits(0);
+    nodes.whole();
+    // Only the node that has fetched everything is left to serve.
+    for node in [2, 3] {
+        nodes.command(4, &format!("drain {node}")).exits(0);
+    }
+    until("node 4 owns the queue", || (nodes.owner_and_other("jobs").0 == 4).then_some(()));
+    ask(nodes.url(3), "GET /queue/jobs", "").is(401);
+    assert_eq!(
+        nodes.ask(3, "POST /queue/jobs/messages\nIdempotency-Key: done", "done").json()["duplicate"],
+        true
+    );
+    assert_eq!(nodes.drain(3, "jobs"), ["ready", "new"]);
+    assert_eq!(nodes.ask(2, "POST /queue/jobs/ack", &receipt(1)).json()["result"], "done");
+    nodes.command(2, "move 1 --from 2 --to 3").exits(2).says(&["node 3 has a copy of shard 1"]);
+    run("serve --listen 127.0.0.1:0 --data {}/data", &nodes.home(1))
+        .exits(3)
+        .says(&["belongs to a cluster"]);
+    assert_eq!(run("verify {}/data", &nodes.home(1)).code, 0);
+}
+
+#[test]
+fn what_cannot_join_is_told_why() {
+    let mut nodes = Nodes::none();
+    nodes.start(1);
+    let used = Running::new("--listen 127.0.0.1:0", &nodes.home(2), &[]);
+    ask(&used.urls[0], "PUT /queue/jobs", "").is(201);
+    used.stop();
+    let serve = |flags: &str| run(&format!("serve --data {{}}/data {flags}"), &nodes.home(2));
+    serve(&nodes.flags(2)).exits(3).says(&["only an empty node can join"]);
+    serve("--cluster 127.0.0.1:0").exits(2).says(&["--secret-file"]);
+    serve("--join 127.0.0.1:9").exits(2).says(&["--cluster"]);
+    serve("--cluster 0.0.0.0:0 --secret-file x").exits(2).says(&["cluster.address"]);
+    serve("--listen 127.0.0.1:0 --cluster 127.0.0.1:0 --secret-file /dev/null")
+        .exits(2)
+        .says(&["needs 32"]);
+    // Its queues are in two shards, and share a throttle.
+    let shared =
+        Running::new("--listen 127.0.0.1:0 --set broker.shards_used=2", &nodes.home(3), &[]);
+    for queue in ["a", "b"] {
+        ask(&shared.urls[0], &format!("PUT /queue/{queue}"), "").is(201);
+        ask(&shared.urls[0], &format!("POST /queue/{queue}/throttles"), THROTTLES).is(200);
+    }
+    shared.stop();
+    let founds = "serve --data {}/data --listen 127.0.0.1:0 --cluster 127.0.0.1:0 --secret-file {}/../secret";
+    run(founds, &nodes.home(3)).exits(3).says(&["share the throttle"]);
+    // Its data is as it was.
+    ask(&Running::new("--listen 127.0.0.1:0", &nodes.home(2), &[]).urls[0], "GET /queue/jobs", "")
+        .is(200);
+}
+
+#[test]
+fn any_node_takes_any_request() {
+    let mut nodes = Nodes::three();
+    nodes.ask(2, "PUT /queue/dead", "").is(201);
+    nodes.ask(3, "PUT /queue/jobs", r#"{"dead_letter_queue":"dead"}"#).is(201);
+    nodes.ask(1, "PUT /queue/other", "").is(201);
+    let refused = nodes.ask(2, "PATCH /queue/other", r#"{"dead_letter_queue":"dead"}"#).is(400);
+    assert!(refused.text.contains("different shards"), "{refused:?}");
+    let (owner, other) = nodes.owner_and_other("jobs");
+    let line = |queue| {
+        json!({ "queue": queue, "payload": "ä", "priority": 7, "headers": { "a": "b" } })
+            .to_string()
+    };
+    let stored = lines(&nodes.ask(
+        other,
+        "POST /messages",
+        &["jobs", "jobs", "missing"].map(line).join("\n"),
+    ));
+    let of = |queue: &str| stored.iter().find(|line| line["queue"] == queue).unwrap();
+    assert_eq!(
+        (&of("jobs")["owner"], &of("jobs")["results"][1]["id"], &of("missing")["status"]),
+        (&json!(owner), &json!("2"), &json!(404))
+    );
+    for list in ["GET /queue?after=dead", "GET /queue?sort=ready"] {
+        assert_eq!(
+            nodes.ask(other, list, "").json()["queues"][0]["messages"]["ready"],
+            2,
+            "{list}"
+        );
+    }
+    let stream =
+        BufReader::new(send(nodes.url(other), "POST /queue/jobs/stream", r#"{"credit":2}"#));
+    let mut streamed =
+        stream.lines().filter_map(|line| serde_json::from_str::<Value>(&line.unwrap()).ok());
+    let got: Vec<_> =
+        streamed.by_ref().filter(|line| line["receipt"].is_string()).take(2).collect();
+    assert_eq!(
+        (&got[0]["payload"], &got[0]["priority"], &got[0]["headers"]),
+        (&json!("ä"), &json!(7), &json!({ "a": "b" }))
+    );
+    let acks = json!({ "queues": [{ "queue": "jobs", "receipts": [got[0]["receipt"]] }] });
+    assert_eq!(
+        lines(&nodes.ask(other, "POST /ack", &acks.to_string()))[0]["results"],
+        json!(["done"])
+    );
+    nodes
+        .ask(other, "POST /queue/jobs/reject", &json!({ "receipt": got[1]["receipt"] }).to_string())
+        .is(200);
+    until("a dead letter", || (nodes.drain(other, "dead") == ["ä"]).then_some(()));
+
+    // The largest body that a node takes is not too large for the owner.
+    let large =
+        format!("{}\n", json!({ "queue": "dead", "payload": "x".repeat(4_160) })).repeat(1_000);
+    assert_eq!(lines(&nodes.ask(other, "POST /messages", &large))[0]["status"], 200);
+
+    // A token counts on all nodes at once, and ends on all. Nobody else can say whose a request is.
+    nodes.token = nodes.ask(owner, "POST /tokens", r#"{"rights":["admin"]}"#).json()["token"]
+        .as_str()
+        .map(str::to_owned);
+    assert_eq!(
+        streamed.filter(|line| line["receipt"].is_string()).count(),
+        0,
+        "the stream without a token ends"
+    );
+    let worker = nodes.ask(owner, "POST /tokens", r#"{"rights":["consume"],"prefix":"j"}"#).json();
+    let bearer = format!("Authorization: Bearer {}", worker["token"].as_str().unwrap());
+    let with = |line: &str| ask(nodes.url(other), &format!("{line}\n{bearer}"), "");
+    assert!(with("GET /queue/jobs").is(200).json()["settings"]["dead_letter_queue"].is_null());
+    with("POST /queue/jobs/messages").is(403);
+    with("GET /../node/figures").is(404);
+    let caller = r#"{"grant":{"rights":["admin"]},"network":"127.0.0.1","is_page":false}"#;
+    let caller = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, caller);
+    ask(nodes.url(owner), &format!("GET /queue/jobs\nX-Relayed-For: {caller}"), "").is(401);
+    let mut waiting = send(
+        nodes.url(other),
+        &format!("POST /queue/jobs/receive\n{bearer}"),
+        r#"{"wait_ms":60000}"#,
+    );
+    nodes.ask(owner, &format!("DELETE /tokens/{}", worker["id"].as_str().unwrap()), "").is(200);
+    let mut said = String::new();
+    waiting.read_to_string(&mut said).unwrap();
+    assert!(said.starts_with("HTTP/1.0 401"), "{said}");
+
+    // Every metric of a cluster that the alerts name is there.
+    let metrics = nodes.ask(owner, "GET /../metrics", "").text;
+    let words = include_str!("../../../monitoring/alerts.yml")
+        .split(|of: char| !of.is_ascii_lowercase() && of != '_');
+    for name in words
+        .filter(|word| word.starts_with("plimsoll_cluster_") || word.starts_with("plimsoll_copy_"))
+    {
+        assert!(metrics.contains(&format!("\n{name}")), "{name}");
+    }
+}
+
+#[test]
+fn a_throttle_has_one_shard_and_its_count_survives_a_takeover() {
+    let mut nodes = Nodes::three();
+    for (queue, status) in [("mail:a", 200), ("mail:b", 200), ("other", 400)] {
+        nodes.ask(1, &format!("PUT /queue/{queue}"), "").is(201);
+        nodes.ask(2, &format!("POST /queue/{queue}/throttles"), THROTTLES).is(status);
+        (0..2).for_each(|_| {
+            drop(nodes.ask(3, &format!("POST /queue/{queue}/messages"), "x").is(201))
+        });
+    }
+    assert_eq!(nodes.drain(2, "mail:a").len(), 2);
+    let (owner, other) = nodes.owner_and_other("mail:a");
+    assert_eq!(nodes.ask(other, "GET /throttle", "").json()["throttles"][0]["name"], "api");
+    nodes.kill(owner);
+    nodes.owner_and_other("mail:a");
+    assert_eq!(nodes.drain(other, "mail:b").len(), 1);
+    nodes.alive().for_each(|node| drop(nodes.ask(node, "GET /throttle/api", "").is(200)));
+    // The name is free when its queues are gone.
+    ["mail:a", "mail:b"]
+        .iter()
+        .for_each(|queue| drop(nodes.ask(other, &format!("DELETE /queue/{queue}"), "").is(200)));
+    nodes.ask(other, "POST /queue/other/throttles", THROTTLES).is(200);
+}
+
+#[test]
+fn rl_neg_04_all_nodes_together_allow_a_tenant_no_more_than_its_tier() {
+    let nodes = Nodes::three();
+    let rates = r#"{"default_tier":"t","tiers":{"t":{"messages_per_day":30}}}"#;
+    nodes.ask(2, "PATCH /rates?keep=true", rates).is(200);
+    assert_eq!(nodes.ask(3, "GET /rates", "").json()["tiers"]["t"]["messages_per_day"], 30);
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    let mut stored = 0;
+    // Each node owns the queue in turn.
+    for owner in 1..=3 {
+        for node in 1..=3 {
+            nodes
+                .command(1, &format!("drain {node} {}", if node == owner { "--undo" } else { "" }))
+                .exits(0);
+        }
+        until("a handover", || (nodes.owner_and_other("jobs").0 == owner).then_some(()));
+        let reply = nodes.ask(
+            1,
+            "POST /queue/jobs/messages\nContent-Type: application/x-ndjson",
+            &"{\"payload\":\"x\"}\n".repeat(30),
+        );
+        stored += reply.json()["results"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|of| of["status"] == 201)
+            .count();
+    }
+    assert_eq!(stored, 30);
+}
+
+#[test]
+fn one_node_of_three_serves_nothing_and_one_that_was_away_learns_all() {
+    let mut nodes = Nodes::three();
+    for queue in ["kept", "deleted"] {
+        nodes.ask(1, &format!("PUT /queue/{queue}"), "").is(201);
+        nodes.ask(1, &format!("POST /queue/{queue}/messages"), "x").is(201);
+    }
+    nodes.kill(3);
+    nodes.ask(1, "DELETE /queue/deleted", "").is(200);
+    // So many changes that the catalogue is compacted, from two nodes at once.
+    std::thread::scope(|scope| {
+        for node in [1, 2] {
+            let nodes = &nodes;
+            scope.spawn(move || {
+                for nth in 0..260 {
+                    nodes.ask(node, &format!("PUT /queue/q{node}"), "").is(201);
+                    nodes
+                        .ask(
+                            node,
+                            &format!("{} /queue/q{node}", if nth < 259 { "DELETE" } else { "GET" }),
+                            "",
+                        )
+                        .is(200);
+                }
+            });
+        }
+    });
+    nodes.start(3);
+    nodes.whole();
+    let listed = nodes.ask(3, "GET /queue", "").json();
+    assert_eq!(
+        listed["queues"].as_array().unwrap().iter().map(|of| &of["name"]).collect::<Vec<_>>(),
+        ["kept", "q1", "q2"]
+    );
+    nodes.kill(1);
+    nodes.kill(2);
+    until("it knows that it is alone", || nodes.view(3)["trouble"].is_string().then_some(()));
+    ask_once(nodes.url(3), "GET /../readyz", "").is(503);
+    let refused = ask_once(nodes.url(3), "POST /queue/kept/messages", "refused").is(503);
+    assert!(
+        refused.text.contains("majority") && refused.head.contains("retry-after"),
+        "{refused:?}"
+    );
+    assert!(nodes.command(3, "status").exits(0).text().contains("does not reach a majority"));
+    assert_eq!(nodes.ask(3, "GET /attention", "").json()["items"][0]["reason"], "cluster");
+    nodes.start(2);
+    assert_eq!(nodes.drain(3, "kept"), ["x"]);
+}
+
+#[test]
+fn a_damaged_copy_is_shown_and_hands_its_shard_over() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    (0..50).for_each(|nth| {
+        drop(nodes.ask(1, "POST /queue/jobs/messages", &format!("message {nth};")).is(201))
+    });
+    let log = nodes.home(3).join("data/logs/broker/queue/0000000000000001/4");
+    let holds = |file: &std::fs::DirEntry, text: &[u8]| {
+        let bytes = std::fs::read(file.path()).ok()?;
+        Some((file.path(), bytes.windows(text.len()).position(|of| of == text)?, bytes))
+    };
+    let find = |text: &[u8]| log.read_dir().ok()?.find_map(|file| holds(&file.ok()?, text));
+    until("the messages are in their log", || find(b"message 49;"));
+    // A later batch vouches for them.
+    nodes.ask(1, "POST /queue/jobs/messages", "last").is(201);
+    until("the last one too", || find(b"last"));
+    nodes.kill(3);
+    let (file, at, mut bytes) = find(b"message 7;").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+    nodes.start(3);
+    // The others would rather not own it.
+    (1..=2).for_each(|node| drop(nodes.command(3, &format!("drain {node}")).exits(0)));
+    until("the copy is shown", || {
+        nodes.ask(1, "GET /queue/jobs/messages?max=32", "");
+        (nodes.view(2)["shards"][1]["copies"][2]["trouble"] == "incomplete").then_some(())
+    });
+    assert!(nodes.command(2, "status").text().contains("fewer than three copies in sync"));
+    assert_eq!(nodes.drain(3, "jobs").len(), 51);
+}

@@ -1,0 +1,203 @@
+//! Nodes as processes, and requests to one of them.
+
+use crate::support::served::Running;
+use crate::support::{Dir, Run, run};
+use serde_json::Value;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+pub(crate) const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef\n";
+const LONG: Duration = Duration::from_secs(120);
+
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    pub(crate) head: String,
+    pub(crate) text: String,
+}
+
+impl Reply {
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.text).unwrap_or_else(|_| panic!("{self:?}"))
+    }
+
+    #[track_caller]
+    pub(crate) fn is(self, status: u16) -> Self {
+        assert_eq!(self.status, status, "{self:?}");
+        self
+    }
+}
+
+/// HTTP/1.0, so that no response is chunked. `line` has the method, the path below `/api/v1`, and then headers.
+pub(crate) fn send(url: &str, line: &str, body: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
+    let (line, headers) = line
+        .split_once('\n')
+        .map_or((line, String::new()), |(line, rest)| (line, format!("{rest}\r\n")));
+    let (method, path) = line.split_once(' ').unwrap();
+    let path = path.strip_prefix("/..").map_or_else(|| format!("/api/v1{path}"), str::to_owned);
+    let len = body.len();
+    write!(stream, "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{headers}Content-Length: {len}\r\n\r\n{body}").unwrap();
+    stream.set_read_timeout(Some(LONG)).unwrap();
+    stream
+}
+
+pub(crate) fn ask_once(url: &str, line: &str, body: &str) -> Reply {
+    let mut all = String::new();
+    send(url, line, body).read_to_string(&mut all).unwrap();
+    let (head, text) = all.split_once("\r\n\r\n").unwrap();
+    Reply { status: head[9..12].parse().unwrap(), head: head.to_owned(), text: text.to_owned() }
+}
+
+/// What was not done is asked again: a busy machine may cause elections.
+pub(crate) fn ask(url: &str, line: &str, body: &str) -> Reply {
+    until(line, || Some(ask_once(url, line, body)).filter(|reply| reply.status != 503))
+}
+
+#[track_caller]
+pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(begun.elapsed() < LONG, "waited in vain for: {what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Nodes by their numbers, from 1 on.
+pub(crate) struct Nodes {
+    dir: Dir,
+    running: Vec<Option<Running>>,
+    /// Their addresses for each other begin with this. No other test has it, so a node finds its port free when it starts again.
+    network: String,
+    /// Sent with every request.
+    pub(crate) token: Option<String>,
+}
+
+impl Nodes {
+    pub(crate) fn none() -> Self {
+        let dir = Dir::new();
+        dir.file("secret", SECRET);
+        static MADE: AtomicU8 = AtomicU8::new(0);
+        let network =
+            format!("127.{}.{}", 1 + std::process::id() % 250, MADE.fetch_add(1, Relaxed));
+        Self { dir, running: Vec::new(), network, token: None }
+    }
+
+    pub(crate) fn three() -> Self {
+        let mut nodes = Self::none();
+        (1..=3).for_each(|node| nodes.start(node));
+        nodes.whole();
+        nodes
+    }
+
+    pub(crate) fn home(&self, node: usize) -> PathBuf {
+        let home = self.dir.path(&node.to_string());
+        std::fs::create_dir_all(&home).unwrap();
+        home
+    }
+
+    pub(crate) fn flags(&self, node: usize) -> String {
+        let (network, secret) = (&self.network, self.dir.path("secret"));
+        let join: String =
+            self.alive().map(|other| format!(" --join {network}.{other}:7273")).collect();
+        format!(
+            "--listen 127.0.0.1:0 --cluster {network}.{node}:7273 --secret-file {}{join}",
+            secret.display()
+        )
+    }
+
+    /// A new node, or one that was stopped. Returns when it serves.
+    pub(crate) fn start(&mut self, node: usize) {
+        let running =
+            Running::new(&format!("{} --log-level off", self.flags(node)), &self.home(node), &[]);
+        self.running.resize_with(self.running.len().max(node), || None);
+        self.running[node - 1] = Some(running);
+        // It may know the newest token only then.
+        ask(self.url(node), "GET /../readyz", "").is(200);
+    }
+
+    pub(crate) fn kill(&mut self, node: usize) {
+        self.running[node - 1] = None;
+    }
+
+    pub(crate) fn alive(&self) -> impl Iterator<Item = usize> {
+        (1..).zip(&self.running).filter_map(|(node, running)| running.as_ref().map(|_| node))
+    }
+
+    pub(crate) fn url(&self, node: usize) -> &str {
+        &self.running[node - 1].as_ref().unwrap().urls[0]
+    }
+
+    pub(crate) fn ask(&self, node: usize, line: &str, body: &str) -> Reply {
+        let separator = if line.contains('\n') { "\r\n" } else { "\n" };
+        let token =
+            self.token.as_ref().map(|token| format!("{separator}Authorization: Bearer {token}"));
+        ask(self.url(node), &format!("{line}{}", token.unwrap_or_default()), body)
+    }
+
+    /// `plimsoll cluster` with these words.
+    pub(crate) fn command(&self, node: usize, words: &str) -> Run {
+        let token = self.token.as_ref().map(|token| format!("--token {token}")).unwrap_or_default();
+        run(&format!("cluster {words} --url {} {token}", self.url(node)), &self.home(node))
+    }
+
+    pub(crate) fn view(&self, node: usize) -> Value {
+        self.ask(node, "GET /cluster", "").is(200).json()
+    }
+
+    /// Waits until every shard has three copies, each with all entries.
+    pub(crate) fn whole(&self) {
+        let is_whole = |shard: &Value| {
+            let copies = shard["copies"].as_array().unwrap().iter();
+            let well = copies
+                .filter(|of| of["voter"] == true && of["trouble"].is_null() && of["lag"] == 0);
+            well.count() == 3 && shard["moving"] == false
+        };
+        for node in self.alive() {
+            until("three copies of each shard", || {
+                let view = self.view(node);
+                let has_voters = view["meta"]["voters"].as_array()?.len() >= 3;
+                (has_voters && view["shards"].as_array()?.iter().all(is_whole)).then_some(())
+            });
+        }
+    }
+
+    /// The node that owns a queue, and one that does not.
+    pub(crate) fn owner_and_other(&self, queue: &str) -> (usize, usize) {
+        let owns = |node: &usize| {
+            !self
+                .ask(*node, &format!("GET /queue/{queue}"), "")
+                .is(200)
+                .head
+                .contains("plimsoll-owner")
+        };
+        let owner = until("an owner", || self.alive().find(owns));
+        (owner, self.alive().find(|node| *node != owner).unwrap())
+    }
+
+    /// The payloads of all messages that are ready. They are acknowledged.
+    pub(crate) fn drain(&self, node: usize, queue: &str) -> Vec<String> {
+        let mut all = Vec::new();
+        loop {
+            let got = self
+                .ask(node, &format!("POST /queue/{queue}/receive"), r#"{"max":32}"#)
+                .is(200)
+                .json();
+            let messages = got["messages"].as_array().unwrap();
+            if messages.is_empty() {
+                return all;
+            }
+            all.extend(messages.iter().map(|of| of["payload"].as_str().unwrap().to_owned()));
+            let receipts: Vec<_> = messages.iter().map(|of| &of["receipt"]).collect();
+            let body = serde_json::json!({ "receipts": receipts }).to_string();
+            self.ask(node, &format!("POST /queue/{queue}/ack"), &body).is(200);
+        }
+    }
+}
