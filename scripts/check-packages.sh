@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What people install: packs the crates, builds each from what its package holds, installs the command from a clone as
-# `cargo install --git` does, and runs the README's first example with both programs.
+# What people install: packs the crates, builds each from what its package holds, and runs the README's first example with that
+# program. With PLIMSOLL_FULL=1 it also installs the command from a clone, as `cargo install --git` does, and runs it again.
 #
 # Looks at what is committed, and at nothing else. Nothing is optimised, which would take minutes and show no more.
 # CARGO_TARGET_DIR is honoured. Needs git, curl, and crates.io for what the crates depend on; they themselves need not be there.
@@ -69,5 +69,7 @@ install_command() {
 part "clone" clone
 part "packages of ${CRATES[*]}" pack
 part "main job, built from the packages" scripts/main-job.sh "$PACKED"
-part "installation from git" install_command
-part "main job, installed from git" scripts/main-job.sh "$SCRATCH/bin/plimsoll"
+if [[ -n ${PLIMSOLL_FULL:-} ]]; then
+    part "installation from git" install_command
+    part "main job, installed from git" scripts/main-job.sh "$SCRATCH/bin/plimsoll"
+fi

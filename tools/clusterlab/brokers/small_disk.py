@@ -79,8 +79,8 @@ async def small_disk(lab, options):
     # This time the backlog itself fills it. It is sent nothing then, and must still free what the others free.
     small.leave_free(soft + 50 * MIB)
     while (await lab.ask("GET /api/v1/cluster"))["nodes"][2]["level"] != "reserve":
-        for _ in range(8):
-            await publish("there", expected=(201, 429, 503), size=250_000)
+        # Its shard is slowed meanwhile, for each publish by itself.
+        await asyncio.gather(*(publish("there", expected=(201, 429, 503, 504), size=250_000) for _ in range(8)))
     await lab.until("its copies are out of sync", lambda view: not any(copy["in_sync"] for copy in copies_on(view, 3)))
     lab.say("a backlog has filled it")
     await lab.ask("POST /api/v1/queue/there/purge")

@@ -130,8 +130,8 @@ class Users:
         said = f"{queue.name}: message {number}"
         assert message["payload"] == payload(queue, number), f"{said} has changed"
         assert number not in queue.refused, f"{said} was refused, and is delivered"
-        assert queue.acked.get(number, asked) >= asked, f"{said} is delivered after its ack"
         assert queue.delivered.setdefault(number, message["id"]) == message["id"], f"{said} is stored twice"
+        assert queue.acked.get(number, asked) >= asked, f"{said} is delivered after its ack"
         return number
 
     def check_end(self):
