@@ -86,9 +86,16 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     nodes.whole();
     nodes.ask(2, "POST /queue/jobs/messages", "new").is(201);
     nodes.kill(1);
+    assert!(!nodes.command(2, "status").text().contains("every shard has three"));
     nodes.start(4);
+    until("node 1 is missed", || {
+        nodes.ask(2, "GET /attention", "").text.contains("is silent").then_some(())
+    });
+    nodes.command(2, "leave 3 --yes").exits(2).says(&["node 1 is silent"]);
     nodes.command(2, "leave 1").exits(2).says(&["--yes"]);
     nodes.command(2, "leave 1 --yes --wait").exits(0);
+    assert!(nodes.command(2, "status --wait").text().contains("every shard has three"));
+    assert!(nodes.ask(3, "GET /queue/jobs", "").head.contains("plimsoll-shard: 1"));
     nodes.whole();
     // Only the node that has fetched everything is left to serve.
     for node in [2, 3] {

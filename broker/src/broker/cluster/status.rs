@@ -209,6 +209,23 @@ pub(super) fn status(member: &Member<Replica>, view: &View) -> ClusterView {
 }
 
 impl ClusterView {
+    pub(crate) fn mark_silent(&mut self, is_silent: impl Fn(u32) -> bool) {
+        self.nodes.iter_mut().filter(|of| is_silent(of.node)).for_each(|node| node.level = None);
+        let copies = self.shards.iter_mut().flat_map(|shard| &mut shard.copies);
+        copies.filter(|of| is_silent(of.node)).for_each(|copy| copy.trouble = Some("silent"));
+    }
+
+    /// Refuses to remove a node that runs while another is silent. That cannot be undone, and is probably a wrong number.
+    fn check_leave(&self, node: u32) -> Result<(), Fault> {
+        let runs = self.nodes.iter().any(|of| of.node == node && of.level.is_some());
+        match self.nodes.iter().find(|of| of.level.is_none() && of.role != "leaving").filter(|_| runs) {
+            Some(NodeStatus { node: silent, .. }) => Err(Fault::Invalid(
+                format!("node {node} runs, and node {silent} is silent: bring node {silent} back or remove it first").into(),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// What is wrong, each with its level.
     pub(super) fn concerns(&self) -> Vec<(&'static str, String)> {
         let mut all = Vec::new();
@@ -301,6 +318,9 @@ impl Broker {
     pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Fault> {
         let alone = || Fault::Invalid("this broker is in no cluster; it needs --cluster".into());
         let cluster = self.cluster().ok_or_else(alone)?;
+        if let ClusterChange::Leave(node) = change {
+            self.cluster_view().await.check_leave(node)?;
+        }
         let role = |node, role, said| {
             (Command::SetRole(NodeId(node), role), format!("node {node} {said}"))
         };

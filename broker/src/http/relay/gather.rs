@@ -104,6 +104,9 @@ impl Relay {
             self.cluster.catching_up(),
             self.ask_all(Head::get(CATCHING_UP))
         );
+        // Heartbeats show that only after three seconds, and an operator may stop the next node by then.
+        let answered: Vec<_> = others.iter().map(|(node, _)| *node).collect();
+        view.mark_silent(|node| node != self.cluster.node() && !answered.contains(&node));
         let read = |(node, body): (u32, Bytes)| {
             (node, serde_json::from_slice::<Vec<(u32, CatchingUp)>>(&body).unwrap_or_default())
         };

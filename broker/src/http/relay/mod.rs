@@ -24,6 +24,8 @@ use std::sync::atomic::AtomicU64;
 const NODE: HeaderName = HeaderName::from_static("plimsoll-node");
 /// The node that the request was passed on to.
 const OWNER: HeaderName = HeaderName::from_static("plimsoll-owner");
+/// The shard of a queue that is shown.
+const SHARD: HeaderName = HeaderName::from_static("plimsoll-shard");
 
 /// The ways to the other nodes.
 #[derive(Debug)]
@@ -102,7 +104,10 @@ impl Relay {
         if endpoint == E::Throttles {
             return self.with_others(call, "throttles").await;
         }
-        let answer = handlers::handle(call).await?;
+        let mut answer = handlers::handle(call).await?;
+        if let Some(shard) = shard.filter(|_| endpoint == E::Show) {
+            answer.headers.insert(SHARD, u16::from(shard).into());
+        }
         let is_news = match endpoint {
             E::Declare => answer.status == StatusCode::CREATED,
             E::Delete | E::CreateToken | E::RevokeToken | E::SetLimits | E::SetRates => true,

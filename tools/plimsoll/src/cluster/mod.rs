@@ -11,6 +11,8 @@ use plimsoll_client::{Client, ClusterChange};
 use serde_json::Value;
 use std::time::Duration;
 
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
 /// Show and change a cluster, join one, or try one on this machine
 ///
 /// A cluster keeps each message on three nodes, and goes on when one of them is lost. `plimsoll serve --cluster` founds one.
@@ -24,7 +26,11 @@ Examples:
 pub(crate) enum Command {
     /// Show the nodes, and the owner and copies of each shard
     #[command(after_help = "Example:\n  plimsoll cluster status --url http://127.0.0.1:7272")]
-    Status,
+    Status {
+        /// Wait until every shard has three copies in sync
+        #[arg(long)]
+        wait: bool,
+    },
     /// Serve as a new node of a cluster: the same as `serve --join MEMBER`
     #[command(
         after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret"
@@ -89,8 +95,8 @@ impl Cluster {
                 serve.flags.join.push(join.member.clone());
                 return serve.run(as_json);
             }
-            Command::Status => {
-                let view = remote::run(self.remote.client(), async |of| Ok(of.cluster().await?))?;
+            &Command::Status { wait } => {
+                let view = remote::run(self.remote.client(), async |of| view(of, wait).await)?;
                 return if as_json {
                     output::line(view)
                 } else {
@@ -129,10 +135,22 @@ impl Cluster {
     }
 }
 
+async fn view(client: &Client, waits: bool) -> Result<Value, Failure> {
+    loop {
+        let view = client.cluster().await?;
+        if !waits || status::is_whole(&view, 3) {
+            return Ok(view);
+        } else if view["node"].is_null() {
+            return Err(Failure::usage("this broker is in no cluster, so it has one copy"));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 /// Waits until the cluster lists that node no more, and gives the last view.
 async fn left(client: &Client, node: u32, mut view: Value) -> Result<Value, Failure> {
     while status::all(&view["nodes"]).any(|of| of["node"] == node) {
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        tokio::time::sleep(LOOK_EVERY).await;
         view = match client.cluster().await {
             // It was the one that answered, and its process ends when it has left.
             Err(_) if view["node"] == node => break,
