@@ -24,7 +24,9 @@ impl Broker {
         name: &QueueName,
         seq: Seq,
     ) -> Result<(MessageView, bool), Fault> {
-        self.look(name, |queue, answer| Command::One(queue, seq, Deed::Look(answer))).await
+        let found =
+            self.look(name, |queue, answer| Command::One(queue, seq, Deed::Look(answer))).await;
+        self.or_missing(name, found).await
     }
 
     /// Deletes a message that is ready, delayed or dead. Its idempotency key counts on for its five minutes, so that a late retry
@@ -44,6 +46,14 @@ impl Broker {
             Ok(cancelled)
         };
         let answer = in_time(self.inner.answer_max, detached(work)).await;
-        answer.map_err(|fault| self.or_deleted(name, id, fault))
+        self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await
+    }
+
+    /// Only a queue's present owner may say that a message is not there.
+    async fn or_missing<T>(&self, name: &QueueName, found: Result<T, Fault>) -> Result<T, Fault> {
+        if let Err(Fault::NoMessage { .. }) = found {
+            self.check_owned(name).await?;
+        }
+        found
     }
 }

@@ -554,7 +554,8 @@ impl Broker {
             bounds::lease(lease)?;
         }
         let error = error.and_then(dead::shortened);
-        self.ask(name, |queue, answer| Command::Settle(queue, verb, receipts, error, answer)).await
+        let settle = |queue, answer| Command::Settle(queue, verb, receipts, error, answer);
+        self.checked(name, self.ask(name, settle).await?).await
     }
 
     /// Ready messages in the order of delivery, without leasing them.

@@ -40,7 +40,7 @@ impl Broker {
         let queue = self.inner.registry.find(name)?.id;
         let delivery = self.inner.receipts.read(queue, &receipt);
         let ack = |queue, answer| Command::AckWithResult(queue, receipt, result.into(), answer);
-        let settled = self.ask(name, ack).await?;
+        let settled = self.checked(name, self.ask(name, ack).await?).await?;
         let kept = delivery.and_then(|id| self.inner.outcomes.kept(queue, id.seq));
         Ok((settled, kept.is_some_and(|(entry, _)| entry.result.is_some())))
     }

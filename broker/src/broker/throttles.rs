@@ -58,10 +58,10 @@ impl Broker {
     ) -> Result<Vec<Settled>, Fault> {
         check_receipts(&receipts)?;
         bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
-        self.ask(name, |queue, answer| {
+        let nack = |queue, answer| {
             Command::Throttle(queue, ThrottleCommand::Nack(receipts, scope, time, answer))
-        })
-        .await
+        };
+        self.checked(name, self.ask(name, nack).await?).await
     }
 
     /// Closes a bucket for so long from now. Zero opens it. An empty key names the shared bucket.

@@ -109,6 +109,12 @@ impl Lead {
         let _ = self.0.ended.subscribe().wait_for(|ended| *ended).await;
     }
 
+    /// Whether a majority still follows it, after this call. A leader that is cut off hears of its successor only seconds later.
+    pub async fn holds(&self) -> bool {
+        let batch = self.stage(&mut self.staged(), |out| out.push(op::NOTHING));
+        self.ticket(batch, 0, 0).await.is_ok()
+    }
+
     /// This copy cannot serve. Another one takes over if it can.
     pub fn fail(&self, why: String) {
         if let Some(mirror) = self.0.mirror.upgrade() {

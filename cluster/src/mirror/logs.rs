@@ -110,7 +110,11 @@ impl Logs {
         let unreadable = || format!("entry {index} is damaged, or of a later version");
         let mut frees = false;
         self.version = index;
-        while !entry.is_empty() {
+        while let Some(&kind) = entry.first() {
+            if kind == op::NOTHING {
+                entry = entry.slice(1..);
+                continue;
+            }
             let (name, op) = op::take_op(&mut entry).ok_or_else(unreadable)?;
             let name = std::str::from_utf8(&name).map_err(|_| unreadable())?;
             frees |= !matches!(op, Op::Append { .. });

@@ -260,6 +260,12 @@ impl Mirrors {
         }
     }
 
+    /// This node's lead of a shard, as far as it knows.
+    #[must_use]
+    pub fn present_lead(&self, shard: ShardId) -> Option<Lead> {
+        self.get(shard)?.state().lead.clone()
+    }
+
     /// How the copy of a shard is doing.
     #[must_use]
     pub fn progress(&self, shard: ShardId) -> Progress {

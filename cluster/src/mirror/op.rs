@@ -3,6 +3,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use plimsoll::{LogName, NewRecord};
 
+/// The whole of an operation that does nothing.
+pub(super) const NOTHING: u8 = 0;
 const APPEND: u8 = 1;
 const TRUNCATE: u8 = 2;
 const DELETE: u8 = 3;

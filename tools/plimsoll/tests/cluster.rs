@@ -375,3 +375,20 @@ fn a_damaged_copy_is_shown_and_hands_its_shard_over() {
     assert!(nodes.command(2, "status").text().contains("fewer than three copies in sync"));
     assert_eq!(nodes.drain(3, "jobs").len(), 51);
 }
+
+#[test]
+fn an_owner_that_is_cut_off_does_not_deny_what_its_successor_may_know() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    let (owner, _) = nodes.owner_and_other("jobs");
+    let asks = [
+        ("POST /queue/jobs/ack", r#"{"receipts":["x"]}"#, 200),
+        ("GET /queue/jobs/messages/1", "", 404),
+    ];
+    asks.iter().for_each(|(line, body, status)| drop(nodes.ask(owner, line, body).is(*status)));
+    (1..=3).filter(|node| *node != owner).for_each(|node| nodes.kill(node));
+    let url = nodes.url(owner);
+    std::thread::scope(|scope| {
+        asks.map(|(line, body, _)| scope.spawn(move || ask_once(url, line, body).is(503))).map(drop)
+    });
+}

@@ -1,10 +1,11 @@
 //! One task for each shard: it waits until this node leads, loads the shard as a start would, and is its owner for that term.
 
 use super::{Cluster, Vacant};
-use crate::api::{Band, QueueId};
-use crate::broker::Inner;
+use crate::api::{Band, Fault, QueueId, Settled};
+use crate::broker::{Broker, Inner};
 use crate::catalogue::QueueMeta;
 use crate::logs::{self, Store};
+use crate::name::QueueName;
 use crate::owner::{self, Files, Layout, LoadedShard, Owner, Shared};
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::mirror::Lead;
@@ -100,4 +101,38 @@ fn load(
         .map_err(|why| why.to_string())?;
     owner::expect_again([&mut loaded].into_iter());
     Ok(loaded)
+}
+
+impl Broker {
+    /// Refuses unless this node still owns a queue. An owner that is cut off knows nothing of what its successor has stored and
+    /// delivered, so it must ask before it says that there is no such thing.
+    pub(in crate::broker) async fn check_owned(&self, name: &QueueName) -> Result<(), Fault> {
+        let Some((cluster, shard)) = self.cluster().zip(self.known_shard(name)) else {
+            return Ok(());
+        };
+        match cluster.mirrors.present_lead(ShardId(shard.into())) {
+            Some(lead) if lead.holds().await => Ok(()),
+            _ => Err(owner::elsewhere()),
+        }
+    }
+
+    /// The same for the results of receipts. If one of them has changed something, that commit has shown it.
+    pub(in crate::broker) async fn checked(
+        &self,
+        name: &QueueName,
+        results: Vec<Settled>,
+    ) -> Result<Vec<Settled>, Fault> {
+        if self.cluster().is_some()
+            && results.contains(&Settled::Foreign)
+            && !results.contains(&Settled::Done)
+        {
+            Box::pin(self.check_owned(name)).await.map_err(|fault| {
+                match results.iter().all(|of| *of == Settled::Foreign) {
+                    true => fault,
+                    false => Fault::Unknown(fault.to_string().into()),
+                }
+            })?;
+        }
+        Ok(results)
+    }
 }
