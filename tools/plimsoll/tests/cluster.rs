@@ -88,8 +88,9 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     nodes.kill(1);
     assert!(!nodes.command(2, "status").text().contains("every shard has three"));
     nodes.start(4);
-    until("node 1 is missed", || {
-        nodes.ask(2, "GET /attention", "").text.contains("is silent").then_some(())
+    until("only node 1 is missed", || {
+        let told = nodes.ask(2, "GET /attention", "").text;
+        (told.matches("is silent").count() == 1 && told.contains("node 1 at")).then_some(())
     });
     nodes.command(2, "leave 3 --yes").exits(2).says(&["node 1 is silent"]);
     nodes.command(2, "leave 1").exits(2).says(&["--yes"]);

@@ -216,7 +216,7 @@ impl ClusterView {
     }
 
     /// Refuses to remove a node that runs while another is silent. That cannot be undone, and is probably a wrong number.
-    fn check_leave(&self, node: u32) -> Result<(), Fault> {
+    pub(crate) fn check_leave(&self, node: u32) -> Result<(), Fault> {
         let runs = self.nodes.iter().any(|of| of.node == node && of.level.is_some());
         match self.nodes.iter().find(|of| of.level.is_none() && of.role != "leaving").filter(|_| runs) {
             Some(NodeStatus { node: silent, .. }) => Err(Fault::Invalid(
@@ -318,9 +318,6 @@ impl Broker {
     pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Fault> {
         let alone = || Fault::Invalid("this broker is in no cluster; it needs --cluster".into());
         let cluster = self.cluster().ok_or_else(alone)?;
-        if let ClusterChange::Leave(node) = change {
-            self.cluster_view().await.check_leave(node)?;
-        }
         let role = |node, role, said| {
             (Command::SetRole(NodeId(node), role), format!("node {node} {said}"))
         };

@@ -31,6 +31,9 @@ pub(super) async fn change<B: Backend>(mut call: Call<'_, B>) -> Given {
             ClusterChange::Move { shard, from, to }
         }
     };
+    if let ClusterChange::Leave(node) = change {
+        view(&call).await?.check_leave(node)?;
+    }
     call.front.backend.broker()?.change_cluster(change).await?;
     Ok(Answer::json(202, &view(&call).await?))
 }
