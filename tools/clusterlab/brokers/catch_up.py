@@ -24,7 +24,7 @@ async def catch_up(lab, options):
     line = json.dumps({"payload": os.urandom(SIZE // 2).hex()}).encode() + b"\n"
     wanted, stored = int(options.gib * (1 << 30)) // SIZE, 0
     while stored < wanted:
-        answer = await lab.ask("POST /api/v1/queue/backlog:a/messages", line * 32, expected=(200, 207, 429), headers="Content-Type: application/x-ndjson\r\n")
+        answer = await lab.ask("POST /api/v1/queue/backlog:a/messages", line * 32, expected=(200, 207, 429, 503), headers="Content-Type: application/x-ndjson\r\n")
         stored += sum(result["status"] == 201 for result in answer.get("results", []))
     lab.say(f"the backlog has {stored * SIZE / (1 << 30):.1f} GiB")
     view = await lab.whole()
