@@ -92,7 +92,7 @@ impl Identity {
             return Ok(self);
         }
         let mut meta = Meta::default();
-        let node = meta.admit(&self.key)?;
+        let node = meta.admit(&self.key, &about)?;
         meta.apply(Command::Join(self.key, about))?;
         let copy = CopyId::of_meta(node);
         let log = &LogId { group: GroupId::Meta, copy }.to_string();

@@ -21,6 +21,10 @@ pub const RECORDS_MAX: usize = 15 << 20;
 /// The most bytes of all values with their names, and of the journal. They must fit a snapshot.
 pub const VALUES_MAX: usize = 48 << 20;
 
+/// The newest format of frames, entries and records that this version reads. A version that adds a kind raises it, and writes that kind
+/// only when [`Meta::format`] has reached it.
+pub const FORMAT: u32 = 1;
+
 /// What a node says of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
@@ -28,6 +32,18 @@ pub struct About {
     pub address: String,
     /// Nodes that may fail together have the same one. It may be empty.
     pub zone: String,
+    /// The version of its program, for operators.
+    pub version: String,
+    /// Its [`FORMAT`].
+    pub format: u32,
+}
+
+impl About {
+    /// A node of this version.
+    #[must_use]
+    pub fn new(address: String, zone: String) -> Self {
+        Self { address, zone, version: env!("CARGO_PKG_VERSION").to_owned(), format: FORMAT }
+    }
 }
 
 /// What a node is there for.
@@ -175,6 +191,8 @@ pub enum Refused {
     OtherRevision(Option<u64>),
     #[error("{0}")]
     Invalid(String),
+    #[error("the cluster writes format {writes}, and this node reads up to {reads}: upgrade it")]
+    TooOld { writes: u32, reads: u32 },
 }
 
 fn check(holds: bool, refusal: impl FnOnce() -> Refused) -> Result<(), Refused> {
@@ -194,6 +212,7 @@ impl Command {
         match self {
             Self::Join(_, about) => {
                 at_most("bytes of an address", about.address.len(), TEXT_MAX)?;
+                at_most("bytes of a version", about.version.len(), TEXT_MAX)?;
                 at_most("bytes of a zone", about.zone.len(), TEXT_MAX)
             }
             Self::Put { name, value, .. } => {
@@ -214,6 +233,8 @@ impl Command {
 pub struct Meta {
     /// How many commands have taken effect.
     pub revision: u64,
+    /// The format that may be written. It rises when all nodes read a later one, and never falls.
+    pub format: u32,
     /// All nodes that have ever joined.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All shards.
@@ -242,8 +263,22 @@ impl Meta {
         self.shards.iter().find(|(_, placement)| is_there(placement)).map(|(shard, _)| *shard)
     }
 
+    /// Refuses a node that could not read what may be written.
+    ///
+    /// # Errors
+    /// It needs an upgrade.
+    pub fn check_format(&self, reads: u32) -> Result<(), Refused> {
+        check(self.format <= reads, || Refused::TooOld { writes: self.format, reads })
+    }
+
+    fn raise_format(&mut self) {
+        let present = self.nodes.values().filter(|node| node.role != Role::Left);
+        self.format = self.format.max(present.map(|node| node.about.format).min().unwrap_or(0));
+    }
+
     /// The number that the node with this key has, or would get.
-    pub(crate) fn admit(&self, key: &Key) -> Result<NodeId, Refused> {
+    pub(crate) fn admit(&self, key: &Key, about: &About) -> Result<NodeId, Refused> {
+        self.check_format(about.format)?;
         if let Some(id) = self.find(key) {
             return check(self.role(id) != Some(Role::Left), || Refused::Gone(id)).map(|()| id);
         }
@@ -260,9 +295,10 @@ impl Meta {
         command.check()?;
         match command {
             Command::Join(key, about) => {
-                let id = self.admit(&key)?;
+                let id = self.admit(&key, &about)?;
                 let role = self.role(id).unwrap_or(Role::Active);
                 self.nodes.insert(id, Node { key, about, role });
+                self.raise_format();
             }
             Command::SetRole(node, role) => self.set_role(node, role)?,
             Command::AddShard(shard, node) => {
@@ -318,6 +354,7 @@ impl Meta {
             _ => {}
         }
         node.role = role;
+        self.raise_format();
         Ok(())
     }
 

@@ -52,7 +52,7 @@ impl Host {
         let (mirrors, address) =
             (Mirrors::open(&engine, LAYOUT).unwrap(), listener.local_addr().unwrap().to_string());
         let options = Options {
-            about: About { address: address.clone(), zone: String::new() },
+            about: About::new(address.clone(), String::new()),
             secret: Secret::new(&[b'a'; 32]).unwrap(),
             join: others.iter().map(|other| other.address.clone()).collect(),
             join_timeout: LONG,

@@ -54,7 +54,7 @@ async fn start_with(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let mut options = Options {
-        about: About { address: address.clone(), zone: String::new() },
+        about: About::new(address.clone(), String::new()),
         secret: Secret::new(&[b'a'; 32]).unwrap(),
         join: join.iter().map(|&address| address.to_owned()).collect(),
         join_timeout: Duration::from_secs(120),

@@ -88,7 +88,7 @@ fn commands(pieces: &[&[u8]]) {
 
 /// As heads and bodies of records behind those of a new cluster, which is then opened.
 fn records(pieces: &[&[u8]]) {
-    let (disk, about) = (Logs::default(), About { address: "a:1".into(), zone: String::new() });
+    let (disk, about) = (Logs::default(), About::new("a:1".into(), String::new()));
     let identity = Identity::open(&disk, [1; 16]).unwrap().found(&disk, about.clone()).unwrap();
     let record = |two: &[&[u8]]| Record { head: two[0].to_vec(), body: two[1].to_vec().into() };
     disk.append("cluster/meta", 0, &pieces.chunks_exact(2).map(record).collect::<Vec<_>>())

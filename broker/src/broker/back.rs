@@ -4,9 +4,8 @@ use super::declare::ask;
 use super::transfer::{Mover, step};
 use crate::api::{Fault, Moved, Redriven, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
-use crate::boot::Time;
 use crate::name::QueueName;
-use crate::owner::{Command, Listed, Movable, Registry, Step, Which};
+use crate::owner::{Command, Movable, Registry, Step, Which};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,23 +27,17 @@ pub(super) struct Redrive {
 
 impl Redrive {
     /// Moves what is to move, then makes ready what is dead here.
-    pub(super) async fn run(
-        self,
-        registry: Arc<Registry>,
-        source: Arc<Listed>,
-        audit: Audit,
-        clock: Time,
-    ) -> Result<Moved, Fault> {
+    pub(super) async fn run(self, way: Mover, audit: Audit) -> Result<Moved, Fault> {
         let Self { name, ids, to, prefix, time } = self;
         // To itself nothing moves.
         let to = to.filter(|to| *to != name);
-        let named = to.is_some() || is_named(&registry, &name);
+        let named = to.is_some() || is_named(&way.registry, &name);
         let which = match (&ids, &to) {
             (Some(ids), _) => vec![Which::These(ids.clone(), to.is_some())],
             (None, None) => vec![Which::Letters(None)],
             (None, Some(_)) => vec![Which::Letters(None), Which::Dead(None)],
         };
-        let way = Mover::new(registry, Arc::clone(&source), clock);
+        let source = Arc::clone(&way.source);
         let (moved, refuse) = (BTreeMap::new(), BTreeMap::new());
         let mut back = Back { way, name, to, prefix, moved, stay: Vec::new(), refuse };
         let until = Instant::now() + time;

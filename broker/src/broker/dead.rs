@@ -1,6 +1,7 @@
 //! Dead messages: looked at, and made ready again.
 
 use super::back::Redrive;
+use super::transfer::Mover;
 use super::{Broker, detached, in_time};
 use crate::api::{DeadMessages, DeadPage, Fault, Moved, Purged, Redriven, Seq, bounds};
 use crate::event::ERROR_MAX;
@@ -96,8 +97,9 @@ impl Broker {
         let id = source.id;
         let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
         let ask = Redrive { name: name.clone(), ids, to, prefix, time };
-        let (registry, audit) = (Arc::clone(&self.inner.registry), self.inner.audit.clone());
-        let work = detached(ask.run(registry, source, audit, self.inner.time.clone()));
+        let (registry, cluster) = (Arc::clone(&self.inner.registry), self.cluster().cloned());
+        let way = Mover::new(registry, cluster, source, self.inner.time.clone());
+        let work = detached(ask.run(way, self.inner.audit.clone()));
         let answer = in_time(self.inner.answer_max, work).await;
         answer.map_err(|fault| self.or_deleted(name, id, fault))
     }

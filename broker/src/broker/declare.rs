@@ -169,7 +169,7 @@ impl Inner {
         let catalogue = &keeper.catalogue;
         let (declared, record) = match self.cluster() {
             Some(cluster) => {
-                let shard = shard_for(catalogue, &name, &settings, &cluster.choices())?;
+                let shard = shard_for(catalogue, &name, &settings, &cluster.choices());
                 catalogue.plan_declare_in(|of| of == shard, &name, &settings, if_match, now)?
             }
             None => {

@@ -418,7 +418,7 @@ pub(super) async fn start(
     };
     step!("start_shards");
     let format = keeper.catalogue.format().clone();
-    let registry = Arc::new(Registry::new(cluster.is_some()));
+    let registry = Arc::new(Registry::default());
     let in_flight = Arc::new(AtomicU64::new(0));
     let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
@@ -529,7 +529,7 @@ pub(super) async fn start(
         owners.push(handle);
     }
     grantor.begin_evicting();
-    let transfers = Transfers::start(Arc::clone(&registry), time.clone());
+    let transfers = Transfers::start(Arc::clone(&registry), cluster.clone(), time.clone());
     Ok(Inner {
         receipts: Receipts::new(format.receipt_key),
         feed,

@@ -2,14 +2,16 @@
 //!
 //! A copy is published there, and then its source is removed. The source's shard records the transfer first, so a crash in between
 //! leaves exactly one copy: after a start the copy is looked for after the recorded end of the other queue, and is published only if
-//! it is not there. A transfer that fails is retried, and its error is reported meanwhile.
+//! it is not there. A transfer that fails is retried, and its error is reported meanwhile. In a cluster a
+//! [`Courier`] asks the owner of another shard.
 
+use super::cluster::{Cluster, Courier};
 use super::declare::ask;
-use crate::api::{Fault, NewMessage, PublishAnswer, QueueId, Waits};
+use crate::api::{Fault, NewMessage, QueueId, Waits};
 use crate::boot::Time;
 use crate::event::DeliveryId;
 use crate::name::QueueName;
-use crate::owner::{Command, Listed, Movable, Registry, Step, Taken};
+use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Taken};
 use crate::state::Transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +22,9 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 const EVERY: Duration = Duration::from_secs(1);
 /// How long what keeps a transfer is left alone.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// What became of a copy.
+pub(super) type Stored = Result<(), Fault>;
 
 /// Ends all transfers when it is dropped, wherever they are.
 #[derive(Debug)]
@@ -32,8 +37,12 @@ impl Drop for Transfers {
 }
 
 impl Transfers {
-    pub(super) fn start(registry: Arc<Registry>, time: Time) -> Self {
-        Self(tokio::spawn(watch(registry, time)))
+    pub(super) fn start(
+        registry: Arc<Registry>,
+        cluster: Option<Arc<Cluster>>,
+        time: Time,
+    ) -> Self {
+        Self(tokio::spawn(watch(registry, cluster, time)))
     }
 
     pub(super) fn stop(&self) {
@@ -42,30 +51,29 @@ impl Transfers {
 }
 
 /// Each queue has a task of its own: one whose disk hangs holds up no other.
-async fn watch(registry: Arc<Registry>, time: Time) {
+async fn watch(registry: Arc<Registry>, cluster: Option<Arc<Cluster>>, time: Time) {
     let mut tasks = JoinSet::new();
     let mut at_work: BTreeMap<QueueId, AbortHandle> = BTreeMap::new();
     loop {
         at_work.retain(|_, task| !task.is_finished());
         while tasks.try_join_next().is_some() {}
         for (_, queue) in registry.with_letters() {
-            let begin =
-                || tasks.spawn(transfer(Arc::clone(&registry), queue.clone(), time.clone()));
-            at_work.entry(queue.id).or_insert_with(begin);
+            let way =
+                || Mover::new(Arc::clone(&registry), cluster.clone(), queue.clone(), time.clone());
+            at_work.entry(queue.id).or_insert_with(|| tasks.spawn(transfer(way())));
         }
         tokio::time::sleep(EVERY).await;
     }
 }
 
 /// Moves all that a queue has to move.
-async fn transfer(registry: Arc<Registry>, source: Arc<Listed>, time: Time) {
-    let mut way = Mover::new(registry, source, time.clone());
+async fn transfer(mut way: Mover) {
     loop {
         match way.step().await {
             Ok(true) => way.source.letters.wait(None, 0),
             Ok(false) => break,
             Err(fault) => {
-                way.source.letters.wait(Some(fault.to_string()), time.wall_ms());
+                way.source.letters.wait(Some(fault.to_string()), way.time.wall_ms());
                 if way.is_source_gone() {
                     break;
                 }
@@ -95,12 +103,48 @@ pub(super) struct Mover {
     pub(super) source: Arc<Listed>,
     /// Who was told to expect something.
     target: Option<Arc<Listed>>,
+    /// The number of that arrival, if the target is in another shard of a cluster.
+    arrival: Option<u64>,
+    courier: Option<Courier>,
     time: Time,
 }
 
 impl Mover {
-    pub(super) fn new(registry: Arc<Registry>, source: Arc<Listed>, time: Time) -> Self {
-        Self { registry, source, target: None, time }
+    pub(super) fn new(
+        registry: Arc<Registry>,
+        cluster: Option<Arc<Cluster>>,
+        source: Arc<Listed>,
+        time: Time,
+    ) -> Self {
+        Self {
+            registry,
+            source,
+            target: None,
+            arrival: None,
+            courier: cluster.map(Courier::new),
+            time,
+        }
+    }
+
+    /// None if the target's owner starts and ends together with the source's.
+    fn courier(&mut self, target: &Listed) -> Option<&mut Courier> {
+        let is_near = self.source.owner.commands.same_channel(&target.owner.commands);
+        self.courier.as_mut().filter(|_| !is_near)
+    }
+
+    /// Tells the target that messages are about to come, and gives the ends of its logs.
+    async fn expect(&mut self, target: &Arc<Listed>) -> Result<Ends, Fault> {
+        let from = self.source.id;
+        let ends = match self.courier(target) {
+            Some(courier) => {
+                let (number, expected) = courier.open(from, target.id).await?;
+                self.arrival = Some(number);
+                expected.ends()
+            }
+            None => step(target, |answer| Step::Expect(from, answer)).await?,
+        };
+        self.target = Some(Arc::clone(target));
+        Ok(ends)
     }
 
     /// The queue was deleted, or its shard has gone to another node.
@@ -154,19 +198,14 @@ impl Mover {
     }
 
     /// The target, if it takes publishes now.
-    pub(super) async fn willing(&self, name: &QueueName) -> Result<Arc<Listed>, Fault> {
+    pub(super) async fn willing(&mut self, name: &QueueName) -> Result<Arc<Listed>, Fault> {
         let target = self.registry.find(name)?;
-        self.registry.check_way(&self.source, &target)?;
-        let explained = ask(&target.owner, |answer| Command::Explain(target.id, answer)).await?;
-        // A log that has failed is opened again by a publish.
-        let refuses = |why: &&Waits| !matches!(why.reason, "delayed" | "storage");
-        match explained.publish.iter().find(refuses) {
-            Some(why) => {
-                let said = format!("{:?} accepts no messages: {}", name.as_str(), why.detail);
-                Err(Fault::Unavailable(said.into()))
-            }
-            None => Ok(target),
-        }
+        let refusal = match self.courier(&target) {
+            Some(courier) => courier.refusal(target.id).await?,
+            None => refusal(&target).await?,
+        };
+        let said = |why| format!("{:?} accepts no messages: {why}", name.as_str());
+        refusal.map_or(Ok(target), |why| Err(Fault::Unavailable(said(why).into())))
     }
 
     /// Finds out what became of what was on its way, and says how many have arrived.
@@ -174,7 +213,11 @@ impl Mover {
         let Transfer { to, ends, items } = transfer;
         let arrived: Vec<_> = match self.registry.by_id(to) {
             Some(target) => {
-                let found = step(&target, |answer| Step::Find(self.source.id, ends, answer)).await;
+                let from = self.source.id;
+                let found = match self.courier(&target) {
+                    Some(courier) => courier.find(Expected::new(from, to, &ends)).await,
+                    None => step(&target, |answer| Step::Find(from, ends, answer)).await,
+                };
                 self.target = Some(target);
                 let found = found?;
                 items.into_iter().filter(|id| found.contains(&id.seq)).collect()
@@ -201,8 +244,7 @@ impl Mover {
         let _alone = source.letters.mover.lock().await;
         self.settle().await.map_err(not_done)?;
         let all = messages.len();
-        let ends = step(&target, |answer| Step::Expect(source.id, answer)).await?;
-        self.target = Some(Arc::clone(&target));
+        let ends = self.expect(&target).await?;
         let items = messages.iter().map(|one| one.item).collect();
         let departed = self.ask_source(|answer| Step::Depart(target.id, ends, items, answer)).await;
         let departed = match departed {
@@ -249,9 +291,7 @@ impl Mover {
     ) -> Result<bool, Fault> {
         let (items, copies): (Vec<_>, Vec<_>) = dead.into_iter().unzip();
         debug_assert!(self.target.is_none(), "the target was forgotten");
-        let from = self.source.id;
-        let ends = step(&target, |answer| Step::Expect(from, answer)).await?;
-        self.target = Some(Arc::clone(&target));
+        let ends = self.expect(&target).await?;
         let transfer = Transfer { to: target.id, ends, items: items.clone() };
         step!("transfer_begin");
         self.ask_source(|answer| Step::Begin(transfer, answer)).await?;
@@ -261,7 +301,7 @@ impl Mover {
         if let Some(Err(fault)) = answers.iter().find(|one| matches!(one, Err(Fault::Unknown(_)))) {
             return Err(fault.clone());
         }
-        let large = |answer: &PublishAnswer| matches!(answer, Err(Fault::LargerThanQueue { .. }));
+        let large = |answer: &Stored| matches!(answer, Err(Fault::LargerThanQueue { .. }));
         let mut refused = answers.iter().filter(|answer| !large(answer));
         let refused = refused.find_map(|answer| answer.as_ref().err().cloned());
         let stay = items.iter().zip(&answers).filter(|(_, answer)| large(answer));
@@ -276,19 +316,27 @@ impl Mover {
     }
 
     async fn publish(
-        &self,
+        &mut self,
         target: &Listed,
         mut copies: Vec<NewMessage>,
-    ) -> Result<Vec<PublishAnswer>, Fault> {
+    ) -> Result<Vec<Stored>, Fault> {
+        if let Some((number, courier)) = self.arrival.zip(self.courier(target)) {
+            return courier.publish(target.id, number, copies).await;
+        }
         target.classify(&mut copies, &self.time).await?;
-        ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer)).await
+        let all = ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer));
+        Ok(all.await?.into_iter().map(|one| one.map(drop)).collect())
     }
 
     async fn forget(&mut self) {
-        if let Some(target) = self.target.take() {
-            let from = self.source.id;
+        let Some(target) = self.target.take() else { return };
+        let (from, arrival) = (self.source.id, self.arrival.take());
+        match (self.courier(&target), arrival) {
+            (Some(courier), Some(number)) => courier.end(target.id, number).await,
+            // An earlier owner has opened it. It ends when it is overdue.
+            (Some(_), None) => {}
             // Whoever is gone expects nothing either.
-            let _ = step(&target, |answer| Step::Forget(from, answer)).await;
+            (None, _) => drop(step(&target, |answer| Step::Forget(from, answer)).await),
         }
     }
 
@@ -300,8 +348,16 @@ impl Mover {
     }
 }
 
+/// Why a queue takes no publishes at present.
+pub(super) async fn refusal(queue: &Listed) -> Result<Option<String>, Fault> {
+    let explained = ask(&queue.owner, |answer| Command::Explain(queue.id, answer)).await?;
+    // A log that has failed is opened again by a publish.
+    let refuses = |why: &Waits| !matches!(why.reason, "delayed" | "storage");
+    Ok(explained.publish.into_iter().find(refuses).map(|why| why.detail))
+}
+
 /// Why something was not done, once that is known.
-fn not_done(fault: Fault) -> Fault {
+pub(super) fn not_done(fault: Fault) -> Fault {
     match fault {
         Fault::Unknown(why) => Fault::Unavailable(why),
         other => other,

@@ -10,6 +10,7 @@
 
 mod carry;
 mod digest;
+pub(crate) mod saved;
 mod store;
 #[cfg(test)]
 mod tests;

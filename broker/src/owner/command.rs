@@ -48,6 +48,8 @@ pub(crate) enum Command {
     TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
     Pause(QueueId, bool, ReplyTo<Paused>),
     Transfer(QueueId, Step),
+    /// The arrivals whose sender may have forgotten them, by number.
+    Overdue(ReplyTo<Vec<(plimsoll::Offset, super::Expected)>>),
     Throttle(QueueId, ThrottleCommand),
     Show(QueueId, ReplyTo<QueueView>),
     Explain(QueueId, ReplyTo<Explained>),
@@ -76,7 +78,8 @@ impl Command {
             | Self::TakeBack(queue, ..)
             | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
-            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) | Self::Survey(_) => None,
+            Self::Show(..) | Self::Explain(..) | Self::Consumers(..) => None,
+            Self::Survey(_) | Self::Overdue(_) => None,
         }
     }
 
@@ -101,6 +104,7 @@ impl Command {
             }
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
+            Self::Overdue(answer) => no(answer, fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Show(_, answer) => no(answer, fault),
             Self::Explain(_, answer) => no(answer, fault),

@@ -29,6 +29,9 @@ pub(super) struct Idempotency {
     frees: bool,
     /// Where the dedup log ended, and when: the last window's, one every few seconds.
     ends: VecDeque<(Duration, Offset)>,
+    /// Bytes of messages since keys were last [saved](super::saved_keys), and whether that is under way.
+    pub(super) unsaved: u64,
+    pub(super) saves: bool,
 }
 
 /// Dedup entries that were written to the dedup log, or not.
@@ -43,7 +46,18 @@ pub(super) struct Carried {
 impl Idempotency {
     pub(super) fn new(index: DedupIndex, log: Log) -> Self {
         let (waiting, ends) = (BTreeMap::new(), VecDeque::new());
-        Self { index, log, waiting, old_at: Duration::ZERO, frees: false, ends }
+        // What the last owner has not saved must not add up over many takeovers.
+        let unsaved = super::saved_keys::SAVE_EVERY;
+        Self {
+            index,
+            log,
+            waiting,
+            old_at: Duration::ZERO,
+            frees: false,
+            ends,
+            unsaved,
+            saves: false,
+        }
     }
 
     /// After the shard was loaded again.

@@ -141,7 +141,7 @@ pub(crate) fn load(
     let mut mover = Mover::new(young.is_used());
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
     let side_log = store.open(&crate::logs::side(layout.shard), true)?;
-    restore_carried(&mut dedup, &dedup_log, time)?;
+    let saved = restore_carried(&mut dedup, &dedup_log, time)?;
     let mut queues = BTreeMap::new();
     let mut next_seq = BTreeMap::new();
     for (meta, newer) in listed {
@@ -196,7 +196,9 @@ pub(crate) fn load(
             next = next.max(confirm(&mut state, id, band, &log, last_head(&log), &side_log));
             restore_waiting(&mut state, id, band, found);
             let now = time.stamp();
-            let keys_from = since(&log.own, time, layout.key_window_ms);
+            let saved_to =
+                saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
+            let keys_from = since(&log.own, time, layout.key_window_ms).max(saved_to);
             published(&log, band, dedup.digests(), keys_from, |key, entry, millis| {
                 dedup.restore_message(id, key, entry, millis, &now);
             });
@@ -406,16 +408,25 @@ pub(super) fn last_head(log: &BandLog) -> Option<message::MessageHead> {
     head
 }
 
-fn restore_carried(dedup: &mut DedupIndex, log: &Log, time: &Time) -> Result<(), LoadError> {
+/// Gives the offsets before which queues' logs have no other keys, as far as that was noted.
+fn restore_carried(
+    dedup: &mut DedupIndex,
+    log: &Log,
+    time: &Time,
+) -> Result<BTreeMap<(QueueId, Band), Offset>, LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
-    let reader = match log.read_from(log.head()) {
+    let reader = match log.read_from(super::saved_keys::read_from(log)) {
         // A repair has declared the first records lost.
         Err(ReadError::Gone { next, .. }) => log.read_from(next),
         other => other,
     };
     let mut reader = reader.map_err(read)?;
-    let now = time.stamp();
+    let (now, mut saved) = (time.stamp(), BTreeMap::new());
     while let Some(record) = reader.next().map_err(read)? {
+        if let Some(more) = dedup::saved::decode(&record.payload) {
+            saved.extend(more);
+            continue;
+        }
         match dedup::decode(&record.payload) {
             Ok(found) => {
                 found.marks.iter().for_each(|entry| dedup.restore_carried(&found.at, entry, &now))
@@ -426,7 +437,7 @@ fn restore_carried(dedup: &mut DedupIndex, log: &Log, time: &Time) -> Result<(),
             }
         }
     }
-    Ok(())
+    Ok(saved)
 }
 
 /// Tells the state what a log holds, and gives the number that the queue's next message has at least.

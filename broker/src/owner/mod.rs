@@ -5,6 +5,7 @@
 //! If the event log fails, memory is ahead of the disk for good: then the shard is loaded again, as at a start.
 
 mod announce;
+mod arrivals;
 mod back;
 mod band_log;
 mod change;
@@ -40,6 +41,7 @@ mod registry;
 mod reload;
 mod retry;
 mod room;
+mod saved_keys;
 mod settle;
 mod shares;
 mod sharing;
@@ -54,6 +56,7 @@ mod transfer;
 mod upkeep;
 mod way;
 
+pub(crate) use arrivals::{Arrivals, Expected};
 pub(crate) use back::{Movable, Which};
 pub(crate) use command::{Change, Command, Held, ReplyTo};
 pub(crate) use credit::Credit;
@@ -62,9 +65,9 @@ pub(crate) use known::forget;
 pub(crate) use load::{Files, Layout, LoadError, LoadedShard, load};
 pub(crate) use one::Deed;
 pub(crate) use pacing::{Select, ThrottleCommand, Waiting};
-pub(crate) use registry::{Listed, OTHER_SHARD, Registry};
+pub(crate) use registry::{Listed, Registry};
 pub(crate) use takeover::elsewhere;
-pub(crate) use transfer::{Step, Taken, expect_again};
+pub(crate) use transfer::{Ends, Step, Taken, expect_again};
 pub use way::ShardLog;
 
 use crate::activity::Histogram;
@@ -174,6 +177,8 @@ enum Done {
     Truncated(QueueId, crate::api::Band),
     DedupCarried(Box<idempotency::Carried>),
     DedupFreed,
+    KeysSaved(Vec<crate::dedup::CarriedEntry>),
+    Arrival(Box<arrivals::Written>),
     Copied(Box<side_log::Copied>),
     Deferred(QueueId, defer::ToDefer),
     Promoted(QueueId, Option<Box<promote::Promoted>>),
@@ -209,6 +214,7 @@ pub(crate) struct Owner {
     next_seq: BTreeMap<QueueId, Seq>,
     journal: Journal,
     idempotency: Idempotency,
+    arrivals: Arrivals,
     side: side_log::SideLog,
     known: known::Known,
     sharing: sharing::Sharing,
@@ -298,6 +304,7 @@ impl Owner {
             next_seq,
             journal: Journal::new(events),
             idempotency: Idempotency::new(dedup, dedup_log),
+            arrivals: Arrivals::default(),
             side: side_log::SideLog::new(side_log),
             known,
             sharing: sharing::Sharing::default(),
@@ -489,6 +496,7 @@ impl Owner {
             }
             Command::Pause(queue, paused, answer) => self.pause(queue, paused, answer),
             Command::Transfer(queue, step) => self.transfer(queue, step),
+            Command::Overdue(answer) => drop(answer.send(Ok(self.overdue_arrivals()))),
             Command::Throttle(queue, command) => self.throttle(queue, command),
             Command::Show(queue, answer) => self.show(queue, answer),
             Command::Explain(queue, answer) => self.explain(queue, answer),
@@ -518,6 +526,8 @@ impl Owner {
             Done::Truncated(queue, band) => self.truncated(queue, band),
             Done::DedupCarried(carried) => self.dedup_carried(*carried),
             Done::DedupFreed => self.dedup_freed(),
+            Done::KeysSaved(entries) => self.keys_saved(&entries),
+            Done::Arrival(written) => self.arrival_written(*written),
             Done::Copied(copied) => self.copied_to_side_log(*copied),
             Done::Deferred(queue, waiting) => self.deferred(queue, waiting),
             Done::Promoted(queue, read) => self.promoted(queue, read.map(|read| *read)),

@@ -186,23 +186,14 @@ impl Queues {
     }
 }
 
-/// Why two queues of a cluster cannot work together, and what helps.
-pub(crate) const OTHER_SHARD: &str = "the queues are in different shards of the cluster; queues share a shard if \
-                                      their names are the same up to the first colon, such as mail:send and mail:dead";
-
 /// All queues.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     queues: RwLock<Queues>,
     pub(crate) scripts: Arc<Pool>,
-    is_clustered: bool,
 }
 
 impl Registry {
-    pub(crate) fn new(is_clustered: bool) -> Self {
-        Self { is_clustered, ..Self::default() }
-    }
-
     fn read(&self) -> std::sync::RwLockReadGuard<'_, Queues> {
         self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -282,14 +273,6 @@ impl Registry {
         *hold(&listed.letters.to) = old.letters.to();
         *hold(&listed.script) = old.script();
         queues.insert(&meta.name, listed);
-    }
-
-    /// Whether messages can move between two queues. In a cluster no owner can promise another one to keep what it is sent.
-    pub(crate) fn check_way(&self, from: &Listed, to: &Listed) -> Result<(), Fault> {
-        if self.is_clustered && !from.owner.commands.same_channel(&to.owner.commands) {
-            return Err(Fault::Invalid(OTHER_SHARD.into()));
-        }
-        Ok(())
     }
 
     pub(crate) fn tell_surveyed(&self, id: QueueId, surveyed: Surveyed) {

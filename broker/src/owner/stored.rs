@@ -212,6 +212,7 @@ impl Owner {
             for (nth, pick) in part.picks.iter().enumerate() {
                 let message = &job.messages[pick.index];
                 let (seq, size) = (pick.seq, message.size());
+                self.idempotency.unsaved += size + super::saved_keys::MESSAGE_BYTES;
                 if let Some(key) = &message.key {
                     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
                     let entry =

@@ -5,8 +5,8 @@ use super::back::{Page, Which};
 use super::band_log::BandLog;
 use super::command::{Command, ReplyTo};
 use super::read::{ReadDone, Sources, Wanted, read_places, wanted};
-use super::{Done, LoadedShard, Owner};
-use crate::api::{Band, DeadLetter, Fault, NewMessage, QueueId, Seq};
+use super::{Done, Expected, LoadedShard, Owner};
+use crate::api::{Band, DeadLetter, Fault, NewMessage, PublishAnswer, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event};
 use crate::message;
 use crate::state::Transfer;
@@ -46,6 +46,12 @@ pub(crate) enum Step {
     /// Copies of these are about to be published to that queue, whose logs end there. Answered with those that were still there,
     /// when that is durable.
     Depart(QueueId, Ends, Vec<DeliveredItem>, ReplyTo<Vec<DeliveryId>>),
+    /// As [`Step::Expect`], for a queue of another shard of a cluster. Answered with the number of the arrival.
+    Open(QueueId, ReplyTo<(Offset, Expected)>),
+    /// The messages of this arrival.
+    Arrive(Offset, Vec<NewMessage>, ReplyTo<Vec<PublishAnswer>>),
+    /// Nobody will look for the messages of this arrival any more.
+    Arrived(Offset, ReplyTo<()>),
 }
 
 /// What is to be moved.
@@ -69,7 +75,10 @@ impl Step {
             Self::Current(answer) => no(answer, fault),
             Self::Movable(_, answer) => no(answer, fault),
             Self::Depart(_, _, _, answer) => no(answer, fault),
+            Self::Open(_, answer) => no(answer, fault),
+            Self::Arrive(_, _, answer) => no(answer, fault),
             Self::Begin(_, answer)
+            | Self::Arrived(_, answer)
             | Self::End(_, answer)
             | Self::Leave(_, answer)
             | Self::Forget(_, answer) => no(answer, fault),
@@ -128,6 +137,15 @@ impl Owner {
             }
             Step::Movable(which, answer) => self.look_for_movable(queue, which, answer),
             Step::Depart(to, ends, items, answer) => self.depart(queue, to, ends, &items, answer),
+            Step::Open(from, answer) => match runtime.ends() {
+                Ok(ends) => self.open_arrival(Expected::new(from, queue, &ends), answer),
+                Err(fault) => drop(answer.send(Err(fault))),
+            },
+            Step::Arrive(number, copies, answer) => self.arrive(queue, number, copies, answer),
+            Step::Arrived(number, answer) => {
+                self.end_arrival(number);
+                let _ = answer.send(Ok(()));
+            }
             Step::Forget(from, answer) => {
                 runtime.expected.remove(&from);
                 self.touched(queue);
@@ -217,6 +235,10 @@ impl Owner {
         ends: Ends,
         answer: ReplyTo<HashSet<Seq>>,
     ) {
+        if !self.arrivals.close(from) {
+            let _ = answer.send(Err(Fault::Unavailable("messages are still being stored".into())));
+            return;
+        }
         let Some(runtime) = self.queues.get(&queue) else { return };
         let stopped =
             runtime.lanes.iter().find_map(|(band, lane)| Some((*band, lane.own()?.stopped()?)));

@@ -96,6 +96,7 @@ impl Owner {
         self.snapshot();
         self.mover.look_again();
         self.expire_dedup(now);
+        self.save_keys();
         self.relocate(now);
         // A delay of days must not wake its owner forty times a second until then.
         if let Some((at, _)) = self.state.next_change() {
@@ -149,7 +150,8 @@ impl Owner {
             let mut due = Vec::new();
             let bands: Vec<Band> = runtime.lanes.keys().copied().collect();
             for band in bands {
-                let floor = state.floor(band).min(runtime.expected_from(band));
+                let kept = runtime.expected_from(band).min(self.arrivals.keep_from(queue, band));
+                let floor = state.floor(band).min(kept);
                 let Some(lane) = runtime.lanes.get_mut(&band) else { continue };
                 if lane.truncating || now < lane.carry_at {
                     again.insert(queue);

@@ -61,8 +61,9 @@ impl<M: Machine> Member<M> {
     }
 
     fn answer_join(&mut self, key: Key, about: About) {
-        let (address, join) = (about.address.clone(), Command::Join(key, about));
-        let answer = match join.check().and_then(|()| self.meta().admit(&key)) {
+        let (address, admitted) = (about.address.clone(), self.meta().admit(&key, &about));
+        let join = Command::Join(key, about);
+        let answer = match join.check().and(admitted) {
             Err(why) => Frame::Unwelcome(key, why),
             Ok(node) if self.meta().find(&key).is_some() => {
                 Frame::Welcome(key, self.seat.cluster, node)

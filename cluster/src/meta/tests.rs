@@ -7,7 +7,7 @@ pub(crate) fn nodes(numbers: &[u32]) -> BTreeSet<NodeId> {
 }
 
 fn join(key: u8, zone: &str) -> Command {
-    Command::Join([key; 16], About { address: format!("host{key}:7273"), zone: zone.to_owned() })
+    Command::Join([key; 16], About::new(format!("host{key}:7273"), zone.to_owned()))
 }
 
 /// A node in each of these zones, and a shard that has reached these nodes.
@@ -33,6 +33,26 @@ fn refusal(meta: &mut Meta, command: Command) -> String {
 
 const fn moving(from: u32, to: u32) -> Command {
     Command::Move { shard: SHARD, from: NodeId(from), to: NodeId(to) }
+}
+
+#[test]
+fn a_format_is_written_when_all_nodes_read_it_and_older_nodes_stay_out_then() {
+    let reading = |key, format| {
+        Command::Join([key; 16], About { format, ..About::new(String::new(), String::new()) })
+    };
+    let mut meta = cluster(&["", "", "", ""], &[1, 2, 3]);
+    // Node 2 goes back, and forward again.
+    for (key, format) in [(1, 1), (2, 1), (2, 0), (2, 2), (3, 1)] {
+        meta.apply(reading(key, FORMAT + format)).unwrap();
+        assert_eq!(meta.format, FORMAT);
+    }
+    meta.apply(Command::SetRole(NodeId(4), Role::Leaving)).unwrap();
+    assert_eq!(meta.format, FORMAT);
+    meta.apply(Command::SetRole(NodeId(4), Role::Left)).unwrap();
+    assert_eq!(meta.format, FORMAT + 1);
+    for key in [1, 5] {
+        assert!(refusal(&mut meta, reading(key, FORMAT)).ends_with("upgrade it"));
+    }
 }
 
 #[test]

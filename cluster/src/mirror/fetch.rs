@@ -5,17 +5,14 @@ use super::logs::{List, Name};
 use super::{Mirror, Mirrors, Replica, lock, op};
 use crate::id::{GroupId, ShardId};
 use crate::member::Member;
-use crate::net::{Guest, Purpose, Running, Visit};
-use crate::wire::{self, ENTRY_MAX};
+use crate::net::{Guest, Purpose, Running, Visit, receive, send};
 use bytes::Bytes;
 use plimsoll::Level;
 use plimsoll::error::ReadError;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
@@ -55,24 +52,6 @@ enum Answer {
     /// Another copy must be asked; why.
     Refused(String),
     List(List),
-}
-
-async fn send(to: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
-    let mut bytes = wire::encode(value, vec![0; 4]);
-    let len = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
-    bytes[..4].copy_from_slice(&len.to_le_bytes());
-    to.write_all(&bytes).await?;
-    to.flush().await
-}
-
-async fn receive<T: DeserializeOwned>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
-    let len = from.read_u32_le().await? as usize;
-    if len > ENTRY_MAX {
-        return Err(io::Error::other(format!("{len} bytes are too many for one part")));
-    }
-    let mut bytes = vec![0; len];
-    from.read_exact(&mut bytes).await?;
-    wire::decode("a part", &bytes).map_err(io::Error::other)
 }
 
 pub(super) async fn serve(mirrors: &Mirrors, mut guest: Guest) -> io::Result<()> {

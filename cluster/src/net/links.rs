@@ -32,6 +32,8 @@ pub enum Purpose {
     Fetch = u32::MAX,
     /// Requests of clients are passed on.
     Requests = u32::MAX - 1,
+    /// Messages move between queues of different shards.
+    Transfers = u32::MAX - 2,
 }
 
 /// Such a connection, at the node that has opened it.
@@ -266,8 +268,9 @@ async fn read(
     guests: Guests,
 ) -> io::Result<()> {
     let mut len = timeout(IDLE, stream.read_u32_le()).await??;
-    if let Some(purpose) =
-        [Purpose::Fetch, Purpose::Requests].into_iter().find(|of| *of as u32 == len)
+    if let Some(purpose) = [Purpose::Fetch, Purpose::Requests, Purpose::Transfers]
+        .into_iter()
+        .find(|of| *of as u32 == len)
     {
         return welcome(stream, purpose, guests).await;
     }

@@ -2,9 +2,11 @@
 
 mod drive;
 mod links;
+mod parts;
 mod secret;
 
 pub use links::{Guest, Purpose, Visit};
+pub use parts::{receive, send};
 pub use secret::Secret;
 
 use crate::disk::{Disk, DiskFault};

@@ -68,7 +68,8 @@ fn state(cluster: &Value) -> Markup {
 }
 
 fn nodes(cluster: &Value, may_change: bool) -> Markup {
-    let mut heads = vec!["Node", "Address", "Zone", "Role", "Level", "#Shards owned", "#Copies"];
+    let mut heads =
+        vec!["Node", "Address", "Zone", "Version", "Role", "Level", "#Shards owned", "#Copies"];
     heads.extend(may_change.then_some("Action"));
     let rows = html! { @for of in cluster.list("nodes") { (node(cluster, of, may_change)) } };
     html! {
@@ -92,6 +93,7 @@ fn node(cluster: &Value, node: &Value, may_change: bool) -> Markup {
             th.whole scope="row" { (number) @if is_asked { " " span.quiet { "this one" } } }
             td.name { (line(node.text("address"))) }
             td { @if node.text("zone").is_empty() { "–" } @else { (line(node.text("zone"))) } }
+            td { (line(node.text("version"))) }
             td { @if role == "active" { (role) } @else { span.badge.idle { (line(role)) } } }
             td {
                 @match node["level"].as_str() {

@@ -62,7 +62,8 @@ fn what_nodes_say_stays_text() {
     run(async {
         let mut cluster = whole();
         cluster["trouble"] = MARKUP.into();
-        cluster["nodes"][0] = json!({ "address": MARKUP, "zone": MARKUP, "role": MARKUP });
+        cluster["nodes"][0] =
+            json!({ "address": MARKUP, "zone": MARKUP, "version": MARKUP, "role": MARKUP });
         cluster["shards"][0]["copies"][0] =
             json!({ "trouble": MARKUP, "catching_up": { "error": MARKUP } });
         let page = admin_of(cluster).get("/ui/cluster").await;

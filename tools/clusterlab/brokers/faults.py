@@ -9,6 +9,7 @@ from users import Users
 
 # The longest time in which a queue may confirm no publish.
 GAP_MAX = 5.0
+LETTERS = "/api/v1/queue/letters"
 
 
 def clock():
@@ -82,8 +83,13 @@ async def faults(lab, options):
     users = Users(lab, [f"q{number}" for number in range(options.nodes + 1)])
     for queue in users.queues:
         await lab.ask(f"PUT {queue.path}", {"max_queue_depth": 0, "max_attempts": 1000})
-        queue.confirmed_at = time.monotonic()
+    # It is named only afterwards, so that most queues are in other shards.
+    await lab.ask(f"PUT {LETTERS}", {"max_queue_depth": 0, "max_attempts": 1000})
+    for queue in users.queues:
+        await lab.ask(f"PATCH {queue.path}", {"dead_letter_queue": "letters"})
+        queue.confirmed_at, users.rejects = time.monotonic(), True
     async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(users.collect(LETTERS))
         publishers = [tasks.create_task(users.publish(queue)) for queue in users.queues * 3]
         # The first queue has no worker before the end. So copies have a backlog to catch up with.
         for queue in users.queues[1:]:
@@ -104,7 +110,7 @@ async def faults(lab, options):
                 queue.longest_gap = (0.0, 0.0)
             lab.say(f"{fault.__name__} of node {host.number} for {seconds:.1f} s: {gap:.1f} s without a confirm")
             count, slow = count + 1, [*slow, gap]
-        users.publishes = False
+        users.publishes, users.rejects = False, False
         await asyncio.gather(*publishers)
         for _ in range(4):
             tasks.create_task(users.work(users.queues[0]))
@@ -115,5 +121,6 @@ async def faults(lab, options):
         users.works = False
     users.check_end()
     confirmed = sum(len(queue.confirmed) for queue in users.queues)
-    lab.say(f"{count} faults; {confirmed} confirmed messages were all delivered; at most {max(slow):.1f} s without a confirm")
+    letters = sum(len(queue.letters) for queue in users.queues)
+    lab.say(f"{count} faults; {confirmed} confirmed messages and {letters} dead letters were all delivered; at most {max(slow):.1f} s without a confirm")
     assert options.untimed or max(slow) <= GAP_MAX, f"a queue confirmed nothing for more than {GAP_MAX} s"

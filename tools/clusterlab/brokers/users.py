@@ -1,6 +1,7 @@
 """Publishers and workers that go to any node, and the books of what they were told."""
 
 import asyncio
+import contextlib
 import json
 import random
 import re
@@ -55,10 +56,12 @@ class Queue:
         self.refused = set()
         # When each ack was confirmed.
         self.acked = {}
+        # The messages whose reject was sent, those whose reject was confirmed, and the id of each in the dead-letter queue.
+        self.may_die, self.rejected, self.letters = set(), set(), {}
         self.confirmed_at, self.longest_gap = time.monotonic(), (0.0, 0.0)
 
     def waiting(self):
-        return self.confirmed.keys() - self.delivered.keys()
+        return self.confirmed.keys() - self.delivered.keys() | self.rejected - self.letters.keys()
 
 
 def payload(queue, number):
@@ -70,7 +73,7 @@ def payload(queue, number):
 class Users:
     def __init__(self, lab, names):
         self.lab, self.queues = lab, [Queue(name) for name in names]
-        self.publishes, self.works = True, True
+        self.publishes, self.works, self.rejects = True, True, False
 
     def any_host(self):
         return random.choice([host for host in self.lab.hosts if host.process])
@@ -104,7 +107,7 @@ class Users:
             await asyncio.sleep(self.lab.pause)
 
     async def work(self, queue):
-        """Receives at one node and acknowledges at another. Now and then it gives messages back."""
+        """Receives at one node and acknowledges at another. Now and then it gives messages back, or rejects them."""
         caller = Caller(self.lab.token)
         while self.works:
             try:
@@ -113,17 +116,35 @@ class Users:
                 assert status in (200, 503, 504), (queue.name, status, answer)
                 numbers = [self.check(queue, message, asked) for message in answer.get("messages", [])]
                 if numbers:
-                    verb = "nack" if random.random() < 0.02 else "ack"
+                    verb = random.choices(["ack", "nack", "reject"], [88, 2, 10 * self.rejects])[0]
+                    queue.may_die.update(numbers if verb == "reject" else [])
                     receipts = {"receipts": [message["receipt"] for message in answer["messages"]]}
                     status, answer = await caller.ask(self.any_host(), f"POST {queue.path}/{verb}", receipts)
                     assert status in (200, 503, 504), (queue.name, status, answer)
-                    for number, result in zip(numbers, answer.get("results", []) if verb == "ack" else []):
+                    for number, result in zip(numbers, answer.get("results", []) if verb != "nack" else []):
                         assert result != "foreign", f"{queue.name}: a node does not know the receipt of {number}"
                         if result == "done":
                             queue.acked.setdefault(number, time.monotonic())
+                            queue.rejected.update([number] if verb == "reject" else [])
             except NoAnswer:
                 pass
             await asyncio.sleep(0.02)
+
+    async def collect(self, path):
+        """Finishes dead letters at once, so that only an open transfer keeps their files."""
+        caller, queues = Caller(self.lab.token), {queue.name: queue for queue in self.queues}
+        while self.works:
+            with contextlib.suppress(NoAnswer):
+                _, answer = await caller.ask(self.any_host(), f"POST {path}/receive", {"max": 32, "wait_ms": 200, "lease_ms": LEASE_MS})
+                for letter in answer.get("messages", []):
+                    queue, number = queues[letter["dead_letter"]["queue"]], int(letter["payload"].split(" ")[1])
+                    said = f"{queue.name}: dead letter {number}"
+                    assert letter["payload"] == payload(queue, number) and number in queue.may_die, f"{said} was never rejected"
+                    assert queue.letters.setdefault(number, letter["id"]) == letter["id"], f"{said} is stored twice"
+                if answer.get("messages"):
+                    await caller.ask(self.any_host(), f"POST {path}/ack", {"receipts": [letter["receipt"] for letter in answer["messages"]]})
+                    continue
+            await asyncio.sleep(0.05)
 
     def check(self, queue, message, asked):
         number = int(message["payload"].split(" ")[1])
@@ -136,6 +157,6 @@ class Users:
 
     def check_end(self):
         for queue in self.queues:
-            assert not queue.waiting(), f"{queue.name}: {len(queue.waiting())} confirmed messages were not delivered"
+            assert not queue.waiting(), f"{queue.name}: {len(queue.waiting())} confirmed messages or dead letters were not delivered"
             assert not queue.refused & queue.delivered.keys(), f"{queue.name}: a refused message was delivered"
             assert all(queue.delivered[number] == id for number, id in queue.confirmed.items()), f"{queue.name}: an id has changed"

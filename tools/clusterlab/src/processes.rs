@@ -65,7 +65,7 @@ pub(crate) async fn start<M: Machine + Default + Send + 'static>(
 ) -> (Running<M>, String) {
     let listener = tokio::net::TcpListener::bind(address).await.unwrap();
     let (address, founds) = (listener.local_addr().unwrap().to_string(), join.is_empty());
-    let about = About { address: address.clone(), zone: String::new() };
+    let about = About::new(address.clone(), String::new());
     let secret = Secret::new(b"only for the nodes of the cluster lab").unwrap();
     let options = Options { about, secret, join, join_timeout: 60 * SECOND, tuning };
     let node = Running::start(engine, listener, options).await.unwrap();

@@ -164,7 +164,7 @@ impl World {
     }
 
     fn about(&self, host: usize) -> About {
-        About { address: host.to_string(), zone: self.hosts[host].zone.clone() }
+        About::new(host.to_string(), self.hosts[host].zone.clone())
     }
 
     fn schedule(&mut self, after: Duration, host: usize, what: Happening) {

@@ -152,9 +152,6 @@ fn any_node_takes_any_request() {
     let mut nodes = Nodes::three();
     nodes.ask(2, "PUT /queue/dead", "").is(201);
     nodes.ask(3, "PUT /queue/jobs", r#"{"dead_letter_queue":"dead"}"#).is(201);
-    nodes.ask(1, "PUT /queue/other", "").is(201);
-    let refused = nodes.ask(2, "PATCH /queue/other", r#"{"dead_letter_queue":"dead"}"#).is(400);
-    assert!(refused.text.contains("different shards"), "{refused:?}");
     let (owner, other) = nodes.owner_and_other("jobs");
     let line = |queue| {
         json!({ "queue": queue, "payload": "ä", "priority": 7, "headers": { "a": "b" } })
@@ -238,6 +235,78 @@ fn any_node_takes_any_request() {
         .filter(|word| word.starts_with("plimsoll_cluster_") || word.starts_with("plimsoll_copy_"))
     {
         assert!(metrics.contains(&format!("\n{name}")), "{name}");
+    }
+}
+
+#[test]
+fn dead_letters_go_to_another_node_and_back_once_each_whoever_is_killed() {
+    let mut nodes = Nodes::three();
+    for queue in ["dead", "jobs"] {
+        nodes.ask(1, &format!("PUT /queue/{queue}"), "").is(201);
+    }
+    nodes.ask(2, "PATCH /queue/jobs", r#"{"dead_letter_queue":"dead"}"#).is(200);
+    let sent = Vec::from_iter((0..1_500).map(|nth| format!("{nth:04}")));
+    let body =
+        String::from_iter(sent.iter().map(|text| format!("{}\n", json!({ "payload": text }))));
+    nodes.ask(3, "POST /queue/jobs/messages\nContent-Type: application/x-ndjson", &body).is(200);
+    let count = |nodes: &Nodes, queue: &str, state: &str| {
+        let shown = nodes.ask(nodes.alive().next().unwrap(), &format!("GET /queue/{queue}"), "");
+        shown.json()["messages"][state].as_u64().unwrap()
+    };
+    // Node 1 has owned all shards. They part when their owner is killed, or else when it is their turn to be spread.
+    for (round, victim) in (1..).zip(["jobs", "dead", "jobs"]) {
+        for _ in 0..20 {
+            let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":25}"#).json();
+            let receipts =
+                Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|of| &of["receipt"]));
+            nodes
+                .ask(2, "POST /queue/jobs/reject", &json!({ "receipts": receipts }).to_string())
+                .is(200);
+        }
+        let (owner, before) = (nodes.owner_and_other(victim).0, 500 * (round - 1));
+        until("dead letters move", || (count(&nodes, "dead", "ready") > before).then_some(()));
+        nodes.kill(owner);
+        until("all have moved", || (count(&nodes, "jobs", "dead") == 0).then_some(()));
+        assert_eq!(count(&nodes, "dead", "ready"), 500 * round);
+        nodes.start(owner);
+        nodes.whole();
+    }
+    until("two owners", || {
+        let [owner, other] = ["jobs", "dead"].map(|queue| nodes.owner_and_other(queue).0);
+        if owner == other {
+            nodes.command(1, &format!("drain {owner}")).exits(0);
+            until("a handover", || (nodes.owner_and_other("jobs").0 != owner).then_some(()));
+            nodes.command(1, &format!("drain {owner} --undo")).exits(0);
+        }
+        (owner != other).then_some(())
+    });
+    let letter = &nodes.ask(1, "GET /queue/dead/messages", "").json()["messages"][0];
+    assert_eq!(letter["dead_letter"]["queue"], "jobs");
+    nodes.ask(1, "PATCH /queue/jobs", r#"{"max_queue_depth":1000}"#).is(200);
+    let moved = nodes.ask(2, "POST /queue/dead/redrive", r#"{"all":true}"#).is(200).json();
+    assert_eq!(moved["redriven"], 1_000, "{moved}");
+    assert!(moved["stay"][0]["why"].as_str().unwrap().contains("max_queue_depth"), "{moved}");
+    let mut all = [nodes.drain(3, "jobs"), nodes.drain(3, "dead")].concat();
+    all.sort();
+    assert_eq!(all, sent);
+}
+
+#[test]
+fn a_new_owner_knows_the_keys_of_messages_that_it_does_not_read() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    let line = |nth: u32| format!("POST /queue/jobs/messages\nIdempotency-Key: {nth}");
+    let text = |nth: u32| format!("message {nth};") + &"x".repeat(60_000);
+    let (owner, other) = nodes.owner_and_other("jobs");
+    (0..400).for_each(|nth| drop(nodes.ask(owner, &line(nth), &text(nth)).is(201)));
+    let saved = nodes.home(other).join("data/logs/broker/marks/01");
+    until("keys are saved, though no message is freed", || {
+        let read = run("read {}/data broker/marks/01 --json", &nodes.home(other));
+        (saved.exists() && read.text().lines().count() >= 2).then_some(())
+    });
+    nodes.kill(owner);
+    for nth in (0..400).step_by(7).chain(270..290) {
+        assert_eq!(nodes.ask(other, &line(nth), &text(nth)).json()["duplicate"], true, "{nth}");
     }
 }
 

@@ -10,7 +10,7 @@ use crate::broker::declare::Keeper;
 use crate::catalogue::{Admin, Catalogue, QueueMeta, Record};
 use plimsoll::Offset;
 use plimsoll_cluster::member::RequestError;
-use plimsoll_cluster::meta::{Command, Journal, Refused};
+use plimsoll_cluster::meta::{Command, FORMAT, Journal, Refused};
 use plimsoll_cluster::mirror::Replica;
 use plimsoll_cluster::net::Running;
 use std::sync::Arc;
@@ -98,7 +98,12 @@ impl Cluster {
 pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let mut revision = cluster.running.revision();
     while revision.changed().await.is_ok() {
-        if let Err(error) = inner.catch_up(&mut *inner.keeper.lock().await).await {
+        let followed = match cluster.running.look(|member| member.meta().check_format(FORMAT)).await
+        {
+            Some(Err(why)) => Err(Fault::Unavailable(why.to_string().into())),
+            _ => inner.catch_up(&mut *inner.keeper.lock().await).await,
+        };
+        if let Err(error) = followed {
             tracing::error!(%error, "this node serves nothing any more");
             cluster.routes.send_modify(|routes| routes.broken = Some(error));
             return;

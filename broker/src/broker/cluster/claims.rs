@@ -7,7 +7,6 @@ use crate::api::{Declaration, Fault, QueueId};
 use crate::broker::{Broker, Inner};
 use crate::logs::{SHARDS, shard};
 use crate::name::QueueName;
-use crate::owner::OTHER_SHARD;
 use plimsoll_cluster::meta::{Command, Value};
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -17,6 +16,8 @@ const CLAIMS_MAX: usize = 10_000;
 /// Beyond so many, this node forgets which claims it has seen.
 const KNOWN_MAX: usize = 100_000;
 const PREFIX: &str = "throttle/";
+const OTHER_SHARD: &str = "the queues are in different shards of the cluster; queues share a shard if \
+                           their names are the same up to the first colon, such as mail:send and mail:bulk";
 
 /// The claims that this node has seen.
 pub(super) type Known = Mutex<HashSet<(QueueId, String)>>;

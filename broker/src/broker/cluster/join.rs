@@ -8,11 +8,12 @@ use crate::catalogue::{Admin, Catalogue, QueueMeta, Record};
 use crate::event::Entry;
 use crate::logs;
 use crate::state::Replay;
+use futures_util::FutureExt;
 use plimsoll::clock::SystemClock;
 use plimsoll::{NewRecord, Node, WriteClass};
 use plimsoll_cluster::id::{NodeId, ShardId};
 use plimsoll_cluster::identity::Identity;
-use plimsoll_cluster::meta::{About, Command};
+use plimsoll_cluster::meta::{About, Command, FORMAT};
 use plimsoll_cluster::mirror::{Layout, Mirrors};
 use plimsoll_cluster::net::{Guest, Options, Purpose, Running};
 use plimsoll_cluster::{TICK, Tuning};
@@ -52,14 +53,6 @@ fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
         let name = queue.name.as_str();
         if let Some(newer) = catalogue.newer(queue.id) {
             return Err(said(format!("queue {name:?}: {}", newer.why())));
-        }
-        if let Some(to) = super::place::letters_go_to(catalogue, &queue.settings)
-            && catalogue.shard(to.id) != catalogue.shard(queue.id)
-        {
-            return Err(said(format!(
-                "queue {name:?} sends dead letters to {:?} in another shard, which a cluster cannot: remove that setting first",
-                to.name.as_str()
-            )));
         }
     }
     Ok(())
@@ -161,7 +154,7 @@ pub(in crate::broker) async fn join(
     let snapshot_bytes =
         (disk / 512).min(engine_options.segment_size / 2).clamp(256 << 10, usual.snapshot_bytes);
     let tuning = Tuning { snapshot_bytes, sync_after, ..usual };
-    let options = Options { about: About { address, zone }, secret, join, join_timeout, tuning };
+    let options = Options { about: About::new(address, zone), secret, join, join_timeout, tuning };
     let machines = mirrors.clone();
     let make = move |shard, copy| machines.machine(shard, copy);
     let (running, visits) =
@@ -170,6 +163,7 @@ pub(in crate::broker) async fn join(
     let cluster = Arc::new(Cluster {
         running: running.clone(),
         mirrors: mirrors.clone(),
+        inner: Default::default(),
         routes: watch::Sender::default(),
         guests: Mutex::new(Some(guests)),
         barrier: Default::default(),
@@ -178,7 +172,7 @@ pub(in crate::broker) async fn join(
         vacant: Mutex::default(),
         tasks: Mutex::default(),
     });
-    lock(&cluster.tasks).spawn(receive(visits, mirrors.clone(), requests));
+    lock(&cluster.tasks).spawn(receive(visits, Arc::clone(&cluster), requests));
     lock(&cluster.tasks).spawn(async move { mirrors.run(&running).await });
     match settle(&cluster, keeper).await {
         Ok(()) => Ok(cluster),
@@ -191,14 +185,18 @@ pub(in crate::broker) async fn join(
 
 async fn receive(
     mut visits: mpsc::Receiver<(Purpose, Guest)>,
-    mirrors: Mirrors,
+    cluster: Arc<Cluster>,
     requests: mpsc::Sender<Guest>,
 ) {
-    let mut fetching = JoinSet::new();
+    let mut served = JoinSet::new();
     while let Some((purpose, guest)) = visits.recv().await {
-        while fetching.try_join_next().is_some() {}
+        while served.try_join_next().is_some() {}
         match purpose {
-            Purpose::Fetch => drop(fetching.spawn(mirrors.clone().serve(guest))),
+            Purpose::Fetch => drop(served.spawn(cluster.mirrors.clone().serve(guest))),
+            // Its node hears of a failure when the connection ends.
+            Purpose::Transfers => {
+                drop(served.spawn(super::courier::serve(Arc::clone(&cluster), guest).map(drop)));
+            }
             Purpose::Requests => drop(requests.try_send(guest)),
         }
     }
@@ -214,9 +212,11 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError
     }
     let (running, mut say_at) = (&cluster.running, Instant::now() + SAY_EVERY);
     loop {
-        let journal = running.look(|member| member.meta().journal.clone()).await;
-        let journal = journal
-            .ok_or_else(|| said("this node has left its cluster; only an empty one can join"))?;
+        let agreed = running.look(|member| {
+            member.meta().check_format(FORMAT).map(|()| member.meta().journal.clone())
+        });
+        let left = || said("this node has left its cluster; only an empty one can join");
+        let journal = agreed.await.ok_or_else(left)?.map_err(said)?;
         if journal.end() > 0 {
             keeper.catalogue = super::catalogue::load(&journal).map_err(said)?;
             keeper.since = journal.records.len() as u64;

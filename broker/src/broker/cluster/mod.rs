@@ -2,6 +2,7 @@
 
 mod catalogue;
 mod claims;
+mod courier;
 mod join;
 mod place;
 mod routes;
@@ -9,6 +10,7 @@ mod shards;
 mod status;
 
 pub(super) use catalogue::{Agreed, is_overtaken};
+pub(super) use courier::Courier;
 pub(super) use join::{MARK, join, not_alone};
 pub(super) use place::shard_for;
 pub(crate) use routes::{Peer, Route};
@@ -19,7 +21,7 @@ use crate::owner::{Files, Inbox, Layout, Shared};
 use plimsoll_cluster::mirror::{Mirrors, Replica};
 use plimsoll_cluster::net::{Guest, Purpose, Running, Secret, Visit};
 use routes::Routes;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -70,6 +72,8 @@ impl ClusterOptions {
 pub(crate) struct Cluster {
     running: Running<Replica>,
     mirrors: Mirrors,
+    /// Its broker, once that has started.
+    inner: OnceLock<Weak<Inner>>,
     routes: watch::Sender<Routes>,
     /// Connections on which other nodes pass requests on, until a server takes them.
     guests: Mutex<Option<mpsc::Receiver<Guest>>>,
@@ -117,7 +121,11 @@ impl Cluster {
 
     /// Starts what follows the cluster, and owns shards when it is this node's turn.
     pub(super) fn begin(self: &Arc<Self>, broker: &Broker, gate: &plimsoll::Log) {
+        let _ = self.inner.set(Arc::downgrade(&broker.inner));
         let mut tasks = lock(&self.tasks);
+        for (shard, owner) in (0..).zip(broker.inner.owners.iter().cloned()) {
+            tasks.spawn(courier::tidy(Arc::clone(self), Arc::clone(&broker.inner), shard, owner));
+        }
         tasks.spawn(routes::watch(Arc::clone(self), Arc::clone(&broker.inner)));
         tasks.spawn(catalogue::follow(Arc::clone(self), Arc::clone(&broker.inner)));
         for shard in lock(&self.vacant).drain(..) {

@@ -1,51 +1,40 @@
 //! Which shard a queue of a cluster belongs to. Pure.
 
-use crate::api::{Fault, QueueSettings};
+use crate::api::QueueSettings;
 use crate::catalogue::{Catalogue, QueueMeta};
 use crate::name::QueueName;
-use crate::owner::OTHER_SHARD;
 
 /// The dead-letter queue that these settings name.
-pub(super) fn letters_go_to<'a>(
-    catalogue: &'a Catalogue,
-    settings: &QueueSettings,
-) -> Option<&'a QueueMeta> {
+fn letters_go_to<'a>(catalogue: &'a Catalogue, settings: &QueueSettings) -> Option<&'a QueueMeta> {
     catalogue.get(&QueueName::new(settings.dead_letter_queue.as_deref()?).ok()?)
 }
 
 /// The shard of a queue that is declared. `choices` are the shards for a queue that needs no other, each with a rank. The lowest
-/// is best.
-///
-/// # Errors
-/// It would have to be in two shards.
+/// is best. Dead letters move faster within a shard.
 pub(in crate::broker) fn shard_for(
     catalogue: &Catalogue,
     name: &QueueName,
     settings: &QueueSettings,
     choices: &[(u8, u8)],
-) -> Result<u8, Fault> {
+) -> u8 {
     let family = name.as_str().split_inclusive(':').next().filter(|family| family.ends_with(':'));
-    let is_sender =
-        |of: &QueueMeta| of.settings.dead_letter_queue.as_deref() == Some(name.as_str());
-    let is_sibling =
-        |of: &QueueMeta| family.is_some_and(|family| of.name.as_str().starts_with(family));
-    let (mut beside, mut counts) = (catalogue.get(name), [0_usize; 256]);
-    for queue in catalogue.iter() {
-        counts[usize::from(catalogue.shard(queue.id))] += 1;
-        beside = beside.or((is_sender(queue) || is_sibling(queue)).then_some(queue));
+    let sibling = || {
+        catalogue
+            .iter()
+            .find(|of| family.is_some_and(|family| of.name.as_str().starts_with(family)))
+    };
+    let sender = || {
+        catalogue.iter().find(|of| of.settings.dead_letter_queue.as_deref() == Some(name.as_str()))
+    };
+    let beside =
+        catalogue.get(name).or_else(sibling).or_else(|| letters_go_to(catalogue, settings));
+    if let Some(queue) = beside.or_else(sender) {
+        return catalogue.shard(queue.id);
     }
-    let shard_of = |queue: &QueueMeta| catalogue.shard(queue.id);
-    match (beside.map(shard_of), letters_go_to(catalogue, settings).map(shard_of)) {
-        (Some(own), Some(other)) if own != other => {
-            Err(Fault::Invalid(format!("dead_letter_queue: {OTHER_SHARD}").into()))
-        }
-        (Some(shard), _) | (None, Some(shard)) => Ok(shard),
-        (None, None) => {
-            let best =
-                choices.iter().min_by_key(|(shard, rank)| (*rank, counts[usize::from(*shard)]));
-            Ok(best.map_or(0, |(shard, _)| *shard))
-        }
-    }
+    let mut counts = [0_usize; 256];
+    catalogue.iter().for_each(|queue| counts[usize::from(catalogue.shard(queue.id))] += 1);
+    let best = choices.iter().min_by_key(|(shard, rank)| (*rank, counts[usize::from(*shard)]));
+    best.map_or(0, |(shard, _)| *shard)
 }
 
 #[cfg(test)]
@@ -62,17 +51,17 @@ mod tests {
             let name = QueueName::new(name).unwrap();
             let dead_letter_queue = letters.map(str::to_owned);
             let settings = QueueSettings { dead_letter_queue, ..QueueSettings::default() };
-            let shard = shard_for(&catalogue, &name, &settings, &[(1, 0), (2, 1), (3, 0)]).ok()?;
+            let shard = shard_for(&catalogue, &name, &settings, &[(1, 0), (2, 1), (3, 0)]);
             let (_, record) =
                 catalogue.plan_declare_in(|of| of == shard, &name, &settings, None, 0).unwrap();
             catalogue.apply(&record.unwrap()).unwrap();
-            Some(catalogue.shard(catalogue.get(&name).unwrap().id))
+            catalogue.shard(catalogue.get(&name).unwrap().id)
         };
-        assert_eq!(declare("mail:send", None), Some(1));
-        assert_eq!(declare("mail:bulk:low", None), Some(1));
-        assert_eq!(declare("mail", None), Some(3));
-        assert_eq!(declare("dead", None), Some(3));
-        assert_eq!(declare("jobs", Some("dead")), Some(3));
-        assert_eq!(declare("mail:other", Some("dead")), None);
+        assert_eq!(declare("mail:send", None), 1);
+        assert_eq!(declare("mail:bulk:low", None), 1);
+        assert_eq!(declare("mail", None), 3);
+        assert_eq!(declare("dead", None), 3);
+        assert_eq!(declare("jobs", Some("dead")), 3);
+        assert_eq!(declare("mail:other", Some("dead")), 1);
     }
 }

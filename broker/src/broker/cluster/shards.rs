@@ -6,7 +6,7 @@ use crate::broker::{Broker, Inner};
 use crate::catalogue::QueueMeta;
 use crate::logs::{self, Store};
 use crate::name::QueueName;
-use crate::owner::{self, Files, Layout, LoadedShard, Owner, Shared};
+use crate::owner::{self, Arrivals, Files, Layout, LoadedShard, Owner, Shared};
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::mirror::Lead;
 use std::collections::HashSet;
@@ -32,6 +32,7 @@ pub(super) async fn run(
         else {
             return;
         };
+        let begun = tokio::time::Instant::now();
         // The events of a queue that the catalogue lacks would be dropped, so it must be as new as they are.
         let Some(keeper) = inbox.stand_in(inner.current()).await else { return };
         let Ok(keeper) = keeper else {
@@ -50,9 +51,11 @@ pub(super) async fn run(
             tokio::task::spawn_blocking(move || load(&of, layout, &at, (queues, next_id), files));
         let Some(loaded) = inbox.hold(loading).await else { return };
         match loaded.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(loaded) => {
-                let mut owner =
-                    std::pin::pin!(Owner::new(Arc::clone(&shared), layout, loaded, inbox).run());
+            Ok((loaded, arrivals)) => {
+                let owner = Owner::new(Arc::clone(&shared), layout, loaded, inbox);
+                let mut owner = std::pin::pin!(owner.expecting(arrivals).run());
+                let took = begun.elapsed();
+                tracing::info!(shard = layout.shard, ?took, "this node serves the shard");
                 serve(true);
                 let deposed = async {
                     lead.ended().await;
@@ -85,7 +88,7 @@ fn load(
     lead: &Lead,
     (queues, next_id): (Vec<QueueMeta>, QueueId),
     files: Files,
-) -> Result<LoadedShard, String> {
+) -> Result<(LoadedShard, Arrivals), String> {
     let ids: HashSet<_> = queues.iter().map(|queue| queue.id).collect();
     let all = lead.logs();
     let (present, left): (HashSet<(QueueId, Band)>, HashSet<_>) =
@@ -96,11 +99,12 @@ fn load(
         owner::forget(&files.store, layout.shard, left.iter().cloned());
         left.iter().try_for_each(|name| files.store.delete(name))?;
     }
+    let arrivals = Arrivals::load(&files.store, layout.shard).map_err(|why| why.to_string())?;
     let listed = queues.into_iter().map(|queue| (queue, None)).collect();
     let mut loaded = owner::load(&shared.time, layout, listed, &present, files)
         .map_err(|why| why.to_string())?;
     owner::expect_again([&mut loaded].into_iter());
-    Ok(loaded)
+    Ok((loaded, arrivals))
 }
 
 impl Broker {

@@ -26,6 +26,8 @@ pub(crate) struct ClusterView {
     pub(crate) trouble: Option<String>,
     /// The node that leads what the cluster agrees on, and its term.
     pub(crate) meta: Option<MetaView>,
+    /// The format that nodes may write. It rises when all read a later one, and older versions are refused from then on.
+    format: Option<u32>,
     /// The nodes that have not left.
     pub(crate) nodes: Vec<NodeStatus>,
     /// All shards.
@@ -54,6 +56,10 @@ pub(crate) struct NodeStatus {
     address: String,
     /// Nodes that may fail together have the same one.
     zone: String,
+    /// The version that it has last run.
+    version: String,
+    /// The latest format that this version reads.
+    format: u32,
     /// `active`, `draining` or `leaving`.
     role: &'static str,
     /// The worst level of its disk and memory. Null if it has been silent for 3 s.
@@ -133,6 +139,8 @@ fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
         node: id.0,
         address: node.about.address.clone(),
         zone: node.about.zone.clone(),
+        version: node.about.version.clone(),
+        format: node.about.format,
         role,
         level,
     }
@@ -201,6 +209,7 @@ pub(super) fn status(member: &Member<Replica>, view: &View) -> ClusterView {
         node: Some(member.id().0),
         trouble: None,
         meta,
+        format: Some(member.meta().format),
         nodes: view.nodes.iter().map(node_status).collect(),
         shards: (0..SHARDS.into())
             .map(|shard| shard_status(member, view, ShardId(shard)))

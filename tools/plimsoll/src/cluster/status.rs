@@ -70,7 +70,7 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
         let level =
             if node["level"].is_null() { "silent".to_owned() } else { text(&node["level"]) };
         let counts = [owned, copies.filter(|copy| copy["node"] == node["node"]).count()];
-        let cells = ["node", "address", "zone", "role"]
+        let cells = ["node", "address", "zone", "version", "role"]
             .map(|field| text(&node[field]))
             .into_iter()
             .chain([level]);
@@ -87,7 +87,7 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
         table::lines(&titles.iter().map(|title| (*title, Lean::Left)).collect::<Vec<_>>(), &rows)
     };
     let mut lines = vec![format!("As node {} sees it: {state}.", view["node"]), String::new()];
-    let titles = ["NODE", "ADDRESS", "ZONE", "ROLE", "LEVEL", "OWNS", "COPIES"];
+    let titles = ["NODE", "ADDRESS", "ZONE", "VERSION", "ROLE", "LEVEL", "OWNS", "COPIES"];
     lines.extend(table(&titles, all(&view["nodes"]).map(node).collect()));
     lines.push(String::new());
     lines.extend(table(

@@ -1,0 +1,325 @@
+//! The steps of a [transfer](crate::broker::transfer) whose two queues are in different shards. The owner of the other shard is asked,
+//! on this node or another. `owner::arrivals` is its part.
+
+use super::Cluster;
+use super::routes::{Peer, Route};
+use crate::api::{Fault, NewMessage, QueueId, Seq};
+use crate::broker::Inner;
+use crate::broker::declare::ask;
+use crate::broker::transfer::{Stored, not_done, refusal, step};
+use crate::logs::{self, SHARDS};
+use crate::message::{self, MessageHead};
+use crate::owner::{self, Command, Expected, Handle, Listed, Step};
+use bytes::Bytes;
+use plimsoll::Offset;
+use plimsoll_cluster::id::ShardId;
+use plimsoll_cluster::net::{Guest, Purpose, Visit, receive, send};
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long the other node may take.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// A connection is used again within so long. Its other end closes it much later.
+const IDLE: Duration = Duration::from_secs(5);
+/// How often overdue arrivals are looked for.
+const TIDY_EVERY: Duration = Duration::from_secs(2);
+
+/// What the owner of a queue is asked.
+#[derive(Debug, Serialize, Deserialize)]
+enum Question {
+    /// Why does it take no publishes?
+    Refusal,
+    /// Messages of this queue are about to come.
+    Open(u64),
+    /// The number of their arrival, and each with the headers and payload of its record.
+    Arrive(u64, Vec<(Vec<u8>, Bytes)>),
+    Find(Expected),
+    End(u64),
+    /// What is on its way from there?
+    Current,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Answer {
+    Done,
+    Refusal(Option<String>),
+    Opened(u64, Expected),
+    Stored(Vec<Result<(), Failure>>),
+    Found(Vec<u64>),
+    Current(Option<Expected>),
+}
+
+/// A fault, as far as a transfer tells them apart.
+#[derive(Debug, Serialize, Deserialize)]
+enum Failure {
+    TooLarge { queue: String, len: u64, max: u64 },
+    Unknown(String),
+    NotDone(String),
+}
+
+impl From<Fault> for Failure {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::LargerThanQueue { queue, len, max } => {
+                Self::TooLarge { queue: queue.as_str().to_owned(), len, max }
+            }
+            Fault::Unknown(why) => Self::Unknown(why.to_string()),
+            other => Self::NotDone(other.to_string()),
+        }
+    }
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::TooLarge { queue, len, max } => crate::name::QueueName::new(&queue)
+                .map_or_else(Self::from, |queue| Self::LargerThanQueue { queue, len, max }),
+            Failure::Unknown(why) => Self::Unknown(why.into()),
+            Failure::NotDone(why) => Self::Unavailable(why.into()),
+        }
+    }
+}
+
+fn pack(copy: NewMessage) -> (Vec<u8>, Bytes) {
+    let (head, mut headers) =
+        (MessageHead { seq: Seq(0), band: copy.band(), total: 0 }, Vec::new());
+    message::encode_headers(&head, &copy, &mut headers);
+    message::put_moved_from(&copy, &mut headers);
+    message::put_attributes(&copy.attributes, &mut headers);
+    message::put_tenant(copy.tenant.as_deref(), &mut headers);
+    (headers, copy.payload)
+}
+
+fn unpack((headers, payload): (Vec<u8>, Bytes)) -> Result<NewMessage, Fault> {
+    let (_, stored) = message::decode(&headers, payload, 0)
+        .map_err(|why| Fault::Unavailable(format!("a message cannot be read: {why}").into()))?;
+    let is_letter = stored.content.dead_letter.is_some();
+    let moved_from = message::decode_origin(&headers).filter(|_| !is_letter);
+    Ok(NewMessage { moved_from, ..stored.content })
+}
+
+fn misfit() -> Fault {
+    Fault::Unknown("the answer of another node does not fit its question".into())
+}
+
+/// Asks the owners of other shards, one question at a time.
+#[derive(Debug)]
+pub(in crate::broker) struct Courier {
+    cluster: Arc<Cluster>,
+    kept: Option<(Peer, Visit, Instant)>,
+}
+
+impl Courier {
+    pub(in crate::broker) const fn new(cluster: Arc<Cluster>) -> Self {
+        Self { cluster, kept: None }
+    }
+
+    async fn ask(&mut self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
+        let (cluster, shard) = (&self.cluster, logs::shard(queue, SHARDS));
+        let Route::There(peer) = cluster.route(Some(shard), Cluster::deadline()).await? else {
+            return cluster.answer(queue, question).await;
+        };
+        let said = |why: &dyn std::fmt::Display| format!("node {}: {why}", peer.node).into();
+        let mut visit = match self.kept.take() {
+            Some((of, visit, since)) if of == peer && since.elapsed() < IDLE => visit,
+            _ => {
+                let visit = cluster.running.visit(&peer.address, Purpose::Transfers).await;
+                visit.map_err(|why| Fault::Unavailable(said(&why)))?
+            }
+        };
+        let exchange = async {
+            send(&mut visit, &(queue.0, question)).await?;
+            receive::<Result<Answer, Failure>>(&mut visit).await
+        };
+        let answer = tokio::select! {
+            answer = exchange => answer.map_err(|why| Fault::Unknown(said(&why)))?,
+            () = cluster.replaced(shard, &peer) => return Err(Fault::Unknown(said(&"it owns the queue no more"))),
+            () = sleep(PATIENCE) => return Err(Fault::Unknown(said(&"it does not answer"))),
+        };
+        self.kept = Some((peer, visit, Instant::now()));
+        Ok(answer?)
+    }
+
+    /// The same for a question that moves no message, so that its failure leaves nothing in doubt.
+    async fn inquire(&mut self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
+        self.ask(queue, question).await.map_err(not_done)
+    }
+
+    pub(in crate::broker) async fn refusal(
+        &mut self,
+        to: QueueId,
+    ) -> Result<Option<String>, Fault> {
+        match self.inquire(to, Question::Refusal).await? {
+            Answer::Refusal(why) => Ok(why),
+            _ => Err(misfit()),
+        }
+    }
+
+    /// Gives the number of the arrival.
+    pub(in crate::broker) async fn open(
+        &mut self,
+        from: QueueId,
+        to: QueueId,
+    ) -> Result<(u64, Expected), Fault> {
+        match self.inquire(to, Question::Open(from.0)).await? {
+            Answer::Opened(number, expected) => Ok((number, expected)),
+            _ => Err(misfit()),
+        }
+    }
+
+    pub(in crate::broker) async fn publish(
+        &mut self,
+        to: QueueId,
+        number: u64,
+        copies: Vec<NewMessage>,
+    ) -> Result<Vec<Stored>, Fault> {
+        match self.ask(to, Question::Arrive(number, copies.into_iter().map(pack).collect())).await?
+        {
+            Answer::Stored(all) => Ok(all.into_iter().map(|one| Ok(one?)).collect()),
+            _ => Err(misfit()),
+        }
+    }
+
+    /// Which messages have arrived. No others will.
+    pub(in crate::broker) async fn find(
+        &mut self,
+        expected: Expected,
+    ) -> Result<HashSet<Seq>, Fault> {
+        match self.inquire(expected.to(), Question::Find(expected)).await? {
+            Answer::Found(found) => Ok(found.into_iter().map(Seq).collect()),
+            _ => Err(misfit()),
+        }
+    }
+
+    /// If this fails, the arrival ends when it is overdue.
+    pub(in crate::broker) async fn end(&mut self, to: QueueId, number: u64) {
+        let _ = self.ask(to, Question::End(number)).await;
+    }
+}
+
+impl Cluster {
+    fn inner(&self) -> Result<Arc<Inner>, Fault> {
+        self.inner.get().and_then(std::sync::Weak::upgrade).ok_or_else(owner::elsewhere)
+    }
+
+    async fn answer(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
+        let inner = self.inner()?;
+        let listed = inner.listed(queue).await?.ok_or_else(|| inner.registry.no_queue(queue))?;
+        let lead = self.mirrors.present_lead(ShardId(logs::shard(queue, SHARDS).into()));
+        let answer = match question {
+            Question::Refusal => Answer::Refusal(refusal(&listed).await?),
+            Question::Open(from) => {
+                let (number, expected) = step(&listed, |to| Step::Open(QueueId(from), to)).await?;
+                Answer::Opened(number.0, expected)
+            }
+            Question::Arrive(number, copies) => {
+                let mut copies = copies.into_iter().map(unpack).collect::<Result<Vec<_>, _>>()?;
+                listed.classify(&mut copies, &inner.time).await?;
+                let all = step(&listed, |to| Step::Arrive(Offset(number), copies, to)).await?;
+                Answer::Stored(all.into_iter().map(|one| Ok(one.map(drop)?)).collect())
+            }
+            Question::Find(of) => {
+                let found = step(&listed, |to| Step::Find(of.from(), of.ends(), to)).await?;
+                Answer::Found(found.into_iter().map(|seq| seq.0).collect())
+            }
+            Question::End(number) => step(&listed, |to| Step::Arrived(Offset(number), to))
+                .await
+                .map(|()| Answer::Done)?,
+            Question::Current => {
+                let current = step(&listed, Step::Current).await?;
+                Answer::Current(current.map(|of| Expected::new(queue, of.to, &of.ends)))
+            }
+        };
+        // These deny something, which an owner that is cut off must not.
+        if matches!(answer, Answer::Found(_) | Answer::Current(_))
+            && !lead.ok_or_else(owner::elsewhere)?.holds().await
+        {
+            return Err(owner::elsewhere());
+        }
+        Ok(answer)
+    }
+}
+
+impl Inner {
+    /// None if the queue is deleted.
+    async fn listed(&self, queue: QueueId) -> Result<Option<Arc<Listed>>, Fault> {
+        if self.registry.by_id(queue).is_none() {
+            drop(self.current().await?);
+        }
+        Ok(self.registry.by_id(queue))
+    }
+}
+
+/// Answers another node's courier until it leaves.
+pub(super) async fn serve(cluster: Arc<Cluster>, mut guest: Guest) -> io::Result<()> {
+    loop {
+        let (queue, question) = timeout(PATIENCE, receive(&mut guest)).await??;
+        let answer = cluster.answer(QueueId(queue), question).await.map_err(Failure::from);
+        timeout(PATIENCE, send(&mut guest, &answer)).await??;
+    }
+}
+
+/// Ends the arrivals of a shard that their senders have forgotten. Each would keep a queue's files for ever.
+pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, owner: Handle) {
+    let mut courier = Courier::new(Arc::clone(&cluster));
+    loop {
+        sleep(TIDY_EVERY).await;
+        if !cluster.serves(shard) {
+            continue;
+        }
+        let mut silent = HashSet::new();
+        for (number, expected) in ask(&owner, Command::Overdue).await.unwrap_or_default() {
+            let from = expected.from();
+            if silent.contains(&logs::shard(from, SHARDS)) {
+                continue;
+            }
+            let current = match inner.listed(from).await {
+                Ok(Some(_)) => courier.ask(from, Question::Current).await,
+                deleted => deleted.map(|_| Answer::Current(None)),
+            };
+            match current {
+                Ok(Answer::Current(current)) if current.as_ref() != Some(&expected) => {
+                    let end =
+                        |answer| Command::Transfer(expected.to(), Step::Arrived(number, answer));
+                    let _ = ask(&owner, end).await;
+                }
+                Ok(_) => {}
+                Err(_) => drop(silent.insert(logs::shard(from, SHARDS))),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::{Attributes, DeadLetter};
+    use crate::event::DeadReason;
+
+    #[test]
+    fn a_copy_arrives_as_it_has_left() {
+        let moved = NewMessage {
+            payload: Bytes::from_static(b"\xff"),
+            headers: vec![("a".to_owned(), "ä".to_owned())],
+            content_type: Some("text/plain".to_owned()),
+            correlation_id: Some("c".to_owned()),
+            fairness_key: Some("f".to_owned()),
+            tenant: Some("t".into()),
+            attributes: Attributes::Computed(vec![("b".to_owned(), "c".to_owned())]),
+            moved_from: Some((QueueId(3), Seq(4))),
+            ..NewMessage::default()
+        };
+        let (name, reason) = (crate::name::QueueName::new("q").unwrap(), DeadReason::Unreadable);
+        let letter =
+            DeadLetter { queue: QueueId(3), name, seq: Seq(4), reason, attempts: 2, error: None };
+        let letter =
+            NewMessage { moved_from: None, dead_letter: Some(letter.into()), ..moved.clone() };
+        for copy in [moved, letter] {
+            assert_eq!(unpack(pack(copy.clone())).unwrap(), copy);
+        }
+    }
+}
