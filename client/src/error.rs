@@ -124,6 +124,12 @@ impl Error {
         Self(Arc::new(Inner { message, ..(*self.0).clone() }))
     }
 
+    /// The same error, with what the broker has said to an earlier try.
+    pub(crate) fn after(&self, earlier: &Self) -> Self {
+        let message = format!("{}; before that: {earlier}", self.0.message);
+        Self(Arc::new(Inner { message, ..(*self.0).clone() }))
+    }
+
     /// The same error for a request that may have taken effect in an earlier try.
     pub(crate) fn in_doubt(&self) -> Self {
         Self(Arc::new(Inner { advice: Advice::Unknown, ..(*self.0).clone() }))

@@ -19,6 +19,8 @@ pub(super) struct Backlog<T> {
     /// A caller waits for the results, and is told at once if a rate leaves no chance.
     is_awaited: bool,
     left: VecDeque<Pending<T>>,
+    /// The broker's last 503, while no response has come since.
+    unavailable: Option<Error>,
 }
 
 #[derive(Debug)]
@@ -38,7 +40,8 @@ impl<T> Backlog<T> {
 
     /// For a buffer. It keeps each message until its timeout: if it gave up earlier, every new message would make a request.
     pub(super) fn buffered(queue: Queue, shared_end: Duration) -> Self {
-        Self { sender: Sender::new(queue), shared_end, is_awaited: false, left: VecDeque::new() }
+        let (sender, left) = (Sender::new(queue), VecDeque::new());
+        Self { sender, shared_end, is_awaited: false, left, unavailable: None }
     }
 
     /// Adds a message that was given at `begun`.
@@ -82,7 +85,13 @@ impl<T> Backlog<T> {
         for pending in again.into_iter().rev() {
             self.left.push_front(pending);
         }
-        let (wait, error) = round.wait?;
+        let unavailable = self.unavailable.take();
+        let (wait, mut error) = round.wait?;
+        // A node waits 5 s for a majority before it says so, and the last try is shorter.
+        self.unavailable = match error.status() {
+            Some(status) => (status == 503).then(|| error.clone()),
+            None => unavailable.inspect(|earlier| error = error.after(earlier)),
+        };
         let now = Instant::now();
         let rate_hint = error.rate_hint().filter(|_| self.is_awaited);
         for pending in std::mem::take(&mut self.left) {
