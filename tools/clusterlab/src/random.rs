@@ -54,7 +54,7 @@ pub(crate) fn run(seed: u64, disks: Disks, is_verbose: bool) -> World {
     }
     world.heal();
     end_draining(&mut world);
-    world.settle();
+    world.settle_with(help);
     if world.running().count() >= 3 && chance.one_in(3) {
         lose_a_machine(&mut world);
     }
@@ -83,7 +83,21 @@ fn lose_a_machine(world: &mut World) {
             let _ = world.decision();
         }
     }
-    world.settle();
+    world.settle_with(help);
+}
+
+/// Ends a drain whose request took effect late, and stops removed nodes that know no remaining one. Nobody can tell them.
+fn help(world: &mut World) -> bool {
+    let Some(meta) = world.oracle.meta().cloned() else { return false };
+    let has_left = |node: &NodeId| meta.nodes.get(node).is_some_and(|of| of.role == Role::Left);
+    let is_orphan = |at: &usize| {
+        let known = &world.member(*at).meta().nodes;
+        !known.is_empty() && known.keys().all(has_left)
+    };
+    let orphans: Vec<_> = world.running().filter(is_orphan).collect();
+    orphans.iter().for_each(|at| world.lose(*at));
+    end_draining(world);
+    !orphans.is_empty() || meta.nodes.values().any(|node| node.role == Role::Draining)
 }
 
 fn work(world: &mut World) {

@@ -205,6 +205,11 @@ impl World {
 
     /// Waits until the cluster is at rest, and each shard has confirmed another publish.
     pub(crate) fn settle(&mut self) {
+        self.settle_with(|_| false);
+    }
+
+    /// The same. When the time is up, `help` may do what only an operator can. If it says that it has, the time begins again.
+    pub(crate) fn settle_with(&mut self, help: fn(&mut Self) -> bool) {
         let (begun, until) = (self.now, self.now + Duration::from_secs(60));
         loop {
             let is_open =
@@ -215,6 +220,9 @@ impl World {
             let unrest = self.unrest().or((!open.is_empty()).then_some("a shard takes no publish"));
             let Some(unrest) = unrest else { break };
             if self.now >= until {
+                if help(self) {
+                    return self.settle();
+                }
                 for at in self.running() {
                     self.say(
                         at,
