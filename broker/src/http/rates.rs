@@ -4,10 +4,11 @@ use super::answer::Answer;
 use super::error::Problem;
 use super::options::RateHeaders;
 use super::route::Field;
+use super::watch::Peer;
 use crate::api::RateLimit;
 use crate::rates::{Allowance, Budget, Payer};
-use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 /// The largest integer of a structured field (RFC 9651, 3.3.1).
@@ -48,7 +49,7 @@ fn seconds(time: Duration) -> u64 {
 }
 
 /// Both spellings of a budget. The IETF fields are those of draft-ietf-httpapi-ratelimit-headers-10.
-fn headers(budget: &Budget, wanted: RateHeaders, into: &mut HeaderMap) {
+fn headers(budget: &Budget, wanted: RateHeaders, last: &mut Last, into: &mut HeaderMap) {
     let refused_by = budget.refused.map(|(by, _)| by);
     // The node's budget is everybody's: it is told only to explain a refusal.
     let told = budget.allowances.iter().flatten();
@@ -61,86 +62,111 @@ fn headers(budget: &Budget, wanted: RateHeaders, into: &mut HeaderMap) {
         (refused_by != Some(one.of), one.of == RateLimit::BytesPerDay, one.remaining)
     };
     let Some(tightest) = told.clone().min_by_key(rank) else { return };
-    let mut values = Values { text: Vec::with_capacity(384), ends: [0; FIELDS.len()] };
     if matches!(wanted, RateHeaders::Both | RateHeaders::X) {
         let reset = seconds(Duration::from_millis(budget.wall_ms) + tightest.reset);
-        for (nth, number) in [tightest.limit, tightest.remaining, reset].into_iter().enumerate() {
-            values.number("", number);
-            values.end(nth);
+        let numbers = [tightest.limit, tightest.remaining, reset];
+        for ((name, last), number) in NAMES.iter().zip(&mut last.numbers).zip(numbers) {
+            into.insert(name, again(last, number, || number.min(INTEGER_MAX).into()));
         }
     }
     if matches!(wanted, RateHeaders::Both | RateHeaders::Ietf) {
         let tier = budget.tier.as_deref().unwrap_or_default();
-        for (nth, one) in told.clone().enumerate() {
-            values.name(nth, tier, one.of);
-            values.number(";q=", one.limit);
-            let is_bytes = one.of == RateLimit::BytesPerDay;
-            let before = if is_bytes { ";qu=\"content-bytes\";w=" } else { ";w=" };
-            values.number(before, seconds(one.window).max(1));
+        let mut limits = [None; 4];
+        for (limit, one) in limits.iter_mut().zip(told.clone()) {
+            *limit = Some((one.of, one.limit, seconds(one.window).max(1)));
         }
-        values.end(3);
-        for (nth, one) in told.enumerate() {
-            values.name(nth, tier, one.of);
-            values.number(";r=", one.remaining);
-            values.number(";t=", seconds(one.reset));
-        }
-        values.end(4);
-    }
-    values.put(into);
-}
-
-/// The values of all headers in one buffer, because each publish pays for them.
-struct Values {
-    text: Vec<u8>,
-    /// Where the value of each of [`NAMES`] ends, or 0.
-    ends: [usize; FIELDS.len()],
-}
-
-impl Values {
-    fn number(&mut self, before: &str, number: u64) {
-        self.text.extend_from_slice(before.as_bytes());
-        self.text.extend_from_slice(itoa::Buffer::new().format(number.min(INTEGER_MAX)).as_bytes());
-    }
-
-    /// Begins the `nth` item of a list. No tier has a dot or a space in its name.
-    fn name(&mut self, nth: usize, tier: &str, of: RateLimit) {
-        let (name, end) = match of {
-            RateLimit::PerSecond => (tier, "\""),
-            RateLimit::MessagesPerDay => (tier, ".messages_per_day\""),
-            RateLimit::BytesPerDay => (tier, ".bytes_per_day\""),
-            RateLimit::Node => ("whole node", "\""),
-        };
-        for part in [if nth == 0 { "\"" } else { ", \"" }, name, end] {
-            self.text.extend_from_slice(part.as_bytes());
-        }
-    }
-
-    const fn end(&mut self, nth: usize) {
-        self.ends[nth] = self.text.len();
-    }
-
-    fn put(self, into: &mut HeaderMap) {
-        // Once, with room for those that every answer gets later.
-        into.reserve(NAMES.len() + 5);
-        let (text, mut from) = (Bytes::from(self.text), 0);
-        for (name, to) in NAMES.iter().zip(self.ends).filter(|(_, to)| *to > 0) {
-            if let Ok(value) = HeaderValue::from_maybe_shared(text.slice(from..to)) {
-                into.insert(name, value);
+        let policy = again(&mut last.policy, (budget.tier.clone(), limits), || {
+            for (of, limit, window) in limits.into_iter().flatten() {
+                last.list.item(tier, of);
+                last.list.number(";q=", limit);
+                let is_bytes = of == RateLimit::BytesPerDay;
+                last.list.number(if is_bytes { ";qu=\"content-bytes\";w=" } else { ";w=" }, window);
             }
-            from = to;
+            last.list.take()
+        });
+        into.insert(&NAMES[3], policy);
+        for one in told {
+            last.list.item(tier, one.of);
+            last.list.number(";r=", one.remaining);
+            last.list.number(";t=", seconds(one.reset));
         }
+        into.insert(&NAMES[4], last.list.take());
+    }
+}
+
+/// The values that a connection was last told. Most are the same for its next publish, and writing them is half of what a rate costs.
+#[derive(Debug, Default)]
+pub(super) struct Last {
+    numbers: [Option<(u64, HeaderValue)>; 3],
+    policy: Option<(Policy, HeaderValue)>,
+    list: List,
+}
+
+/// A tier, and the size and window of each limit.
+type Policy = (Option<Arc<str>>, [Option<(RateLimit, u64, u64)>; 4]);
+
+/// The value that says `what`. It is written only if the last one said something else.
+fn again<T: PartialEq>(
+    last: &mut Option<(T, HeaderValue)>,
+    what: T,
+    write: impl FnOnce() -> HeaderValue,
+) -> HeaderValue {
+    match last {
+        Some((said, value)) if *said == what => value.clone(),
+        _ => last.insert((what, write())).1.clone(),
+    }
+}
+
+/// A list of a structured field, while it is written.
+#[derive(Debug, Default)]
+struct List(Vec<u8>);
+
+impl List {
+    /// No tier has a dot or a space in its name.
+    fn item(&mut self, tier: &str, of: RateLimit) {
+        if !self.0.is_empty() {
+            self.0.extend_from_slice(b", ");
+        }
+        self.0.push(b'"');
+        self.0
+            .extend_from_slice(if of == RateLimit::Node { "whole node" } else { tier }.as_bytes());
+        match of {
+            RateLimit::MessagesPerDay => self.0.extend_from_slice(b".messages_per_day"),
+            RateLimit::BytesPerDay => self.0.extend_from_slice(b".bytes_per_day"),
+            RateLimit::PerSecond | RateLimit::Node => {}
+        }
+        self.0.push(b'"');
+    }
+
+    #[inline]
+    fn number(&mut self, before: &str, number: u64) {
+        self.0.extend_from_slice(before.as_bytes());
+        self.0.extend_from_slice(itoa::Buffer::new().format(number.min(INTEGER_MAX)).as_bytes());
+    }
+
+    fn take(&mut self) -> HeaderValue {
+        let value = HeaderValue::from_bytes(&self.0).unwrap_or(HeaderValue::from_static(""));
+        self.0.clear();
+        value
     }
 }
 
 /// Adds the payer's budget to a success, and to a refusal by a rate. Other refusals have only `Retry-After`.
-pub(super) fn tell(payer: &Payer, wanted: RateHeaders, given: &mut Result<Answer, Problem>) {
-    let budget = payer.budget();
+pub(super) fn tell(
+    payer: &Payer,
+    peer: &Peer,
+    wanted: RateHeaders,
+    given: &mut Result<Answer, Problem>,
+) {
+    let (budget, mut last) =
+        (payer.budget(), peer.rates.lock().unwrap_or_else(PoisonError::into_inner));
+    let last = last.get_or_insert_default();
     match given {
         Ok(answer) if answer.status.is_success() || budget.refused.is_some() => {
-            headers(&budget, wanted, &mut answer.headers);
+            headers(&budget, wanted, last, &mut answer.headers);
         }
         Err(problem) if budget.refused.is_some() => {
-            headers(&budget, wanted, problem.headers.get_or_insert_default());
+            headers(&budget, wanted, last, problem.headers.get_or_insert_default());
         }
         _ => {}
     }

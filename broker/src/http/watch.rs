@@ -16,6 +16,8 @@ pub(super) struct Peer {
     /// It is one of those that are kept for everything but publishes.
     pub(super) kept: bool,
     state: Mutex<Activity>,
+    /// None until it is told a budget.
+    pub(super) rates: Mutex<Option<Box<super::rates::Last>>>,
 }
 
 #[derive(Debug)]
@@ -82,7 +84,7 @@ impl Peer {
             begun: Instant::now(),
             seen: None,
         };
-        Self { kept, state: Mutex::new(state) }
+        Self { kept, state: Mutex::new(state), rates: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Activity> {

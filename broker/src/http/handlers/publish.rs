@@ -43,7 +43,7 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Given {
         (gathered::publish(call, shared.as_ref()).await, shared.as_deref())
     };
     if let Some(payer) = payer {
-        tell(payer, front.common.rate_headers, &mut given);
+        tell(payer, peer, front.common.rate_headers, &mut given);
     }
     // Lines that were looked at one by one were counted so.
     if let Err(problem) = &given {

@@ -37,7 +37,7 @@ pub(super) async fn page<B: Backend>(
         Ok(reserved) => read.await.inspect(|_| reserved.keep()),
         Err(fault) => Err(fault.into()),
     };
-    tell(&payer, call.front.common.rate_headers, &mut given);
+    tell(&payer, call.peer, call.front.common.rate_headers, &mut given);
     given
 }
 
