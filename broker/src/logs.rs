@@ -8,7 +8,7 @@ mod reader;
 
 pub use directory::Directory;
 pub(crate) use log::{Log, Ticket};
-pub(crate) use open::{NotWhole, Store, open_whole};
+pub(crate) use open::{NotWhole, Store, open_if_there, open_whole};
 pub(crate) use reader::Reader;
 
 use crate::api::{Band, QueueId};

@@ -108,7 +108,7 @@ async fn some_go_back_by_their_numbers_and_some_to_another_queue() {
     let other = name("other");
     declare(&broker, &other).await;
     let own = publish(&broker, &grave, "own").await;
-    let ids = [2, 5, own, 99].map(Seq).to_vec();
+    let ids = [2, 5, own, 2, 99].map(Seq).to_vec();
     assert_eq!(broker.redrive(&grave, Some(ids.clone())).await.unwrap().redriven, 2);
     assert_eq!(broker.redrive(&grave, Some(ids)).await.unwrap().redriven, 0);
     let got = receive(&broker, &jobs, 9, SOON).await;
@@ -136,7 +136,7 @@ async fn dead_messages_are_ready_where_they_are_or_in_another_queue() {
     declare(&broker, &other).await;
     broker.publish(&jobs, named(4)).await.unwrap();
     reject(&broker, &jobs, 3).await;
-    let some = Some(vec![Seq(2), Seq(4)]);
+    let some = Some(vec![Seq(2), Seq(4), Seq(2)]);
     let done = broker.redrive_to(&jobs, some, Some(other.clone())).await.unwrap();
     assert_eq!(done, Moved { redriven: 1, dead: 2, ..Moved::default() });
     let done = broker.redrive_to(&jobs, Some(vec![Seq(1)]), Some(jobs.clone())).await.unwrap();

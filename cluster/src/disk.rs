@@ -21,6 +21,12 @@ pub struct Record {
     pub body: Bytes,
 }
 
+impl Record {
+    pub(crate) fn as_new(&self) -> NewRecord<'_> {
+        NewRecord { headers: &self.head, payload: &self.body }
+    }
+}
+
 /// Why a disk did not do something; a sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskFault {
@@ -63,7 +69,7 @@ fn failed(why: impl Display) -> DiskFault {
 }
 
 /// A log that shows less than it holds is refused: its copy would deny what it has confirmed.
-fn whole(node: &Node, name: &str) -> Result<Log, DiskFault> {
+pub(crate) fn whole(node: &Node, name: &str) -> Result<Log, DiskFault> {
     let mut options = LogOptions::default();
     options.small = !name.starts_with("cluster/shard/");
     let log = node.open_log(&LogName::new(name).map_err(failed)?, options).map_err(failed)?;
@@ -84,8 +90,7 @@ impl Disk for Node {
         if log.tail().0 != first {
             return Err(failed(format!("the log ends at {}, and not at {first}", log.tail())));
         }
-        let records: Vec<_> =
-            records.iter().map(|of| NewRecord { headers: &of.head, payload: &of.body }).collect();
+        let records: Vec<_> = records.iter().map(Record::as_new).collect();
         // The leader has admitted them for all copies.
         match log.publish(WriteClass::Acknowledge, &records) {
             Ok(_) => Ok(()),

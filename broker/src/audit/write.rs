@@ -3,7 +3,7 @@
 use super::{ENTRIES_MAX, Shared, record};
 use crate::api::AuditEntry;
 use crate::boot::Time;
-use crate::logs::{AUDIT, open_whole};
+use crate::logs::{AUDIT, open_if_there, open_whole};
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,11 +18,9 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// What the log holds; nothing if there is none yet. Blocks.
 pub(super) fn read(node: &Node) -> Result<Vec<AuditEntry>, String> {
     let said = |error: &dyn std::fmt::Display| error.to_string();
-    // Opening makes a log, and a broker must start on a disk without a byte free.
-    if !node.logs().map_err(|error| said(&error))?.iter().any(|name| name.as_str() == AUDIT) {
+    let Some(log) = open_if_there(node, AUDIT).map_err(|error| said(&error))? else {
         return Ok(Vec::new());
-    }
-    let log = open_whole(node, AUDIT, true).map_err(|error| said(&error))?;
+    };
     let mut reader = log.read_from(first(&log)).map_err(|error| said(&error))?;
     let mut entries: Vec<AuditEntry> = Vec::new();
     while let Some(found) = reader.next().map_err(|error| said(&error))? {

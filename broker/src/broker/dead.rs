@@ -89,6 +89,9 @@ impl Broker {
         if ids.as_ref().is_some_and(|ids| !(1..=REDRIVE_MAX).contains(&ids.len())) {
             return Err(Fault::Invalid("ids: 1 to 1000 are allowed".into()));
         }
+        // Each number would move a copy.
+        let mut named = std::collections::HashSet::new();
+        let ids = ids.map(|ids| ids.into_iter().filter(|id| named.insert(*id)).collect());
         self.inner.check_running()?;
         let source = self.inner.registry.find(name)?;
         if let Some(to) = &to {

@@ -11,7 +11,7 @@ use crate::api::{Fault, NewMessage, QueueId, Waits};
 use crate::boot::Time;
 use crate::event::DeliveryId;
 use crate::name::QueueName;
-use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Taken};
+use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Taken, elsewhere};
 use crate::state::Transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +75,8 @@ async fn transfer(mut way: Mover) {
             Err(fault) => {
                 way.source.letters.wait(Some(fault.to_string()), way.time.wall_ms());
                 if way.is_source_gone() {
+                    // The next owner may have to look for its messages.
+                    way.arrival = None;
                     break;
                 }
                 tokio::time::sleep(AGAIN).await;
@@ -218,7 +220,9 @@ impl Mover {
                     Some(courier) => courier.find(Expected::new(from, to, &ends)).await,
                     None => step(&target, |answer| Step::Find(from, ends, answer)).await,
                 };
-                self.target = Some(target);
+                if self.target.replace(target).is_some_and(|old| old.id != to) {
+                    self.arrival = None;
+                }
                 let found = found?;
                 items.into_iter().filter(|id| found.contains(&id.seq)).collect()
             }
@@ -344,6 +348,10 @@ impl Mover {
         &self,
         what: impl FnOnce(crate::owner::ReplyTo<T>) -> Step,
     ) -> Result<T, Fault> {
+        // This node may own the shard again, and then another mover has the transfers of that term.
+        if self.is_source_gone() && self.registry.by_id(self.source.id).is_some() {
+            return Err(elsewhere());
+        }
         step(&self.source, what).await
     }
 }

@@ -80,6 +80,8 @@ pub struct DedupIndex {
     dropped: u64,
     /// When the newest key of each queue expires.
     newest: BTreeMap<QueueId, u64>,
+    /// Messages could not be read for their keys. Another copy may have them.
+    pub(crate) lacks_some: bool,
 }
 
 impl DedupIndex {
@@ -96,6 +98,7 @@ impl DedupIndex {
             max_bytes,
             dropped: 0,
             newest: BTreeMap::new(),
+            lacks_some: false,
         }
     }
 

@@ -21,9 +21,22 @@ pub(crate) enum NotWhole {
 /// # Errors
 /// Of opening it, or that it shows less than it holds.
 pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, NotWhole> {
+    open(node, name, small, true)
+}
+
+/// The same for a small log that is not made, because a broker must start on a disk without a byte free. [`Node::logs`] would not do: it
+/// fails if a cluster deletes a log meanwhile.
+pub(crate) fn open_if_there(node: &Node, name: &str) -> Result<Option<Log>, NotWhole> {
+    match open(node, name, true, false) {
+        Err(NotWhole::Open(OpenError::Missing(_))) => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+fn open(node: &Node, name: &str, small: bool, create: bool) -> Result<Log, NotWhole> {
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
-    options.small = small;
+    (options.small, options.create) = (small, create);
     let log = node.open_log(&name, options)?;
     match log.stopped() {
         Some(why) => Err(NotWhole::Stopped { log: name, why }),

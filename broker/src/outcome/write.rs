@@ -4,7 +4,7 @@ use super::kept::Kept;
 use super::{Entry, Outcomes, record};
 use crate::api::QueueId;
 use crate::boot::Time;
-use crate::logs::{RESULTS, open_whole};
+use crate::logs::{RESULTS, open_if_there, open_whole};
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::error::Error;
 use std::sync::Arc;
@@ -28,11 +28,8 @@ pub(super) fn read(
     exists: impl Fn(QueueId) -> bool,
     kept: &mut Kept,
 ) -> Result<Option<Log>, Failed> {
-    // Opening makes a log, and a broker must start on a disk without a byte free.
-    if !node.logs()?.iter().any(|name| name.as_str() == RESULTS) {
-        return Ok(None);
-    }
-    let (log, now) = (open_whole(node, RESULTS, true)?, time.stamp());
+    let Some(log) = open_if_there(node, RESULTS)? else { return Ok(None) };
+    let now = time.stamp();
     let mut reader = log.read_from(log.head())?;
     while let Some(found) = reader.next()? {
         let entry = record::decode(&found.headers, &found.payload);

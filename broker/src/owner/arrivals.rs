@@ -158,7 +158,9 @@ impl Owner {
     }
 
     pub(super) fn end_arrival(&mut self, number: Offset) {
-        if let Some(arrival) = self.arrivals.all.remove(&number) {
+        if self.arrivals.all.get_mut(&number).is_some_and(Arrival::close)
+            && let Some(arrival) = self.arrivals.all.remove(&number)
+        {
             self.touched(arrival.expected.to());
         }
     }

@@ -199,9 +199,11 @@ pub(crate) fn load(
             let saved_to =
                 saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
             let keys_from = since(&log.own, time, layout.key_window_ms).max(saved_to);
-            published(&log, band, dedup.digests(), keys_from, |key, entry, millis| {
-                dedup.restore_message(id, key, entry, millis, &now);
-            });
+            let has_all =
+                published(&log, band, dedup.digests(), keys_from, |key, entry, millis| {
+                    dedup.restore_message(id, key, entry, millis, &now);
+                });
+            dedup.lacks_some |= !has_all;
             let total = state.queue(id).map_or(0, |queue| super::publish::total(queue, band));
             runtime.lanes.insert(band, Lane::new(LaneLog::Open(log), total));
         }
@@ -415,26 +417,37 @@ fn restore_carried(
     time: &Time,
 ) -> Result<BTreeMap<(QueueId, Band), Offset>, LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
-    let reader = match log.read_from(super::saved_keys::read_from(log)) {
-        // A repair has declared the first records lost.
-        Err(ReadError::Gone { next, .. }) => log.read_from(next),
-        other => other,
-    };
-    let mut reader = reader.map_err(read)?;
-    let (now, mut saved) = (time.stamp(), BTreeMap::new());
-    while let Some(record) = reader.next().map_err(read)? {
-        if let Some(more) = dedup::saved::decode(&record.payload) {
-            saved.extend(more);
-            continue;
+    let (now, mut saved, mut count) = (time.stamp(), BTreeMap::new(), 0);
+    for part in super::saved_keys::parts(log) {
+        let reader = match log.read_from(part.start) {
+            // A repair has declared the first records lost.
+            Err(ReadError::Gone { next, .. }) => log.read_from(next),
+            other => other,
+        };
+        let mut reader = reader.map_err(read)?;
+        while let Some(record) = reader.next().map_err(read)?.filter(|of| of.offset < part.end) {
+            if let Some(all) = dedup::saved::decode(&record.payload) {
+                for (of, before) in all {
+                    saved.insert(of, saved.get(&of).map_or(before, |known| before.max(*known)));
+                }
+                continue;
+            }
+            match dedup::decode(&record.payload) {
+                Ok(found) => {
+                    count += found.marks.len() as u64;
+                    found
+                        .marks
+                        .iter()
+                        .for_each(|entry| dedup.restore_carried(&found.at, entry, &now))
+                }
+                // Dedup entries guard against doubles only; a bad one must not keep the shard from starting.
+                Err(error) => {
+                    tracing::error!(log = %log.name(), offset = record.offset.0, %error, "a record of idempotency keys cannot be read and is skipped")
+                }
+            }
         }
-        match dedup::decode(&record.payload) {
-            Ok(found) => {
-                found.marks.iter().for_each(|entry| dedup.restore_carried(&found.at, entry, &now))
-            }
-            // Dedup entries guard against doubles only; a bad one must not keep the shard from starting.
-            Err(error) => {
-                tracing::error!(log = %log.name(), offset = record.offset.0, %error, "a record of idempotency keys cannot be read and is skipped")
-            }
+        if count >= DEDUP_READ {
+            break;
         }
     }
     Ok(saved)
@@ -485,14 +498,14 @@ fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str
     Some((key, DedupEntry::of(digests, &message, place)))
 }
 
-/// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. Blocks.
+/// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some cannot be read. Blocks.
 pub(super) fn published(
     log: &BandLog,
     band: Band,
     digests: Digests,
     from: Offset,
     mut each: impl FnMut(&str, DedupEntry, u64),
-) {
+) -> bool {
     let result = (|| -> Result<(), ReadError> {
         let (mut reader, end) = (log.read_past_gap(from)?, log.own.durable());
         let mut take = |offset, millis, record: NewRecord<'_>| {
@@ -503,7 +516,8 @@ pub(super) fn published(
         while reader.position() < end && reader.next_with(&mut take)?.is_some() {}
         Ok(())
     })();
-    if let Err(error) = result {
+    if let Err(error) = &result {
         tracing::error!(log = %log.name(), %error, "idempotency keys of this log are lost");
     }
+    result.is_ok()
 }

@@ -31,6 +31,7 @@ pub(super) struct OpenedLog {
     waiting: Vec<Waiting>,
     /// Keys with their dedup entries, and when their messages were written.
     keys: Vec<(String, DedupEntry, u64)>,
+    has_all_keys: bool,
 }
 
 impl Owner {
@@ -89,10 +90,10 @@ impl Owner {
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();
             let from = since(&log.own, &time, window_ms).max(known);
-            published(&log, band, digests, from, |key, entry, millis| {
+            let has_all_keys = published(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.to_owned(), entry, millis));
             });
-            Ok(OpenedLog { last: last_head(&log), log, noted, waiting, keys })
+            Ok(OpenedLog { last: last_head(&log), log, noted, waiting, keys, has_all_keys })
         });
         async move {
             work.await.unwrap_or_else(|| Err(LoadError::Said("the log is not open".to_owned())))
@@ -114,7 +115,8 @@ impl Owner {
             return;
         }
         match result {
-            Ok(OpenedLog { log, noted, last, waiting, keys }) => {
+            Ok(OpenedLog { log, noted, last, waiting, keys, has_all_keys }) => {
+                self.idempotency.index.lacks_some |= !has_all_keys;
                 let known = self.known.of(queue, band);
                 if let Some(why) = shrunk(&self.state, queue, band, &log, known) {
                     return self.is_shrunk(queue, band, why);

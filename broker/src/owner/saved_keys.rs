@@ -6,30 +6,34 @@ use super::{Done, Owner};
 use crate::dedup::{self, CarriedEntry, saved};
 use crate::logs::Log;
 use plimsoll::{NewRecord, Offset};
+use std::ops::Range;
 
 /// Keys are saved after so many bytes of messages.
 pub(super) const SAVE_EVERY: u64 = 16 << 20;
 /// What a message counts beside its size, because small ones take time to read too.
 pub(super) const MESSAGE_BYTES: u64 = 256;
-/// Files of the dedup log with so many bytes hold more keys than the index does, even if they are half empty.
-const READ_BYTES: u64 = 64 << 20;
 /// Records of one append.
 const BATCH: usize = 16;
 
-/// From where a load reads the dedup log. In a cluster that has all keys in the order of their age, and the index keeps the newest.
-pub(super) fn read_from(log: &Log) -> Offset {
-    let mut bytes = 0;
-    let oldest = log.segments().into_iter().rev().skip(1).find(|file| {
-        bytes += file.capacity;
-        bytes >= READ_BYTES
-    });
-    oldest.filter(|_| matches!(log, Log::Replicated(..))).map_or(log.head(), |file| file.base)
+/// The parts in which a load reads the dedup log, until it has more keys than the index keeps. In a cluster that log has all keys in the
+/// order of their age, so the newest file comes first.
+pub(super) fn parts(log: &Log) -> Vec<Range<Offset>> {
+    let mut parts = Vec::new();
+    let mut end = Offset(u64::MAX);
+    if matches!(log, Log::Replicated(..)) {
+        for file in log.segments().iter().skip(1).rev() {
+            parts.push(file.base..std::mem::replace(&mut end, file.base));
+        }
+    }
+    parts.push(log.head()..end);
+    parts
 }
 
 impl Owner {
     pub(super) fn save_keys(&mut self) {
         let keys = &mut self.idempotency;
-        if !matches!(keys.log, Log::Replicated(..)) || keys.unsaved < SAVE_EVERY || keys.saves {
+        let is_due = keys.unsaved >= SAVE_EVERY && !keys.saves && !keys.index.lacks_some;
+        if !is_due || !matches!(keys.log, Log::Replicated(..)) {
             return;
         }
         keys.unsaved = 0;

@@ -111,6 +111,8 @@ struct Seen {
     /// What was left after its last publish, unless some was given back. So a usual publish looks at the ledger only once: after a
     /// sync, that is out of the processor's caches.
     left: Option<Budget>,
+    /// Another node of the cluster charges some of the request.
+    is_passed_on: bool,
 }
 
 /// What a payer has left.
@@ -235,9 +237,20 @@ impl Payer {
         self.seen().refused = None;
     }
 
+    /// The request has lines for a queue that this node does not serve.
+    pub(crate) fn pass_on(&self) {
+        self.seen().is_passed_on = true;
+    }
+
+    /// Whether this node's budget would say nothing of where the request has gone.
+    pub(crate) fn is_charged_elsewhere(&self) -> bool {
+        let seen = self.seen();
+        seen.is_passed_on && seen.refused.is_none()
+    }
+
     /// For the end of a request.
     pub(crate) fn budget(&self) -> Budget {
-        let Seen { refused, left } = std::mem::take(&mut *self.seen());
+        let Seen { refused, left, .. } = std::mem::take(&mut *self.seen());
         let left = left.unwrap_or_else(|| {
             let (mut ledger, now) = self.limiter.ledger();
             self.left(&mut ledger, now)

@@ -3,7 +3,7 @@
 use super::Limiter;
 use super::ledger::Ledger;
 use super::quota::SLOT;
-use crate::logs::{QUOTAS, open_whole};
+use crate::logs::{QUOTAS, open_if_there, open_whole};
 use plimsoll::{Log, NewRecord, Node, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,11 +52,7 @@ impl Stored {
     }
 
     fn read_from(&mut self, node: &Node) -> Result<(), Failed> {
-        // Opening makes a log, and a broker must start on a disk without a byte free.
-        if !node.logs()?.iter().any(|name| name.as_str() == QUOTAS) {
-            return Ok(());
-        }
-        let log = open_whole(node, QUOTAS, true)?;
+        let Some(log) = open_if_there(node, QUOTAS)? else { return Ok(()) };
         let mut reader = log.read_from(log.head())?;
         while let Some(found) = reader.next()? {
             self.take(&found.payload);

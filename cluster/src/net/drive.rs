@@ -1,6 +1,7 @@
-//! The one task that owns a member. It never blocks: jobs run on other threads, and frames go to tasks of their own.
+//! The one task that owns a member. It never blocks: jobs and frames go to tasks of their own.
 
 use super::ProposeError;
+use super::jobs::Jobs;
 use super::links::{Arrived, Links};
 use crate::disk::Done;
 use crate::group::Machine;
@@ -13,7 +14,7 @@ use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
 
 /// The most frames, and the most calls, of one turn.
 const TURN_MAX: usize = 256;
@@ -31,9 +32,8 @@ pub(super) enum Call<M> {
 
 pub(super) struct Driver<M> {
     member: Member<M>,
-    engine: Node,
     links: Links,
-    jobs: JoinSet<Done>,
+    jobs: Jobs,
     proposers: BTreeMap<ShardId, VecDeque<(Position, Proposer)>>,
     requesters: BTreeMap<Request, Requester>,
     /// That of the meta group.
@@ -48,8 +48,8 @@ impl<M: Machine> Driver<M> {
         links: Links,
         revision: watch::Sender<u64>,
     ) -> Self {
-        let (jobs, proposers, requesters) = Default::default();
-        Self { member, engine, links, jobs, proposers, requesters, revision, is_ending: false }
+        let (jobs, (proposers, requesters)) = (Jobs::new(engine), Default::default());
+        Self { member, links, jobs, proposers, requesters, revision, is_ending: false }
     }
 
     /// Until it is stopped, its node has left, or nobody can call it any more.
@@ -64,16 +64,16 @@ impl<M: Machine> Driver<M> {
             tokio::select! {
                 _ = arrived.recv_many(&mut frames, TURN_MAX) => {}
                 count = called.recv_many(&mut calls, TURN_MAX) => self.is_ending = count == 0,
-                Some(done) = self.jobs.join_next() => self.done(done),
+                Some(done) = self.jobs.next() => self.done(done),
                 () = &mut timer => {
                     // Tokio's own clock stands still while the machine sleeps.
                     let now = SystemClock.elapsed();
-                    self.member.tick(now, Label::from(&self.engine.pressure()));
+                    self.member.tick(now, Label::from(&self.jobs.engine.pressure()));
                     timer.set(tokio::time::sleep(self.member.next_tick().saturating_sub(now)));
                 }
             }
             // All that waits shares this turn's frames and syncs.
-            while let Some(done) = self.jobs.try_join_next() {
+            while let Some(done) = self.jobs.try_next() {
                 self.done(done);
             }
             frames.extend(std::iter::from_fn(|| arrived.try_recv().ok()).take(TURN_MAX));
@@ -86,9 +86,7 @@ impl<M: Machine> Driver<M> {
         // Those who wait hear at once that their outcome is unknown, even if the disk hangs.
         drop((called, self.proposers, self.requesters));
         self.links.close().await;
-        while self.jobs.join_next().await.is_some() {}
-        // The last handle of the engine waits for its threads.
-        let _ = tokio::task::spawn_blocking(move || drop(self.engine)).await;
+        self.jobs.close().await;
     }
 
     fn done(&mut self, done: Result<Done, JoinError>) {
@@ -124,10 +122,7 @@ impl<M: Machine> Driver<M> {
     fn turn(&mut self) {
         let turn = self.member.turn(SystemClock.elapsed());
         turn.frames.iter().for_each(|(address, frame)| self.links.send(address, frame));
-        for job in turn.jobs {
-            let engine = self.engine.clone();
-            self.jobs.spawn_blocking(move || job.run(&engine));
-        }
+        turn.jobs.into_iter().for_each(|job| self.jobs.start(job));
         let revision = self.member.meta().revision;
         self.revision.send_if_modified(|told| std::mem::replace(told, revision) != revision);
         turn.events.into_iter().for_each(|event| self.tell(event));

@@ -1,6 +1,7 @@
 //! A member on real sockets, disks and clocks, within a runtime of tokio.
 
 mod drive;
+mod jobs;
 mod links;
 mod parts;
 mod secret;

@@ -363,6 +363,9 @@ fn rl_neg_04_all_nodes_together_allow_a_tenant_no_more_than_its_tier() {
             .count();
     }
     assert_eq!(stored, 30);
+    // Only the owner knows the budget that has refused it.
+    let told = |node| nodes.ask(node, "POST /messages", r#"{"queue":"jobs","payload":"x"}"#).head;
+    assert!(told(3).contains("x-ratelimit-remaining: 0") && !told(1).contains("ratelimit"));
 }
 
 #[test]

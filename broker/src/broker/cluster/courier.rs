@@ -274,7 +274,7 @@ pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, ow
         let mut silent = HashSet::new();
         for (number, expected) in ask(&owner, Command::Overdue).await.unwrap_or_default() {
             let from = expected.from();
-            if silent.contains(&logs::shard(from, SHARDS)) {
+            if silent.contains(&from) {
                 continue;
             }
             let current = match inner.listed(from).await {
@@ -285,10 +285,11 @@ pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, ow
                 Ok(Answer::Current(current)) if current.as_ref() != Some(&expected) => {
                     let end =
                         |answer| Command::Transfer(expected.to(), Step::Arrived(number, answer));
+                    tracing::debug!(shard, %number, "an arrival is over that nobody has ended");
                     let _ = ask(&owner, end).await;
                 }
                 Ok(_) => {}
-                Err(_) => drop(silent.insert(logs::shard(from, SHARDS))),
+                Err(_) => drop(silent.insert(from)),
             }
         }
     }

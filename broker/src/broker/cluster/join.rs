@@ -58,8 +58,9 @@ fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Refuses a broker whose queues share a throttle across shards, as far as it is declared at present. Blocks.
-fn check_throttles(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
+/// Refuses a broker whose queues share a throttle across shards, as far as it is declared at present. Or one that was stopped in the middle
+/// of a transfer across shards, which has no [arrival](crate::owner::Arrivals). Blocks.
+fn check_shards(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
     let mut users = BTreeMap::new();
     for shard in BTreeSet::from_iter(catalogue.iter().map(|queue| catalogue.shard(queue.id))) {
         let queues =
@@ -73,6 +74,13 @@ fn check_throttles(catalogue: &Catalogue, engine: &Node) -> Result<(), StartErro
         }
         let state = replay.finish();
         for queue in queues {
+            let to = state.queue(queue.id).and_then(|of| Some(of.transfer()?.to));
+            if to.is_some_and(|to| catalogue.shard(to) != shard) {
+                return Err(said(format!(
+                    "messages of queue {:?} were moving to another queue: run once more without --cluster, for a few seconds",
+                    queue.name.as_str()
+                )));
+            }
             let sets = state.queue(queue.id).into_iter().flat_map(|of| of.sets().values());
             for throttle in sets.flat_map(|set| &set.throttles) {
                 let first: &QueueMeta = users.entry(throttle.name.clone()).or_insert(queue);
@@ -136,7 +144,7 @@ pub(in crate::broker) async fn join(
         let is_new = !Identity::is_seated(&of).map_err(said)?;
         if is_new && founds {
             check_founder(&own)?;
-            check_throttles(&own, &of)?;
+            check_shards(&own, &of)?;
         } else if is_new {
             empty_out(&own, &of)?;
         }

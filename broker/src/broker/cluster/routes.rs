@@ -181,16 +181,37 @@ impl Cluster {
         self.routes.borrow().served[usize::from(shard)]
     }
 
-    /// All shards, each with how bad it is for a new queue. One for each node is enough, because queues of one shard share their syncs.
-    /// The first is that of queue 1.
+    /// See [`Heard::choices`].
     pub(in crate::broker) fn choices(&self) -> Vec<(u8, u8)> {
-        let heard = &self.routes.borrow().heard;
-        let rank = |nth: u8| {
-            let Shard { is_led, is_short, .. } = heard.shards[usize::from(nth % SHARDS)];
-            let is_spare = u64::from(nth) > heard.nodes.max(1);
-            (nth % SHARDS, 4 * u8::from(!is_led) + 2 * u8::from(is_short) + u8::from(is_spare))
+        self.routes.borrow().heard.choices()
+    }
+}
+
+impl Heard {
+    /// All shards, each with how bad it is for a new queue. One for each node is enough, because queues of one shard share their syncs.
+    /// The first is that of queue 1. The last is among them, because a founder hands its shards over from the first on.
+    fn choices(&self) -> Vec<(u8, u8)> {
+        let is_usual = |shard: u8| {
+            let place = if shard == SHARDS - 1 { 2 } else { u64::from(shard) + 1 };
+            shard == 1 || shard > 0 && place <= self.nodes
         };
-        (1..=SHARDS).map(rank).collect()
+        let all = (1..=SHARDS)
+            .map(|nth| nth % SHARDS)
+            .map(|shard| (shard, &self.shards[usize::from(shard)]));
+        let usual = all.clone().filter(|(shard, of)| is_usual(*shard) && of.is_led);
+        let mut owners: Vec<_> = usual.map(|(_, of)| &of.leader).collect();
+        let mut choices = Vec::new();
+        for (shard, Shard { leader, is_led, is_short }) in all {
+            // A node that owns none of the usual ones would stay without work.
+            let is_only_one = *is_led && !owners.contains(&leader);
+            owners.extend(is_only_one.then_some(leader));
+            let is_spare = !is_usual(shard) && !is_only_one;
+            choices.push((
+                shard,
+                4 * u8::from(!is_led) + 2 * u8::from(*is_short) + u8::from(is_spare),
+            ));
+        }
+        choices
     }
 }
 
@@ -212,5 +233,27 @@ impl Broker {
     /// Applies all that was confirmed on any node.
     pub(crate) async fn catch_up(&self) -> Result<(), Fault> {
         self.inner.current().await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_queues_go_to_a_shard_of_each_node() {
+        let best = |nodes, owners: [u32; 8]| {
+            let peer = |node| (node != 1).then(|| Peer { node, address: "".into() });
+            let shards =
+                owners.map(|node| Shard { leader: peer(node), is_led: true, is_short: false });
+            let choices = Heard { nodes, shards, ..Heard::default() }.choices();
+            Vec::from_iter(
+                choices.into_iter().filter(|(_, rank)| *rank == 0).map(|(shard, _)| shard),
+            )
+        };
+        assert_eq!(best(1, [1; 8]), [1]);
+        assert_eq!(best(3, [1; 8]), [1, 2, 7]);
+        assert_eq!(best(3, [2, 3, 2, 3, 2, 1, 1, 1]), [1, 2, 7]);
+        assert_eq!(best(3, [2, 3, 2, 3, 2, 1, 1, 3]), [1, 2, 5, 7]);
     }
 }

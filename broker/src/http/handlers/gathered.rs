@@ -81,10 +81,12 @@ pub(super) async fn publish<B: Backend>(
             if let Err(problem) = rights::check_queue(&pass.grant, name.as_str()) {
                 return Line::Own(QueueLine::failed(&name, &problem, &id));
             }
+            let body = || {
+                payer.iter().for_each(|payer| payer.pass_on());
+                frames_of(&name, &messages)
+            };
             if let Some(via) = via
-                && let Some(passed) =
-                    Box::pin(via.line(&name, frames::MEDIA_TYPE, || frames_of(&name, &messages)))
-                        .await
+                && let Some(passed) = Box::pin(via.line(&name, frames::MEDIA_TYPE, body)).await
             {
                 return Line::of(passed, &name, &id);
             }

@@ -40,7 +40,8 @@ pub(super) async fn publish<B: Backend>(call: Call<'_, B>) -> Given {
         (to_one_queue(call, payer.as_ref()).await, payer.as_ref())
     } else {
         shared = payer.map(Arc::new);
-        (gathered::publish(call, shared.as_ref()).await, shared.as_deref())
+        let given = gathered::publish(call, shared.as_ref()).await;
+        (given, shared.as_deref().filter(|payer| !payer.is_charged_elsewhere()))
     };
     if let Some(payer) = payer {
         tell(payer, peer, front.common.rate_headers, &mut given);
