@@ -117,8 +117,14 @@ class Users:
                 numbers = [self.check(queue, message, asked) for message in answer.get("messages", [])]
                 if numbers:
                     verb = random.choices(["ack", "nack", "reject"], [88, 2, 10 * self.rejects])[0]
-                    queue.may_die.update(numbers if verb == "reject" else [])
-                    receipts = {"receipts": [message["receipt"] for message in answer["messages"]]}
+                    # A dead message gives up its key, so a repeated publish would rightly be stored. Such messages come again instead.
+                    settled = {number: message["receipt"] for number, message in zip(numbers, answer["messages"])}
+                    if verb == "reject" and any(number % 2 == 0 for number in numbers):
+                        numbers = [number for number in numbers if number % 2 == 0]
+                        queue.may_die.update(numbers)
+                    elif verb == "reject":
+                        verb = "ack"
+                    receipts = {"receipts": [settled[number] for number in numbers]}
                     status, answer = await caller.ask(self.any_host(), f"POST {queue.path}/{verb}", receipts)
                     assert status in (200, 503, 504), (queue.name, status, answer)
                     for number, result in zip(numbers, answer.get("results", []) if verb != "nack" else []):
