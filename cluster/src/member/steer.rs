@@ -63,7 +63,8 @@ impl<M: Machine> Member<M> {
             let Some(leading @ (group, _)) = self.shards.get(&log).and_then(Slot::leading) else {
                 continue;
             };
-            let placement = self.meta().shards.get(&shard);
+            // The shard may have been begun again elsewhere. A copy runs on until it knows that durably, and must not join the new ones.
+            let placement = self.meta().shards.get(&shard).filter(|of| !of.has_retired(log.copy));
             let target = placement.map(|placement| placement.target());
             let step = self.next_step(leading, log, target.as_ref(), spread);
             let has_reached = group.is_settled() && target.as_ref() == Some(group.members());

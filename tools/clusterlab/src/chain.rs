@@ -69,7 +69,10 @@ fn hash_of(state: &Bytes) -> u64 {
 /// An entry with this id, and so many bytes more.
 pub(crate) fn entry(shard: ShardId, id: u64, more: usize) -> Bytes {
     let mut bytes = [MARK, &shard.0.to_le_bytes(), &id.to_le_bytes()].concat();
-    bytes.extend((0..more).map(|at| (at / 251 + id as usize) as u8));
+    bytes.reserve(more);
+    for at in (0..more).step_by(251) {
+        bytes.resize(bytes.len() + (more - at).min(251), (at / 251 + id as usize) as u8);
+    }
     bytes.into()
 }
 

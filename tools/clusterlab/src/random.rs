@@ -76,7 +76,9 @@ fn lose_a_machine(world: &mut World) {
     if world.hosts.len() < HOSTS_MAX && world.chance.one_in(2) {
         world.add_host("");
     }
-    let stays = |world: &World| world.oracle.meta().unwrap().nodes[&node].role == Role::Active;
+    let stays = |world: &World| {
+        matches!(world.oracle.meta().unwrap().nodes[&node].role, Role::Active | Role::Draining)
+    };
     for _ in 0..20 {
         if stays(world) {
             world.request(world.running().next().unwrap(), Command::SetRole(node, Role::Leaving));

@@ -20,6 +20,14 @@ fn random_runs_hold() {
     assert!(holds(&["runs", "--runs", "50"]).contains(" 50  runs"));
 }
 
+/// In the first, a shard was begun again, and its old first copy added the new one as a learner. The others need the operator twice.
+#[test]
+fn rare_runs_that_have_failed_hold() {
+    for seed in ["383228", "19732", "40335", "667209"] {
+        holds(&["runs", "--seed", seed, "--runs", "1"]);
+    }
+}
+
 #[test]
 fn random_runs_hold_on_the_engine() {
     assert!(holds(&["runs", "--runs", "10", "--disks", "engine"]).contains(" 10  runs"));
