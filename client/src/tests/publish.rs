@@ -48,12 +48,12 @@ async fn cli_03_a_limit_that_never_clears_is_named_and_nothing_is_stored() {
 #[tokio::test(start_paused = true)]
 async fn the_reason_of_a_503_outlasts_a_last_try_without_a_response() {
     let server = Server::counting(|before, _| match before {
-        0 => Answer::error(503, "UNAVAILABLE"),
+        0 => Answer::error(503, "ERR_UNAVAILABLE"),
         _ => Answer::None,
     });
     let error = server.client().queue("jobs").publish("a").await.unwrap_err();
     let text = error.to_string();
-    assert!(error.is_unknown() && text.ends_with("; before that: UNAVAILABLE it is"), "{text}");
+    assert!(error.is_unknown() && text.ends_with("; before that: ERR_UNAVAILABLE it is"), "{text}");
 }
 
 /// It was tried for 30 s, though no retry could help, and only then was the reason told.

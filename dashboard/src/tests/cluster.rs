@@ -68,7 +68,7 @@ fn what_nodes_say_stays_text() {
             json!({ "trouble": MARKUP, "catching_up": { "error": MARKUP } });
         let page = admin_of(cluster).get("/ui/cluster").await;
         assert!(!page.contains("<img") && !page.contains('\u{202e}'));
-        assert_eq!(page.matches("&lt;img src=x&gt;").count(), 6);
+        assert_eq!(page.matches("&lt;img src=x&gt;").count(), 7);
     });
 }
 

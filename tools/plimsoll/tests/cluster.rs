@@ -246,14 +246,15 @@ fn dead_letters_go_to_another_node_and_back_once_each_whoever_is_killed() {
     }
     nodes.ask(2, "PATCH /queue/jobs", r#"{"dead_letter_queue":"dead"}"#).is(200);
     let sent = Vec::from_iter((0..1_500).map(|nth| format!("{nth:04}")));
-    let body =
-        String::from_iter(sent.iter().map(|text| format!("{}\n", json!({ "payload": text }))));
-    nodes.ask(3, "POST /queue/jobs/messages\nContent-Type: application/x-ndjson", &body).is(200);
+    for some in sent.chunks(500) {
+        let lines = some.iter().map(|text| format!("{}\n", json!({ "payload": text })));
+        let line = "POST /queue/jobs/messages\nContent-Type: application/x-ndjson";
+        nodes.ask(3, line, &String::from_iter(lines)).is(200);
+    }
     let count = |nodes: &Nodes, queue: &str, state: &str| {
         let shown = nodes.ask(nodes.alive().next().unwrap(), &format!("GET /queue/{queue}"), "");
         shown.json()["messages"][state].as_u64().unwrap()
     };
-    // Node 1 has owned all shards. They part when their owner is killed, or else when it is their turn to be spread.
     for (round, victim) in (1..).zip(["jobs", "dead", "jobs"]) {
         for _ in 0..20 {
             let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":25}"#).json();
