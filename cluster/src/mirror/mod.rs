@@ -99,6 +99,8 @@ struct State {
     fetch_trouble: Option<String>,
     /// Why its last term as leader was of no use, and until when that counts.
     failure: Option<(String, Duration)>,
+    /// Why its node serves nothing.
+    node_trouble: Option<String>,
 }
 
 impl State {
@@ -108,7 +110,8 @@ impl State {
 
     fn trouble(&self) -> Option<&String> {
         let failure = self.failure.as_ref().filter(|(_, until)| SystemClock.elapsed() < *until);
-        self.write_trouble.as_ref().or(self.fetch_trouble.as_ref()).or(failure.map(|(why, _)| why))
+        let own = self.write_trouble.as_ref().or(self.fetch_trouble.as_ref());
+        own.or(failure.map(|(why, _)| why)).or(self.node_trouble.as_ref())
     }
 
     /// What has to be fetched, and the version at which that is known to exist.
@@ -278,6 +281,11 @@ impl Mirrors {
             unwritten_bytes: state.applied - state.written,
             trouble: state.trouble().cloned(),
         }
+    }
+
+    /// Says why this node serves nothing, or that it serves. Its copies lead only if no other can meanwhile.
+    pub fn set_trouble(&self, why: Option<&str>) {
+        self.0.iter().for_each(|mirror| mirror.state().node_trouble = why.map(str::to_owned));
     }
 
     /// Ends all leads, after the member has stopped.

@@ -1,6 +1,6 @@
 """Tries whole brokers as a cluster: real processes, each in a network namespace, with real disks. Needs root.
 
-    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60] [--nodes 3] [--seed N]
+    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60] [--nodes 3] [--seed N] [--fault NAME]
     python3 tools/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
     python3 tools/clusterlab/brokers PROGRAM catch-up [--gib 10]
 
@@ -21,7 +21,7 @@ import traceback
 sys.dont_write_bytecode = True
 
 from catch_up import catch_up
-from faults import faults
+from faults import FAULTS, faults
 from hosts import Unable, enter_hub
 from lab import Lab
 from small_disk import small_disk
@@ -37,6 +37,7 @@ def main():
     parser.add_argument("--seconds", type=float, default=60, help="for how long new faults begin")
     parser.add_argument("--nodes", type=int, choices=[3, 5], default=3)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--fault", choices=[fault.__name__ for fault in FAULTS], help="only this one")
     parser.add_argument("--untimed", action="store_true", help="do not judge how long service stops, as on a busy machine")
     parser.add_argument("--sync-after", type=int, default=30, help="cluster.sync_after, in seconds")
     parser.add_argument("--gib", type=float, default=10, help="the backlog; it takes three times as much disk")

@@ -62,7 +62,12 @@ async def cut_one_way(lab, host, lasting):
 
 
 async def cut_one_link(lab, host, lasting):
-    await part([(host, random.choice(others(lab, host)))], lasting)
+    async def twice():
+        await lasting()
+        await lasting()
+
+    # Nodes notice it only after 3 s, and what follows must have time to show.
+    await part([(host, random.choice(others(lab, host)))], twice)
 
 
 async def replace(lab, host, lasting):
@@ -96,7 +101,7 @@ async def faults(lab, options):
             tasks.create_task(users.work(queue))
         end, due, count, slow = time.monotonic() + options.seconds, [], 0, []
         while time.monotonic() < end:
-            due = due or random.sample(FAULTS, len(FAULTS))
+            due = due or [fault for fault in random.sample(FAULTS, len(FAULTS)) if options.fault in (None, fault.__name__)]
             fault, view, seconds = due.pop(), await lab.whole(), random.uniform(0.5, 8)
             # Each host has an address of its own.
             fault = kill if fault is replace and len(lab.made) > 90 else fault

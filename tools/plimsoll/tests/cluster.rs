@@ -255,7 +255,21 @@ fn dead_letters_go_to_another_node_and_back_once_each_whoever_is_killed() {
         let shown = nodes.ask(nodes.alive().next().unwrap(), &format!("GET /queue/{queue}"), "");
         shown.json()["messages"][state].as_u64().unwrap()
     };
+    // Each shard elects its next owner by chance.
+    let part = |nodes: &mut Nodes| {
+        for _ in 0..40 {
+            let [owner, other] = ["jobs", "dead"].map(|queue| nodes.owner_and_other(queue).0);
+            if owner != other {
+                return;
+            }
+            nodes.kill(owner);
+            nodes.start(owner);
+            nodes.whole();
+        }
+        panic!("the queues keep one owner");
+    };
     for (round, victim) in (1..).zip(["jobs", "dead", "jobs"]) {
+        part(&mut nodes);
         for _ in 0..20 {
             let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":25}"#).json();
             let receipts =
@@ -272,15 +286,7 @@ fn dead_letters_go_to_another_node_and_back_once_each_whoever_is_killed() {
         nodes.start(owner);
         nodes.whole();
     }
-    until("two owners", || {
-        let [owner, other] = ["jobs", "dead"].map(|queue| nodes.owner_and_other(queue).0);
-        if owner == other {
-            nodes.command(1, &format!("drain {owner}")).exits(0);
-            until("a handover", || (nodes.owner_and_other("jobs").0 != owner).then_some(()));
-            nodes.command(1, &format!("drain {owner} --undo")).exits(0);
-        }
-        (owner != other).then_some(())
-    });
+    part(&mut nodes);
     let letter = &nodes.ask(1, "GET /queue/dead/messages", "").json()["messages"][0];
     assert_eq!(letter["dead_letter"]["queue"], "jobs");
     nodes.ask(1, "PATCH /queue/jobs", r#"{"max_queue_depth":1000}"#).is(200);

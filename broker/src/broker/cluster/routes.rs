@@ -114,6 +114,8 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                     routes.heard = heard;
                 });
             }
+            // A node that is cut off only from the meta group's leader still has the majority of its shards, and would keep them.
+            cluster.mirrors.set_trouble(cluster.trouble().map(|why| why.to_string()).as_deref());
             sleep(TICK / 2).await;
         }
     };
