@@ -16,7 +16,7 @@ def is_whole(view):
         return [copy for copy in shard["copies"] if copy["voter"] and not copy["trouble"]]
 
     shards = all(shard["owner"] and not shard["moving"] and len(copies(shard)) == 3 for shard in view["shards"])
-    return shards and not view["trouble"] and len(view["meta"]["voters"]) >= 3
+    return shards and not view["trouble"] and view["meta"] and len(view["meta"]["voters"]) >= 3
 
 
 class Lab:
