@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Counts the instructions that builds of a broker spend on a message. Other load on the machine hardly changes them. Needs valgrind.
+"""Counts the instructions that builds of a broker spend on a message. Needs valgrind.
 
     scripts/count-instructions.py OLD NEW
 
 One client publishes messages of 1 KiB with idempotency keys, and then receives and acknowledges them: one at a time, and 32 at a time.
-The kernel's instructions are not counted. TMPDIR picks the disk.
+The kernel's instructions are not counted, and those of timers are. So on a busy machine the rows of single messages vary by some
+percent. TMPDIR picks the disk.
 """
 
 import http.client
