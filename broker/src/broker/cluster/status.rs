@@ -94,7 +94,7 @@ pub(crate) struct CopyStatus {
     pub(crate) voter: bool,
     /// Its level limits the shard's publishes. That ends after 30 s of trouble, and begins again after 30 s without.
     pub(crate) in_sync: bool,
-    /// `full`, `silent`, `behind`, or `incomplete` if it lacks records or cannot read or write some.
+    /// `full`, `silent`, `behind`, or `incomplete` if it lacks records, cannot read or write some, or its node serves nothing.
     pub(crate) trouble: Option<&'static str>,
     /// Committed entries that it lacks. Null without an owner.
     pub(crate) lag: Option<u64>,
