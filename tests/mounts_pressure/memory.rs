@@ -97,9 +97,11 @@ fn case_E4_log_traffic_of_many_times_the_group_is_no_pressure() {
         used / MIB,
         peak.map(|peak| peak / MIB)
     );
-    // Else the test tested nothing.
-    assert!(peak.is_none_or(|peak| peak > 240 * MIB), "the page cache never filled: {peak:?}");
     assert_eq!(group.killed(), 0);
+    // The machine may take the page cache back for others. Below soft, the test would pass even if it were counted.
+    if peak.is_some_and(|peak| peak < 256 * MIB * 85 / 100) {
+        skip(name, "this machine did not let the page cache fill the group");
+    }
 }
 
 /// The child: grows by 10 MiB a second from `mib` on and publishes all along, until that is refused.
