@@ -8,7 +8,7 @@ import { type Log, Transport } from './transport.js'
 import { type Handler, Worker, type WorkerOptions } from './worker.js'
 
 export interface ClientOptions {
-  /** PLIMSOLL_URL by default, or else http://127.0.0.1:7272. */
+  /** PLIMSOLL_URL by default, or else http://127.0.0.1:7272. For a cluster, up to 64 URLs with commas between them. */
   url?: string
   /** PLIMSOLL_TOKEN by default. */
   token?: string
@@ -65,7 +65,7 @@ export interface Published {
   duplicate: boolean
 }
 
-/** One broker. A client needs no closing: its idle connections do not keep the process alive. */
+/** One broker or cluster. A client needs no closing: its idle connections do not keep the process alive. */
 export class Client {
   readonly #transport: Transport
   readonly #timeoutMs: number

@@ -17,7 +17,7 @@ export class Retry {
     this.#keyed = keyed
   }
 
-  /** Whether a try has waited too long for its turn. The last try is due at the very end, and may be a little late. */
+  /** Whether it is too late to begin a try. The last try is due at the very end, and may be a little late. */
   isOverdue(nowMs: number): boolean {
     return nowMs > this.#endMs + 1_000
   }

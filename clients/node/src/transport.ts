@@ -7,6 +7,7 @@ import https from 'node:https'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { TLSSocket } from 'node:tls'
+import { Addresses, splitUrls } from './addresses.js'
 import { PlimsollError } from './errors.js'
 import { readResponse } from './response.js'
 import type { Retry } from './retry.js'
@@ -32,23 +33,27 @@ export interface Request {
 
 export class Transport {
   readonly log: Log
-  readonly #url: URL
-  readonly #agent: http.Agent
+  readonly #urls: URL[]
+  readonly #addresses: Addresses
+  readonly #plainAgent: http.Agent
+  readonly #secureAgent?: https.Agent
   readonly #headers: Record<string, string> = {}
   readonly #publishes = new Turns(PUBLISHES_AT_ONCE)
 
   constructor(url: string, token: string | undefined, caFile: string | undefined, log: Log) {
     this.log = log
-    this.#url = parseUrl(url)
+    // JavaScript may pass a URL object.
+    this.#urls = parseUrls(String(url))
+    this.#addresses = new Addresses(this.#urls.length)
     if (token) {
       if (!/^[!-~]+$/.test(token.trim())) throw new TypeError('the token must be one word of ASCII characters')
       this.#headers.Authorization = `Bearer ${token.trim()}`
     }
     const pool = { keepAlive: true, timeout: IDLE_MS }
-    this.#agent =
-      this.#url.protocol === 'https:'
-        ? new https.Agent({ ...pool, ca: caFile ? readCaFile(caFile) : undefined })
-        : new http.Agent(pool)
+    this.#plainAgent = new http.Agent(pool)
+    if (this.#urls.some(({ protocol }) => protocol === 'https:')) {
+      this.#secureAgent = new https.Agent({ ...pool, ca: caFile ? readCaFile(caFile) : undefined })
+    }
   }
 
   /** Returns the result. Throws the last error when `retry` gives up or `stop` is aborted. */
@@ -57,10 +62,11 @@ export class Transport {
     const start = performance.now()
     let sentMs = 0
     let lastError: PlimsollError | undefined
+    const tried = new Set<number>()
     const attempt = () => {
       sentMs = performance.now() - start
-      if (!retry.isOverdue(sentMs)) return this.#sendOnce(request, body, retry.responseMs(sentMs), stop)
-      throw lastError ?? new PlimsollError('CONNECTION_FAILED', `no connection to ${this.#url} became free in time`)
+      if (!retry.isOverdue(sentMs)) return this.#sendToNext(tried, request, body, retry.responseMs(sentMs), stop)
+      throw lastError ?? new PlimsollError('CONNECTION_FAILED', `no connection to ${this.#urls.join(' or ')} became free in time`)
     }
     for (;;) {
       try {
@@ -68,7 +74,13 @@ export class Transport {
       } catch (error) {
         if (!(error instanceof PlimsollError)) throw error
         lastError = error
-        const pauseMs = retry.pauseMs(error, sentMs, performance.now() - start, Math.random())
+        const nowMs = performance.now() - start
+        if (!stop?.aborted && this.#addresses.goesOnAtOnce(tried, error) && !retry.isOverdue(nowMs)) {
+          this.log(`${request.path}: ${error.message}; trying the next address`)
+          continue
+        }
+        tried.clear()
+        const pauseMs = retry.pauseMs(error, sentMs, nowMs, Math.random())
         error.outcomeUnknown = retry.outcomeUnknown
         if (pauseMs === null && error.code === 'rate_limited' && error.retryAfterMs) {
           extend(error, `; the wait of ${error.retryAfterMs} ms is longer than what is left of the timeout`)
@@ -80,11 +92,22 @@ export class Transport {
     }
   }
 
-  async #sendOnce(request: Request, body: string, timeoutMs: number, stop?: AbortSignal): Promise<unknown> {
-    const secure = this.#url.protocol === 'https:'
-    const url = this.#url.origin + this.#url.pathname.replace(/\/+$/, '') + request.path
-    const outgoing = (secure ? https : http).request(url, {
-      agent: this.#agent,
+  async #sendToNext(tried: Set<number>, request: Request, body: string, ms: number, stop?: AbortSignal): Promise<unknown> {
+    const [turn, index] = this.#addresses.pick(tried)
+    tried.add(index)
+    try {
+      return await this.#sendOnce(this.#urls[index], request, body, this.#addresses.responseMs(ms), stop)
+    } catch (error) {
+      // A stop breaks the connection to a healthy node too.
+      if (error instanceof PlimsollError && !stop?.aborted) this.#addresses.noteFailure(turn, error)
+      throw error
+    }
+  }
+
+  async #sendOnce(url: URL, request: Request, body: string, timeoutMs: number, stop?: AbortSignal): Promise<unknown> {
+    const secure = url.protocol === 'https:'
+    const outgoing = (secure ? https : http).request(baseOf(url) + request.path, {
+      agent: secure ? this.#secureAgent : this.#plainAgent,
       method: request.method ?? 'POST',
       headers: { ...this.#headers, 'Content-Type': request.contentType ?? 'application/json' },
     })
@@ -109,7 +132,7 @@ export class Transport {
     } catch (thrown) {
       const cause = thrown as NodeJS.ErrnoException
       const code = !sent && isTlsMismatch(outgoing, cause) ? 'TLS_FAILED' : 'CONNECTION_FAILED'
-      const message = `no response from ${this.#url}: ${cause.message.trim() || cause.code}`
+      const message = `no response from ${url}: ${cause.message.trim() || cause.code}`
       const error = new PlimsollError(code, message, undefined, { cause })
       error.outcomeUnknown = sent
       throw error
@@ -146,11 +169,29 @@ function readCaFile(path: string): string {
   }
 }
 
-function parseUrl(source: string): URL {
+function baseOf(url: URL): string {
+  return url.origin + url.pathname.replace(/\/+$/, '')
+}
+
+function parseUrls(source: string): URL[] {
+  const items = splitUrls(source)
+  if (items.length === 1) return [parseUrl(source, 'the URL')]
+  const urls = new Map<string, URL>()
+  for (const [index, item] of items.entries()) {
+    const name = `URL ${index + 1} of ${items.length}`
+    if (!item) throw new TypeError(`${name} is empty`)
+    const url = parseUrl(item, name)
+    if (urls.has(baseOf(url))) throw new TypeError(`${name} is given twice`)
+    urls.set(baseOf(url), url)
+  }
+  return [...urls.values()]
+}
+
+function parseUrl(source: string, name: string): URL {
   if (URL.canParse(source)) {
     const url = new URL(source)
     if (/^https?:$/.test(url.protocol) && !(url.username || url.password || url.search || url.hash)) return url
   }
   // The URL is not shown, because it may hold a secret.
-  throw new TypeError('the URL must look like https://host:7272, without a user, a password or a query')
+  throw new TypeError(`${name} must look like https://host:7272, without a user, a password or a query`)
 }

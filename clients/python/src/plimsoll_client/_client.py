@@ -57,10 +57,12 @@ class Published:
 
 
 class Client:
-    """One broker. Threads and forked processes may share a client.
+    """One broker or cluster. Threads and forked processes may share a client.
 
     `url`, `token` and `ca_file` default to PLIMSOLL_URL, PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. A CA file replaces the
     system's roots. A failed request is repeated for `timeout_ms`; 0 means a single try.
+
+    For a cluster, `url` holds up to 64 URLs with commas between them. The client uses one until it fails.
     """
 
     def __init__(

@@ -15,6 +15,10 @@ class Retry:
         self._keyed = keyed
         self._backoff_ms = 100
 
+    def is_overdue(self, now_ms: float) -> bool:
+        """Whether it is too late to begin a try. The last try is due at the very end, and may be a little late."""
+        return now_ms > self._end_ms + 1_000
+
     def response_ms(self, now_ms: float) -> float:
         """How long a try may take. The broker itself gives up on its disk after 30 s."""
         return min(max(self._end_ms - now_ms, 1_000), 35_000)
