@@ -164,6 +164,28 @@ fn a_log_is_made_in_a_folder_that_another_leaves() {
     node.close().unwrap();
 }
 
+/// The list failed for a log that was deleted meanwhile, or named the folder that it had left.
+#[test]
+fn logs_are_listed_while_others_come_and_go() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    open(&node, "stays").unwrap();
+    std::thread::scope(|scope| {
+        let changing = scope.spawn(|| {
+            for _ in 0..300 {
+                node.delete_log(open(&node, "f/g/a").unwrap().name()).unwrap();
+            }
+        });
+        while !changing.is_finished() {
+            let names = node.logs().unwrap();
+            let names: Vec<_> = names.iter().map(LogName::as_str).collect();
+            assert!(names == ["stays"] || names == ["f/g/a", "stays"], "{names:?}");
+            std::thread::sleep(std::time::Duration::from_micros(50));
+        }
+    });
+    node.close().unwrap();
+}
+
 /// One failed sync at its first opening kept a log from all appends until the next start.
 #[test]
 fn a_log_that_was_opened_for_reading_only_is_opened_anew() {

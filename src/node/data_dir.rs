@@ -42,6 +42,24 @@ fn foreign(path: &Path, reason: impl Into<String>) -> OpenError {
     OpenError::Foreign { path: path.to_path_buf(), reason: reason.into() }
 }
 
+/// Removes the folders of a deleted log that held only it, innermost first: left, they would look like logs without
+/// records. Ends at the first that holds more.
+fn remove_folders(
+    fs: &dyn FileSystem,
+    folders: &mut Folders,
+    parents: &[PathBuf],
+) -> Result<(), DiskError> {
+    for (folder, parent) in parents.iter().zip(parents.iter().skip(1)) {
+        folders.changes(folder);
+        folders.changes(parent);
+        if fs.remove_dir(folder).is_err() {
+            break;
+        }
+        fs.sync_dir(parent).disk("sync", parent)?;
+    }
+    Ok(())
+}
+
 impl DataDir {
     pub(super) fn open(
         fs: &Arc<dyn FileSystem>,
@@ -110,20 +128,33 @@ impl DataDir {
         }
     }
 
+    /// Removes a log, with the folders that held only it. `parents` are as [`DataDir::log_dir`] gives them.
+    pub(super) fn delete(
+        &self,
+        fs: &dyn FileSystem,
+        log_dir: &Path,
+        parents: &[PathBuf],
+        unique: u64,
+    ) -> Result<(), DiskError> {
+        // Or another deletion could remove a folder before it is synced here, and a listing could take an empty one for a log.
+        let mut folders = self.hold_folders();
+        let parent = parents.first().unwrap_or(&self.logs);
+        folders.changes(parent);
+        self.bury(fs, log_dir, parent, unique)?;
+        remove_folders(fs, &mut folders, parents)
+    }
+
     /// Moves a log's directory to the trash and makes that durable; `unique` names it there.
     ///
     /// It gets the name under which it is emptied only then. If its files went first, a power cut could bring the
     /// directory back to its old place with some of them: a log with a hole, or one that begins again at 0 [R].
-    pub(super) fn bury(
+    fn bury(
         &self,
         fs: &dyn FileSystem,
         log_dir: &Path,
         parent: &Path,
         unique: u64,
     ) -> Result<(), DiskError> {
-        // Nor may another's deletion remove the folder before it is synced here.
-        let mut folders = self.hold_folders();
-        folders.changes(parent);
         let target = self.trash.join(format!("{unique:016x}"));
         let moving = target.with_extension(MOVING);
         let emptied_early = planted::is(Fault::TrashEmptiedBeforeSync);
@@ -137,23 +168,9 @@ impl DataDir {
         if emptied_early { Ok(()) } else { fs.rename(&moving, &target).disk("rename", &moving) }
     }
 
-    /// Removes the folders of a deleted log that held only it, innermost first: left, they would look like logs without
-    /// records. Ends at the first that holds more.
-    pub(super) fn remove_folders(
-        &self,
-        fs: &dyn FileSystem,
-        parents: &[PathBuf],
-    ) -> Result<(), DiskError> {
-        let mut folders = self.hold_folders();
-        for (folder, parent) in parents.iter().zip(parents.iter().skip(1)) {
-            folders.changes(folder);
-            folders.changes(parent);
-            if fs.remove_dir(folder).is_err() {
-                break;
-            }
-            fs.sync_dir(parent).disk("sync", parent)?;
-        }
-        Ok(())
+    /// No log is made or deleted until the result is dropped.
+    pub(super) fn hold_names(&self) -> impl Sized + '_ {
+        self.hold_folders()
     }
 
     fn hold_folders(&self) -> MutexGuard<'_, Folders> {

@@ -299,6 +299,7 @@ impl Node {
         let fs = &*self.inner.fs;
         let mut names = Vec::new();
         for dir in &self.inner.dirs {
+            let _held = dir.hold_names();
             let mut level = dir.names_in(fs, None)?;
             while !level.is_empty() {
                 let look = |name: &LogName| Ok((name.clone(), dir.names_in(fs, Some(name))?));
@@ -346,9 +347,7 @@ impl Node {
             let fs = &*self.inner.fs;
             let mut unique = [0; 8];
             fs.random(&mut unique).disk("name the remains of", &log_dir)?;
-            let parent = parents.first().unwrap_or(&dir.logs);
-            dir.bury(fs, &log_dir, parent, u64::from_le_bytes(unique))?;
-            Ok(dir.remove_folders(fs, &parents)?)
+            Ok(dir.delete(fs, &log_dir, &parents, u64::from_le_bytes(unique))?)
         })
     }
 

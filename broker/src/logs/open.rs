@@ -24,8 +24,7 @@ pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, No
     open(node, name, small, true)
 }
 
-/// The same for a small log that is not made, because a broker must start on a disk without a byte free. [`Node::logs`] would not do: it
-/// fails if a cluster deletes a log meanwhile.
+/// The same for a small log that is not made, because a broker must start on a disk without a byte free.
 pub(crate) fn open_if_there(node: &Node, name: &str) -> Result<Option<Log>, NotWhole> {
     match open(node, name, true, false) {
         Err(NotWhole::Open(OpenError::Missing(_))) => Ok(None),
