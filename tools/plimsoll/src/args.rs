@@ -47,7 +47,8 @@ enum Command {
     Top(top::Top),
     Throttle(throttle::Throttle),
     Token(token::Token),
-    Cluster(cluster::Cluster),
+    #[command(subcommand)]
+    Cluster(cluster::Command),
     Settings(settings::ShowSettings),
     Ready(ready::Ready),
     Append(append::Append),

@@ -4,8 +4,9 @@ mod demo;
 mod status;
 
 use crate::failure::Failure;
+use crate::remote::{self, Remote};
 use crate::serve::Serve;
-use crate::{confirm, output, remote};
+use crate::{confirm, output};
 use clap::{Args, Subcommand};
 use plimsoll_client::{Client, ClusterChange};
 use serde_json::Value;
@@ -30,6 +31,8 @@ pub(crate) enum Command {
         /// Wait until every shard has three copies in sync
         #[arg(long)]
         wait: bool,
+        #[command(flatten)]
+        remote: Remote,
     },
     /// Serve as a new node of a cluster: the same as `serve --join MEMBER`
     #[command(
@@ -46,6 +49,8 @@ pub(crate) enum Command {
         /// Make it active again
         #[arg(long)]
         undo: bool,
+        #[command(flatten)]
+        remote: Remote,
     },
     /// Remove a node for good, also a dead one; its copies move first, or become fewer
     #[command(after_help = "Example:\n  plimsoll cluster leave 2 --yes --wait")]
@@ -58,6 +63,8 @@ pub(crate) enum Command {
         /// End only when it has left
         #[arg(long)]
         wait: bool,
+        #[command(flatten)]
+        remote: Remote,
     },
     /// Move a shard's copy to another node; the new one catches up first
     #[command(after_help = "Example:\n  plimsoll cluster move 3 --from 1 --to 4")]
@@ -70,6 +77,8 @@ pub(crate) enum Command {
         /// An active node without a copy of that shard
         #[arg(long, value_name = "NODE")]
         to: u32,
+        #[command(flatten)]
+        remote: Remote,
     },
     /// Run three nodes on this machine, each a process of its own, until this is ended
     #[command(after_help = "Example:\n  plimsoll cluster demo /tmp/plimsoll-demo")]
@@ -84,50 +93,50 @@ pub(crate) struct Join {
     serve: Serve,
 }
 
-pub(crate) type Cluster = remote::Group<Command>;
-
-impl Cluster {
+impl Command {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
-        let (change, said) = match &self.command {
-            Command::Demo(demo) => return demo.run(as_json),
-            Command::Join(join) => {
+        let (remote, change, said) = match self {
+            Self::Demo(demo) => return demo.run(as_json),
+            Self::Join(join) => {
                 let mut serve = join.serve.clone();
                 serve.flags.join.push(join.member.clone());
                 return serve.run(as_json);
             }
-            &Command::Status { wait } => {
-                let view = remote::run(self.remote.client(), async |of| view(of, wait).await)?;
+            &Self::Status { wait, ref remote } => {
+                let view = remote::run(remote.client(), async |of| view(of, wait).await)?;
                 return if as_json {
                     output::line(view)
                 } else {
                     status::lines(&view).iter().try_for_each(output::line)
                 };
             }
-            &Command::Drain { node, undo: false } => {
-                (ClusterChange::Drain(node), format!("node {node} is draining"))
+            &Self::Drain { node, undo: false, ref remote } => {
+                (remote, ClusterChange::Drain(node), format!("node {node} is draining"))
             }
-            &Command::Drain { node, undo: true } => {
-                (ClusterChange::Activate(node), format!("node {node} is active"))
+            &Self::Drain { node, undo: true, ref remote } => {
+                (remote, ClusterChange::Activate(node), format!("node {node} is active"))
             }
-            &Command::Leave { node, yes, wait } => {
+            &Self::Leave { node, yes, wait, ref remote } => {
                 confirm::check(yes, format_args!("removing node {node} for good"))?;
                 if !yes && !confirm::ask(format_args!("Remove node {node} for good?"))? {
                     return output::line("nothing was changed");
                 }
                 (
+                    remote,
                     ClusterChange::Leave(node),
                     format!("node {node} {}", if wait { "has left" } else { "is leaving" }),
                 )
             }
-            &Command::Move { shard, from, to } => (
+            &Self::Move { shard, from, to, ref remote } => (
+                remote,
                 ClusterChange::Move { shard, from, to },
                 format!("shard {shard} is moving from node {from} to node {to}"),
             ),
         };
-        let view = remote::run(self.remote.client(), async |client| {
+        let view = remote::run(remote.client(), async |client| {
             let view = client.change_cluster(change).await?;
-            match self.command {
-                Command::Leave { node, wait: true, .. } => left(client, node, view).await,
+            match *self {
+                Self::Leave { node, wait: true, .. } => left(client, node, view).await,
                 _ => Ok(view),
             }
         })?;
