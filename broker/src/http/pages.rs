@@ -31,7 +31,8 @@ const OF_VIEWER: [&str; 6] =
     ["authorization", "cookie", "origin", "sec-fetch-site", "x-forwarded-for", "x-forwarded-proto"];
 
 /// See [`Listener::with_pages`](super::Listener::with_pages).
-pub(super) struct Pages(pub(super) Box<dyn Fn(Request<Bytes>, Api) -> Reply + Send + Sync>);
+#[derive(Clone)]
+pub(super) struct Pages(pub(super) Arc<dyn Fn(Request<Bytes>, Api) -> Reply + Send + Sync>);
 
 impl fmt::Debug for Pages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

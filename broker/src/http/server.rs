@@ -47,11 +47,11 @@ pub enum ListenError {
     },
 }
 
-/// Addresses that are taken; connections wait until they are served.
-#[derive(Debug)]
+/// Addresses that are taken; connections wait until they are served. A clone keeps them after a server has stopped, for the next one.
+#[derive(Clone, Debug)]
 pub struct Listener {
     /// In the order of the addresses.
-    sockets: Vec<TcpListener>,
+    sockets: Vec<Arc<TcpListener>>,
     access: AccessOptions,
     settings: Vec<Setting>,
     pages: Option<Pages>,
@@ -112,7 +112,7 @@ impl Listener {
             let only_v6 = address.is_ipv6() && of_ipv4.iter().any(|of| of.port() == address.port());
             let socket = listen(address, only_v6).map_err(fail)?;
             one.address = socket.local_addr().map_err(fail)?;
-            sockets.push(socket);
+            sockets.push(Arc::new(socket));
         }
         Ok(Self { sockets, options, access, settings: Vec::new(), pages: None })
     }
@@ -130,7 +130,7 @@ impl Listener {
         self,
         pages: impl Fn(Request<Bytes>, Api) -> Reply + Send + Sync + 'static,
     ) -> Self {
-        Self { pages: Some(Pages(Box::new(pages))), ..self }
+        Self { pages: Some(Pages(Arc::new(pages))), ..self }
     }
 
     /// Its first address, with the port that it got.
@@ -289,7 +289,7 @@ fn full() -> String {
 }
 
 async fn accept<B: Backend>(
-    listener: TcpListener,
+    listener: Arc<TcpListener>,
     listen: Listen,
     entry: Arc<Entry<B>>,
     options: HttpOptions,

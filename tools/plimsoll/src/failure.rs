@@ -111,7 +111,6 @@ impl Failure {
     }
 
     /// The sentence.
-    #[cfg(test)]
     pub(crate) fn message(&self) -> &str {
         &self.message
     }

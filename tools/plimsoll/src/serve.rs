@@ -1,5 +1,6 @@
 //! `plimsoll serve`: the broker.
 
+mod reload;
 mod secrets;
 
 use crate::descriptors::{self, Shares};
@@ -20,7 +21,6 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -35,7 +35,8 @@ use tokio::time::timeout;
 /// message is lost in either case.
 ///
 /// Settings come from the file, then from variables such as PLIMSOLL_BROKER__PAYLOAD_MAX, then from flags; the last one counts.
-/// `plimsoll settings` shows all of them. Certificates and the admin token are read again every 10 s, and on SIGHUP.
+/// `plimsoll settings` shows all of them. Certificates and the admin token are read again every 10 s, and on SIGHUP. A
+/// broker without a cluster also reads the file's section `cluster` on SIGHUP, and becomes a node if there is one.
 ///
 /// docs/operating.md says what to watch, and docs/pressure.md what happens when space or memory runs low. /openapi.json
 /// describes all routes.
@@ -113,7 +114,7 @@ impl Serve {
         let greeting = Greeting { as_json, examples: self.examples || io::stdout().is_terminal() };
         let event_loop = EventLoop::default();
         let threads = settings.threads;
-        let work = serve(settings, signal, greeting, event_loop.clone());
+        let work = serve(settings, self.flags.clone(), signal, greeting, event_loop.clone());
         let served = match threads {
             1 => event_loop.run(work),
             threads => on_threads(threads, work),
@@ -229,28 +230,37 @@ async fn cluster_options(
     Ok(options)
 }
 
-/// Starts the broker and serves it. Health checks are answered meanwhile; all other requests wait.
+async fn open(
+    options: BrokerOptions,
+    cluster: Option<ClusterOptions>,
+    signal: &Notify,
+) -> Result<Broker, StartError> {
+    let Some(cluster) = cluster else { return Broker::start(options).await };
+    // It may wait long for other nodes, and can end at any step.
+    tokio::select! {
+        started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
+        () = signal.notified() => {
+            // For a broker that goes on without a cluster.
+            signal.notify_one();
+            Err(StartError::Data("interrupted before the cluster had answered".into()))
+        }
+    }
+}
+
+/// Serves the broker that `opening` gives. Health checks are answered meanwhile; all other requests wait.
 async fn start(
     listener: Listener,
-    (options, cluster): (BrokerOptions, Option<ClusterOptions>),
+    opening: impl Future<Output = Result<Broker, StartError>>,
     secrets: &Secrets,
-    signal: &Notify,
 ) -> Result<(Broker, Server), Failure> {
     let exposed = listener.addresses().iter().find(|of| !of.is_loopback()).map(|of| of.address);
     let listening = listener.listen();
-    let mut starting = pin!(async {
-        let Some(cluster) = cluster else { return Broker::start(options).await };
-        // It may wait long for other nodes, and can end at any step.
-        tokio::select! {
-            started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
-            () = signal.notified() => Err(StartError::Data("interrupted before the cluster had answered".into())),
-        }
-    });
-    let started = match timeout(SHORT_START, &mut starting).await {
+    let mut opening = Box::pin(opening);
+    let started = match timeout(SHORT_START, &mut opening).await {
         Ok(started) => started,
         Err(_) => {
             tracing::info!(address = %listening.address(), "the broker is still starting");
-            starting.await
+            opening.await
         }
     };
     match started {
@@ -275,6 +285,7 @@ async fn start(
 
 async fn serve(
     mut settings: BrokerSettings,
+    flags: BrokerFlags,
     signal: Arc<Notify>,
     greeting: Greeting,
     event_loop: EventLoop,
@@ -286,8 +297,7 @@ async fn serve(
     let BrokerSettings { broker: options, http, access, cluster, shown, .. } = settings;
     // First: an address that cannot be had is told before anything is made or recovered.
     let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
-    let listener =
-        listener.showing(shown).with_pages(move |request, api| dashboard.respond(request, api));
+    let listener = listener.with_pages(move |request, api| dashboard.respond(request, api));
     let cluster = match cluster {
         Some(cluster) => Some(cluster_options(cluster, &mut secrets).await?),
         None => None,
@@ -296,8 +306,9 @@ async fn serve(
     let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);
     let began = Instant::now();
-    let (broker, server) = start(listener, (options, cluster), &secrets, &signal).await?;
-    tokio::spawn(secrets.watch(broker.clone(), hangup));
+    let opening = open(options.clone(), cluster, &signal);
+    let (mut broker, mut server) =
+        start(listener.clone().showing(shown.clone()), opening, &secrets).await?;
     event_loop.commit_for(broker.nodes());
     if crashed && broker.node_number().is_none() {
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
@@ -305,10 +316,36 @@ async fn serve(
     holders.clone().write(Holder::write).await;
     tell_systemd(NotifyState::Ready);
     greeting.print(&addresses, &broker).await;
-    tokio::select! {
-        () = signal.notified() => {}
-        () = broker.left() => {}
+    loop {
+        let wanted;
+        (secrets, wanted) = tokio::select! {
+            biased;
+            () = signal.notified() => break,
+            () = broker.left() => break,
+            read = reload::watch(secrets, &flags, &broker, &hangup) => read,
+        };
+        let next = listener.clone().showing(wanted.show_in(&shown));
+        let reopening = async {
+            tracing::info!("becoming a node of a cluster: requests wait meanwhile");
+            server.stop().await;
+            broker.stop().await;
+            open(options.clone(), Some(wanted.options), &signal).await
+        };
+        (broker, server) = match start(next, reopening, &secrets).await {
+            Ok((node, server)) => {
+                tracing::info!(node = node.node_number(), "this broker is a node of a cluster");
+                (node, server)
+            }
+            Err(failure) => {
+                reload::tell_refusal(&failure);
+                let opening = open(options.clone(), None, &signal);
+                start(listener.clone().showing(shown.clone()), opening, &secrets).await?
+            }
+        };
+        event_loop.commit_for(broker.nodes());
     }
+    // Or new connections would wait, and not be refused.
+    drop(listener);
     tell_systemd(NotifyState::Stopping);
     broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");

@@ -118,6 +118,70 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
 }
 
 #[test]
+fn a_broker_founds_a_cluster_while_it_runs_and_goes_on_if_it_cannot() {
+    let mut nodes = Nodes::none();
+    let (home, bearer) = (nodes.home(1), |digit: &str| digit.repeat(40));
+    let write = |name: &str, text: &str| std::fs::write(home.join(name), text).unwrap();
+    write("settings.toml", "");
+    write("token", &bearer("1"));
+    let flags = "--listen 127.0.0.1:0 --set broker.shards_used=2 --settings {}/settings.toml --admin-token-file {}/token";
+    nodes.adopt(1, Running::new(flags, &home, &[]));
+    // The broker must not fall back to the token of its start.
+    write("token", &bearer("2"));
+    nodes.token = Some(bearer("2"));
+    nodes.reload(1);
+    until("the new token", || (nodes.ask(1, "GET /queue", "").status == 200).then_some(()));
+    for queue in ["a", "b"] {
+        nodes.ask(1, &format!("PUT /queue/{queue}"), "").is(201);
+        nodes.ask(1, &format!("POST /queue/{queue}/throttles"), THROTTLES).is(200);
+    }
+    let listen = |nodes: &Nodes| {
+        let shown = nodes.ask(1, "GET /settings", "").is(200).json();
+        let mut all = shown["settings"].as_array().unwrap().iter();
+        all.find(|of| of["name"] == "cluster.listen").unwrap()["value"].clone()
+    };
+    // Its queues share a throttle across shards. A receive that waits ends when the broker stops for its try.
+    write("settings.toml", &nodes.section(1));
+    let line = format!("POST /queue/a/receive\nAuthorization: Bearer {}", bearer("2"));
+    let mut waiting = send(nodes.url(1), &line, r#"{"wait_ms":60000,"consumer":"w"}"#);
+    until("the receive waits", || {
+        nodes.ask(1, "GET /queue/a/consumers", "").text.contains(r#""w""#).then_some(())
+    });
+    nodes.reload(1);
+    waiting.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!((&nodes.view(1)["node"], listen(&nodes)), (&Value::Null, Value::Null));
+    for queue in ["a", "b"] {
+        nodes.ask(1, &format!("DELETE /queue/{queue}"), "").is(200);
+    }
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    // No connection is refused meanwhile.
+    let mut sent = Vec::new();
+    until("a cluster of one", || {
+        for _ in 0..20 {
+            sent.push(sent.len().to_string());
+            nodes.publish_once(1, "jobs", &sent[sent.len() - 1]);
+            if sent.len() == 10 {
+                nodes.reload(1);
+            }
+        }
+        (sent.len() >= 40 && nodes.publish_once(1, "jobs", "0").head.contains("plimsoll-node: 1"))
+            .then_some(())
+    });
+    assert!(listen(&nodes).is_string());
+    nodes.token = nodes.ask(1, "POST /tokens", r#"{"rights":["admin"]}"#).json()["token"]
+        .as_str()
+        .map(str::to_owned);
+    (2..=3).for_each(|node| nodes.start(node));
+    nodes.whole();
+    let told = nodes.stop(1).stderr;
+    assert!(
+        told.contains("share the throttle") && told.contains("is a node of a cluster"),
+        "{told}"
+    );
+    assert_eq!(nodes.drain(2, "jobs"), sent);
+}
+
+#[test]
 fn what_cannot_join_is_told_why() {
     let mut nodes = Nodes::none();
     nodes.start(1);

@@ -1,8 +1,8 @@
-//! The files with certificates and the admin token. They are read at the start, every 10 s, and on SIGHUP.
+//! The files with certificates, the admin token and the cluster's secret.
 
 use crate::encoding;
 use crate::failure::Failure;
-use crate::settings::{BrokerSettings, TlsFiles};
+use crate::settings::{BrokerSettings, ClusterSettings, TlsFiles};
 use plimsoll_broker::access::Secret;
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::tls::{Certificate, Pem};
@@ -11,10 +11,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::Notify;
 
-const EVERY: Duration = Duration::from_secs(10);
 /// No more is read: a device may have no end.
 const LEN_MAX: u64 = 4 << 20;
 
@@ -22,7 +19,7 @@ const LEN_MAX: u64 = 4 << 20;
 pub(super) struct Secrets {
     certificates: Vec<(TlsFiles, Arc<Certificate>)>,
     admin: Option<(PathBuf, Secret)>,
-    /// It is read only at the start.
+    /// It is read once.
     pub(super) cluster: Option<Hidden>,
     reader: Reader,
 }
@@ -104,37 +101,36 @@ impl Secrets {
         let admin =
             settings.admin_token_file.clone().map(|path| reader.token(&path).map(|of| (path, of)));
         let admin = admin.transpose().map_err(|why| wrong("access.admin_token_file", &why))?;
-        let cluster = settings.cluster.as_ref().map(|of| reader.text(&of.secret_file).map(Hidden));
-        let cluster = cluster.transpose().map_err(|why| wrong("cluster.secret_file", &why))?;
-        reader.has_started = true;
-        Ok(Self { certificates, admin, cluster, reader })
+        let mut secrets = Self { certificates, admin, cluster: None, reader };
+        settings.cluster.iter().try_for_each(|cluster| secrets.read_cluster(cluster))?;
+        secrets.reader.has_started = true;
+        Ok(secrets)
     }
 
+    pub(super) fn read_cluster(&mut self, settings: &ClusterSettings) -> Result<(), Failure> {
+        let secret = self.reader.text(&settings.secret_file);
+        self.cluster = Some(Hidden(secret.map_err(|why| wrong("cluster.secret_file", &why))?));
+        Ok(())
+    }
+
+    /// The last one that was read.
     pub(super) fn admin_token(&self) -> Option<&Secret> {
         self.admin.as_ref().map(|(_, token)| token)
     }
 
-    /// Keeps the broker up to date with the files.
-    pub(super) async fn watch(mut self, broker: Broker, hangup: Arc<Notify>) {
-        while self.admin.is_some() || !self.certificates.is_empty() {
-            let _ = tokio::time::timeout(EVERY, hangup.notified()).await;
-            let broker = broker.clone();
-            let read = tokio::task::spawn_blocking(move || self.read_again(&broker));
-            let Ok(secrets) = read.await else { return };
-            self = secrets;
-        }
-    }
-
-    fn read_again(mut self, broker: &Broker) -> Self {
+    /// Blocks.
+    pub(super) fn read_again(&mut self, broker: &Broker) {
         for (files, certificate) in &self.certificates {
             certificate.replace(self.reader.pem(files));
         }
-        if let Some((path, _)) = &self.admin {
+        if let Some((path, last)) = &mut self.admin {
             match self.reader.token(path) {
-                Ok(token) => broker.set_admin_token(&token),
+                Ok(token) => {
+                    broker.set_admin_token(&token);
+                    *last = token;
+                }
                 Err(why) => broker.keep_admin_token(&why),
             }
         }
-        self
     }
 }

@@ -61,10 +61,15 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl BrokerFlags {
+    /// The settings file, if there is one.
+    pub(crate) fn file(&self) -> Option<PathBuf> {
+        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| !is_absent(path));
+        self.settings.clone().or_else(default)
+    }
+
     pub(crate) fn read(&self) -> Result<BrokerSettings, Failure> {
         let mut layers = Layers::default();
-        let default = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| !is_absent(path));
-        if let Some(path) = self.settings.clone().or_else(default) {
+        if let Some(path) = self.file() {
             read_file(path, &mut layers)?;
         }
         for (name, value) in std::env::vars_os() {

@@ -2,6 +2,7 @@
 
 use crate::support::served::Running;
 use crate::support::{Dir, Run, run};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -41,16 +42,25 @@ pub(crate) fn send(url: &str, line: &str, body: &str) -> TcpStream {
     let (method, path) = line.split_once(' ').unwrap();
     let path = path.strip_prefix("/..").map_or_else(|| format!("/api/v1{path}"), str::to_owned);
     let len = body.len();
-    write!(stream, "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{headers}Content-Length: {len}\r\n\r\n{body}").unwrap();
+    let all = format!(
+        "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{headers}Content-Length: {len}\r\n\r\n{body}"
+    );
+    stream.write_all(all.as_bytes()).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     stream
 }
 
 pub(crate) fn ask_once(url: &str, line: &str, body: &str) -> Reply {
+    try_once(url, line, body).unwrap()
+}
+
+/// None if the connection ends without a reply.
+fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
     let mut all = String::new();
-    send(url, line, body).read_to_string(&mut all).unwrap();
-    let (head, text) = all.split_once("\r\n\r\n").unwrap();
-    Reply { status: head[9..12].parse().unwrap(), head: head.to_owned(), text: text.to_owned() }
+    send(url, line, body).read_to_string(&mut all).ok()?;
+    let (head, text) = all.split_once("\r\n\r\n")?;
+    let status = head[9..12].parse().unwrap();
+    Some(Reply { status, head: head.to_owned(), text: text.to_owned() })
 }
 
 /// What was not done is asked again: a busy machine may cause elections.
@@ -117,10 +127,37 @@ impl Nodes {
     pub(crate) fn start(&mut self, node: usize) {
         let running =
             Running::new(&format!("{} --log-level off", self.flags(node)), &self.home(node), &[]);
-        self.running.resize_with(self.running.len().max(node), || None);
-        self.running[node - 1] = Some(running);
+        self.adopt(node, running);
         // It may know the newest token only then.
         ask(self.url(node), "GET /../readyz", "").is(200);
+    }
+
+    pub(crate) fn adopt(&mut self, node: usize, running: Running) {
+        self.running.resize_with(self.running.len().max(node), || None);
+        self.running[node - 1] = Some(running);
+    }
+
+    /// The settings that make a founder of a broker.
+    pub(crate) fn section(&self, node: usize) -> String {
+        let (network, secret) = (&self.network, self.dir.path("secret"));
+        format!("[cluster]\nlisten = '{network}.{node}:7273'\nsecret_file = '{}'", secret.display())
+    }
+
+    pub(crate) fn reload(&self, node: usize) {
+        self.running[node - 1].as_ref().unwrap().signal(Signal::SIGHUP);
+    }
+
+    pub(crate) fn stop(&mut self, node: usize) -> Run {
+        self.running[node - 1].take().unwrap().stop()
+    }
+
+    /// Publishes with a key until that is confirmed. A server that stops may close a connection before it has read the request.
+    pub(crate) fn publish_once(&self, node: usize, queue: &str, text: &str) -> Reply {
+        let token = self.token.as_deref().unwrap();
+        let line = format!(
+            "POST /queue/{queue}/messages\nIdempotency-Key: {text}\r\nAuthorization: Bearer {token}"
+        );
+        until(text, || try_once(self.url(node), &line, text).filter(|reply| reply.status < 300))
     }
 
     pub(crate) fn kill(&mut self, node: usize) {
