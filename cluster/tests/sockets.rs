@@ -47,7 +47,7 @@ type Started = (Running<Initials>, String);
 async fn start_with(
     dir: &Path,
     join: &[&str],
-    change: fn(&mut Options),
+    change: impl Fn(&mut Options),
 ) -> Result<Started, StartError> {
     let mut engine = NodeOptions::default();
     engine.segment_size = 1 << 20;
@@ -145,7 +145,7 @@ async fn one_node_grows_to_three_and_outlives_its_founder() {
 async fn a_node_that_cannot_join_is_told_why() {
     let dir = tempfile::tempdir().unwrap();
     let (first, address) = start(&dir.path().join("1"), &[]).await;
-    let refusal = async |name: &str, join: &str, change| {
+    let refusal = async |name: &str, join: &str, change: fn(&mut Options)| {
         start_with(&dir.path().join(name), &[join], change).await.unwrap_err().to_string()
     };
     let other_secret = |options: &mut Options| {
@@ -158,6 +158,23 @@ async fn a_node_that_cannot_join_is_told_why() {
         assert!(refusal("3", wrong, |_| {}).await.ends_with("write it as host:port"), "{wrong}");
     }
     assert_eq!(first.look(|member| member.meta().nodes.len()).await, Some(1));
+}
+
+#[tokio::test]
+async fn a_node_that_gave_a_wrong_address_joins_with_the_right_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, address) = start(&dir.path().join("1"), &[]).await;
+    // It takes connections, and never answers.
+    let deaf = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let wrong = |options: &mut Options| {
+        options.about.address = deaf.local_addr().unwrap().to_string();
+        options.join_timeout = Duration::from_secs(1);
+    };
+    while first.look(|member| member.meta().nodes.len()).await != Some(2) {
+        start_with(&dir.path().join("2"), &[&address], wrong).await.unwrap_err();
+    }
+    let (second, _) = start(&dir.path().join("2"), &[&address]).await;
+    until(&second, |member| member.id() == NodeId(2) && member.meta().nodes.len() == 2).await;
 }
 
 #[tokio::test]

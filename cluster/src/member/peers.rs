@@ -63,11 +63,12 @@ impl<M: Machine> Member<M> {
     fn answer_join(&mut self, key: Key, about: About) {
         let (address, admitted) = (about.address.clone(), self.meta().admit(&key, &about));
         let join = Command::Join(key, about);
+        // An earlier try may have given a wrong address. Nobody would call the node then, and it knows nobody to tell.
+        let is_known =
+            |node| self.meta().nodes.get(&node).is_some_and(|of| of.about.address == address);
         let answer = match join.check().and(admitted) {
             Err(why) => Frame::Unwelcome(key, why),
-            Ok(node) if self.meta().find(&key).is_some() => {
-                Frame::Welcome(key, self.seat.cluster, node)
-            }
+            Ok(node) if is_known(node) => Frame::Welcome(key, self.seat.cluster, node),
             Ok(_) => return self.chore(join),
         };
         self.peers.joining.push((address, answer));
