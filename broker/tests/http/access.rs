@@ -70,7 +70,8 @@ async fn open_requests_end_when_their_token_is_revoked_or_expires() {
     (options.node.segment_size, options.clock) = (1 << 20, Some(clock.clone() as _));
     let served = Served::over(Broker::start(options).await.unwrap(), directory, |_| {});
     let admin = served.admin().await;
-    for (queue, end) in [("revoked", None), ("expired", Some(1_000_500))] {
+    // The engine's own pauses move this clock too, so the end must not be near.
+    for (queue, end) in [("revoked", None), ("expired", Some(1_030_000))] {
         served.ask_as(&admin, &format!("PUT /queue/{queue}"), "").await;
         let (token, id) =
             served.token(&admin, json!({ "rights": ["consume"], "expires_ms": end })).await;
@@ -86,7 +87,7 @@ async fn open_requests_end_when_their_token_is_revoked_or_expires() {
         .await;
         match end {
             None => drop(served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await),
-            Some(_) => clock.advance(Duration::from_millis(500)),
+            Some(_) => clock.advance(Duration::from_secs(30)),
         }
         poll.reply().await.is(401, "UNAUTHORIZED");
         let lines = [stream.line().await, stream.line().await, stream.line().await];
