@@ -412,7 +412,10 @@ pub(super) async fn start(
     let opened = tokio::task::spawn_blocking(move || open_catalogue(nodes, &of_logs));
     let (nodes, mut keeper) = opened.await.map_err(data)??;
     let cluster = match cluster {
-        Some(cluster) => Some(Box::pin(cluster::join(&mut keeper, cluster, &options)).await?),
+        Some(cluster) => {
+            let files = files(&fs, &keeper.node);
+            Some(Box::pin(cluster::join(&mut keeper, files, cluster, &options)).await?)
+        }
         None if keeper.is_marked => return Err(cluster::not_alone()),
         None => None,
     };

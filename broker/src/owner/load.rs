@@ -82,6 +82,16 @@ pub(crate) struct LoadedShard {
     pub(super) mover: Mover,
 }
 
+impl LoadedShard {
+    pub(crate) const fn state(&self) -> &state::Shard {
+        &self.state
+    }
+
+    pub(crate) fn why_not_served(&self, queue: QueueId) -> Option<&str> {
+        Some(&self.queues.get(&queue)?.unreadable.as_ref()?.0)
+    }
+}
+
 /// A queue of the catalogue; and why it is not to be served, if a later version gave it settings that are not known.
 pub(crate) type Catalogued = (QueueMeta, Option<String>);
 

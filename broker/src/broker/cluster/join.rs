@@ -5,12 +5,11 @@ use crate::boot::Time;
 use crate::broker::declare::Keeper;
 use crate::broker::{BrokerOptions, StartError};
 use crate::catalogue::{Admin, Catalogue, QueueMeta, Record};
-use crate::event::Entry;
-use crate::logs;
-use crate::state::Replay;
+use crate::logs::{self, ends};
+use crate::owner::{self, Files, LoadedShard};
 use futures_util::FutureExt;
 use plimsoll::clock::SystemClock;
-use plimsoll::{NewRecord, Node, WriteClass};
+use plimsoll::{LogName, NewRecord, Node, WriteClass};
 use plimsoll_cluster::id::{NodeId, ShardId};
 use plimsoll_cluster::identity::Identity;
 use plimsoll_cluster::meta::{About, Command, FORMAT};
@@ -58,22 +57,42 @@ fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Refuses a broker whose queues share a throttle across shards, as far as it is declared at present. Or one that was stopped in the middle
-/// of a transfer across shards, which has no [arrival](crate::owner::Arrivals). Blocks.
-fn check_shards(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
-    let mut users = BTreeMap::new();
+/// Loads a shard as a broker without a cluster would. Blocks.
+fn load_alone(
+    catalogue: &Catalogue,
+    shard: u8,
+    names: &[LogName],
+    files: &Files,
+) -> Result<LoadedShard, StartError> {
+    let names = || names.iter().map(LogName::as_str);
+    let queues = catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard);
+    let listed = queues.map(|queue| (queue.clone(), None)).collect();
+    let present = names().filter_map(logs::parse_queue).collect();
+    let files = Files { given_up: ends::given_up(names(), logs::SHARDS), ..files.clone() };
+    // Nobody asks for its keys, so few are read.
+    let layout =
+        owner::Layout { dir: 0, shard, key: catalogue.format().receipt_key, key_window_ms: 1_000 };
+    owner::load(&Time::new(Arc::new(SystemClock)), layout, listed, &present, files)
+        .map_err(|why| said(format!("shard {layout}: {why}")))
+}
+
+/// Refuses a broker with one of these. Blocks.
+///
+/// - A queue that lacks files. The cluster would agree on the logs as they are, and the files could never come back.
+/// - A transfer across shards that was stopped in the middle, which has no [arrival](crate::owner::Arrivals).
+/// - Queues that share a throttle across shards, as far as it is declared at present.
+fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<(), StartError> {
+    let (mut users, names) = (BTreeMap::new(), engine.logs()?);
     for shard in BTreeSet::from_iter(catalogue.iter().map(|queue| catalogue.shard(queue.id))) {
-        let queues =
-            Vec::from_iter(catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard));
-        let settings = queues.iter().map(|queue| (queue.id, queue.settings.clone())).collect();
-        let mut replay = Replay::new(settings, Time::new(Arc::new(SystemClock)).stamp().into());
-        let log = logs::open_whole(engine, &logs::events(shard), true).map_err(said)?;
-        let mut reader = log.read_from(log.head()).map_err(said)?;
-        while let Some(record) = reader.next().map_err(said)? {
-            Entry::decode(&record.payload).and_then(|entry| replay.take(entry)).map_err(said)?;
-        }
-        let state = replay.finish();
-        for queue in queues {
+        let loaded = load_alone(catalogue, shard, &names, files)?;
+        let state = loaded.state();
+        for queue in catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard) {
+            if let Some(why) = loaded.why_not_served(queue.id) {
+                return Err(said(format!(
+                    "a cluster cannot copy queue {:?}: {why}",
+                    queue.name.as_str()
+                )));
+            }
             let to = state.queue(queue.id).and_then(|of| Some(of.transfer()?.to));
             if to.is_some_and(|to| catalogue.shard(to) != shard) {
                 return Err(said(format!(
@@ -97,7 +116,7 @@ fn check_shards(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> 
     Ok(())
 }
 
-/// Refuses a broker that has anything, and deletes its event logs. They have the names of the cluster's, and other records. Blocks.
+/// Refuses a broker that has anything, and deletes what its deleted queues have left. The cluster's queues have the same numbers. Blocks.
 fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
     if !catalogue.is_empty() || *catalogue.admin() != Admin::default() {
         return Err(said(
@@ -105,7 +124,8 @@ fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
         ));
     }
     let names = engine.logs()?;
-    let mut left = names.iter().filter(|name| logs::shard_of(name.as_str()).is_some());
+    let is_of_queues = |name: &str| logs::shard_of(name).is_some() || name == logs::RESULTS;
+    let mut left = names.iter().filter(|name| is_of_queues(name.as_str()));
     Ok(left.try_for_each(|name| engine.delete_log(name))?)
 }
 
@@ -125,6 +145,7 @@ fn check_disk(total: u64, payload_max: usize) -> Result<(), StartError> {
 /// Gives this node's part, and makes the keeper that of the cluster's catalogue.
 pub(in crate::broker) async fn join(
     keeper: &mut Keeper,
+    files: Files,
     options: ClusterOptions,
     BrokerOptions { node: engine_options, payload_max, .. }: &BrokerOptions,
 ) -> Result<Arc<Cluster>, StartError> {
@@ -144,7 +165,7 @@ pub(in crate::broker) async fn join(
         let is_new = !Identity::is_seated(&of).map_err(said)?;
         if is_new && founds {
             check_founder(&own)?;
-            check_shards(&own, &of)?;
+            check_shards(&own, &of, &files)?;
         } else if is_new {
             empty_out(&own, &of)?;
         }
