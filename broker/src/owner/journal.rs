@@ -278,7 +278,7 @@ impl Journal {
                 let batch = nth.and_then(|nth| self.flying.remove(nth)).unwrap_or_default().1;
                 let fault = match error.outcome {
                     Outcome::NotWritten => not_written(&error),
-                    Outcome::Unknown => Fault::Unknown(error.to_string().into()),
+                    Outcome::Unknown => Fault::Unknown(error.reason.to_string().into()),
                 };
                 fail(batch, &fault);
                 After::Lost(error.to_string())

@@ -159,7 +159,7 @@ impl Owner {
                 Err(NotStored::Append(error)) => Some(self.refusal(error)),
                 Err(NotStored::Commit(error)) => Some(match error.outcome {
                     Outcome::NotWritten => Fault::Unavailable(error.to_string().into()),
-                    Outcome::Unknown => Fault::Unknown(error.to_string().into()),
+                    Outcome::Unknown => Fault::Unknown(error.reason.to_string().into()),
                 }),
             };
             self.release(&chunk.job, &part);

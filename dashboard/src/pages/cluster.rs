@@ -42,14 +42,19 @@ fn is_whole(shard: &Value) -> bool {
 }
 
 fn state(cluster: &Value) -> Markup {
-    let shards = cluster.list("shards");
+    let (nodes, shards) = (cluster.list("nodes"), cluster.list("shards"));
+    let answers =
+        |owner: &Value| nodes.iter().any(|of| of["node"] == *owner && !of["level"].is_null());
     let (level, text) = match cluster["trouble"].as_str() {
         Some(trouble) => ("hard", trouble),
         None if shards.iter().any(|shard| shard["owner"].is_null()) => {
             ("hard", "some shards have no owner")
         }
+        None if !shards.iter().all(|shard| answers(&shard["owner"])) => {
+            ("hard", "the owner of some shards is silent")
+        }
         None if !shards.iter().all(is_whole) => {
-            ("soft", "all shards are served, but some have fewer than three copies in sync")
+            ("soft", "all shards are served, but some have fewer than three healthy copies")
         }
         None if cluster["meta"].list("voters").len() < COPIES_WANTED => {
             ("soft", "all shards are served, but fewer than three nodes vote on changes")

@@ -49,8 +49,10 @@ fn the_state_and_each_copy_are_worded() {
             { "node": 3, "voter": true, "in_sync": false, "trouble": "silent", "lag": 1200 },
         ]);
         let page = live(&cluster).await;
-        assert_shows(&page, &["fewer than three copies", ">silent<", ">new<", ">out of sync<"]);
+        assert_shows(&page, &["fewer than three healthy", ">silent<", ">new<", ">out of sync<"]);
         assert_shows(&page, &["node is silent", "1,200 entries", "7 records to fetch", "2.0 KiB"]);
+        cluster["shards"][0]["owner"] = json!(3);
+        assert_shows(&live(&cluster).await, &["the owner of some shards is silent"]);
         cluster["shards"][0]["owner"] = Value::Null;
         let page = live(&cluster).await;
         assert!(page.contains("some shards have no owner") && !page.contains("out of sync"));

@@ -8,8 +8,8 @@ use crate::broker::Broker;
 use crate::logs::SHARDS;
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Standing, Trouble};
-use plimsoll_cluster::member::{Member, NodeView, View};
-use plimsoll_cluster::meta::{Command, Role};
+use plimsoll_cluster::member::{Member, NodeView, RequestError, View};
+use plimsoll_cluster::meta::{Command, Refused, Role};
 use plimsoll_cluster::mirror::Replica;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -339,7 +339,16 @@ impl Broker {
                 format!("shard {shard} moves from node {from} to node {to}"),
             ),
         };
-        cluster.running.request(command).await.map_err(fault_of)?;
+        match (cluster.running.request(command).await, change) {
+            // Its caller may not have heard the first answer.
+            (Err(RequestError::Refused(Refused::Gone(_))), ClusterChange::Leave(_)) => {
+                return Ok(());
+            }
+            (Err(RequestError::Refused(Refused::Gone(node))), _) => {
+                return Err(Fault::Invalid(format!("{node} is leaving, or has left").into()));
+            }
+            (done, _) => done.map_err(fault_of)?,
+        };
         self.inner.audit.note(Action::Cluster, None, &said);
         Ok(())
     }

@@ -173,7 +173,7 @@ impl Demo {
         }
         // A cluster from before may have got other nodes since.
         let is_whole =
-            |view: Option<Value>| !is_new || view.is_none_or(|view| status::is_whole(&view, NODES));
+            |view: Option<Value>| !is_new || view.is_none_or(|view| status::is_whole(&view));
         if !wait(&mut nodes, &interrupt, |all| {
             all.iter().all(|node| node.look().is_some_and(is_whole))
         })? {

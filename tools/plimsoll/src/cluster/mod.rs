@@ -10,9 +10,11 @@ use crate::{confirm, output};
 use clap::{Args, Subcommand};
 use plimsoll_client::{Client, ClusterChange};
 use serde_json::Value;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// A longer wait says what it is for.
+const TELL_AFTER: Duration = Duration::from_secs(10);
 
 /// Show and change a cluster, join one, or try one on this machine
 ///
@@ -36,7 +38,7 @@ pub(crate) enum Command {
     },
     /// Serve as a new node of a cluster: the same as `serve --join MEMBER`
     #[command(
-        after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret"
+        after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret --admin-token-file token"
     )]
     Join(Box<Join>),
     /// Move a node's shards and copies to other nodes, as far as there are any
@@ -145,12 +147,15 @@ impl Command {
 }
 
 async fn view(client: &Client, waits: bool) -> Result<Value, Failure> {
+    let mut tell_at = Some(Instant::now() + TELL_AFTER);
     loop {
         let view = client.cluster().await?;
-        if !waits || status::is_whole(&view, 3) {
+        if !waits || status::is_whole(&view) {
             return Ok(view);
         } else if view["node"].is_null() {
             return Err(Failure::usage("this broker is in no cluster, so it has one copy"));
+        } else if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
+            output::note(format_args!("still waiting. {}", status::lines(&view)[0]));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -39,15 +39,33 @@ fn copy(copy: &Value, has_owner: bool) -> String {
     }
 }
 
-/// Whether every shard has an owner and so many copies in sync.
-pub(super) fn is_whole(view: &Value, copies: usize) -> bool {
+const WHOLE: &str = "every shard has three copies in sync";
+
+/// Whether every shard has an owner and three copies in sync, and nothing moves.
+pub(super) fn is_whole(view: &Value) -> bool {
+    view["trouble"].is_null() && state_of_shards(view) == WHOLE
+}
+
+/// The worst that holds.
+fn state_of_shards(view: &Value) -> &'static str {
     let is_well = |copy: &&Value| copy["in_sync"] == true && copy["trouble"].is_null();
-    let is_whole = |shard: &Value| {
-        shard["moving"] == false && all(&shard["copies"]).filter(is_well).count() >= copies
+    let answers = |owner: &Value| {
+        all(&view["nodes"]).any(|of| of["node"] == *owner && !of["level"].is_null())
     };
-    view["trouble"].is_null()
-        && all(&view["meta"]["voters"]).count() >= copies
-        && all(&view["shards"]).all(is_whole)
+    let shards = || all(&view["shards"]);
+    if shards().any(|shard| shard["owner"].is_null()) {
+        "some shards have no owner"
+    } else if !shards().all(|shard| answers(&shard["owner"])) {
+        "the owner of some shards is silent"
+    } else if shards().any(|shard| all(&shard["copies"]).filter(is_well).count() < 3) {
+        "all shards are served, but some have fewer than three healthy copies"
+    } else if all(&view["meta"]["voters"]).count() < 3 {
+        "all shards are served, but fewer than three nodes vote on changes"
+    } else if shards().any(|shard| shard["moving"] == true) {
+        "every shard has three copies in sync, and some copies are moving"
+    } else {
+        WHOLE
+    }
 }
 
 pub(super) fn lines(view: &Value) -> Vec<String> {
@@ -58,11 +76,7 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
     }
     let state = match &view["trouble"] {
         Value::String(_) => text(&view["trouble"]),
-        _ if all(&view["shards"]).any(|shard| shard["owner"].is_null()) => {
-            "some shards have no owner".to_owned()
-        }
-        _ if is_whole(view, 3) => "every shard has three copies in sync".to_owned(),
-        _ => "all shards are served, but some have fewer than three copies in sync".to_owned(),
+        _ => state_of_shards(view).to_owned(),
     };
     let node = |node: &Value| {
         let owned = all(&view["shards"]).filter(|shard| shard["owner"] == node["node"]).count();
@@ -95,4 +109,30 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
         all(&view["shards"]).map(shard).collect(),
     ));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_first_line_agrees_with_the_tables() {
+        let nodes = [1, 2, 3].map(|node| json!({ "node": node, "level": "ok" }));
+        let copies = [1, 2, 3].map(|node| json!({ "node": node, "in_sync": true }));
+        let shards = [json!({ "owner": 1, "moving": false, "copies": copies })];
+        let mut view =
+            json!({ "node": 2, "meta": { "voters": [1, 2, 3] }, "nodes": nodes, "shards": shards });
+        assert!(is_whole(&view));
+        for (place, value, said) in [
+            ("/shards/0/moving", json!(true), "three copies in sync, and some copies are moving"),
+            ("/meta/voters", json!([1]), "fewer than three nodes vote"),
+            ("/shards/0/copies/2/in_sync", json!(false), "fewer than three healthy copies"),
+            ("/nodes/0/level", Value::Null, "the owner of some shards is silent"),
+            ("/shards/0/owner", Value::Null, "no owner"),
+        ] {
+            *view.pointer_mut(place).unwrap() = value;
+            assert!(lines(&view)[0].contains(said) && !is_whole(&view), "{said}");
+        }
+    }
 }
