@@ -36,7 +36,7 @@ use tokio::time::timeout;
 ///
 /// Settings come from the file, then from variables such as PLIMSOLL_BROKER__PAYLOAD_MAX, then from flags; the last one counts.
 /// `plimsoll settings` shows all of them. Certificates and the admin token are read again every 10 s, and on SIGHUP. A
-/// broker without a cluster also reads the file's section `cluster` on SIGHUP, and becomes a node if there is one.
+/// broker without a cluster also reads the file's section `cluster` on SIGHUP, and founds a cluster if there is one.
 ///
 /// docs/operating.md says what to watch, and docs/pressure.md what happens when space or memory runs low. /openapi.json
 /// describes all routes.
@@ -47,7 +47,7 @@ Examples:
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
   plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
   plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml
-  plimsoll serve --cluster 10.0.0.1:7273 --secret-file secret")]
+  plimsoll serve --cluster 10.0.0.1:7273 --secret-file secret --admin-token-file token")]
 pub(crate) struct Serve {
     #[command(flatten)]
     pub(crate) flags: BrokerFlags,
@@ -101,6 +101,10 @@ const TOKEN_HELP: &str = "  token: serve on loopback and run `plimsoll token cre
 impl Serve {
     /// Runs it until a signal comes.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        // First, because it would end the process until then.
+        let hangup = Arc::new(Notify::new());
+        let told = Arc::clone(&hangup);
+        signals::on_hangup(move || told.notify_one())?;
         logging::start(self.log_level.as_ref())?;
         let mut settings = self.flags.read()?;
         check_each_once(&settings.broker.data)?;
@@ -114,7 +118,8 @@ impl Serve {
         let greeting = Greeting { as_json, examples: self.examples || io::stdout().is_terminal() };
         let event_loop = EventLoop::default();
         let threads = settings.threads;
-        let work = serve(settings, self.flags.clone(), signal, greeting, event_loop.clone());
+        let work =
+            serve(settings, self.flags.clone(), signal, hangup, greeting, event_loop.clone());
         let served = match threads {
             1 => event_loop.run(work),
             threads => on_threads(threads, work),
@@ -239,11 +244,7 @@ async fn open(
     // It may wait long for other nodes, and can end at any step.
     tokio::select! {
         started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
-        () = signal.notified() => {
-            // For a broker that goes on without a cluster.
-            signal.notify_one();
-            Err(StartError::Data("interrupted before the cluster had answered".into()))
-        }
+        () = signal.notified() => Err(StartError::Data("interrupted before the cluster had answered".into())),
     }
 }
 
@@ -287,12 +288,10 @@ async fn serve(
     mut settings: BrokerSettings,
     flags: BrokerFlags,
     signal: Arc<Notify>,
+    hangup: Arc<Notify>,
     greeting: Greeting,
     event_loop: EventLoop,
 ) -> Result<(), Failure> {
-    let hangup = Arc::new(Notify::new());
-    let told = Arc::clone(&hangup);
-    signals::on_hangup(move || told.notify_one())?;
     let mut secrets = Secrets::read(&mut settings)?;
     let BrokerSettings { broker: options, http, access, cluster, shown, .. } = settings;
     // First: an address that cannot be had is told before anything is made or recovered.
@@ -321,15 +320,20 @@ async fn serve(
         (secrets, wanted) = tokio::select! {
             biased;
             () = signal.notified() => break,
-            () = broker.left() => break,
+            () = broker.left() => {
+                tracing::warn!("this node ends, because it is in its cluster no more; only an empty node can join");
+                break;
+            }
             read = reload::watch(secrets, &flags, &broker, &hangup) => read,
         };
         let next = listener.clone().showing(wanted.show_in(&shown));
         let reopening = async {
-            tracing::info!("becoming a node of a cluster: requests wait meanwhile");
-            server.stop().await;
+            tracing::info!("founding a cluster: requests wait meanwhile");
+            // All new requests wait, so a slow client is not waited for. The stopped broker refuses what it still sends.
+            let _ = timeout(LAST_WAIT, tokio::spawn(server.stop())).await;
             broker.stop().await;
-            open(options.clone(), Some(wanted.options), &signal).await
+            // A founder waits for nobody, so a signal can wait for it.
+            Broker::start_in_cluster(options.clone(), wanted.options).await
         };
         (broker, server) = match start(next, reopening, &secrets).await {
             Ok((node, server)) => {
@@ -338,7 +342,7 @@ async fn serve(
             }
             Err(failure) => {
                 reload::tell_refusal(&failure);
-                let opening = open(options.clone(), None, &signal);
+                let opening = Broker::start(options.clone());
                 start(listener.clone().showing(shown.clone()), opening, &secrets).await?
             }
         };

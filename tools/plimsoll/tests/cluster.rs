@@ -94,7 +94,10 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     });
     nodes.command(2, "leave 3 --yes").exits(2).says(&["node 1 is silent"]);
     nodes.command(2, "leave 1").exits(2).says(&["--yes"]);
-    nodes.command(2, "leave 1 --yes --wait").exits(0);
+    for _ in 0..2 {
+        nodes.command(2, "leave 1 --yes --wait").exits(0);
+    }
+    nodes.command(2, "drain 1").exits(2).says(&["node 1 is leaving, or has left"]);
     assert!(nodes.command(2, "status --wait").text().contains("every shard has three"));
     assert!(nodes.ask(3, "GET /queue/jobs", "").head.contains("plimsoll-shard: 1"));
     nodes.whole();
@@ -179,6 +182,70 @@ fn a_broker_founds_a_cluster_while_it_runs_and_goes_on_if_it_cannot() {
         "{told}"
     );
     assert_eq!(nodes.drain(2, "jobs"), sent);
+}
+
+#[test]
+fn a_signal_while_a_broker_founds_a_cluster_stops_it_in_order() {
+    let mut nodes = Nodes::none();
+    let settings = nodes.home(1).join("settings.toml");
+    std::fs::write(&settings, "").unwrap();
+    nodes.adopt(
+        1,
+        Running::new("--listen 127.0.0.1:0 --settings {}/settings.toml", &nodes.home(1), &[]),
+    );
+    nodes.ask(1, "PUT /queue/jobs", "").is(201);
+    let mut waiting = send(nodes.url(1), "POST /queue/jobs/receive", r#"{"wait_ms":60000}"#);
+    until("it waits", || {
+        (nodes.ask(1, "GET /queue/jobs", "").json()["waiting"] == 1).then_some(())
+    });
+    std::fs::write(&settings, nodes.section(1)).unwrap();
+    nodes.reload(1);
+    waiting.read_to_end(&mut Vec::new()).unwrap();
+    assert!(nodes.stop(1).stderr.contains("is a node of a cluster"));
+    nodes.start(1);
+    nodes.ask(1, "GET /queue/jobs", "").is(200);
+}
+
+#[test]
+fn a_broker_that_lacks_files_founds_no_cluster_until_they_are_back() {
+    let mut nodes = Nodes::none();
+    let alone =
+        Running::new("--listen 127.0.0.1:0 --set broker.shard_log=never", &nodes.home(1), &[]);
+    ask(&alone.urls[0], "PUT /queue/jobs", "").is(201);
+    ask(&alone.urls[0], "POST /queue/jobs/messages", "kept").is(201);
+    alone.stop();
+    let log = nodes.home(1).join("data/logs/broker/queue/0000000000000001/4");
+    let file = log.read_dir().unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    let away = nodes.home(1).join("away");
+    std::fs::rename(&file, &away).unwrap();
+    run(&format!("serve --data {{}}/data {}", nodes.flags(1)), &nodes.home(1))
+        .exits(3)
+        .says(&["cannot copy queue \"jobs\"", "bring its files back"]);
+    std::fs::rename(&away, &file).unwrap();
+    nodes.start(1);
+    assert_eq!(nodes.drain(1, "jobs"), ["kept"]);
+}
+
+#[test]
+fn a_broker_that_joins_forgets_the_results_of_its_deleted_queues() {
+    let mut nodes = Nodes::none();
+    let keeps = r#"{"result_retention_ms":3600000}"#;
+    let used = Running::new("--listen 127.0.0.1:0", &nodes.home(2), &[]);
+    let url = &used.urls[0];
+    ask(url, "PUT /queue/trial", keeps).is(201);
+    ask(url, "POST /queue/trial/messages", "x").is(201);
+    let got = ask(url, "POST /queue/trial/receive", "").json();
+    let ack = json!({ "receipt": got["messages"][0]["receipt"], "result": "old" });
+    ask(url, "POST /queue/trial/ack", &ack.to_string()).is(200);
+    until("it is stored", || nodes.home(2).join("data/logs/broker/results").exists().then_some(()));
+    ask(url, "DELETE /queue/trial", "").is(200);
+    used.stop();
+    nodes.start(1);
+    nodes.ask(1, "PUT /queue/orders", keeps).is(201);
+    nodes.start(2);
+    nodes.command(1, "drain 1").exits(0);
+    until("node 2 owns it", || (nodes.owner_and_other("orders").0 == 2).then_some(()));
+    nodes.ask(2, "GET /queue/orders/messages/1/result", "").is(404);
 }
 
 #[test]
@@ -516,7 +583,7 @@ fn a_damaged_copy_is_shown_and_hands_its_shard_over() {
         nodes.ask(1, "GET /queue/jobs/messages?max=32", "");
         (nodes.view(2)["shards"][1]["copies"][2]["trouble"] == "incomplete").then_some(())
     });
-    assert!(nodes.command(2, "status").text().contains("fewer than three copies in sync"));
+    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
     assert_eq!(nodes.drain(3, "jobs").len(), 51);
 }
 

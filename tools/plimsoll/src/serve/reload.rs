@@ -1,6 +1,6 @@
 //! What a running broker reads again: its secrets every 10 s, and on SIGHUP also the section `cluster` of its settings.
 
-use super::secrets::Secrets;
+use super::secrets::{Secrets, wrong};
 use crate::failure::Failure;
 use crate::settings::{BrokerFlags, ClusterSettings};
 use plimsoll_broker::api::Setting;
@@ -30,7 +30,7 @@ impl Wanted {
     }
 }
 
-/// Keeps the broker up to date with its files. Ends only when the broker is to become a node.
+/// Keeps the broker up to date with its files. Ends only when the broker is to found a cluster.
 pub(super) async fn watch(
     mut secrets: Secrets,
     flags: &BrokerFlags,
@@ -43,7 +43,8 @@ pub(super) async fn watch(
         let read = spawn_blocking(move || {
             secrets.read_again(&broker);
             let may_change = is_asked && broker.node_number().is_none();
-            let found = if may_change { read_cluster(&flags, &mut secrets) } else { Ok(None) };
+            let found =
+                if may_change { read_cluster(&flags, &broker, &mut secrets) } else { Ok(None) };
             (secrets, found)
         });
         let Ok((kept, found)) = read.await else { return std::future::pending().await };
@@ -59,13 +60,23 @@ pub(super) async fn watch(
 type Found = Option<(ClusterSettings, Vec<Setting>)>;
 
 /// Blocks.
-fn read_cluster(flags: &BrokerFlags, secrets: &mut Secrets) -> Result<Found, Failure> {
+fn read_cluster(
+    flags: &BrokerFlags,
+    broker: &Broker,
+    secrets: &mut Secrets,
+) -> Result<Found, Failure> {
     // A pipe has been read, and may never get another writer.
-    if flags.file().is_none_or(|path| !path.is_file()) {
+    if flags.file().is_none_or(|path| path.exists() && !path.is_file()) {
         return Ok(None);
     }
     let settings = flags.read()?;
     let Some(cluster) = settings.cluster else { return Ok(None) };
+    // It could wait a minute for the others, and an empty broker loses nothing by a restart.
+    if !cluster.join.is_empty() {
+        return Err(wrong("cluster.join", "a broker joins a cluster only at its start"));
+    } else if broker.nodes().len() > 1 {
+        return Err(wrong("broker.data", "a node of a cluster has one data directory"));
+    }
     secrets.read_cluster(&cluster)?;
     Ok(Some((cluster, settings.shown)))
 }
