@@ -1,7 +1,7 @@
 //! The life of tokens and sessions, failed logins, and proxies.
 
 use crate::client::{Served, request, until};
-use plimsoll::clock::ManualClock;
+use crate::still::StillClock;
 use plimsoll_broker::access::Proxies;
 use plimsoll_broker::broker::{Broker, BrokerOptions};
 use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, Listener};
@@ -65,13 +65,12 @@ async fn loopback_is_open_until_the_first_token_and_never_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_requests_end_when_their_token_is_revoked_or_expires() {
-    let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::new(1_000_000)));
+    let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(StillClock::new(1_000_000)));
     let mut options = BrokerOptions::new(vec![directory.path().join("data")]);
     (options.node.segment_size, options.clock) = (1 << 20, Some(clock.clone() as _));
     let served = Served::over(Broker::start(options).await.unwrap(), directory, |_| {});
     let admin = served.admin().await;
-    // The engine's own pauses move this clock too, so the end must not be near.
-    for (queue, end) in [("revoked", None), ("expired", Some(1_030_000))] {
+    for (queue, end) in [("revoked", None), ("expired", Some(1_000_500))] {
         served.ask_as(&admin, &format!("PUT /queue/{queue}"), "").await;
         let (token, id) =
             served.token(&admin, json!({ "rights": ["consume"], "expires_ms": end })).await;
@@ -87,7 +86,7 @@ async fn open_requests_end_when_their_token_is_revoked_or_expires() {
         .await;
         match end {
             None => drop(served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await),
-            Some(_) => clock.advance(Duration::from_secs(30)),
+            Some(_) => clock.advance(Duration::from_millis(500)),
         }
         poll.reply().await.is(401, "UNAUTHORIZED");
         let lines = [stream.line().await, stream.line().await, stream.line().await];
