@@ -12,7 +12,7 @@ mod support;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use nodes::{Nodes, ask, ask_once, send, until};
+use nodes::{Nodes, ask, ask_once, send, try_once, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
 use support::served::{Running, line};
@@ -152,6 +152,9 @@ fn a_broker_founds_a_cluster_while_it_runs_and_goes_on_if_it_cannot() {
     });
     nodes.reload(1);
     waiting.read_to_end(&mut Vec::new()).unwrap();
+    until("it serves again", || {
+        try_once(nodes.url(1), "GET /../readyz", "").filter(|reply| reply.status == 200)
+    });
     assert_eq!((&nodes.view(1)["node"], listen(&nodes)), (&Value::Null, Value::Null));
     for queue in ["a", "b"] {
         nodes.ask(1, &format!("DELETE /queue/{queue}"), "").is(200);

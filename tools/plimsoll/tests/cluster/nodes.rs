@@ -55,7 +55,7 @@ pub(crate) fn ask_once(url: &str, line: &str, body: &str) -> Reply {
 }
 
 /// None if the connection ends without a reply.
-fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
+pub(crate) fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
     let mut all = String::new();
     send(url, line, body).read_to_string(&mut all).ok()?;
     let (head, text) = all.split_once("\r\n\r\n")?;
