@@ -62,10 +62,9 @@ pub(crate) fn traffic(dir: &Path, mib: u64) {
             read += record.payload.len() as u64;
         }
         most = most.max(node.pressure().memory.used);
-        // Twice what the group allows stays there.
-        let segments = log.segments();
-        if segments.len() > 12 {
-            log.truncate_before(segments[segments.len() - 9].base).unwrap();
+        // Twice what the group allows stays there. It is counted in records, because the sizes of segments vary.
+        if let Some(first_kept) = log.tail().0.checked_sub(2 * 256 * batch.len() as u64) {
+            log.truncate_before(Offset(first_kept)).unwrap();
         }
     }
     assert_eq!(read, mib * 1_000_000);
@@ -97,11 +96,9 @@ fn case_E4_log_traffic_of_many_times_the_group_is_no_pressure() {
         used / MIB,
         peak.map(|peak| peak / MIB)
     );
+    // Else the test tested nothing.
+    assert!(peak.is_none_or(|peak| peak > 240 * MIB), "the page cache never filled: {peak:?}");
     assert_eq!(group.killed(), 0);
-    // The machine may take the page cache back for others. Below soft, the test would pass even if it were counted.
-    if peak.is_some_and(|peak| peak < 256 * MIB * 85 / 100) {
-        skip(name, "this machine did not let the page cache fill the group");
-    }
 }
 
 /// The child: grows by 10 MiB a second from `mib` on and publishes all along, until that is refused.
