@@ -104,6 +104,10 @@ mod enabled {
 
     /// Does what was said for a step. On a thread that may block, as that may be to wait.
     pub(crate) async fn reach(name: &'static str) -> Result<(), Failed> {
+        // Every test runs with failpoints. Where none is set, the broker must not yield as it otherwise would not.
+        if fail::list().iter().all(|(set, _)| set != name) {
+            return Ok(());
+        }
         let reached = move || {
             fail::fail_point!(name, |why: Option<String>| Err(Failed(
                 why.unwrap_or_else(|| format!("{name} failed"))

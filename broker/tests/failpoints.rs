@@ -9,24 +9,8 @@
     reason = "a test: what it cannot have ends it"
 )]
 
-#[path = "http/checks.rs"]
-mod checks;
-#[allow(dead_code, reason = "the checks use a part of it")]
-#[path = "http/client.rs"]
-mod client;
-#[path = "steps/clock.rs"]
-mod clock;
-mod common;
-#[path = "time/throttles/scene.rs"]
-mod scene;
-#[path = "steps/sharing/checks.rs"]
-mod sharing;
-#[path = "common/still.rs"]
-mod still;
-#[path = "time/throttles/checks.rs"]
-mod throttles;
-
-use common::{declare, disk, message, name, publish, receive, text, way};
+use broker_tests::checks::{http as checks, sharing, throttles};
+use broker_tests::common::{self, declare, disk, message, name, publish, receive, text};
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll_broker::api::{QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
@@ -34,6 +18,7 @@ use plimsoll_broker::failpoints::{STEPS, fail};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use testkit::asynchronous::until_long;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -59,13 +44,7 @@ impl Hold {
     }
 
     async fn reached(&self) {
-        for _ in 0..6_000 {
-            if self.came.load(Ordering::Relaxed) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("nobody came to {}", self.step);
+        until_long(self.step, async || self.came.load(Ordering::Relaxed)).await;
     }
 }
 
@@ -154,6 +133,7 @@ async fn check(broker: &Broker, kept: String, step: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn q1_a_crash_at_a_step_loses_nothing_and_doubles_nothing() {
     let _alone = fail::FailScenario::setup();
     for (seed, (step, _)) in STEPS.into_iter().enumerate() {

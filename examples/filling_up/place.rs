@@ -1,11 +1,11 @@
 //! Where it happens: a small file system in memory, or a directory with limits that make it small.
 
-use faultlab::mounts::Mount;
 use plimsoll::NodeOptions;
 use plimsoll::fs::{FileSystem, OsFileSystem};
 use plimsoll::types::Fraction;
 use std::error::Error;
 use std::path::{Path, PathBuf};
+use testkit::mounts::Mount;
 
 const MIB: u64 = 1 << 20;
 

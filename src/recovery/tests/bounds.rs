@@ -47,28 +47,20 @@ fn i12_of_a_sealed_segment_only_the_header_is_read() {
     assert!(found.report.bytes_read < 200 * 512 + 3 * CAPACITY, "{:?}", found.report);
 }
 
-/// Numbers good enough to vary a test (xorshift).
-fn next(state: &mut u64) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    *state
-}
-
-fn spoil(fs: &SimFileSystem, state: &mut u64) {
-    for _ in 0..=next(state) % 4 {
-        let path = path_of([0, 6, 9][(next(state) % 3) as usize]);
-        let position = next(state) % CAPACITY;
-        match next(state) % 6 {
-            0 => fs.zero(&path, position..position + next(state) % 3000).unwrap(),
-            1 => fs.flip(&path, next(state) % 512, 1 << (next(state) % 8)).unwrap(),
+fn spoil(fs: &SimFileSystem, random: &mut fastrand::Rng) {
+    for _ in 0..=random.u64(..4) {
+        let path = path_of([0, 6, 9][random.u64(..3) as usize]);
+        let position = random.u64(..CAPACITY);
+        match random.u64(..6) {
+            0 => fs.zero(&path, position..position + random.u64(..3000)).unwrap(),
+            1 => fs.flip(&path, random.u64(..512), 1 << random.u64(..8)).unwrap(),
             2 => fs.open_write(&path).unwrap().set_len(position).unwrap(),
             3 => {
                 let other = fs.cached(path_of(0)).unwrap();
                 let from = (position as usize).min(other.len());
-                fs.overwrite(&path, (next(state) % CAPACITY) & !7, &other[from..]).unwrap();
+                fs.overwrite(&path, random.u64(..CAPACITY) & !7, &other[from..]).unwrap();
             }
-            _ => fs.flip(&path, position, 1 << (next(state) % 8)).unwrap(),
+            _ => fs.flip(&path, position, 1 << random.u64(..8)).unwrap(),
         }
     }
 }
@@ -85,11 +77,11 @@ fn whatever_the_bytes_are_it_answers_twice_the_same_and_changes_nothing_that_is_
     }
     last.commit().unwrap();
     let whole = fs.snapshot();
-    let mut state = 0x1234_5678_9abc_def1;
+    let mut random = fastrand::Rng::with_seed(1);
     let (mut damaged, mut open) = (0, 0);
     for round in 0..600 {
         fs.restore(&whole);
-        spoil(&fs, &mut state);
+        spoil(&fs, &mut random);
         fs.process_death();
         let before = fs.fingerprint();
         let first = try_recover(&fs, CAPACITY).unwrap();

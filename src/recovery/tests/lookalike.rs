@@ -117,6 +117,7 @@ fn torn_over(alike: Alike, fs: &SimFileSystem, records: u64) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn i12_look_alikes_behind_a_torn_record_cost_two_windows_and_no_more() {
     for alike in ALIKE {
         for (records, lost_header) in [(3, true), (30, true), (3, false), (30, false)] {
@@ -149,6 +150,7 @@ fn i12_look_alikes_behind_a_torn_record_cost_two_windows_and_no_more() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn i12_look_alikes_behind_a_lost_header_cost_a_fixed_sum_of_bodies() {
     // How long each says that its body is. Long ones use the sum up soon; short ones are many.
     for (len, proven) in

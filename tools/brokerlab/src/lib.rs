@@ -8,15 +8,11 @@
 pub mod check;
 pub mod client;
 pub mod content;
-#[path = "../../faultlab/src/group.rs"]
-#[allow(missing_docs, reason = "shared with the fault lab")]
-pub mod group;
 pub mod hangfs;
-#[path = "../../faultlab/src/mounts.rs"]
-#[allow(missing_docs, reason = "shared with the fault lab")]
-pub mod mounts;
 pub mod place;
 pub mod report;
 pub mod scenario;
 pub mod server;
 pub mod stats;
+
+pub use testkit::{group, mounts};

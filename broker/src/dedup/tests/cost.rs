@@ -8,6 +8,7 @@ const MIB: usize = 1 << 20;
 const BASE: usize = 16 << 10;
 
 #[test]
+#[ignore = "second tier"]
 fn case_g8_many_keys_used_once_take_what_is_allowed_and_give_it_back() {
     let mut marks = DedupIndex::new(KEY, 8 * MIB, WINDOW);
     for key in 0..1_000_000_u64 {

@@ -1,0 +1,203 @@
+//! The life of tokens and sessions, failed logins, and proxies.
+
+use broker_tests::served::Served;
+use broker_tests::still::StillClock;
+use plimsoll_broker::access::Proxies;
+use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen, Listener};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use testkit::asynchronous::until;
+use testkit::http::request;
+
+const WRONG: &str = "Authorization: Bearer plim_wrong\r\n";
+
+/// Serves the same broker at another address.
+pub(crate) async fn listen(served: &mut Served, address: &str, proxy: &str) {
+    let (mut access, mut listen) =
+        (AccessOptions::default(), Listen::new(address.parse().unwrap()));
+    listen.plain = true;
+    access.listen = vec![listen];
+    access.trusted_proxies = Proxies(vec![proxy.parse().unwrap()]);
+    access.failed_login_every = Duration::from_secs(3_600);
+    let server =
+        Listener::bind_with(HttpOptions::default(), access).unwrap().serve(served.broker.clone());
+    served.address.set_port(server.address().port());
+    std::mem::replace(&mut served.server, server).stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loopback_is_open_until_the_first_token_and_never_again() {
+    let (served, mut other) = (Served::new().await, Served::new().await);
+    served.ask_as(WRONG, "PUT /queue/jobs", "").await.is(201, "");
+    listen(&mut other, "0.0.0.0:0", "::1").await;
+    other.ask_as("", "GET /queue", "").await.is(401, "UNAUTHORIZED");
+    for grant in [
+        r#"{"rights":["publish"]}"#,
+        r#"{"rights":[]}"#,
+        r#"{"rights":["admin"],"prefix":"a."}"#,
+        r#"{"rights":["admin"],"prefx":"a."}"#,
+        r#"{"rights":["admin"],"name":"a\nb"}"#,
+        r#"{"rights":["admin"],"expires_ms":5}"#,
+    ] {
+        served.ask_as("", "POST /tokens", grant).await.is(400, "INVALID_REQUEST");
+    }
+    let (mut stream, _) = served.stream("jobs", json!({})).await;
+    let (admin, id) =
+        served.token("", json!({ "rights": ["admin"], "tenant": "t", "tier": "gold" })).await;
+    assert_eq!([stream.line().await, stream.line().await][1]["status"], 401);
+    other.ask_as(&admin, "GET /queue", "").await.is(401, "UNAUTHORIZED");
+    let secret = admin.trim().rsplit(' ').next().unwrap();
+    let in_url = served.ask_as("", &format!("GET /queue?access_token={secret}"), "").await;
+    assert!(in_url.is(401, "UNAUTHORIZED").header("www-authenticate").is_some());
+    let mut conn = served.connect().await;
+    conn.send(format!("GET /metrics HTTP/1.1\r\nHost: evil.example\r\n{admin}\r\n")).await;
+    conn.reply().await.is(421, "MISDIRECTED");
+
+    let served = served.again(|_| {}).await;
+    let listed = served.ask_as(&admin, "GET /tokens", "").await.json()["tokens"][0].take();
+    assert_eq!([&listed["id"], &listed["tenant"], &listed["tier"]], [&*id, "t", "gold"]);
+    served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.is(200, "");
+    let served = served.again(|_| {}).await;
+    for token in ["", &admin] {
+        served.ask_as(token, "GET /queue", "").await.is(401, "UNAUTHORIZED");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_requests_end_when_their_token_is_revoked_or_expires() {
+    let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(StillClock::new(1_000_000)));
+    let mut options = BrokerOptions::new(vec![directory.path().join("data")]);
+    (options.node.segment_size, options.clock) = (1 << 20, Some(clock.clone() as _));
+    let served = Served::over(Broker::start(options).await.unwrap(), directory, |_| {});
+    let admin = served.admin().await;
+    for (queue, end) in [("revoked", None), ("expired", Some(1_000_500))] {
+        served.ask_as(&admin, &format!("PUT /queue/{queue}"), "").await;
+        let (token, id) =
+            served.token(&admin, json!({ "rights": ["consume"], "expires_ms": end })).await;
+        let (mut poll, mut stream) = (served.connect().await, served.connect().await);
+        let path = format!("/api/v1/queue/{queue}");
+        poll.send(request("POST", &format!("{path}/receive"), &token, br#"{"wait_ms":60000}"#))
+            .await;
+        stream.ask_with("POST", &format!("{path}/stream"), &token, "").await;
+        let show = format!("GET /queue/{queue}");
+        until("both wait", || async {
+            served.ask_as(&token, &show, "").await.json()["waiting"] == 2
+        })
+        .await;
+        match end {
+            None => drop(served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await),
+            Some(_) => clock.advance(Duration::from_millis(500)),
+        }
+        poll.reply().await.is(401, "UNAUTHORIZED");
+        let lines = [stream.line().await, stream.line().await, stream.line().await];
+        assert_eq!(lines[2]["status"], 401, "{lines:?}");
+        served.ask_as(&token, &show, "").await.is(401, "UNAUTHORIZED");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_logins_count_by_the_address_that_only_a_trusted_proxy_can_name() {
+    let mut served = Served::new().await;
+    let admin = served.admin().await;
+    for (proxy, client, neighbour) in
+        [("127.0.0.0/8", "192.0.2.1", 401), ("10.0.0.1", "127.0.0.1", 429)]
+    {
+        listen(&mut served, "127.0.0.1:0", proxy).await;
+        let ask = async |token: &str, hops: &str| {
+            served.ask_as(&format!("{token}X-Forwarded-For: {hops}\r\n"), "GET /queue", "").await
+        };
+        for claimed in 0..10 {
+            ask(WRONG, &format!("10.0.0.{claimed}, 192.0.2.1")).await.is(401, "UNAUTHORIZED");
+        }
+        let limited = ask(WRONG, "192.0.2.1").await.is(429, "TOO_MANY_FAILED_LOGINS");
+        assert!(
+            limited.header("retry-after").is_some() && limited.json().to_string().contains(client)
+        );
+        assert_eq!(ask(WRONG, "192.0.2.2").await.status, neighbour);
+        ask(&admin, "192.0.2.1").await.is(200, "");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
+    const HTTPS: &str = "X-Forwarded-Proto: https, HTTPS\r\n";
+    let mut served = Served::new().await;
+    let admin = served.admin().await;
+    for (proxy, name, scheme) in
+        [("10.0.0.1", "plimsoll=", "http"), ("127.0.0.1", "__Host-plimsoll=", "https")]
+    {
+        listen(&mut served, "127.0.0.1:0", proxy).await;
+        let (token, id) = served.token(&admin, json!({ "rights": ["declare"] })).await;
+        let log_in = async || {
+            let reply = served.ask_as(&format!("{token}{HTTPS}"), "POST /session", "").await;
+            let (pair, rules) = reply.header("set-cookie").unwrap().split_once(';').unwrap();
+            assert!(pair.starts_with(name) && rules.contains("HttpOnly; SameSite=Strict"));
+            assert_eq!(rules.contains("Secure"), scheme == "https");
+            format!("Cookie: a=b; {name}stale; {pair}\r\n{HTTPS}")
+        };
+        let (cookie, second) = (log_in().await, log_in().await);
+        let own = format!("Origin: {scheme}://localhost\r\n");
+        for (line, origin, status) in [
+            ("GET /queue", "", 200),
+            ("GET /tokens", "", 403),
+            ("DELETE /queue/none", "", 403),
+            ("DELETE /queue/none", "Origin: https://localhost:3000\r\n", 403),
+            (
+                "DELETE /queue/none",
+                "Origin: http://localhost\r\n",
+                if scheme == "http" { 404 } else { 403 },
+            ),
+            ("DELETE /queue/none", &own, 404),
+            ("POST /session", &own, 401),
+            ("DELETE /session", &own, 200),
+            ("GET /queue", "", 401),
+        ] {
+            let reply = served.ask_as(&format!("{cookie}{origin}"), line, "").await;
+            assert_eq!(reply.status, status, "{line} {origin}");
+        }
+        let page = served.ask_as(&second, "GET /session", "").await.is(200, "");
+        assert!(page.header("content-security-policy").unwrap().starts_with("default-src 'none';"));
+        served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await;
+        served.ask_as(&second, "GET /session", "").await.is(401, "UNAUTHORIZED");
+    }
+    let without_tls = format!("{admin}X-Forwarded-For: 192.0.2.1\r\n");
+    served.ask_as(&without_tls, "POST /session", "").await.is(403, "FORBIDDEN");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_body_does_not_outlive_its_token() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let admin = served.admin().await;
+    for (method, path) in
+        [("POST", "/api/v1/queue/jobs/messages"), ("DELETE", "/api/v1/queue/jobs")]
+    {
+        let (token, id) = served.token(&admin, json!({ "rights": ["admin"] })).await;
+        let (mut conn, whole) = (served.connect().await, request(method, path, &token, b"{}"));
+        conn.send(&whole[..whole.len() - 1]).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.is(200, "");
+        conn.send("}").await;
+        assert_eq!(conn.reply().await.code(), "UNAUTHORIZED", "{method}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_without_a_token_make_room_for_those_with_one() {
+    let served = Served::with(|of| (of.connections, of.connections_kept) = (16, 4)).await;
+    served.declare("jobs").await;
+    let (admin, path) = (served.admin().await, "/api/v1/queue/jobs/messages");
+    let (mut early, mut strangers) = (served.connect().await, Vec::new());
+    early.ask_with("POST", path, &admin, "a").await.is(201, "");
+    for path in ["/healthz", "/metrics"].repeat(10) {
+        let (silent, mut asking) = (served.connect().await, served.connect().await);
+        assert_ne!(asking.ask("GET", path, "").await.status, 503);
+        strangers.extend([asking, silent]);
+    }
+    assert!(strangers[0].ends().await);
+    for mut conn in [early, served.connect().await] {
+        conn.ask_with("POST", path, &admin, "b").await.is(201, "");
+    }
+}

@@ -1,0 +1,30 @@
+//! The broker over real connections, with a broker over a directory of its own behind.
+
+mod access;
+mod bodies;
+mod changes;
+mod connections;
+mod dead;
+mod documented;
+mod events;
+mod failing;
+mod figures;
+mod gathered;
+mod messages;
+mod metrics;
+mod names;
+mod node;
+mod one;
+mod outcomes;
+mod pages;
+mod pressure;
+mod probes;
+mod rates;
+mod rights;
+mod routes;
+mod stream;
+mod throttles;
+mod time;
+mod trouble;
+mod vanish;
+mod words;

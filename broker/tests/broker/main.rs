@@ -1,0 +1,29 @@
+//! The broker through its public interface, in this process: directly, over HTTP, and on a simulated disk that crashes.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::disallowed_methods,
+    clippy::cast_possible_truncation,
+    reason = "a test: it uses the real machine, and panics when it fails"
+)]
+
+mod audit;
+mod back;
+mod dead;
+mod failing;
+mod fairness;
+mod http;
+mod keys;
+mod life;
+mod limits;
+mod lives;
+mod message;
+mod missing;
+mod missing_crash;
+mod newer;
+mod relocation;
+mod space;
+mod start;
+mod steps;
+mod time;
+mod transfer;

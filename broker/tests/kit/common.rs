@@ -1,0 +1,94 @@
+//! A broker in this process, over a directory of its own.
+
+use bytes::Bytes;
+use plimsoll::fs::sim::SimFileSystem;
+use plimsoll_broker::api::{Delivered, NewMessage, QueueSettings, Receive, Settled, Verb};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker::name::QueueName;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The default options. The tests run twice: as the broker chooses, and with `PLIMSOLL_BROKER__SHARD_LOG=always`.
+pub fn defaults(data: Vec<PathBuf>) -> BrokerOptions {
+    let way = std::env::var("PLIMSOLL_BROKER__SHARD_LOG").map(|way| way.parse().unwrap());
+    BrokerOptions { shard_log: way.unwrap_or_default(), ..BrokerOptions::new(data) }
+}
+
+/// The cases of a crash test that are tried: all in the second tier, which sets `PLIMSOLL_SWEEP`, and else a sample.
+pub fn sweep<T>(cases: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let all = ["PLIMSOLL_SWEEP", "PLIMSOLL_FULL", "BROKER_LIVES"].map(std::env::var_os);
+    // A prime, so that the sample has every kind of crash where the kinds take turns.
+    cases.into_iter().step_by(if all.iter().any(Option::is_some) { 1 } else { 13 })
+}
+
+pub fn options(dir: &Path) -> BrokerOptions {
+    let mut options = defaults(vec![dir.join("data")]);
+    options.node.segment_size = 1 << 20;
+    options
+}
+
+/// A simulated disk with a place for data.
+pub fn disk(seed: u64) -> SimFileSystem {
+    let fs = SimFileSystem::new(seed);
+    fs.prepare_dir("/data").unwrap();
+    fs
+}
+
+/// A broker on it, with small files.
+pub fn on_disk(fs: &SimFileSystem) -> BrokerOptions {
+    let mut options = defaults(vec!["/data".into()]);
+    options.node.segment_size = 64 << 10;
+    options.fs = Some(Arc::new(fs.clone()));
+    options
+}
+
+/// The same for a test in which one log fails and the others go on.
+pub fn in_own_logs(fs: &SimFileSystem) -> BrokerOptions {
+    BrokerOptions { shard_log: ShardLog::Never, ..on_disk(fs) }
+}
+
+pub async fn start(dir: &Path) -> Broker {
+    Broker::start(options(dir)).await.unwrap()
+}
+
+pub fn name(name: &str) -> QueueName {
+    QueueName::new(name).unwrap()
+}
+
+pub fn message(payload: &str) -> NewMessage {
+    NewMessage { payload: Bytes::copy_from_slice(payload.as_bytes()), ..NewMessage::default() }
+}
+
+pub fn ask(max: usize, wait: Duration) -> Receive {
+    Receive { max, wait, lease: None, consumer: None, concurrency: None }
+}
+
+pub async fn declare(broker: &Broker, queue: &QueueName) {
+    broker.declare(queue, QueueSettings::default(), None).await.unwrap();
+}
+
+pub async fn publish(broker: &Broker, queue: &QueueName, payload: &str) -> u64 {
+    let answers = broker.publish(queue, vec![message(payload)]).await.unwrap();
+    answers[0].as_ref().unwrap().seq.0
+}
+
+/// Receives, and takes them over.
+pub async fn receive(
+    broker: &Broker,
+    queue: &QueueName,
+    max: usize,
+    wait: Duration,
+) -> Vec<Delivered> {
+    let mut received = broker.receive(queue, ask(max, wait)).await.unwrap();
+    received.hand_off.done();
+    received.messages
+}
+
+pub async fn ack(broker: &Broker, queue: &QueueName, receipt: &str) -> Settled {
+    broker.settle(queue, Verb::Ack, vec![receipt.to_owned()]).await.unwrap()[0]
+}
+
+pub fn text(delivered: &Delivered) -> &str {
+    std::str::from_utf8(&delivered.message.content.payload).unwrap()
+}

@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# The second tier of tests: the three labs, small file systems and control groups, whole crash sweeps, and the slow tests that the first
+# tier ignores. What needs root or a missing tool is skipped, and named at the end. `scripts/install-packages.sh` installs the tools.
+#
+#   scripts/test-labs.sh [PARTS OF TEST NAMES]     for example: steps:: lives::
+#   scripts/test-labs.sh --no-run                  only builds
+#
+# The broker lab tests the program that PLIMSOLL_BIN names, or else a release build.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+readonly TARGET_DIR=${CARGO_TARGET_DIR:-target}
+
+cargo nextest --version >/dev/null 2>&1 || scripts/install-cargo-tools.sh
+if [[ -z ${PLIMSOLL_BIN:-} ]]; then
+    cargo build --release
+    PLIMSOLL_BIN=$TARGET_DIR/release/plimsoll
+fi
+PLIMSOLL_BIN=$(realpath -e "$PLIMSOLL_BIN")
+export PLIMSOLL_BIN
+mkdir -p "$TARGET_DIR"
+touch "$TARGET_DIR/skipped.txt"
+known=$(wc -l <"$TARGET_DIR/skipped.txt")
+code=0
+
+optimised() {
+    PLIMSOLL_SWEEP=1 cargo nextest run --cargo-profile lab -p faultlab -p brokerlab -p clusterlab -p engine-tests -p broker-tests \
+        --lib --test lab --test mounts --test engine --test broker --run-ignored all --no-tests pass "$@" || code=1
+}
+
+optimised "$@"
+# Once more, with every publish that can going through its shard's log.
+PLIMSOLL_BROKER__SHARD_LOG=always optimised -E 'binary(broker)' "$@"
+# The other slow tests, as the first tier has built them.
+cargo nextest run --workspace --run-ignored only --no-tests pass \
+    -E 'not (binary_id(engine-tests::engine) | binary_id(broker-tests::broker))' "$@" || code=1
+tail -n "+$((known + 1))" "$TARGET_DIR/skipped.txt"
+exit "$code"

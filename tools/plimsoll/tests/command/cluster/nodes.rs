@@ -1,0 +1,191 @@
+//! Nodes as processes, and requests to one of them.
+
+use crate::support::served::Running;
+use crate::support::{Dir, Run, run};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use std::io::BufReader;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use testkit::Network;
+use testkit::http::Reply;
+use testkit::until_long as until;
+
+pub(crate) const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef\n";
+
+/// `line` has the method, the path below `/api/v1`, and then headers.
+pub(crate) fn send(url: &str, line: &str, body: &str) -> TcpStream {
+    let (line, headers) = line
+        .split_once('\n')
+        .map_or((line, String::new()), |(line, rest)| (line, format!("{rest}\r\n")));
+    let (method, path) = line.split_once(' ').unwrap();
+    let path = path.strip_prefix("/..").map_or_else(|| format!("/api/v1{path}"), str::to_owned);
+    testkit::http::send(url, method, &path, &headers, body)
+}
+
+pub(crate) fn ask_once(url: &str, line: &str, body: &str) -> Reply {
+    try_once(url, line, body).unwrap()
+}
+
+/// None if the connection ends without a reply.
+pub(crate) fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
+    Reply::read(&mut BufReader::new(send(url, line, body))).ok()
+}
+
+/// What was not done is asked again: a busy machine may cause elections.
+pub(crate) fn ask(url: &str, line: &str, body: &str) -> Reply {
+    until(line, || Some(ask_once(url, line, body)).filter(|reply| reply.status != 503))
+}
+
+/// Nodes by their numbers, from 1 on.
+pub(crate) struct Nodes {
+    dir: Dir,
+    running: Vec<Option<Running>>,
+    network: Network,
+    /// Sent with every request.
+    pub(crate) token: Option<String>,
+}
+
+impl Nodes {
+    pub(crate) fn none() -> Self {
+        let dir = Dir::new();
+        dir.file("secret", SECRET);
+        Self { dir, running: Vec::new(), network: Network::claim(), token: None }
+    }
+
+    pub(crate) fn three() -> Self {
+        let mut nodes = Self::none();
+        (1..=3).for_each(|node| nodes.start(node));
+        nodes.whole();
+        nodes
+    }
+
+    pub(crate) fn home(&self, node: usize) -> PathBuf {
+        let home = self.dir.path(&node.to_string());
+        std::fs::create_dir_all(&home).unwrap();
+        home
+    }
+
+    /// Where the other nodes reach it.
+    fn address(&self, node: usize) -> String {
+        format!("{}:7273", self.network.host(node))
+    }
+
+    pub(crate) fn flags(&self, node: usize) -> String {
+        let (address, secret) = (self.address(node), self.dir.path("secret"));
+        let join: String = self.alive().map(|of| format!(" --join {}", self.address(of))).collect();
+        format!("--listen 127.0.0.1:0 --cluster {address} --secret-file {}{join}", secret.display())
+    }
+
+    /// A new node, or one that was stopped. Returns when it serves.
+    pub(crate) fn start(&mut self, node: usize) {
+        let running =
+            Running::new(&format!("{} --log-level off", self.flags(node)), &self.home(node), &[]);
+        self.adopt(node, running);
+        // It may know the newest token only then.
+        ask(self.url(node), "GET /../readyz", "").has(200);
+    }
+
+    pub(crate) fn adopt(&mut self, node: usize, running: Running) {
+        self.running.resize_with(self.running.len().max(node), || None);
+        self.running[node - 1] = Some(running);
+    }
+
+    /// The settings that make a founder of a broker.
+    pub(crate) fn section(&self, node: usize) -> String {
+        let (address, secret) = (self.address(node), self.dir.path("secret"));
+        format!("[cluster]\nlisten = '{address}'\nsecret_file = '{}'", secret.display())
+    }
+
+    pub(crate) fn reload(&self, node: usize) {
+        self.running[node - 1].as_ref().unwrap().signal(Signal::SIGHUP);
+    }
+
+    pub(crate) fn stop(&mut self, node: usize) -> Run {
+        self.running[node - 1].take().unwrap().stop()
+    }
+
+    /// Publishes with a key until that is confirmed. A server that stops may close a connection before it has read the request.
+    pub(crate) fn publish_once(&self, node: usize, queue: &str, text: &str) -> Reply {
+        let token = self.token.as_deref().unwrap();
+        let line = format!(
+            "POST /queue/{queue}/messages\nIdempotency-Key: {text}\r\nAuthorization: Bearer {token}"
+        );
+        until(text, || try_once(self.url(node), &line, text).filter(|reply| reply.status < 300))
+    }
+
+    pub(crate) fn kill(&mut self, node: usize) {
+        self.running[node - 1] = None;
+    }
+
+    pub(crate) fn alive(&self) -> impl Iterator<Item = usize> {
+        (1..).zip(&self.running).filter_map(|(node, running)| running.as_ref().map(|_| node))
+    }
+
+    pub(crate) fn url(&self, node: usize) -> &str {
+        &self.running[node - 1].as_ref().unwrap().urls[0]
+    }
+
+    pub(crate) fn ask(&self, node: usize, line: &str, body: &str) -> Reply {
+        let separator = if line.contains('\n') { "\r\n" } else { "\n" };
+        let token =
+            self.token.as_ref().map(|token| format!("{separator}Authorization: Bearer {token}"));
+        ask(self.url(node), &format!("{line}{}", token.unwrap_or_default()), body)
+    }
+
+    /// `plimsoll cluster` with these words.
+    pub(crate) fn command(&self, node: usize, words: &str) -> Run {
+        let token = self.token.as_ref().map(|token| format!("--token {token}")).unwrap_or_default();
+        run(&format!("cluster {words} --url {} {token}", self.url(node)), &self.home(node))
+    }
+
+    pub(crate) fn view(&self, node: usize) -> Value {
+        self.ask(node, "GET /cluster", "").has(200).json()
+    }
+
+    /// Waits until every shard has three copies, each with all entries.
+    pub(crate) fn whole(&self) {
+        let is_whole = |shard: &Value| {
+            let copies = shard["copies"].as_array().unwrap().iter();
+            let well = copies
+                .filter(|of| of["voter"] == true && of["trouble"].is_null() && of["lag"] == 0);
+            well.count() == 3 && shard["moving"] == false
+        };
+        for node in self.alive() {
+            until("three copies of each shard", || {
+                let view = self.view(node);
+                let has_voters = view["meta"]["voters"].as_array()?.len() >= 3;
+                (has_voters && view["shards"].as_array()?.iter().all(is_whole)).then_some(())
+            });
+        }
+    }
+
+    /// The node that owns a queue, and one that does not.
+    pub(crate) fn owner_and_other(&self, queue: &str) -> (usize, usize) {
+        let owns = |node: &usize| {
+            let shown = self.ask(*node, &format!("GET /queue/{queue}"), "").has(200);
+            shown.header("plimsoll-owner").is_none()
+        };
+        let owner = until("an owner", || self.alive().find(owns));
+        (owner, self.alive().find(|node| *node != owner).unwrap())
+    }
+
+    /// The payloads of all messages that are ready. They are acknowledged.
+    pub(crate) fn drain(&self, node: usize, queue: &str) -> Vec<String> {
+        let mut all = Vec::new();
+        loop {
+            let got = self
+                .ask(node, &format!("POST /queue/{queue}/receive"), r#"{"max":32}"#)
+                .has(200)
+                .json();
+            let messages = got["messages"].as_array().unwrap();
+            if messages.is_empty() {
+                return all;
+            }
+            all.extend(messages.iter().map(|of| of["payload"].as_str().unwrap().to_owned()));
+            let receipts: Vec<_> = messages.iter().map(|of| &of["receipt"]).collect();
+            let body = serde_json::json!({ "receipts": receipts }).to_string();
+            self.ask(node, &format!("POST /queue/{queue}/ack"), &body).has(200);
+        }
+    }
+}

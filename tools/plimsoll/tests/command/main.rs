@@ -1,0 +1,31 @@
+//! The `plimsoll` command, as real processes.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::disallowed_methods,
+    clippy::cast_possible_truncation,
+    reason = "a test: it uses the real machine, and panics when it fails"
+)]
+#![allow(non_snake_case, reason = "tests are named for the cases that they hold")]
+
+mod append;
+mod bench;
+mod cluster;
+mod disk;
+mod inspect;
+mod kill;
+mod limited;
+mod manage;
+mod missing;
+mod pool;
+mod pressure;
+mod queue;
+mod read;
+mod repair;
+mod serve;
+mod settings;
+mod support;
+mod terminal;
+mod usage;
+mod verify;
+mod workers;
