@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Debian package from a program that was built for this machine with `--features scripts`, and prints the
+# Builds the Debian package from a program that was built for this machine, and prints the
 # package's path.
 #
 #   packaging/build-deb.sh PROGRAM DIRECTORY

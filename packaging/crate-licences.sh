@@ -4,10 +4,10 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export LC_ALL=C
 
-manifests=$(cargo metadata --quiet --locked --features scripts --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+manifests=$(cargo metadata --quiet --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
     grep -o '"manifest_path":"[^"]*' | cut -d '"' -f 4)
 # Plimsoll's own crates are listed with their paths.
-tree=(cargo tree --quiet --locked -p plimsoll-command --features scripts --prefix none)
+tree=(cargo tree --quiet --locked -p plimsoll-command --prefix none)
 # A build dependency brings Luau's source. The package mlua-sys lacks the licence file of its repository, which is mlua's.
 # Those of fxhash, maud and raft-proto lack theirs. They can be had under Apache-2.0, whose text is the same for all.
 crates=$({ "${tree[@]}" --edges normal,no-proc-macro && "${tree[@]}" | grep '^luau0-src '; } |

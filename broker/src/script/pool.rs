@@ -19,7 +19,7 @@ const TURN_MAX: Duration = Duration::from_secs(10);
 /// When so many messages of one publish have ended their runners, the others fail without a try.
 const CRASHES_MAX: usize = 10;
 
-const NOT_BUILT: &str = "this program cannot run scripts: build it with `--features scripts`, which needs a C++ compiler";
+const NOT_BUILT: &str = "this program cannot run scripts: it was built without the default feature `scripts`, which needs a C++ compiler";
 
 #[derive(Debug)]
 pub(crate) struct Pool {

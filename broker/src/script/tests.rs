@@ -18,7 +18,7 @@ fn shell(line: &str) -> Command {
 #[tokio::test]
 async fn t16_without_a_runner_a_new_script_is_refused_and_a_stored_one_fails() {
     let refused = Pool::new(None).check("").await.unwrap_err();
-    assert!(matches!(refused, Fault::Invalid(why) if why.contains("--features scripts")));
+    assert!(matches!(refused, Fault::Invalid(why) if why.contains("feature `scripts`")));
     let (script, mut messages) = (script(None), vec![NewMessage::default(); 2]);
     script.classify(&mut messages, 5).await.unwrap();
     script.classify(&mut messages, 9).await.unwrap();

@@ -22,6 +22,8 @@ mod pressure;
 mod queue;
 mod read;
 mod repair;
+#[cfg(feature = "scripts")]
+mod scripts;
 mod serve;
 mod settings;
 mod support;
