@@ -179,7 +179,9 @@ impl Mirror {
         state.locals.insert(name.clone(), Local { end: 0, ..local.clone() });
         drop(state);
         delete(&self.engine, local.log.name())?;
-        self.state().locals.remove(name);
+        let mut state = self.state();
+        state.locals.remove(name);
+        state.damage.remove(name);
         Ok(())
     }
 }

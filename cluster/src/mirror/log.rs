@@ -277,13 +277,14 @@ enum Source {
 
 impl Mirror {
     /// An error of an engine log, whose offsets are less by `base`. After damage another copy should serve.
-    fn unreadable(&self, error: ReadError, base: u64) -> ReadError {
+    fn unreadable(&self, error: ReadError, name: &Name, base: u64, wanted: u64) -> ReadError {
         match error {
             ReadError::Gone { wanted, next } => {
                 ReadError::Gone { wanted: wanted.plus(base), next: next.plus(base) }
             }
             ReadError::Damaged(_) => {
-                self.fail(error.to_string());
+                let damage = super::Damage { base, offset: wanted, why: error.to_string() };
+                self.state().found_damage(name, damage);
                 error
             }
             other => other,
@@ -326,7 +327,7 @@ impl Reader {
         drop(state);
         let reader = log
             .read_from(Offset(self.position - base))
-            .map_err(|why| self.mirror.unreadable(why, base))?;
+            .map_err(|why| self.mirror.unreadable(why, &self.name, base, self.position))?;
         self.source = Source::Engine(reader.into(), base, end.min(held_end));
         Ok(true)
     }
@@ -363,7 +364,7 @@ impl Reader {
                     take(found.offset.plus(*base), found.header.millis, record)
                 });
                 self.position = *base + reader.position().0;
-                taken.map_err(|why| self.mirror.unreadable(why, *base))
+                taken.map_err(|why| self.mirror.unreadable(why, &self.name, *base, self.position))
             }
         }
     }

@@ -12,6 +12,8 @@ mod lead;
 mod log;
 mod logs;
 mod op;
+#[cfg(test)]
+mod tests;
 
 pub use lead::{Lead, Ticket};
 pub use log::{Log, Reader};
@@ -74,6 +76,15 @@ struct Target {
     asked_at: Duration,
 }
 
+/// Damage in the engine log that has this base.
+#[derive(Debug)]
+struct Damage {
+    base: u64,
+    /// The record that cannot be read.
+    offset: u64,
+    why: String,
+}
+
 #[derive(Debug, Default)]
 struct State {
     /// The epoch of the newest copy. An earlier one on this node is on its way out, and changes nothing.
@@ -99,6 +110,8 @@ struct State {
     fetch_trouble: Option<String>,
     /// Why its last term as leader was of no use, and until when that counts.
     failure: Option<(String, Duration)>,
+    /// Damage that reads have found in its logs. Unlike a failure it does not pass with time.
+    damage: BTreeMap<Name, Damage>,
     /// Why its node serves nothing.
     node_trouble: Option<String>,
 }
@@ -108,9 +121,26 @@ impl State {
         self.locals.get(name).map_or(0, |local| local.end)
     }
 
-    fn trouble(&self) -> Option<&String> {
-        let failure = self.failure.as_ref().filter(|(_, until)| SystemClock.elapsed() < *until);
-        let own = self.write_trouble.as_ref().or(self.fetch_trouble.as_ref());
+    /// Whether it still matters: its record is not freed, and its log not replaced.
+    fn has(&self, name: &Name, damage: &Damage) -> bool {
+        let floor = self.logs.as_ref().and_then(|logs| logs.all.get(name)).map_or(0, |of| of.floor);
+        self.locals.get(name).is_some_and(|local| local.base == damage.base)
+            && floor <= damage.offset
+    }
+
+    /// Of several in one log, it keeps the one that is freed last.
+    fn found_damage(&mut self, name: &Name, damage: Damage) {
+        let covers = |old: &Damage| self.has(name, old) && old.offset >= damage.offset;
+        if !self.damage.get(name).is_some_and(covers) {
+            self.damage.insert(name.clone(), damage);
+        }
+    }
+
+    fn trouble(&self, now: Duration) -> Option<&String> {
+        let damage =
+            self.damage.iter().find(|(name, of)| self.has(name, of)).map(|(_, of)| &of.why);
+        let failure = self.failure.as_ref().filter(|(_, until)| now < *until);
+        let own = self.write_trouble.as_ref().or(self.fetch_trouble.as_ref()).or(damage);
         own.or(failure.map(|(why, _)| why)).or(self.node_trouble.as_ref())
     }
 
@@ -279,7 +309,7 @@ impl Mirrors {
             lacking: state.lacking().1.iter().map(|(_, range)| range.end - range.start).sum(),
             fetched_bytes: state.fetched_bytes,
             unwritten_bytes: state.applied - state.written,
-            trouble: state.trouble().cloned(),
+            trouble: state.trouble(SystemClock.elapsed()).cloned(),
         }
     }
 
@@ -387,7 +417,9 @@ impl Machine for Replica {
     }
 
     fn is_unfit(&self) -> bool {
-        self.current().is_some_and(|(_, state)| state.is_fetching || state.trouble().is_some())
+        self.current().is_some_and(|(_, state)| {
+            state.is_fetching || state.trouble(SystemClock.elapsed()).is_some()
+        })
     }
 
     fn set_lead(&mut self, term: Option<u64>) {
