@@ -8,11 +8,6 @@ set -Eeuo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly CRATES=(plimsoll plimsoll-cluster plimsoll-broker plimsoll-client plimsoll-dashboard plimsoll-command)
-readonly UNOPTIMISED=(
-    --config profile.dev.debug=false
-    --config profile.dev.package.plimsoll.opt-level=0
-    --config profile.dev.package.plimsoll-broker.opt-level=0
-)
 mkdir -p "${CARGO_TARGET_DIR:-target}"
 CARGO_TARGET_DIR=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 export CARGO_TARGET_DIR
@@ -58,12 +53,12 @@ pack() {
     done
     # Cargo builds each package to verify it, and leaves the program here. An older one must not pass for it.
     rm -f "$PACKED"
-    (cd "$CLONE" && cargo package --locked --config profile.dev.debug=false "${CRATES[@]/#/--package=}")
+    (cd "$CLONE" && cargo package --locked "${CRATES[@]/#/--package=}")
 }
 
 # Outside the checkout, whose settings would count in it.
 install_command() {
-    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --debug "${UNOPTIMISED[@]}" --root "$SCRATCH" plimsoll-command)
+    (cd "$SCRATCH" && cargo install --locked --git "file://$CLONE" --debug --root "$SCRATCH" plimsoll-command)
 }
 
 part "clone" clone
