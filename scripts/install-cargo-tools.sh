@@ -1,18 +1,33 @@
 #!/usr/bin/env bash
-# Installs the cargo commands that .ci/run uses, in fixed versions, where they are not there in these.
+# Installs the cargo commands that .ci/run uses, where they are missing or older. Takes conda-forge's builds if micromamba is
+# there, and else compiles them.
 set -euo pipefail
+readonly CARGO_DIR=${CARGO_HOME:-$HOME/.cargo}
 
-install() {
-    local name=$1 version=$2 found
-    found=$(cargo "${name#cargo-}" --version 2>/dev/null || true)
-    if [[ $found == "$name $version" ]]; then
-        echo "$found is there"
-    else
-        # They run for seconds, and optimising them takes minutes.
-        CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
-            cargo install --locked "$name" --version "$version"
-    fi
+# is_there NAME VERSION: in this version or a later one.
+is_there() {
+    local found
+    read -r _ found _ < <(cargo "${1#cargo-}" --version 2>/dev/null) && printf '%s\n' "$2" "$found" | sort --version-sort --check=quiet
 }
 
-install cargo-deny 0.20.2
-install cargo-fuzz 0.13.2
+download() {
+    local prefix=$CARGO_DIR/conda/$1-$2
+    command -v micromamba >/dev/null &&
+        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1=$2" &&
+        mkdir -p "$CARGO_DIR/bin" && ln -sf "$prefix/bin/$1" "$CARGO_DIR/bin/$1"
+}
+
+# They run for seconds, and optimising them takes minutes.
+compile() {
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+        cargo install --quiet --force --locked "$1" --version "$2"
+}
+
+for tool in cargo-nextest=0.9.132 cargo-deny=0.19.0; do
+    is_there "${tool%=*}" "${tool#*=}" || download "${tool%=*}" "${tool#*=}" || compile "${tool%=*}" "${tool#*=}"
+done
+# Neither conda-forge nor Debian 12 has it.
+is_there cargo-fuzz 0.13.2 || compile cargo-fuzz 0.13.2
+for tool in nextest deny fuzz; do
+    cargo "$tool" --version | sed -n 1p
+done
