@@ -9,12 +9,10 @@ import os
 import signal
 import sys
 import unittest
-from contextlib import closing
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients/tests"))
-from harness import Broker, until
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools/testkit/python"))
+from testkit import NDJSON, Broker, clear_environment, until
 
 # Each of these must fail with an error that has the text in front of it.
 FAILING = {
@@ -54,10 +52,8 @@ class Scripts(unittest.TestCase):
     def use(self, body):
         self.ask("PATCH", "queue/jobs", on_enqueue=hook(body))
 
-    def raw(self, method, path, body=None):
-        with closing(self.broker.connect()) as connection:
-            connection.request(method, path, body, {"Content-Type": "application/x-ndjson"})
-            return connection.getresponse().read().decode()
+    def raw(self, method, path, body=""):
+        return self.broker.send(f"{method} {path}", body.encode(), NDJSON).body.decode()
 
     def publish(self, *payloads, **fields):
         """Publishes one batch, and returns the attributes of each message, or None if it is unclassified."""
@@ -145,4 +141,5 @@ class Scripts(unittest.TestCase):
 if len(sys.argv) < 2:
     sys.exit(__doc__)
 os.environ["PLIMSOLL"] = sys.argv.pop(1)
+clear_environment()
 unittest.main()

@@ -12,13 +12,14 @@ errors. Above 1 the new build is better. Give one build twice to see the noise. 
 import argparse
 import collections
 import contextlib
-import json
 import re
-import socket
 import statistics
-import subprocess
-import tempfile
+import sys
 import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools/testkit/python"))
+import testkit
 
 REQUESTS_A_TURN = 20
 SIZES = [1, 32]
@@ -26,41 +27,27 @@ SIZES = [1, 32]
 
 class Broker:
     def __init__(self, program, stack):
-        data = stack.enter_context(tempfile.TemporaryDirectory())
-        serve = [program, "serve", "--json", "--log-level", "off", "--data", data, "--listen", "127.0.0.1:0"]
-        self.process = stack.enter_context(subprocess.Popen(serve, stdout=subprocess.PIPE))
-        stack.callback(self.process.kill)
-        port = int(json.loads(self.process.stdout.readline())["url"].rpartition(":")[2])
-        self.socket = stack.enter_context(socket.create_connection(("127.0.0.1", port)))
-        self.reader = self.socket.makefile("rb")
-        self.ask(b"PUT", b"", b"{}")
+        broker = stack.enter_context(contextlib.closing(testkit.Broker(program, flags=["--log-level", "off"])))
+        # A timeout would cost a system call for each request.
+        self.program, self.connection = broker.program, stack.enter_context(contextlib.closing(broker.connect(timeout=None)))
+        broker.ask("PUT", "queue/q")
 
-    def ask(self, method, path, body, media=b"json"):
-        """It does little, because the client's time hides a difference between the brokers."""
-        head = b"%s /api/v1/queue/q%s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/%s\r\nContent-Length: %d\r\n\r\n"
-        self.socket.sendall(head % (method, path, media, len(body)) + body)
-        status, length = self.reader.readline(), 0
-        while (line := self.reader.readline()) != b"\r\n":
-            if line.startswith(b"content-length"):
-                length = int(line[15:])
-        body = self.reader.read(length)
-        assert status[9:10] == b"2", (status, body)
-        return body
+    def post(self, path, body, media="json"):
+        return self.connection.send(f"POST /api/v1/queue/q{path}", body, f"Content-Type: application/{media}\r\n").expect_success().body
 
     def publish(self, size):
         body = b'{"payload":"%s"}\n' % (b"x" * 1024) * size
         for _ in range(REQUESTS_A_TURN):
-            self.ask(b"POST", b"/messages", body, b"x-ndjson")
+            self.post("/messages", body, "x-ndjson")
 
     def receive_and_ack(self, size):
         for _ in range(REQUESTS_A_TURN):
-            receipts = re.findall(rb'"receipt":("[^"]*")', self.ask(b"POST", b"/receive", b'{"max":%d}' % size))
+            receipts = re.findall(rb'"receipt":("[^"]*")', self.post("/receive", b'{"max":%d}' % size))
             assert len(receipts) == size
-            self.ask(b"POST", b"/ack", b'{"receipts":[%s]}' % b",".join(receipts))
+            self.post("/ack", b'{"receipts":[%s]}' % b",".join(receipts))
 
     def times(self):
-        """The time, and the processor time of all its threads: clock_getcpuclockid(3)."""
-        return time.perf_counter(), time.clock_gettime((~self.process.pid << 3) | 2)
+        return time.perf_counter(), self.program.processor_seconds()
 
     def cost(self, work, size):
         before = self.times()

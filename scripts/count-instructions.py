@@ -8,13 +8,16 @@ The kernel's instructions are not counted, and those of timers are. So on a busy
 percent. TMPDIR picks the disk.
 """
 
-import http.client
 import json
-import pathlib
 import re
 import subprocess
 import sys
 import tempfile
+from contextlib import closing
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools/testkit/python"))
+from testkit import NDJSON, Broker
 
 QUEUE = "/api/v1/queue/q"
 # Each row has so many messages in a request, and so many requests.
@@ -23,39 +26,32 @@ ROWS = [(1, 3_000), (32, 500)]
 
 def counts(program, scratch):
     """Instructions for a message, by the name of the row."""
-    out = pathlib.Path(scratch, "out")
+    out = Path(scratch, "out")
     counter = ["valgrind", "-q", "--tool=callgrind", "--vgdb-prefix=" + f"{scratch}/pipe", f"--callgrind-out-file={out}"]
-    serve = [program, "serve", "--json", "--log-level", "off", "--data", f"{scratch}/data", "--listen", "127.0.0.1:0"]
-    with subprocess.Popen(counter + serve, stdout=subprocess.PIPE) as broker:
+    with closing(Broker(*counter, program, flags=["--log-level", "off"])) as broker, closing(broker.connect(timeout=None)) as connection:
 
-        def ask(method, path, body, media="application/json"):
-            connection.request(method, path, body, {"Content-Type": media})
-            answer = connection.getresponse()
-            assert answer.status < 300, answer.read()
-            return json.loads(answer.read())
+        def post(path, body, headers="Content-Type: application/json\r\n"):
+            return connection.send(f"POST {QUEUE}/{path}", body, headers).json()
 
         def since_last_time():
-            subprocess.run(["vgdb", f"--vgdb-prefix={scratch}/pipe", f"--pid={broker.pid}", "dump"], check=True, capture_output=True)
+            dump = ["vgdb", f"--vgdb-prefix={scratch}/pipe", f"--pid={broker.program.process.pid}", "dump"]
+            subprocess.run(dump, check=True, capture_output=True)
             newest = max(out.parent.glob("out.*"), key=lambda file: int(file.suffix[1:]))
             return int(re.search(r"^totals: (\d+)", newest.read_text(), re.M)[1])
 
-        try:
-            connection = http.client.HTTPConnection(json.loads(broker.stdout.readline())["url"].removeprefix("http://"))
-            ask("PUT", QUEUE, '{"max_queue_depth":0}')
-            for size, requests in ROWS:
-                since_last_time()
-                for request in range(requests):
-                    lines = ({"payload": "x" * 1024, "idempotency_key": f"{size} {request} {nth}"} for nth in range(size))
-                    ask("POST", f"{QUEUE}/messages", "\n".join(map(json.dumps, lines)), "application/x-ndjson")
-                yield f"publish {size}", since_last_time() / size / requests
-                left = size * requests
-                while left:
-                    messages = ask("POST", f"{QUEUE}/receive", json.dumps({"max": size}))["messages"]
-                    ask("POST", f"{QUEUE}/ack", json.dumps({"receipts": [message["receipt"] for message in messages]}))
-                    left -= len(messages)
-                yield f"receive and ack {size}", since_last_time() / size / requests
-        finally:
-            broker.kill()
+        connection.send(f"PUT {QUEUE}", {"max_queue_depth": 0}).expect_success()
+        for size, requests in ROWS:
+            since_last_time()
+            for request in range(requests):
+                lines = ({"payload": "x" * 1024, "idempotency_key": f"{size} {request} {nth}"} for nth in range(size))
+                post("messages", "\n".join(map(json.dumps, lines)).encode(), NDJSON)
+            yield f"publish {size}", since_last_time() / size / requests
+            left = size * requests
+            while left:
+                messages = post("receive", {"max": size})["messages"]
+                post("ack", {"receipts": [message["receipt"] for message in messages]})
+                left -= len(messages)
+            yield f"receive and ack {size}", since_last_time() / size / requests
 
 
 def main():

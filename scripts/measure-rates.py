@@ -16,20 +16,20 @@ directory, so TMPDIR picks the disk. This program runs on the same processors as
 import argparse
 import asyncio
 import collections
-import json
 import multiprocessing
 import os
-import re
-import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import time
+from contextlib import closing
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools/testkit/python"))
+from testkit import AsyncConnection, Broker, summary, turns
 
 QUEUE = "/api/v1/queue/shared"
 PUBLISH = f"POST {QUEUE}/messages"
-PAYLOAD = "x" * 1024
+PAYLOAD = b"x" * 1024
 SMALL_TIER = {"per_second": 10, "burst": 100}
 LARGE_TIER = {"per_second": 10**9, "messages_per_day": 10**12, "bytes_per_day": 2**50}
 QUIET_RATE = 8
@@ -40,66 +40,30 @@ LEAD_SECONDS = 0.3
 PUBLISHES_A_TURN = 100
 
 
-class Connection:
-    @classmethod
-    async def open(cls, port, token=None):
-        self = cls()
-        self.token = token
-        self.reader, self.writer = await asyncio.open_connection("127.0.0.1", port)
-        return self
-
-    async def send(self, line, body=""):
-        """The status, head and body of the answer."""
-        token = f"Authorization: Bearer {self.token}\r\n" if self.token else ""
-        self.writer.write(f"{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n{token}\r\n{body}".encode())
-        head = await self.reader.readuntil(b"\r\n\r\n")
-        length = re.search(rb"content-length: (\d+)", head)
-        return int(head[9:12]), head, await self.reader.readexactly(int(length[1]) if length else 0)
-
-    async def ask(self, line, fields):
-        status, _, body = await self.send(line, json.dumps(fields))
-        assert status < 300, (line, status, body)
-        return json.loads(body)
-
-    async def token_of(self, tenant):
-        return (await self.ask("POST /api/v1/tokens", {"rights": ["publish"], "tenant": tenant}))["token"]
+async def connect(url, token):
+    connection = AsyncConnection(url, token)
+    await connection.open()
+    return connection
 
 
-def processor_seconds(pid):
-    """Of all threads, also those that have ended: clock_getcpuclockid(3)."""
-    return time.clock_gettime((~pid << 3) | 2)
-
-
-def summary(values):
-    low, middle, high = statistics.quantiles(values, n=4, method="inclusive")
-    return f"{middle:.3f} ({low:.3f} to {high:.3f})"
+def token_of(broker, tenant):
+    return broker.create_token(rights=["publish"], tenant=tenant)["token"]
 
 
 def percentile(values, nth):
     return statistics.quantiles(values, n=100, method="inclusive")[nth - 1]
 
 
-async def turns(rounds, turn):
-    """Pairs of results, of turn(False) and turn(True). Which comes first alternates."""
-    pairs = []
-    for round in range(rounds):
-        pair = {is_on: await turn(is_on) for is_on in (round % 2 == 0, round % 2 == 1)}
-        pairs.append((pair[False], pair[True]))
-    return pairs
-
-
-async def flood(pipe, port, token, connections):
+async def flood(pipe, url, token, connections):
     """The noisy tenant. For each turn that the pipe names, it answers with the counts of its requests by status."""
     idle = asyncio.Queue()
     for _ in range(connections):
-        idle.put_nowait(await Connection.open(port, token))
+        idle.put_nowait(await connect(url, token))
 
     async def publish(connection, start):
         is_counted = time.monotonic() >= start
-        status, head, _ = await connection.send(PUBLISH, PAYLOAD)
-        if b"connection: close" in head:
-            connection.writer.close()
-            connection = await Connection.open(port, token)
+        status, _, _ = await connection.send(PUBLISH, PAYLOAD)
+        await connection.open()
         idle.put_nowait(connection)
         return status if is_counted else None
 
@@ -121,13 +85,13 @@ def run_flood(*arguments):
     asyncio.run(flood(*arguments))
 
 
-async def noisy(options, admin, broker, port, scratch):
+async def noisy(options, broker):
     rounds, seconds = options.rounds or 21, options.seconds or 2
-    await admin.ask("PATCH /api/v1/rates", {"tiers": {"t": SMALL_TIER}, "default_tier": "t", "demote_after": "0s"})
-    quiet = [await Connection.open(port, await admin.token_of(f"quiet{nth}")) for nth in range(options.tenants)]
+    broker.ask("PATCH", "rates", tiers={"t": SMALL_TIER}, default_tier="t", demote_after="0s")
+    quiet = [await connect(broker.url, token_of(broker, f"quiet{nth}")) for nth in range(options.tenants)]
     processes = multiprocessing.get_context("spawn")
     pipe, its_pipe = processes.Pipe()
-    sender = processes.Process(target=run_flood, args=(its_pipe, port, await admin.token_of("noisy"), options.connections))
+    sender = processes.Process(target=run_flood, args=(its_pipe, broker.url, token_of(broker, "noisy"), options.connections))
     refused, sent = collections.Counter(), collections.Counter()
 
     async def publish(connection, due, start, end):
@@ -176,27 +140,25 @@ async def noisy(options, admin, broker, port, scratch):
     return not refused
 
 
-async def cost(options, admin, broker, port, scratch):
-    rounds, token = options.rounds or 1001, await admin.token_of("only")
-    request = f"{PUBLISH} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(PAYLOAD)}\r\nAuthorization: Bearer {token}\r\n\r\n{PAYLOAD}".encode()
-    # A bare socket, so that this program adds little to either side.
-    publisher = socket.create_connection(("127.0.0.1", port))
+async def cost(options, broker):
+    # A timeout would cost a system call for each request.
+    rounds, admin, publisher = options.rounds or 1001, broker.connect(), broker.connect(timeout=None)
+    publisher.token = token_of(broker, "only")
 
     def publish(count, has_rates):
         for _ in range(count):
-            publisher.sendall(request)
-            said = publisher.recv(4096)
-            assert said.startswith(b"HTTP/1.1 201") and said.endswith(b"}\n"), said
-        assert (b"ratelimit" in said) == has_rates, said
+            said = publisher.send(PUBLISH, PAYLOAD)
+            assert said.status == 201 and said.body.endswith(b"}\n"), said
+        assert (b"ratelimit" in said.head) == has_rates, said
 
     async def turn(has_rates):
         rates = {"tiers": {"t": LARGE_TIER}, "default_tier": "t"} if has_rates else {"tiers": None, "default_tier": None}
-        await admin.ask("PATCH /api/v1/rates", rates)
+        admin.send("PATCH /api/v1/rates", rates).expect_success()
         # The audit log writes the change meanwhile.
         publish(20, has_rates)
-        before, begun = processor_seconds(broker.pid), time.monotonic()
+        before, begun = broker.program.processor_seconds(), time.monotonic()
         publish(PUBLISHES_A_TURN, has_rates)
-        return PUBLISHES_A_TURN / (time.monotonic() - begun), (processor_seconds(broker.pid) - before) / PUBLISHES_A_TURN * 1e6
+        return PUBLISHES_A_TURN / (time.monotonic() - begun), (broker.program.processor_seconds() - before) / PUBLISHES_A_TURN * 1e6
 
     await turn(False)
     pairs = await turns(rounds, turn)
@@ -205,13 +167,6 @@ async def cost(options, admin, broker, port, scratch):
     print("publishes a second, ratio to without rates:", summary([rated[0] / without[0] for without, rated in pairs]))
     print("processor time of a message, the same:", summary([rated[1] / without[1] for without, rated in pairs]))
     return True
-
-
-async def measure(part, options, broker, port, scratch):
-    admin = await Connection.open(port)
-    admin.token = (await admin.ask("POST /api/v1/tokens", {"rights": ["admin"]}))["token"]
-    await admin.ask(f"PUT {QUEUE}", {"max_queue_depth": 0})
-    return await part(options, admin, broker, port, scratch)
 
 
 def main():
@@ -228,14 +183,10 @@ def main():
             parser.error(f"--{name} must be at least {least}")
     is_fine = True
     for part in [parts[options.only]] if options.only else parts.values():
-        with tempfile.TemporaryDirectory() as scratch:
-            command = [options.program, "serve", "--json", "--data", f"{scratch}/data", "--listen", "127.0.0.1:0"]
-            with subprocess.Popen(command, stdout=subprocess.PIPE) as broker:
-                try:
-                    port = int(json.loads(broker.stdout.readline())["url"].rsplit(":", 1)[1])
-                    is_fine &= asyncio.run(measure(part, options, broker, port, scratch))
-                finally:
-                    broker.terminate()
+        with closing(Broker(options.program)) as broker:
+            broker.token = broker.create_token(rights=["admin"])["token"]
+            broker.send(f"PUT {QUEUE}", {"max_queue_depth": 0}).expect_success()
+            is_fine &= asyncio.run(part(options, broker))
     return 0 if is_fine else 1
 
 

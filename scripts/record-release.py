@@ -6,6 +6,7 @@ record-release.py [PROGRAM]
 Writes data directories that it made, and lists of its interface in place of those of the release before. PROGRAM is its
 `plimsoll`, built by this script if it is not named. Needs git and tar; CARGO_TARGET_DIR is honoured.
 """
+import contextlib
 import json
 import os
 import pathlib
@@ -14,11 +15,12 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.error
 import urllib.parse
-import urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT / "tools/testkit/python"))
+import testkit
+
 RELEASED = ROOT / "tools/plimsoll/tests/released"
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).absolute()
 FIFTEEN_DAYS, YEAR, HALF_DAY = 1_296_000_000, 31_536_000_000, 43_200_000
@@ -31,22 +33,10 @@ def lines(value, depth):
     return "{\n" + ",\n".join(f"{json.dumps(key, ensure_ascii=False)}:{lines(one, depth - 1)}" for key, one in value.items()) + "\n}"
 
 
-class Broker:
-    """A broker over a directory of its own."""
-
-    def __init__(self, program, data):
-        command = [program, "serve", "--json", "--listen", "127.0.0.1:0", "--data", data]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        self.url = json.loads(self.process.stdout.readline())["url"]
-
-    def ask(self, method, path, body=None, headers=None):
-        body = body if isinstance(body, (bytes, type(None))) else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + path, data=body, method=method, headers=headers or {})
-        with urllib.request.urlopen(request, timeout=40) as answer:
-            return json.loads(answer.read() or b"null")
-
-    def queue(self, method, name, rest="", body=None, headers=None):
-        return self.ask(method, "/api/v1/queue/" + urllib.parse.quote(name, safe="") + rest, body, headers)
+class Broker(testkit.Broker):
+    def queue(self, method, name, rest="", body=b"", headers=None):
+        headers = "".join(f"{key}: {value}\r\n" for key, value in (headers or {}).items())
+        return self.send(f"{method} /api/v1/queue/{urllib.parse.quote(name, safe='')}{rest}", body, headers).json()
 
     def publish(self, name, payload, **headers):
         headers = {key.replace("_", "-"): value for key, value in headers.items()}
@@ -117,7 +107,7 @@ def told(broker, receipts):
         queues[name] = {key: shown[key] for key in ("settings", "revision", "paused", "messages", "next_id", "bytes")}
         queues[name]["dead"] = broker.queue("GET", name, "/dead?limit=100")["dead"]
         queues[name]["peek"] = broker.queue("GET", name, "/messages?max=32")["messages"]
-    audit = len(broker.ask("GET", "/api/v1/audit")["entries"])
+    audit = len(broker.ask("GET", "audit")["entries"])
     return {"receipts_plain": receipts, "queues": queues, "audit": audit}
 
 
@@ -133,15 +123,12 @@ def without_texts(part, named=False):
 
 def record_directory(program, archive, end, use):
     """Packs the data directory of a broker that was used so, and ended so; gives what `use` gave."""
-    with tempfile.TemporaryDirectory() as scratch:
-        broker = Broker(program, f"{scratch}/data")
-        try:
-            told_last = use(broker)
-        finally:
-            broker.process.send_signal(end)
-            broker.process.wait()
+    with contextlib.closing(Broker(program)) as broker:
+        told_last = use(broker)
+        broker.program.process.send_signal(end)
+        broker.program.exit_code()
         owner = ["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]
-        packed = subprocess.run(["tar", *owner, "-C", scratch, "-cf", "-", "data"], check=True, stdout=subprocess.PIPE)
+        packed = subprocess.run(["tar", *owner, "-C", broker.directory, "-cf", "-", "data"], check=True, stdout=subprocess.PIPE)
         with open(archive, "wb") as file:
             subprocess.run(["gzip", "-9n"], check=True, input=packed.stdout, stdout=file)
     return told_last
@@ -151,7 +138,7 @@ def record_data(program, folder):
     folder.mkdir(parents=True, exist_ok=True)
 
     def all_kinds(broker):
-        return told(broker, fill(broker)), broker.ask("GET", "/openapi.json")
+        return told(broker, fill(broker)), broker.send("GET /openapi.json").json()
 
     for how, end in (("clean", signal.SIGTERM), ("killed", signal.SIGKILL)):
         stored, routes = record_directory(program, folder / f"{how}.tar.gz", end, all_kinds)

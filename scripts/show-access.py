@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import httpx
+from testkit import until
 
 BROKER, PROXY = "https://192.0.2.1:7272", "https://192.0.2.1:8443"
 QUEUE = "/api/v1/queue/shop.orders"
@@ -32,13 +33,6 @@ def client(token, url=BROKER, **options):
 def check(what, found, expected):
     print(f"{what}: {found}")
     assert found == expected, f"expected {expected}"
-
-
-def until(holds):
-    end = time.monotonic() + 30
-    while not holds():
-        assert time.monotonic() < end, "waited in vain"
-        time.sleep(0.05)
 
 
 def through_the_proxy():

@@ -9,8 +9,10 @@ import unittest
 from pathlib import Path
 from urllib.parse import quote
 
-from harness import Broker, Program, Proxy, until
+from harness import Proxy
+from testkit import Broker, Program, clear_environment, until
 
+clear_environment()
 DRIVER = Path(os.environ["DRIVER"])
 LANGUAGE, INTERPRETER = ("python", sys.executable) if DRIVER.suffix == ".py" else ("node", "node")
 
@@ -22,7 +24,7 @@ class Case(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.broker = Broker(cls.secure)
+        cls.broker = Broker(secure=cls.secure)
         cls.addClassCleanup(cls.broker.close)
 
     def setUp(self):

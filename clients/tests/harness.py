@@ -1,131 +1,8 @@
-"""What the tests run: a broker, a proxy that fails on demand, and client programs."""
+"""A proxy that fails on demand."""
 
-import http.client
 import http.server
-import json
-import os
-import queue
-import ssl
-import subprocess
-import tempfile
 import threading
-import time
-from contextlib import closing, suppress
-from pathlib import Path
-from urllib.parse import urlsplit
-
-# Only a failing test waits this long.
-DEADLINE_SECONDS = 30
-ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("PLIMSOLL_")}
-
-
-def until(condition):
-    end = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        assert time.monotonic() < end, "the condition never came true"
-        time.sleep(0.01)
-
-
-class Program:
-    def __init__(self, command, environment=None):
-        self._log = tempfile.NamedTemporaryFile()
-        self.process = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log, env=ENVIRONMENT | (environment or {})
-        )
-        self._lines = queue.Queue()
-        threading.Thread(target=self._read, daemon=True).start()
-
-    def _read(self):
-        with self.process.stdout as lines:
-            for line in lines:
-                self._lines.put(line.decode())
-        self._lines.put(None)
-
-    def line(self):
-        with suppress(queue.Empty):
-            if line := self._lines.get(timeout=DEADLINE_SECONDS):
-                return line
-        raise AssertionError(f"the program printed nothing more; its log ends with:\n{self.log()[-2000:]}")
-
-    def event(self):
-        return json.loads(self.line())
-
-    def log(self):
-        return Path(self._log.name).read_text(errors="replace")
-
-    def release(self):
-        """Lets all handlers go on that hold a message."""
-        self.process.stdin.close()
-
-    def exit_code(self):
-        return self.process.wait(DEADLINE_SECONDS)
-
-    def close(self):
-        self.process.kill()
-        self.process.wait()
-        self.release()
-        self._log.close()
-
-
-def make_certificate(directory):
-    """Writes ca.pem, and cert.pem with key.pem for 127.0.0.1."""
-    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 "
-    for arguments in (
-        "-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",
-        "-subj /CN=broker -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
-    ):
-        subprocess.run((request + arguments).split(), cwd=directory, check=True, capture_output=True)
-
-
-class Broker:
-    """A real broker. A secure one has TLS and needs a token."""
-
-    def __init__(self, secure=False):
-        self._scratch = tempfile.TemporaryDirectory()
-        self._directory = Path(self._scratch.name)
-        self._address = "127.0.0.1:0"
-        self.token = self.ca_file = None
-        if secure:
-            make_certificate(self._directory)
-            self.ca_file = str(self._directory / "ca.pem")
-        self.start()
-        if secure:
-            self.token = self.create_token(rights=["admin"])["token"]
-
-    def start(self):
-        settings = self._directory / "plimsoll.toml"
-        text = f'[[listen]]\naddress = "{self._address}"\n'
-        if self.ca_file:
-            text += f'tls = {{ cert = "{self._directory}/cert.pem", key = "{self._directory}/key.pem" }}\n'
-        settings.write_text(text)
-        self.program = Program(
-            [os.environ["PLIMSOLL"], "serve", "--json", "--data", self._directory / "data", "--settings", settings]
-        )
-        self.url = self.program.event()["url"]
-        self._address = urlsplit(self.url).netloc
-
-    def connect(self):
-        if not self.ca_file:
-            return http.client.HTTPConnection(self._address, timeout=DEADLINE_SECONDS)
-        tls = ssl.create_default_context(cafile=self.ca_file)
-        return http.client.HTTPSConnection(self._address, timeout=DEADLINE_SECONDS, context=tls)
-
-    def ask(self, method, path, **fields):
-        headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
-        with closing(self.connect()) as connection:
-            connection.request(method, f"/api/v1/{path}", json.dumps(fields).encode() if fields else None, headers)
-            response = connection.getresponse()
-            result = json.load(response)
-        assert response.status < 300, result
-        return result
-
-    def create_token(self, **fields):
-        return self.ask("POST", "tokens", **fields)
-
-    def close(self):
-        self.program.close()
-        self._scratch.cleanup()
+from contextlib import suppress
 
 
 class Proxy(http.server.ThreadingHTTPServer):
@@ -176,7 +53,5 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def forward(self, body):
-        with closing(self.server.broker.connect()) as connection:
-            connection.request("POST", self.path[len("/mq") :], body, {"Content-Type": self.headers["Content-Type"]})
-            response = connection.getresponse()
-            return response.status, {}, response.read()
+        response = self.server.broker.send(f"POST {self.path[len('/mq') :]}", body, f"Content-Type: {self.headers['Content-Type']}\r\n")
+        return response.status, {}, response.body

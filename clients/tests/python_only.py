@@ -6,8 +6,8 @@ import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 from case import Case
-from harness import DEADLINE_SECONDS
 from plimsoll_client import Client
+from testkit import DEADLINE_SECONDS
 
 
 class Python(Case):

@@ -1,7 +1,7 @@
 """Tokens and TLS."""
 
 from case import Case
-from harness import Broker, until
+from testkit import Broker, until
 
 
 class Access(Case):

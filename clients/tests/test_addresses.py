@@ -6,7 +6,7 @@ import socket
 import tempfile
 
 from case import Case
-from harness import Broker, Program, until
+from testkit import Broker, Program, until
 
 UNAVAILABLE = (503, {}, b'{"code":"ERR_UNAVAILABLE","message":"not now"}')
 UNKNOWN = (504, {}, b'{"code":"ERR_OUTCOME_UNKNOWN","message":"lost"}')

@@ -5,7 +5,7 @@ import re
 import socket
 
 from case import Case
-from harness import until
+from testkit import until
 
 
 class Publish(Case):

@@ -5,7 +5,7 @@ import signal
 from pathlib import Path
 
 from case import DRIVER, LANGUAGE, Case
-from harness import until
+from testkit import until
 
 
 class Worker(Case):

@@ -19,6 +19,7 @@ import tempfile
 import traceback
 
 sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(sys.path[0], "../../testkit/python"))
 
 from catch_up import catch_up
 from faults import FAULTS, faults

@@ -1,11 +1,13 @@
 """Brokers as processes, each with a network namespace and a disk of its own, and what can be done to them."""
 
+import contextlib
 import glob
 import os
 import shutil
 import signal
 import subprocess
-import time
+
+from testkit import serve, until
 
 
 class Unable(Exception):
@@ -49,16 +51,15 @@ class Host:
 
     def start(self, clock=None):
         """`clock` is an offset and a speed as faketime(1) takes them, such as "+90 x1.1"."""
-        lab, env = self.lab, dict(os.environ)
+        lab, env = self.lab, {}
         if clock:
             env.update(LD_PRELOAD=glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0], FAKETIME=clock)
         others = [host.ip for host in lab.hosts if host is not self]
         join = ["--join", ",".join(f"{ip}:7273" for ip in others)] if self.number > 1 else []
-        command = ["ip", "netns", "exec", self.space, lab.program, "serve", "--data", f"{self.dir}/data", "--plain"]
-        command += ["--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
-        command += ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        flags = ["--plain", "--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
+        flags += ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
+        command = ["ip", "netns", "exec", self.space, lab.program]
+        self.process = serve(command, f"{self.dir}/data", *flags, environment=env, log=self.log).process
 
     def end(self, how=signal.SIGKILL):
         if self.process:
@@ -98,11 +99,8 @@ class Host:
             self.thaw()
         self.end()
         if self.is_mounted:
-            for _ in range(50):
-                run(f"umount {self.dir}", check=False)
-                if not os.path.ismount(self.dir):
-                    break
-                time.sleep(0.1)
+            with contextlib.suppress(AssertionError):
+                until(lambda: run(f"umount {self.dir}", check=False) or not os.path.ismount(self.dir), seconds=5)
             os.remove(f"{self.dir}.image")
             self.is_mounted = False
         shutil.rmtree(self.dir, ignore_errors=True)

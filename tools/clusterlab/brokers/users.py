@@ -4,8 +4,9 @@ import asyncio
 import contextlib
 import json
 import random
-import re
 import time
+
+from testkit import AsyncConnection
 
 # A node that has not answered for so long is left for another.
 PATIENCE = 1.0
@@ -24,25 +25,14 @@ class Caller:
 
     async def ask(self, host, line, body=b"", headers="", patience=PATIENCE):
         """The status, and the JSON of the answer."""
-        body = body if isinstance(body, bytes) else json.dumps(body).encode()
-        head = f"{line} HTTP/1.1\r\nHost: {host.ip}\r\nAuthorization: Bearer {self.token}\r\n{headers}"
-        reader, writer = self.open.pop(host.ip, (None, None))
+        if host.ip not in self.open:
+            self.open[host.ip] = AsyncConnection(f"http://{host.ip}:7272", self.token)
         try:
             async with asyncio.timeout(patience):
-                if not writer:
-                    reader, writer = await asyncio.open_connection(host.ip, 7272)
-                writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-                head = await reader.readuntil(b"\r\n\r\n")
-                answer = await reader.readexactly(int(re.search(rb"content-length: (\d+)", head)[1]))
-        except (OSError, EOFError, asyncio.CancelledError) as error:
-            if writer:
-                writer.transport.abort()
-            if isinstance(error, asyncio.CancelledError):
-                raise
+                status, _, answer = await self.open[host.ip].send(line, body, headers)
+        except (OSError, EOFError) as error:
             raise NoAnswer from error
-        if b"connection: close" not in head:
-            self.open[host.ip] = reader, writer
-        return int(head[9:12]), json.loads(answer) if answer.startswith(b"{") else answer
+        return status, json.loads(answer) if answer.startswith(b"{") else answer
 
 
 class Queue:
