@@ -3,61 +3,23 @@
 # compares what it says with the page. What differs from run to run (receipts, times, sizes, rates) is left out of the
 # comparison. Ends the broker with SIGTERM, and fails if that is not clean.
 #
-#   scripts/broker-transcript.sh            checks the page
-#   scripts/broker-transcript.sh --write    writes it anew, with what the commands say now
+#   scripts/broker-transcript.sh PROGRAM            checks the page
+#   scripts/broker-transcript.sh PROGRAM --write    writes it anew, with what the commands say now
 #
-# Takes PLIMSOLL for the command, else builds it. Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx.
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx.
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
+PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [--write]}")
+cd "$ROOT"
 
 readonly PAGE=$PWD/docs/broker.md
-readonly HTTPX='httpx[http2]==0.28.1'
-TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-readonly TARGET
-readonly CLIENTS=$TARGET/clients
-mode='check'
-case "${1:-}" in
-'') ;;
---write) mode='write' ;;
-*)
-    echo "usage: $0 [--write]" >&2
-    exit 2
-    ;;
-esac
-
-fail() {
-    echo "FAILED: $*" >&2
-    exit 1
-}
+[[ ${2:---write} == --write ]] || fail "usage: $0 PROGRAM [--write]"
+mode=${2:+write}
 
 for tool in curl wrk python3; do
     command -v "$tool" >/dev/null || fail "$tool is missing: scripts/install-packages.sh installs it"
 done
 [[ $(curl --version) == *HTTP2* ]] || fail "this curl has no HTTP/2"
-
-# A virtual environment that is whole has this file.
-if [[ $(cat "$CLIENTS/installed" 2>/dev/null) != "$HTTPX" ]]; then
-    rm -rf "$CLIENTS"
-    python3 -m venv "$CLIENTS" || fail "no virtual environment: scripts/install-packages.sh installs python3-venv"
-    "$CLIENTS/bin/pip" install --quiet --disable-pip-version-check --no-input "$HTTPX" ||
-        fail "$HTTPX cannot be installed: is PyPI (or the index that pip is set to) reachable?"
-    echo "$HTTPX" >"$CLIENTS/installed"
-fi
-
-if [[ -z ${PLIMSOLL:-} ]]; then
-    cargo build --quiet --release --features scripts
-    PLIMSOLL=$TARGET/release/plimsoll
-fi
-PLIMSOLL=$(realpath "$PLIMSOLL")
-
-SCRATCH=$(mktemp -d)
-readonly SCRATCH
-broker=
-end() {
-    [[ -z $broker ]] || kill -KILL "$broker" 2>/dev/null || true
-    rm -rf "$SCRATCH"
-}
-trap end EXIT
+python_tools
 
 cat >"$SCRATCH/page.py" <<'PYTHON'
 """commands PAGE URL: a shell script with all commands, and the files that they use. answers PAGE OUTPUT URL MODE: the rest."""
@@ -189,29 +151,17 @@ PYTHON
 
 # Where the page has it: in ./plimsoll-data of whoever runs it.
 cd "$SCRATCH"
-"$PLIMSOLL" serve --listen 127.0.0.1:0 --json >greeting 2>log &
-broker=$!
-for ((tries = 0; tries < 300; tries++)); do
-    [[ ! -s greeting ]] || break
-    kill -0 "$broker" 2>/dev/null || fail "the broker does not start: $(cat log)"
-    sleep 0.1
-done
-url=$(sed -n 's/.*"url":"\([^"]*\)".*/\1/p' greeting)
-[[ -n $url ]] || fail "the broker does not say where it listens: $(cat greeting log)"
+serve "$PLIMSOLL"
 level=$(curl -fsS "$url/api/v1/node" | sed -n 's/.*"stopping":[a-z]*,"level":"\([a-z]*\)".*/\1/p')
 [[ $level == ok ]] || fail "level ${level:-?} for $SCRATCH: the page begins at level ok; set TMPDIR to a disk with space"
 
 python3 -B page.py commands "$PAGE" "$url" >commands.sh
-PATH=$CLIENTS/bin:$PATH timeout --kill-after=5 120 bash commands.sh </dev/null >output 2>&1 ||
+PATH=$PYTHON_TOOLS:$PATH timeout --kill-after=5 120 bash commands.sh </dev/null >output 2>&1 ||
     fail "the commands did not end: $(tail -n 20 output)"
 
-kill -TERM "$broker"
-code=0
-wait "$broker" || code=$?
-broker=
-[[ $code == 0 ]] || fail "the broker ended with exit code $code: $(cat log)"
+stop TERM
 # That a level changes is part of the page.
 if grep -E ' (WARN|ERROR) ' log | grep -vF ' plimsoll::node::pressure: '; then
     fail "the broker complained"
 fi
-python3 -B page.py answers "$PAGE" output "$url" "$mode"
+python3 -B page.py answers "$PAGE" output "$url" "${mode:-check}"

@@ -4,27 +4,21 @@
 #   scripts/check-clients.sh PROGRAM [ARGUMENTS OF UNITTEST]     for example: target/release/plimsoll -k restart
 #
 # Uses the python3 and the node on PATH. Needs openssl, and the registries of pip and npm for the build tools.
-set -euo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
 shift
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-
-readonly ROOT=$PWD
-SCRATCH=$(mktemp -d)
-readonly SCRATCH
-trap 'rm -rf "$SCRATCH"' EXIT
-export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_QUIET=1
-export npm_config_audit=false npm_config_fund=false npm_config_update_notifier=false npm_config_loglevel=error
+cd "$ROOT"
+export PLIMSOLL PYTHONDONTWRITEBYTECODE=1
 
 check_python() {
-    python3 -m venv venv
-    venv/bin/pip install --no-compile mypy==2.5.0 flit_core==4.2.0
+    python_tools
+    python3 -m venv --without-pip venv
     # Pip builds the wheel from the source package, so a file that either lacks is noticed.
-    (cd ../clients/python && "$OLDPWD/venv/bin/python" -c 'import flit_core.buildapi as api; api.build_sdist(".")')
-    venv/bin/pip install --no-index --no-build-isolation ../clients/python/plimsoll_client-*.tar.gz
+    (cd ../clients/python && "$PYTHON_TOOLS/python" -c 'import flit_core.buildapi as api; api.build_sdist(".")')
+    "$PYTHON_TOOLS/pip" install --prefix venv --no-index --no-build-isolation ../clients/python/plimsoll_client-*.tar.gz
     cp "$ROOT/clients/tests/driver.py" .
-    venv/bin/mypy --strict ../clients/python/src
-    venv/bin/mypy --strict driver.py
+    "$PYTHON_TOOLS/mypy" --strict --python-executable venv/bin/python ../clients/python/src
+    "$PYTHON_TOOLS/mypy" --strict --python-executable venv/bin/python driver.py
     run_tests "$PWD/venv/bin/python" "$PWD/driver.py" python_only.py "$@"
 }
 
@@ -41,14 +35,13 @@ check_node() {
 # run_tests PYTHON DRIVER ARGUMENTS…
 run_tests() {
     cd "$ROOT/clients/tests"
-    DRIVER=$2 timeout 300 "$1" -m unittest test_*.py "${@:3}"
+    DRIVER=$2 PYTHONPATH=$ROOT/tools/testkit/python timeout 300 "$1" -m unittest test_*.py "${@:3}"
 }
 
 version=$("$PLIMSOLL" --version | cut -d ' ' -f 2)
 if ! grep -qxF "version = \"$version\"" clients/python/pyproject.toml ||
     ! grep -qF "\"version\": \"$version\"" clients/node/package.json; then
-    echo "FAILED: both clients must have the broker's version, $version" >&2
-    exit 1
+    fail "both clients must have the broker's version, $version"
 fi
 
 # A copy keeps old build output out of the packages, and new output out of the checkout.

@@ -3,12 +3,10 @@
 # no root. scripts/check-installation.sh really installs it.
 #
 #   scripts/check-deb.sh PROGRAM
-set -Eeuo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 program=$(realpath -e "${1:?usage: $0 PROGRAM}")
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-tree=$(mktemp -d)
-trap 'rm -rf "$tree"' EXIT
-trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
+cd "$ROOT"
+tree=$SCRATCH
 
 package=$(packaging/build-deb.sh "$program" "$tree")
 dpkg-deb --extract "$package" "$tree"
@@ -20,6 +18,5 @@ if command -v systemd-analyze >/dev/null; then
     # Without --recursive-errors, an unknown key is only a warning.
     systemd-analyze verify --man=no --recursive-errors=no "$tree/plimsoll.service"
 else
-    mkdir -p "${CARGO_TARGET_DIR:-target}"
-    echo "SKIPPED the unit of the Debian package: systemd-analyze is missing" | tee -a "${CARGO_TARGET_DIR:-target}/skipped.txt"
+    skipped "the unit of the Debian package: systemd-analyze is missing"
 fi

@@ -6,19 +6,16 @@
 #
 # Needs root, a Debian mirror, a program that runs on Debian 12, and
 #   apt-get install buildah curl dpkg-dev iproute2 jq lintian mmdebstrap openssl
-set -Eeuo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 shopt -s inherit_errexit
 program=$(realpath -e "${1:?usage: $0 PROGRAM}")
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
+cd "$ROOT"
 
 if (($# == 1)); then
-    scratch=$(mktemp -d)
-    trap 'rm -rf --one-file-system "$scratch"' EXIT
-    mmdebstrap --quiet --variant=apt --include=adduser,procps bookworm "$scratch/debian.tar"
+    mmdebstrap --quiet --variant=apt --include=adduser,procps bookworm "$SCRATCH/debian.tar"
     # In its own namespaces a check has the default ports to itself, and leaves no mount or process behind.
     for check in package container; do
-        unshare --mount-proc --net --pid --kill-child scripts/check-installation.sh "$program" "$scratch" "$check"
+        unshare --mount-proc --net --pid --kill-child scripts/check-installation.sh "$program" "$SCRATCH" "$check"
     done
     echo "all checks passed"
     exit
@@ -30,15 +27,6 @@ clean_env=(env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin)
 
 inside() {
     "${clean_env[@]}" chroot "$root" "$@"
-}
-
-# until_true COMMAND…
-until_true() {
-    for _ in {1..300}; do
-        if "$@" >/dev/null 2>&1; then return; fi
-        sleep 0.1
-    done
-    "$@"
 }
 
 fails() {

@@ -3,22 +3,14 @@
 # a running broker and of a cluster. Without promtool on the path it takes Debian's out of its package, so that no server is installed.
 #
 #   scripts/check-monitoring.sh target/release/plimsoll
-set -euo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 plimsoll=$(realpath "${1:?give the path of the program}")
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-scratch=$(mktemp -d)
-started=()
-trap 'for pid in "${started[@]}"; do kill "$pid" && wait "$pid" || true; done; rm -rf "$scratch"' EXIT
+cd "$ROOT"
 
-if ! command -v promtool >/dev/null; then
-    # Up to Debian 12 it is a part of the server's package.
-    download() { (cd "$scratch" && { apt-get download -qq promtool || apt-get download -qq prometheus; } 2>/dev/null); }
-    if ! { download || { apt-get update -qq && download; }; }; then
-        echo "check-monitoring.sh: promtool is not there" | tee -a "${CARGO_TARGET_DIR:-target}/skipped.txt"
-        exit 77
-    fi
-    dpkg-deb --fsys-tarfile "$scratch"/*.deb | tar -x -C "$scratch" ./usr/bin/promtool
-    PATH=$scratch/usr/bin:$PATH
+# Up to Debian 12 it is a part of the server's package.
+if ! debian_tool promtool promtool prometheus; then
+    skipped "the checks of monitoring/: promtool is missing"
+    exit 77
 fi
 
 promtool check rules monitoring/alerts.yml
@@ -28,51 +20,57 @@ for alert in $(sed -n 's/.*- alert: //p' monitoring/alerts.yml); do
 done
 
 # The dashboard's queries as rules, so that promtool parses them.
-python3 - >"$scratch/queries.yml" <<'PYTHON'
+python3 - >"$SCRATCH/queries.yml" <<'PYTHON'
 import json
 queries = [target["expr"] for panel in json.load(open("monitoring/grafana.json"))["panels"] for target in panel.get("targets", [])]
 rules = [{"record": f"query:{at}", "expr": query.replace("$__rate_interval", "1m")} for at, query in enumerate(queries)]
 print(json.dumps({"groups": [{"name": "grafana", "rules": rules}]}))
 PYTHON
-promtool check rules "$scratch/queries.yml"
+promtool check rules "$SCRATCH/queries.yml"
 
-next_url() {
-    read -r -t 60 -u "$greeting" line && python3 -c 'import json, sys; print(json.loads(sys.argv[1])["url"])' "$line"
-}
-
-exec {greeting}< <(exec "$plimsoll" serve --json --data "$scratch/data" --listen 127.0.0.1:0 \
-    --set rates.default_tier=free --set rates.tiers.free.per_second=10 --set rates.tiers.free.messages_per_day=1)
-started+=($!)
-url=$(next_url)
+serve "$plimsoll" --data "$SCRATCH/data" \
+    --set rates.default_tier=free --set rates.tiers.free.per_second=10 --set rates.tiers.free.messages_per_day=1
 # A name that would end its label if it were not escaped.
 queue=$url/api/v1/queue/a%22%7D%5C
 curl -fsS -o /dev/null -X PUT "$queue"
 curl -fsS -o /dev/null -d hello "$queue/messages"
 status=$(curl -sS -o /dev/null -w '%{http_code}' -d hello "$queue/messages")
 [[ $status == 429 ]] || { echo "a publish over the quota got $status"; exit 1; }
-curl -fsS -o "$scratch/metrics" "$url/metrics?queue="
-promtool check metrics <"$scratch/metrics"
+curl -fsS -o "$SCRATCH/metrics" "$url/metrics?queue="
+promtool check metrics <"$SCRATCH/metrics"
 # The rules and queries about rates need these series, with these labels.
 for series in 'publishes_refused_total{reason="rate_limited"} 1$' 'rate_limited_total{surface="publish",tier="free"} 1$' \
     'tenant_rate_limited_total{tenant="address:.*"} 1$' 'tenant_cost_total{tenant=".*"} 1$' 'quota_used_ratio{tenant=".*",tier="free"} 1$' \
     'bucket_fill_ratio_bucket{tier="free",le="+Inf"} 1$'; do
-    grep -q "^plimsoll_$series" "$scratch/metrics" || { echo "no sample matches plimsoll_$series"; exit 1; }
+    grep -q "^plimsoll_$series" "$SCRATCH/metrics" || { echo "no sample matches plimsoll_$series"; exit 1; }
 done
+stop TERM
 
-exec {greeting}< <(exec "$plimsoll" cluster demo --json "$scratch/cluster")
-started+=($!)
+start "$plimsoll" cluster demo --json "$SCRATCH/cluster"
 for node in 1 2 3; do
-    url=$(next_url)
-    curl -fsS -o "$scratch/node-$node" "$url/metrics?queue="
-    promtool check metrics <"$scratch/node-$node"
+    next_url
+    urls[node]=$url pids[node]=$(sed 's/.*"pid":\([0-9]*\).*/\1/' <<<"$greeting")
 done
-# The rules about a cluster need these. Only the owner of a shard reports its copies.
-for series in 'cluster_serving 1$' 'cluster_nodes_alive 3$' 'copy_in_sync{shard="[0-9]*",node="3",trouble="none"} 1$'; do
-    grep -q "^plimsoll_$series" "$scratch"/node-? || { echo "no sample of a cluster matches plimsoll_$series"; exit 1; }
+# The rules about a cluster need these series. Only the owner of a shard reports its copies.
+scrape_whole_cluster() {
+    for node in 1 2 3; do
+        curl -fsS -o "$SCRATCH/node-$node" "${urls[node]}/metrics?queue=" || return
+    done
+    for series in 'cluster_serving 1$' 'cluster_nodes_alive 3$' 'copy_in_sync{shard="[0-9]*",node="3",trouble="none"} 1$'; do
+        grep -q "^plimsoll_$series" "$SCRATCH"/node-? || { echo "no sample of a cluster matches plimsoll_$series"; return 1; }
+    done
+}
+# On a busy machine, a node that missed its heartbeats rightly counts as down for a while.
+until_true scrape_whole_cluster
+# In an orderly stop the nodes would take seconds to hand their shards over.
+kill -KILL "${pids[@]}"
+stop TERM
+for node in 1 2 3; do
+    promtool check metrics <"$SCRATCH/node-$node"
 done
 # A node of a cluster has every metric.
 for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/monitoring.md | sort -u); do
-    grep -q "^# TYPE ${name%_bucket} " "$scratch/node-1" || { echo "there is no $name"; exit 1; }
-    ! grep -q "^# HELP ${name%_bucket} Deprecated" "$scratch/node-1" || { echo "$name is deprecated"; exit 1; }
+    grep -q "^# TYPE ${name%_bucket} " "$SCRATCH/node-1" || { echo "there is no $name"; exit 1; }
+    ! grep -q "^# HELP ${name%_bucket} Deprecated" "$SCRATCH/node-1" || { echo "$name is deprecated"; exit 1; }
 done
 echo "promtool has nothing against the metrics"

@@ -6,17 +6,14 @@
 #   - logs that the command appended with what the command reads back,
 #   - the verdicts of both on a data directory that is good, and on one with a flipped byte.
 #
-# Builds the command; CARGO_TARGET_DIR is honoured. Needs 60 MB in TMPDIR.
-set -Eeuo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+#   scripts/check-reader.sh PROGRAM
+#
+# Needs 60 MB in TMPDIR.
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
+PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM}")
+cd "$ROOT"
 
 readonly GOLDEN=tests/golden
-SCRATCH=$(mktemp -d)
-readonly SCRATCH
-trap 'rm -rf "$SCRATCH"' EXIT
-trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
-
-fail() { echo "FAILED: $*" >&2; exit 1; }
 reader() { python3 -B tools/reader.py "$@"; }
 
 cat >"$SCRATCH/tool.py" <<'PYTHON'
@@ -157,10 +154,6 @@ printf PLIMSETL | dd of="$SCRATCH/marked.seg" bs=1 seek=512 conv=notrunc status=
 reader records "$GOLDEN/worked.seg" --json >"$SCRATCH/worked.json" 2>/dev/null
 reader records "$SCRATCH/marked.seg" --json 2>/dev/null | cmp "$SCRATCH/worked.json" -
 
-before=$SECONDS
-cargo build --release --features scripts
-SECONDS=$before
-readonly PLIMSOLL=${CARGO_TARGET_DIR:-target}/release/plimsoll
 readonly DATA=$SCRATCH/data
 
 # In two lives, so that a recovery stands between the batches.
@@ -211,4 +204,3 @@ cmp "$SCRATCH/command" "$SCRATCH/read"
 [[ -s $SCRATCH/read ]]
 head -c "$(stat -c %s "$SCRATCH/read")" "$SCRATCH/lines" | cmp - "$SCRATCH/read"
 echo "a flipped bit at byte $middle of ${file##*/}: both say damage at byte $position"
-echo "took $SECONDS s without the build"

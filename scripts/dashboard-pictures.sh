@@ -4,13 +4,13 @@
 #   scripts/dashboard-pictures.sh PROGRAM [SECONDS]
 #
 # The traffic runs for 600 seconds by default, which fills the charts. Needs what scripts/check-dashboard.sh needs, but not root.
-set -euo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [SECONDS]}")
 export PLIMSOLL
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$ROOT"
 
 readonly PICTURES=$PWD/docs/pictures
 mkdir -p "$PICTURES"
 cd dashboard/tests/browser
-npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
+node_tools "$PWD"
 node pictures.js "$PICTURES" "${2:-600}"

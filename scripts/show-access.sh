@@ -4,25 +4,21 @@
 #
 # Takes PLIMSOLL for the command, else builds it. Needs root, and of Debian's packages:
 #   iproute2 openssl curl haproxy chromium python3-httpx python3-h2
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-readonly ROOT=$PWD SERVER=plimsoll-server-$$ WORKER=plimsoll-worker-$$
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
+cd "$ROOT"
+readonly SERVER=plimsoll-server-$$ WORKER=plimsoll-worker-$$
 
 if [[ -z ${PLIMSOLL:-} ]]; then
     cargo build --quiet --release -p plimsoll-command
-    PLIMSOLL=${CARGO_TARGET_DIR:-target}/release/plimsoll
+    PLIMSOLL=$TARGET/release/plimsoll
 fi
-SCRATCH=$(mktemp -d)
-readonly SCRATCH
-end() {
+clean_up() {
     for space in "$SERVER" "$WORKER"; do
         ip netns pids "$space" | xargs -r kill || true
         ip netns delete "$space" || true
     done
     wait
-    rm -rf "$SCRATCH"
 }
-trap end EXIT
 mkdir "$SCRATCH"/{bin,server,worker}
 ln -s "$(realpath "$PLIMSOLL")" "$SCRATCH/bin/plimsoll"
 export PATH=$SCRATCH/bin:$PATH:/usr/sbin no_proxy='*'
@@ -41,11 +37,11 @@ server() { ip netns exec "$SERVER" "$@"; }
 worker() { ip netns exec "$WORKER" "$@"; }
 # The Nth block of commands of the page.
 block() { awk -v n="$1" '/^```/ { on = ($0 == "```sh" && ++seen == n); next } on' "$ROOT/docs/access.md"; }
-readonly WAIT='timeout 30 sh -c "until plimsoll ready 2>/dev/null; do sleep 0.1; done"'
+export -f until_true
 
 echo '== The commands of docs/access.md; cp stands in for scp'
 cd "$SCRATCH/server"
-block 1 | sed -e 's/^scp \(.*\) worker:/cp \1 ..\/worker/' -e "/^export/a echo \$! >pid; $WAIT" >commands
+block 1 | sed -e 's/^scp \(.*\) worker:/cp \1 ..\/worker/' -e "/^export/a echo \$! >pid; until_true plimsoll ready" >commands
 PLIMSOLL_ACCESS__TRUSTED_PROXIES=127.0.0.1 server bash -e commands >log 2>&1 || { cat log; exit 1; }
 (cd ../worker && worker bash -ec "$(block 2)") | grep hello
 
@@ -69,9 +65,8 @@ CONFIG
 server haproxy -D -f haproxy.cfg
 
 # Debian's own Python sees Debian's httpx.
-worker timeout 300 /usr/bin/python3 -Bu "$ROOT/scripts/show-access.py" || { tail log; exit 1; }
+PYTHONPATH=$ROOT/tools/testkit/python worker timeout 300 /usr/bin/python3 -Bu "$ROOT/scripts/show-access.py" || { tail log; exit 1; }
 if grep -rqF -f admin.token -f shop.token log plimsoll-data; then
-    echo 'FAILED: a token is in the log or on the disk'
-    exit 1
+    fail 'a token is in the log or on the disk'
 fi
 echo '== No token is in the log or on the disk'
