@@ -1,11 +1,11 @@
 """A cluster of hosts, and what its operator asks of it."""
 
-import asyncio
 import contextlib
 import secrets
 import time
 
 from hosts import Host
+from testkit import comes_true
 from users import Caller, NoAnswer
 
 
@@ -53,16 +53,18 @@ class Lab:
 
     async def until(self, what, holds, host=None, seconds=60):
         """Waits until that holds for a node's view of the cluster, and gives the view."""
-        end, view, caller = time.monotonic() + seconds, None, Caller(self.token)
-        while time.monotonic() < end:
+        view, caller = None, Caller(self.token)
+
+        async def look():
+            nonlocal view
             for each in self.hosts:
                 each.check_runs()
             with contextlib.suppress(NoAnswer):
                 status, view = await caller.ask(host or self.hosts[0], "GET /api/v1/cluster", patience=3)
-                if status == 200 and holds(view):
-                    return view
-            await asyncio.sleep(0.1)
-        raise AssertionError(f"not within {seconds} s: {what}; the cluster is {view}")
+                return status == 200 and holds(view)
+
+        assert await comes_true(look, seconds), f"not within {seconds} s: {what}; the cluster is {view}"
+        return view
 
     async def whole(self, seconds=60):
         for host in self.hosts:

@@ -3,6 +3,8 @@
 import asyncio
 import time
 
+from testkit import comes_true
+
 MIB = 1 << 20
 
 
@@ -32,10 +34,18 @@ async def small_disk(lab, options):
     async def waits(name):
         return [why["reason"] for why in (await lab.ask(f"GET /api/v1/queue/{name}/explain"))["publish"]]
 
+    async def until_publishes_wait_for(*reasons):
+        """The shard's owner learns of a change later than the view shows it."""
+
+        async def has_learnt():
+            return await waits("there") == list(reasons)
+
+        assert await comes_true(has_learnt), (reasons, await waits("there"))
+
     async def fill(free, level):
         small.leave_free(free)
         await lab.until(f"node 3 is at {level}", lambda view: view["nodes"][2]["level"] == level)
-        await asyncio.sleep(0.5)
+        await until_publishes_wait_for("delayed" if level == "soft" else "disk")
         lab.say(f"node 3 is at {level}")
 
     await publish("there")
@@ -56,7 +66,7 @@ async def small_disk(lab, options):
     await fill(reserve // 2, "reserve")
     begun = time.monotonic()
     await lab.until("its copies are out of sync", lambda view: not any(copy["in_sync"] for copy in copies_on(view, 3)))
-    await asyncio.sleep(0.5)
+    await until_publishes_wait_for()
     lab.say(f"its copies are out of sync after {time.monotonic() - begun:.0f} s")
     # More than it could take, and than the others keep in the log of their group.
     for _ in range(400):

@@ -32,6 +32,16 @@ def until(condition: Callable[[], object], seconds: float = DEADLINE_SECONDS) ->
         time.sleep(0.01)
 
 
+async def comes_true(condition: Callable[[], Awaitable[object]], seconds: float = DEADLINE_SECONDS) -> bool:
+    """The same for asyncio. The caller says what did not come true."""
+    end = time.monotonic() + seconds
+    while not await condition():
+        if time.monotonic() >= end:
+            return False
+        await asyncio.sleep(0.1)
+    return True
+
+
 def clear_environment() -> None:
     """Keeps the user's settings away from the programs of a test."""
     for name in [name for name in os.environ if name.startswith("PLIMSOLL_")]:
