@@ -11,7 +11,7 @@ const DYING_FOR: u64 = 3_600;
 /// How old a backlog must be, and how long it must not have shrunk, to be [`Concern::FallingBehind`], in seconds.
 const BEHIND_AFTER: u64 = 60;
 
-/// Why a queue deserves a look, the worst first.
+/// A queue's problem. The worst are listed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]

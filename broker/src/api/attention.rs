@@ -9,7 +9,7 @@ use serde::Serialize;
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
     /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `script`, `throttle`, `certificate`,
-    /// `admin_token`, `settings` or `cluster`.
+    /// `admin_token`, `settings`, `demoted` or `cluster`.
     pub reason: &'static str,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for a queue that refuses publishes, because it is full or cannot be
     /// read or written, a catalogue that cannot be written, and an expired certificate. `soft` for other trouble with a certificate, the

@@ -126,7 +126,7 @@ pub struct Moved {
     /// Messages that could not move to another queue, by reason. They stay in this queue.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stay: Vec<Stay>,
-    /// Not all messages were looked at, for want of time: ask again to move the rest.
+    /// Time ran out before all messages were handled: ask again to move the rest.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
 }

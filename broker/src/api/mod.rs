@@ -241,7 +241,7 @@ impl StoredMessage {
     }
 }
 
-/// Why a receive gets no messages (Q7). Serialized as `snake_case`.
+/// Why a receive gets no messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 // Generated clients have this name.
@@ -263,7 +263,7 @@ pub enum NoMessages {
     NodeInFlightCap,
     /// This consumer has as many messages in flight as it wants, or as `adaptive_prefetch` allows.
     Concurrency,
-    /// The disk takes no deliveries now.
+    /// Deliveries cannot be written to the disk now.
     Storage,
     /// The ready messages wait for a throttle or a hold.
     Throttled,
@@ -305,7 +305,7 @@ pub enum Verb {
     Extend(Duration),
 }
 
-/// The result of one receipt (Q6).
+/// The result of one receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -314,7 +314,7 @@ pub enum Settled {
     Done,
     /// The same was done before; nothing changed.
     Already,
-    /// The lease had ended, but the message was not delivered again: done now. A late extend is refused as [`Settled::Gone`].
+    /// The lease had ended, but the message was not delivered again: done now. A late extend gets `gone`.
     Late,
     /// The message was delivered again since then, or is finished in another way.
     Gone,

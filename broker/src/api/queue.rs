@@ -15,12 +15,12 @@ use std::time::Duration;
 pub struct QueueSettings {
     /// How often a message is delivered before it is dead, 1 to 1,000.
     pub max_attempts: u32,
-    /// How long a message is leased if the receiver does not say, in milliseconds.
+    /// How long a message is leased if the receiver does not say, in milliseconds, 100 to 43,200,000.
     pub lease_ms: u64,
-    /// A publish without a delay is refused when so many messages are ready, in flight or being stored, unless its tenant
+    /// A publish without a delay is refused when this many messages are ready, in flight or being stored, unless its tenant
     /// has less than its share of that. 0 for no limit.
     pub max_queue_depth: u64,
-    /// A publish with a delay is refused when so many messages wait for their time, those that were given back included. 0 for no
+    /// A publish with a delay is refused when this many messages are delayed, including retries. 0 for no
     /// limit.
     pub max_delayed: u64,
     /// The most messages in flight, 1 to 100,000.
@@ -47,7 +47,7 @@ pub struct QueueSettings {
     pub delivery: Delivery,
     /// Which of the broker's data directories holds it, from 0; fixed when it is declared.
     pub data_dir: u16,
-    /// At most 64 fairness keys or tenants, each with a weight of 1 to 1,000: so many turns for each turn of one that is not listed.
+    /// At most 64 fairness keys or tenants, each with a weight of 1 to 1,000. Weight 3 gets three times the turns of an unlisted one.
     pub fairness_weights: BTreeMap<String, u16>,
     /// Messages with the same values for these parts are delivered one at a time, in order. Fixed when it is declared.
     pub ordering_key: Vec<KeyPart>,

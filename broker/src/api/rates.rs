@@ -32,7 +32,7 @@ pub struct Rates {
     pub tenants: BTreeMap<String, String>,
     /// The rate of all publishers together.
     pub node: Rate,
-    /// A tenant is demoted if, for so long, it is refused more than twice as often as its rate allows: 1s to 1d, or 0s for never.
+    /// A tenant is demoted if, for this long, it is refused more than twice as often as its rate allows: 1s to 1d, or 0s for never.
     #[serde(serialize_with = "write_time", deserialize_with = "read_time")]
     #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub demote_after: Duration,
@@ -73,7 +73,7 @@ impl Rates {
     }
 }
 
-/// A token bucket. A message costs 1 for each 16 KiB begun.
+/// A token bucket. A message costs 1 per 16 KiB, rounded up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(default, deny_unknown_fields)]

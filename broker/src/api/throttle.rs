@@ -229,7 +229,7 @@ pub struct ThrottleConflict {
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum HoldScope {
-    /// Its buckets in throttles with a key. Without any, those in throttles without a key. Without any, its queue.
+    /// Its buckets in throttles that have a key. If there are none, its other throttles. If there are none, its queue.
     #[default]
     Key,
     /// Its queue.

@@ -15,7 +15,7 @@ pub struct QueueTotals {
     pub nacked: u64,
     /// Leases that ended before an answer, the last ones of a message too.
     pub expired: u64,
-    /// Messages whose time to live was over before they were done.
+    /// Messages whose TTL expired.
     pub outlived: u64,
     /// Messages that died. Those that expired or were dropped count here if the queue keeps them as dead.
     pub dead: u64,

@@ -56,7 +56,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 33] = [
+    pub(super) const ALL: [Self; 35] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -74,6 +74,8 @@ impl Code {
         Self::Fault(FaultKind::ThrottleConflict),
         Self::Fault(FaultKind::ThrottlesFull),
         Self::Fault(FaultKind::RateLimited),
+        Self::Fault(FaultKind::NoMessage),
+        Self::Fault(FaultKind::MessageInFlight),
         Self::NotFound,
         Self::MethodNotAllowed,
         Self::BadHost,

@@ -91,30 +91,30 @@ struct HttpResponse {
     body_budget_bytes: u64,
 }
 
-/// The machine, whoever uses it. Null is what it does not tell.
+/// The whole machine. Unavailable figures are null.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Machine"))]
 struct MachineResponse {
     /// Processors.
     cpus: Option<u64>,
-    /// How much of their time was used since the look before, from 0 to 100; null in the first second.
+    /// Processor use since the previous sample, from 0 to 100; null in the first second.
     cpu_percent: Option<f64>,
     memory_total_bytes: Option<u64>,
-    /// What can be had without swapping.
+    /// Memory available without swapping.
     memory_available_bytes: Option<u64>,
 }
 
-/// The broker's process. Null is what the machine does not tell.
+/// The broker's process. Unavailable figures are null.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Process"))]
 struct ProcessResponse {
     /// Its part of the machine's `cpu_percent`.
     cpu_percent: Option<f64>,
-    /// All that it has in memory, with what the kernel can take back.
+    /// Resident memory, including what the kernel can reclaim.
     resident_bytes: Option<u64>,
-    /// What counts against `memory_limit_bytes`, and what levels are held against.
+    /// The memory that counts against `memory_limit_bytes`, and so decides the level.
     memory_used_bytes: u64,
     memory_limit_bytes: u64,
     /// Descriptors: files and connections.

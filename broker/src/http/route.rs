@@ -228,7 +228,7 @@ impl Route {
     pub(super) const fn cost(&self) -> Option<&'static str> {
         match self.endpoint {
             Endpoint::Publish | Endpoint::PublishToQueues => {
-                Some("For each message, 1 for each 16 KiB begun. A repeat of a known key costs 1.")
+                Some("For each message, 1 per 16 KiB, rounded up. A repeat of a known key costs 1.")
             }
             Endpoint::Peek | Endpoint::Dead | Endpoint::PeekDead => Some("10 for each request."),
             _ => None,

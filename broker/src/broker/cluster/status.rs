@@ -24,7 +24,7 @@ pub(crate) struct ClusterView {
     pub(crate) node: Option<u32>,
     /// Why that node takes no requests for queues.
     pub(crate) trouble: Option<String>,
-    /// The node that leads what the cluster agrees on, and its term.
+    /// The meta group. Null without a leader.
     pub(crate) meta: Option<MetaView>,
     /// The format that nodes may write. It rises when all read a later one, and older versions are refused from then on.
     format: Option<u32>,
@@ -34,7 +34,7 @@ pub(crate) struct ClusterView {
     pub(crate) shards: Vec<ShardStatus>,
 }
 
-/// The group that holds the nodes, the catalogue, and where copies belong.
+/// The Raft group that holds the nodes, the catalogue, and the placement of replicas.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "MetaGroup"))]
 pub(crate) struct MetaView {
@@ -62,7 +62,7 @@ pub(crate) struct NodeStatus {
     format: u32,
     /// `active`, `draining` or `leaving`.
     role: &'static str,
-    /// The worst level of its disk and memory. Null if it has been silent for 3 s.
+    /// The worst level of its disk and memory. Null if it has been unreachable for 3 s.
     pub(crate) level: Option<&'static str>,
 }
 
@@ -72,41 +72,41 @@ pub(crate) struct NodeStatus {
 pub(crate) struct ShardStatus {
     /// Its number.
     pub(crate) shard: u32,
-    /// The node that serves it. Null during an election, and without a majority of its copies.
+    /// Its leader. Null during an election, and without a majority of its replicas.
     pub(crate) owner: Option<u32>,
-    /// It rises with each takeover. Null without an owner.
+    /// It rises with each failover. Null without a leader.
     pub(crate) term: Option<u64>,
     /// How many queues it has.
     pub(crate) queues: usize,
-    /// Copies are being added or removed.
+    /// Replicas are being added or removed.
     moving: bool,
-    /// Its copies.
+    /// Its replicas.
     pub(crate) copies: Vec<CopyStatus>,
 }
 
-/// A copy of a shard.
+/// A replica of a shard.
 #[derive(Debug, Serialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Copy"))]
 pub(crate) struct CopyStatus {
     /// The node that has it.
     pub(crate) node: u32,
-    /// It counts for a majority. A new copy does when it has caught up.
+    /// Whether it counts towards a majority. A new replica does once it has caught up.
     pub(crate) voter: bool,
-    /// Its level limits the shard's publishes. That ends after 30 s of trouble, and begins again after 30 s without.
+    /// Whether its level limits the shard's publishes. It changes after 30 s with trouble, or 30 s without.
     pub(crate) in_sync: bool,
     /// `full`, `silent`, `behind`, or `incomplete` if it lacks records, cannot read or write some, or its node serves nothing.
     pub(crate) trouble: Option<&'static str>,
-    /// Committed entries that it lacks. Null without an owner.
+    /// Committed entries that it lacks. Null without a leader.
     pub(crate) lag: Option<u64>,
-    /// What its node says of it, if it fetches records or fails.
+    /// Its progress, while it fetches records or fails to.
     pub(crate) catching_up: Option<CatchingUp>,
 }
 
-/// What a copy still has to do.
+/// The progress of a replica that catches up.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub(crate) struct CatchingUp {
-    /// Records that it has to fetch from other copies.
+    /// Records that it has to fetch from other replicas.
     pub(crate) records: u64,
     /// Bytes that it has fetched since its node started.
     pub(crate) fetched_bytes: u64,

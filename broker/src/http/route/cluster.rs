@@ -10,20 +10,20 @@ use crate::http::wire::{MoveRequest, NodeRequest};
 pub(super) const CLUSTER: Route = get(
     "/api/v1/cluster",
     Endpoint::Cluster,
-    "Shows the cluster: its nodes, and the owner and copies of each shard. A node without a majority answers too.",
+    "Shows the cluster: its nodes, and the leader and replicas of each shard. A node without a majority answers too.",
     NO_QUERY,
     &[ok("The cluster.", json(schema!(ClusterView)))],
 );
 
 pub(super) const DRAIN: &str =
-    "Moves a node's shards and copies to active nodes, as far as there are any.";
+    "Moves a node's leaders and replicas to active nodes, as far as possible.";
 pub(super) const LEAVE: &str =
-    "Removes a node for good, also a dead one. Its copies move first, or become fewer.";
+    "Removes a node for good, also a dead one. Its replicas move first, if other nodes can take them.";
 
 const AGREED: &[Success] = &[Success {
     status: 202,
     ..ok(
-        "The cluster. It has agreed to the change; copies move afterwards.",
+        "The cluster. It has agreed to the change; replicas move afterwards.",
         json(schema!(ClusterView)),
     )
 }];
@@ -46,6 +46,6 @@ pub(super) const MOVE_COPY: Route = Route {
     ..change_node(
         "/api/v1/cluster/move",
         Endpoint::MoveCopy,
-        "Moves a shard's copy to another node.",
+        "Moves a shard's replica to another node.",
     )
 };

@@ -96,7 +96,7 @@ pub(super) const PAUSED: &[Success] =
 
 pub(super) const RATES: &[Success] = &[ok("All rates.", json(schema!(crate::api::Rates)))];
 pub(super) const KEEP: &[Field] =
-    &[field("keep", "With `true` the change outlasts restarts, and null forgets a kept value.")];
+    &[field("keep", "With `true` the change is persisted, and null removes a persisted value.")];
 
 pub(super) const SESSION: &[Success] =
     &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];

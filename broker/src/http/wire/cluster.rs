@@ -13,7 +13,7 @@ pub(in crate::http) struct NodeRequest {
     pub(in crate::http) node: u32,
 }
 
-/// A copy that is to move.
+/// A replica to move.
 #[derive(Debug, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "MoveCopy"))]
 #[serde(deny_unknown_fields)]
@@ -22,6 +22,6 @@ pub(in crate::http) struct MoveRequest {
     pub(in crate::http) shard: u32,
     /// The node that has it.
     pub(in crate::http) from: u32,
-    /// An active node without a copy of that shard.
+    /// An active node without a replica of that shard.
     pub(in crate::http) to: u32,
 }

@@ -71,7 +71,7 @@ pub(in crate::http) struct DeadResponse {
     dead: Vec<DeadOut>,
     /// How many messages are dead in all.
     total: u64,
-    /// How many of them the filter takes. Left out without a filter.
+    /// How many of them match the filter. Left out without a filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     matching: Option<u64>,
     /// Send this as `after` to get the next page. Null on the last page.
@@ -113,7 +113,7 @@ pub(in crate::http) struct RedriveRequest {
     /// True to redrive all of them.
     #[serde(default)]
     pub(in crate::http) all: bool,
-    /// Redrives the dead messages that this takes.
+    /// Redrives the dead messages that match.
     pub(in crate::http) filter: Option<FilterRequest>,
     /// The queue to move them to. Without it, dead letters go back to the queue in which they died.
     pub(in crate::http) to: Option<String>,

@@ -130,7 +130,7 @@ pub(in crate::http) struct QueueLine<T> {
     /// One for each of its messages or receipts, in their order. Left out if the queue did not look at them.
     #[serde(skip_serializing_if = "Option::is_none")]
     results: Option<Vec<T>>,
-    /// In a cluster, the node that it was passed on to.
+    /// In a cluster, the leader that it was forwarded to.
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<u32>,
     #[serde(flatten)]

@@ -73,7 +73,7 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) error: Option<String>,
     /// How long their messages wait before they are ready again, 0 to 1296000000; by default as the queue says.
     pub(in crate::http) delay_ms: Option<u64>,
-    /// In place of `delay_ms`, 1 to 86400000: the deliveries cost no attempt, and all that `hold` names waits so long.
+    /// In place of `delay_ms`, 1 to 86400000: the deliveries use no attempt, and whatever `hold` names waits this long.
     pub(in crate::http) hold_ms: Option<u64>,
     /// What `hold_ms` closes; `key` by default.
     pub(in crate::http) hold: Option<HoldScope>,
@@ -103,7 +103,7 @@ pub(in crate::http) struct PurgeRequest {
     pub(in crate::http) dead: bool,
     /// `dead`: purge only the dead messages.
     pub(in crate::http) only: Option<PurgeOnly>,
-    /// With `only`: purge only the dead messages that this takes.
+    /// With `only`: purge only the dead messages that match.
     pub(in crate::http) filter: Option<super::FilterRequest>,
 }
 

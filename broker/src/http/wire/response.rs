@@ -148,7 +148,7 @@ pub(in crate::http) struct QueuesResponse {
     pub(in crate::http) queues: Vec<SummaryResponse>,
     /// Send this as `after` to get the next page. Null on the last page, and in a list that is sorted or filtered.
     pub(in crate::http) next: Option<String>,
-    /// How many queues the filter takes. Only in a list that is sorted or filtered.
+    /// How many queues match the filter. Only in a list that is sorted or filtered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::http) total: Option<u64>,
 }

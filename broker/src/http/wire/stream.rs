@@ -37,7 +37,7 @@ pub(in crate::http) struct StreamRequest {
 pub(in crate::http) struct EndStreamRequest {
     /// Its name, from its first line.
     pub(in crate::http) stream: String,
-    /// Keep only so many messages, counted from the start of the stream. Later ones are ready again, and lose no attempt.
+    /// Keep only this many messages, counted from the start of the stream. Later ones are ready again, and lose no attempt.
     pub(in crate::http) keep: Option<u64>,
 }
 

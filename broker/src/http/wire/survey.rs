@@ -13,7 +13,7 @@ use serde::Serialize;
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Figures"))]
 pub(super) struct FiguresResponse {
-    /// Why it deserves a look, the worst first.
+    /// Its problems, the worst first.
     concerns: Vec<Concern>,
     /// The age of the oldest ready message, from its publish or the end of its delay. Null if there is none, or it is not known.
     oldest_ready_ms: Option<u64>,
