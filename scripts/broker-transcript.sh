@@ -1,16 +1,20 @@
 #!/usr/bin/env bash
-# Runs docs/broker.md: starts a broker in an empty directory and on a port of its own, runs every command of the page, and
+# Runs docs/guides: for each page it starts a broker in an empty directory and on a port of its own, runs every command, and
 # compares what it says with the page. What differs from run to run (receipts, times, sizes, rates) is left out of the
 # comparison. Ends the broker with SIGTERM, and fails if that is not clean.
 #
-#   scripts/broker-transcript.sh            checks the page
-#   scripts/broker-transcript.sh --write    writes it anew, with what the commands say now
+#   scripts/broker-transcript.sh            checks the pages
+#   scripts/broker-transcript.sh --write    writes them anew, with what the commands say now
 #
-# Takes PLIMSOLL for the command, else builds it. Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx.
+# A block `console` has commands and their output; `^C` ends a command that has said the lines before it. A block with a file name
+# behind its language is saved as that file, or must equal the repository's file at that path. A block `sh` starts the broker.
+#
+# Takes PLIMSOLL for the command and EXAMPLES for the folder of built examples, else builds them.
+# Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly PAGE=$PWD/docs/broker.md
+readonly ROOT=$PWD
 readonly HTTPX='httpx[http2]==0.28.1'
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 readonly TARGET
@@ -49,6 +53,11 @@ if [[ -z ${PLIMSOLL:-} ]]; then
     PLIMSOLL=$TARGET/release/plimsoll
 fi
 PLIMSOLL=$(realpath "$PLIMSOLL")
+if [[ -z ${EXAMPLES:-} ]]; then
+    cargo build --quiet --workspace --examples
+    EXAMPLES=$TARGET/debug/examples
+fi
+EXAMPLES=$(realpath "$EXAMPLES")
 
 SCRATCH=$(mktemp -d)
 readonly SCRATCH
@@ -63,12 +72,24 @@ cat >"$SCRATCH/page.py" <<'PYTHON'
 """commands PAGE URL: a shell script with all commands, and the files that they use. answers PAGE OUTPUT URL MODE: the rest."""
 
 import difflib
+import os
 import re
 import sys
 
 SHOWN = "http://127.0.0.1:7272"
 # Stands alone on a line before what a command says.
 MARK = "\x1e"
+INTERRUPT = """interrupt() {
+    : >said
+    "${@:2}" >>said 2>&1 &
+    while (($(wc -l <said) < $1)) && kill -0 $! 2>/dev/null; do sleep 0.05; done
+    kill -TERM $!
+    wait $!
+    local code=$?
+    head -n "$1" said
+    echo '^C'
+    ((code == 0 || code == 143))
+}"""
 
 
 def blocks(text):
@@ -107,7 +128,7 @@ VARIES = [
     (r'("request_id":"|x-request-id: )[0-9a-f]+-[0-9a-f]+', r"\1…"),
     (r"(date: ).*", r"\1…"),
     (r"((?:content-length|retry-after): )\d+", r"\1…"),
-    (r'("(?:(?:published|first_delivered|died|since|idle|ends_in|retry_after)_ms|free|threshold|bytes_on_disk)":)\d+', r"\1…"),
+    (r'("(?:(?:published|first_delivered|died|since|idle|ends_in|retry_after|at|kept)_ms|free|threshold|bytes_on_disk)":)\d+', r"\1…"),
     (r"\d+(\.\d+)? ([KMGT]i)?B\b", "… B"),
     (r"\d+ of \d+ inodes", "… of … inodes"),
     (r"(try again in )\d+ ms", r"\1… ms"),
@@ -118,7 +139,7 @@ VARIES = [
 ]
 
 
-# HTTP.md has every setting: here they would only be long, and change with each new one.
+# The reference has every setting: here they would only be long, and change with each new one.
 SETTINGS = re.compile(r'"settings":\{(?:[^{}]|\{[^{}]*\})*\}')
 
 
@@ -132,18 +153,37 @@ def masked(lines):
     return lines
 
 
-def commands(page, url):
+def options(page):
+    print(*re.findall(r"^```sh\nplimsoll serve(.*)\n```", open(page, encoding="utf-8").read(), re.M))
+
+
+def files(page, url):
     for name, lines in blocks(open(page, encoding="utf-8").read()):
         if name is None:
             continue
         language, _, file = name.partition(" ")
-        if file:
+        if "/" in file:
+            with open(os.path.join(os.environ["ROOT"], file), encoding="utf-8") as there:
+                assert there.read().splitlines() == lines, f"the page differs from {file}"
+        elif file:
             assert re.fullmatch(r"[a-z_]+\.[a-z]+", file), file
             with open(file, "w", encoding="utf-8") as out:
                 out.write("\n".join(lines).replace(SHOWN, url) + "\n")
-        elif language == "console":
-            for command, _ in entries(lines):
+        else:
+            starts = language == "sh" and len(lines) == 1 and lines[0].startswith("plimsoll serve")
+            assert starts or language == "console", f"nothing runs the block {lines[0]}"
+
+
+def commands(page, url):
+    files(page, url)
+    print(INTERRUPT)
+    for name, lines in blocks(open(page, encoding="utf-8").read()):
+        if name == "console":
+            for command, expected in entries(lines):
                 text = "\n".join(line[2:] for line in command).replace(SHOWN, url)
+                text = re.sub(r"^cargo run .* --example ", '"$EXAMPLES"/', text)
+                if expected[-1:] == ["^C"]:
+                    text = f"interrupt {len(expected) - 1} {text}"
                 print(f"printf '\\036\\n'\n{text}\nsaid=$?; [ $said = 0 ] || echo \"exit code $said\"")
 
 
@@ -187,31 +227,45 @@ def answers(page, output, url, mode):
 globals()[sys.argv[1]](*sys.argv[2:])
 PYTHON
 
-# Where the page has it: in ./plimsoll-data of whoever runs it.
-cd "$SCRATCH"
-"$PLIMSOLL" serve --listen 127.0.0.1:0 --json >greeting 2>log &
-broker=$!
-for ((tries = 0; tries < 300; tries++)); do
-    [[ ! -s greeting ]] || break
-    kill -0 "$broker" 2>/dev/null || fail "the broker does not start: $(cat log)"
-    sleep 0.1
+mkdir "$SCRATCH/bin"
+ln -s "$PLIMSOLL" "$SCRATCH/bin/plimsoll"
+export ROOT EXAMPLES PYTHONPATH=$ROOT/clients/python/src PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
+
+# The engine's guide has only Rust, which runs as doctests.
+for page in "$ROOT"/docs/guides/*.md; do
+    if [[ $page == */engine.md ]] || ! grep -q '^```' "$page"; then continue; fi
+    printf '%s: ' "${page##*/}"
+    mkdir "$SCRATCH/${page##*/}"
+    cd "$SCRATCH/${page##*/}"
+    cp "$ROOT/examples/workers/worker.py" .
+    # The broker may need a file of the page, before its URL is known.
+    python3 -B ../page.py files "$page" http://127.0.0.1:7272
+    : >greeting
+    # shellcheck disable=SC2046 # The options are words without blanks.
+    "$PLIMSOLL" serve $(python3 -B ../page.py options "$page") --listen 127.0.0.1:0 --json >greeting 2>log &
+    broker=$!
+    for ((tries = 0; tries < 300; tries++)); do
+        [[ ! -s greeting ]] || break
+        kill -0 "$broker" 2>/dev/null || fail "the broker does not start: $(cat log)"
+        sleep 0.1
+    done
+    url=$(sed -n 's/.*"url":"\([^"]*\)".*/\1/p' greeting)
+    [[ -n $url ]] || fail "the broker does not say where it listens: $(cat greeting log)"
+    level=$(curl -fsS "$url/api/v1/node" | sed -n 's/.*"stopping":[a-z]*,"level":"\([a-z]*\)".*/\1/p')
+    [[ $level == ok ]] || fail "level ${level:-?} for $SCRATCH: the page begins at level ok; set TMPDIR to a disk with space"
+
+    python3 -B ../page.py commands "$page" "$url" >commands.sh
+    PLIMSOLL_URL=$url PATH=$SCRATCH/bin:$CLIENTS/bin:$PATH timeout --kill-after=5 120 bash commands.sh </dev/null >output 2>&1 ||
+        fail "the commands did not end: $(tail -n 20 output)"
+
+    kill -TERM "$broker"
+    code=0
+    wait "$broker" || code=$?
+    broker=
+    [[ $code == 0 ]] || fail "the broker ended with exit code $code: $(cat log)"
+    # That a level changes is part of the page.
+    if grep -E ' (WARN|ERROR) ' log | grep -vF ' plimsoll::node::pressure: '; then
+        fail "the broker complained"
+    fi
+    python3 -B ../page.py answers "$page" output "$url" "$mode"
 done
-url=$(sed -n 's/.*"url":"\([^"]*\)".*/\1/p' greeting)
-[[ -n $url ]] || fail "the broker does not say where it listens: $(cat greeting log)"
-level=$(curl -fsS "$url/api/v1/node" | sed -n 's/.*"stopping":[a-z]*,"level":"\([a-z]*\)".*/\1/p')
-[[ $level == ok ]] || fail "level ${level:-?} for $SCRATCH: the page begins at level ok; set TMPDIR to a disk with space"
-
-python3 -B page.py commands "$PAGE" "$url" >commands.sh
-PATH=$CLIENTS/bin:$PATH timeout --kill-after=5 120 bash commands.sh </dev/null >output 2>&1 ||
-    fail "the commands did not end: $(tail -n 20 output)"
-
-kill -TERM "$broker"
-code=0
-wait "$broker" || code=$?
-broker=
-[[ $code == 0 ]] || fail "the broker ended with exit code $code: $(cat log)"
-# That a level changes is part of the page.
-if grep -E ' (WARN|ERROR) ' log | grep -vF ' plimsoll::node::pressure: '; then
-    fail "the broker complained"
-fi
-python3 -B page.py answers "$PAGE" output "$url" "$mode"
