@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Those about one queue need the scrape parameter `queue`: see docs/monitoring.md.
+# Alert rules for Prometheus. Those about one queue need the scrape parameter `queue`: see docs/operating/monitoring.md.
 groups:
   - name: plimsoll
     rules:

@@ -45,8 +45,12 @@ put etc/plimsoll/plimsoll.toml <packaging/debian/plimsoll.toml
 "$program" completions zsh | put usr/share/zsh/vendor-completions/_plimsoll
 "$program" completions fish | put usr/share/fish/vendor_completions.d/plimsoll.fish
 
-# The program's help refers to these pages.
-for page in README.md docs/*.* broker/HTTP.md limits.example.toml; do
+# The program's help refers to the manual. The rest is what the manual links to.
+for page in ./*.md docs/README.md docs/*/*.* docs/reference/http/*.md \
+    {broker,cluster,dashboard,fuzz,benches/*,clients/*,tools/*,tools/plimsoll/tests/released}/*.md \
+    limits.example.toml examples/workers/worker.* monitoring/{alerts.yml,grafana.json} \
+    packaging/{plimsoll.service,container/plimsoll.toml}; do
+    [[ -f $page ]] || continue
     install -D -m 644 "$page" "$tree/usr/share/doc/plimsoll/$page"
 done
 cat packaging/debian/copyright LICENSE-MIT | put usr/share/doc/plimsoll/copyright

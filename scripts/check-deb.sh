@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Debian package, unpacks it, checks its unit, and runs the main job with its program. Takes seconds, and needs
+# Builds the Debian package, unpacks it, checks its unit and links, and runs the main job with its program. Takes seconds, and needs
 # no root. scripts/check-installation.sh really installs it.
 #
 #   scripts/check-deb.sh PROGRAM
@@ -13,6 +13,7 @@ trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
 package=$(packaging/build-deb.sh "$program" "$tree")
 dpkg-deb --extract "$package" "$tree"
 zgrep -A 9 '^==== tokio-[0-9]' "$tree/usr/share/doc/plimsoll/crate-licences.gz" | grep Copyright >/dev/null
+scripts/check-docs.py "$tree/usr/share/doc/plimsoll"
 scripts/main-job.sh "$tree/usr/bin/plimsoll"
 
 if command -v systemd-analyze >/dev/null; then

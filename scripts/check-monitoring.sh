@@ -71,7 +71,7 @@ for series in 'cluster_serving 1$' 'cluster_nodes_alive 3$' 'copy_in_sync{shard=
     grep -q "^plimsoll_$series" "$scratch"/node-? || { echo "no sample of a cluster matches plimsoll_$series"; exit 1; }
 done
 # A node of a cluster has every metric.
-for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/monitoring.md | sort -u); do
+for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/operating/monitoring.md | sort -u); do
     grep -q "^# TYPE ${name%_bucket} " "$scratch/node-1" || { echo "there is no $name"; exit 1; }
     ! grep -q "^# HELP ${name%_bucket} Deprecated" "$scratch/node-1" || { echo "$name is deprecated"; exit 1; }
 done

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes the pictures of docs/dashboard.md from a broker with made-up traffic.
+# Makes the pictures of docs/operating/dashboard.md from a broker with made-up traffic.
 #
 #   scripts/dashboard-pictures.sh PROGRAM [SECONDS]
 #

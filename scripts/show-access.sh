@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tries access from another machine with real clients, in two network namespaces of its own: the commands of docs/access.md, a new
+# Tries access from another machine with real clients, in two network namespaces of its own: the commands of docs/operating/access.md, a new
 # certificate and a revoked token under load, HAProxy in front, and the cookie rules in Chromium.
 #
 # Takes PLIMSOLL for the command, else builds it. Needs root, and of Debian's packages:
@@ -40,10 +40,10 @@ done
 server() { ip netns exec "$SERVER" "$@"; }
 worker() { ip netns exec "$WORKER" "$@"; }
 # The Nth block of commands of the page.
-block() { awk -v n="$1" '/^```/ { on = ($0 == "```sh" && ++seen == n); next } on' "$ROOT/docs/access.md"; }
+block() { awk -v n="$1" '/^```/ { on = ($0 == "```sh" && ++seen == n); next } on' "$ROOT/docs/operating/access.md"; }
 readonly WAIT='timeout 30 sh -c "until plimsoll ready 2>/dev/null; do sleep 0.1; done"'
 
-echo '== The commands of docs/access.md; cp stands in for scp'
+echo '== The commands of docs/operating/access.md; cp stands in for scp'
 cd "$SCRATCH/server"
 block 1 | sed -e 's/^scp \(.*\) worker:/cp \1 ..\/worker/' -e "/^export/a echo \$! >pid; $WAIT" >commands
 PLIMSOLL_ACCESS__TRUSTED_PROXIES=127.0.0.1 server bash -e commands >log 2>&1 || { cat log; exit 1; }

@@ -74,3 +74,12 @@ pub use node::{
 pub use permit::{LimitReason, Limited};
 pub use pool::{Allowance, PoolStats, SpareBudget};
 pub use types::{Level, LogName, Offset, WriteClass};
+
+// The examples of these pages run as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/guides/engine.md")]
+struct Guide;

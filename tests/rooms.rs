@@ -1,4 +1,4 @@
-//! Which room of the engine may know which, and which of the broker: the tables of ARCHITECTURE.md, held against every path in their
+//! Which room of the engine may know which, and which of the broker: the tables of modules.md, held against every path in their
 //! sources.
 //!
 //! Modules cannot enforce a direction, and one convenient `use` is all it takes to turn layers into a knot. So this reads
@@ -96,9 +96,7 @@ fn check(house: &House, sources: &[(&str, &str)]) -> Vec<Breach> {
         if !known(house, room) {
             breach(
                 1,
-                format!(
-                    "room {room} is not in the table of tests/rooms/tables.rs and ARCHITECTURE.md"
-                ),
+                format!("room {room} is not in the table of tests/rooms/tables.rs and modules.md"),
             );
             continue;
         }
@@ -201,7 +199,7 @@ fn rooms_keep_to_the_table() {
     }
 }
 
-/// The rows of the table that ARCHITECTURE.md shows, as room and what it may use.
+/// The rows of the table that modules.md shows, as room and what it may use.
 fn documented(text: &str, heading: &str) -> Vec<(String, Vec<String>)> {
     let ticked = |cell: &str| -> Vec<String> {
         cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
@@ -220,7 +218,7 @@ fn documented(text: &str, heading: &str) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_table_is_the_one_that_is_documented() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("ARCHITECTURE.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/modules.md");
     let text = std::fs::read_to_string(path).unwrap();
     for house in [ENGINE, BROKER] {
         let rows = house.table.iter();

@@ -1,4 +1,4 @@
-//! Frames: lines of JSON with their payloads beside them, as they are. `HTTP.md` describes the bytes.
+//! Frames: lines of JSON with their payloads beside them, as they are. `docs/reference/http/publish.md` describes the bytes.
 
 use crate::wire::Bytes;
 use serde::Serialize;

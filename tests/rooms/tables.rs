@@ -1,10 +1,10 @@
-//! Which room of each crate may know which: held against the sources, and against the tables of `ARCHITECTURE.md`.
+//! Which room of each crate may know which: held against the sources, and against the tables of `docs/internals/modules.md`.
 
 /// A crate's sources with the rules that they keep.
 pub(super) struct House {
     /// Its folder in the workspace.
     pub(super) dir: &'static str,
-    /// How the first line of its table in `ARCHITECTURE.md` begins.
+    /// How the first line of its table in `docs/internals/modules.md` begins.
     pub(super) heading: &'static str,
     /// A room, and what it may use beyond itself and what is open to all. `room::Item` grants one item of a room.
     pub(super) table: &'static [(&'static str, &'static [&'static str])],
@@ -18,7 +18,7 @@ pub(super) struct House {
 
 pub(super) const ENGINE: House = House {
     dir: "",
-    heading: "| room |",
+    heading: "| engine module |",
     table: &[
         ("fs", &[]),
         ("format", &[]),
@@ -89,7 +89,7 @@ pub(super) const ENGINE: House = House {
 
 pub(super) const BROKER: House = House {
     dir: "broker",
-    heading: "| module |",
+    heading: "| broker module |",
     table: &[
         ("name", &[]),
         ("api", &["name"]),

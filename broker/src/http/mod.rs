@@ -1,7 +1,7 @@
 //! The broker over HTTP/1.1 and HTTP/2.
 //!
 //! A connection is accepted, watched and bounded by [`Server`]; `front` checks a request before its body is read, `route`
-//! finds who answers it, `handlers` ask the broker. Refusals and errors are one family, see `HTTP.md` beside this crate.
+//! finds who answers it, `handlers` ask the broker. Refusals and errors are one family, see `docs/reference/http`.
 
 mod answer;
 mod backend;

@@ -1,4 +1,4 @@
-//! How fast tenants may publish: token buckets and daily quotas, for every protocol. `docs/rates.md` is the manual.
+//! How fast tenants may publish: token buckets and daily quotas, for every protocol. `docs/reference/rates.md` is the manual.
 //!
 //! The [`Limiter`] is one lock around a pure ledger. Without rates a publish does not take it.
 

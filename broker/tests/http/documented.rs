@@ -1,10 +1,13 @@
-//! The page beside the crate says what the code does.
+//! The HTTP reference says what the code does.
 
 use crate::client::Served;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_names_every_route_header_and_code() {
-    let page = include_str!("../../HTTP.md");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/http");
+    let files = std::fs::read_dir(folder).unwrap();
+    let page: String =
+        files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     let document = Served::new().await.ask("GET", "/openapi.json", "").await.json();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {

@@ -124,7 +124,7 @@ async fn every_metric_of_the_alerts_the_grafana_dashboard_and_the_manual_exists(
     for file in [
         include_str!("../../../monitoring/alerts.yml"),
         include_str!("../../../monitoring/grafana.json"),
-        include_str!("../../../docs/monitoring.md"),
+        include_str!("../../../docs/operating/monitoring.md"),
     ] {
         let words = file.split(|char: char| !char.is_ascii_alphanumeric() && char != '_');
         let names: Vec<_> = words

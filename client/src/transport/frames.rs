@@ -1,4 +1,4 @@
-//! Frames: lines of JSON with their payloads beside them, as they are. The broker's `HTTP.md` describes the bytes.
+//! Frames: lines of JSON with their payloads beside them, as they are. `docs/reference/http/publish.md` describes the bytes.
 
 use bytes::{Buf, Bytes, BytesMut};
 

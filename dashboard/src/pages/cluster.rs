@@ -24,7 +24,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         h1 { (TITLE) }
         div #cluster data-live {
             @if cluster["node"].is_null() && cluster["trouble"].is_null() {
-                p.card.quiet { "This broker is in no cluster. " code { "docs/cluster.md" } " says how to found one." }
+                p.card.quiet { "This broker is in no cluster. " code { "docs/operating/cluster.md" } " says how to set one up." }
             } @else {
                 (state(&cluster))
                 (nodes(&cluster, may_change))

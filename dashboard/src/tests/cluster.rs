@@ -31,7 +31,7 @@ fn assert_shows(page: &str, texts: &[&str]) {
 fn a_broker_without_a_cluster_says_so() {
     run(async {
         let page = admin_of(json!({ "node": null, "nodes": [] })).get("/ui/cluster").await;
-        assert_shows(&page, &["in no cluster", "docs/cluster.md"]);
+        assert_shows(&page, &["in no cluster", "docs/operating/cluster.md"]);
         assert!(!page.contains("/ui/cluster/"));
     });
 }

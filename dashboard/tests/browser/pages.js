@@ -87,7 +87,7 @@ describe("pages", () => {
       await sees(page, "#cluster", "This broker is in no cluster");
       await page.waitForLoadState();
       await refresh(page);
-      await sees(page, "#cluster", "docs/cluster.md");
+      await sees(page, "#cluster", "docs/operating/cluster.md");
       assert.equal(await page.locator("main form, main table").count(), 0);
     }));
 

@@ -29,16 +29,16 @@ use tokio::time::timeout;
 /// Serve durable work queues over HTTP
 ///
 /// Creates missing data directories, prints its address to standard output, and logs to standard error. An address beyond
-/// loopback needs a token, and TLS or --plain: see docs/access.md.
+/// loopback needs a token, and TLS or --plain: see docs/operating/access.md.
 ///
 /// SIGINT and SIGTERM stop it after the requests in progress, 10 s at most. A second signal stops it at once. No confirmed
 /// message is lost in either case.
 ///
 /// Settings come from the file, then from variables such as PLIMSOLL_BROKER__PAYLOAD_MAX, then from flags; the last one counts.
 /// `plimsoll settings` shows all of them. Certificates and the admin token are read again every 10 s, and on SIGHUP. A
-/// broker without a cluster also reads the file's section `cluster` on SIGHUP, and founds a cluster if there is one.
+/// broker without a cluster also reads the file's section `cluster` on SIGHUP, and bootstraps a cluster if there is one.
 ///
-/// docs/operating.md says what to watch, and docs/pressure.md what happens when space or memory runs low. /openapi.json
+/// docs/operating/monitoring.md says what to watch, and docs/operating/pressure.md what happens when space or memory runs low. /openapi.json
 /// describes all routes.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\

@@ -17,8 +17,7 @@ pub(super) const CLUSTER: Route = get(
 
 pub(super) const DRAIN: &str =
     "Moves a node's leaders and replicas to active nodes, as far as possible.";
-pub(super) const LEAVE: &str =
-    "Removes a node for good, also a dead one. Its replicas move first, if other nodes can take them.";
+pub(super) const LEAVE: &str = "Removes a node for good, also a dead one. Its replicas move first, if other nodes can take them.";
 
 const AGREED: &[Success] = &[Success {
     status: 202,

@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn help_and_page_say_how_much_it_needs() {
-        let page = include_str!("../../../../docs/performance.md");
+        let page = include_str!("../../../../docs/reference/performance.md");
         let help = include_str!("mod.rs");
         for (bytes, texts) in
             [(disk::NEEDED + engine::NEEDED, [page, help]), (disk::NEEDED, [page, page])]

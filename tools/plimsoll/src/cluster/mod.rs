@@ -18,8 +18,8 @@ const TELL_AFTER: Duration = Duration::from_secs(10);
 
 /// Show and change a cluster, join one, or try one on this machine
 ///
-/// A cluster keeps each message on three nodes, and goes on when one of them is lost. `plimsoll serve --cluster` founds one.
-/// docs/cluster.md is the manual.
+/// A cluster keeps each message on three nodes, and goes on when one of them is lost. `plimsoll serve --cluster` starts one.
+/// docs/operating/cluster.md is the manual.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -27,10 +27,10 @@ Examples:
   plimsoll cluster status
   plimsoll cluster drain 2")]
 pub(crate) enum Command {
-    /// Show the nodes, and the owner and copies of each shard
+    /// Show the nodes, and the leader and replicas of each shard
     #[command(after_help = "Example:\n  plimsoll cluster status --url http://127.0.0.1:7272")]
     Status {
-        /// Wait until every shard has three copies in sync
+        /// Wait until every shard has three replicas in sync
         #[arg(long)]
         wait: bool,
         #[command(flatten)]
@@ -41,7 +41,7 @@ pub(crate) enum Command {
         after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret --admin-token-file token"
     )]
     Join(Box<Join>),
-    /// Move a node's shards and copies to other nodes, as far as there are any
+    /// Move a node's leaders and replicas to other nodes, as far as possible
     #[command(
         after_help = "Examples:\n  plimsoll cluster drain 2\n  plimsoll cluster drain 2 --undo"
     )]
@@ -54,7 +54,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         remote: Remote,
     },
-    /// Remove a node for good, also a dead one; its copies move first, or become fewer
+    /// Remove a node for good, also a dead one; its replicas move first, if other nodes can take them
     #[command(after_help = "Example:\n  plimsoll cluster leave 2 --yes --wait")]
     Leave {
         /// Its number
@@ -68,7 +68,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         remote: Remote,
     },
-    /// Move a shard's copy to another node; the new one catches up first
+    /// Move a shard's replica to another node; the new one catches up first
     #[command(after_help = "Example:\n  plimsoll cluster move 3 --from 1 --to 4")]
     Move {
         /// The number of the shard

@@ -71,7 +71,8 @@ fn state_of_shards(view: &Value) -> &'static str {
 pub(super) fn lines(view: &Value) -> Vec<String> {
     if view["node"].is_null() {
         return vec![
-            "This broker is in no cluster. docs/cluster.md says how to found one.".to_owned(),
+            "This broker is in no cluster. docs/operating/cluster.md says how to set one up."
+                .to_owned(),
         ];
     }
     let state = match &view["trouble"] {

@@ -14,7 +14,7 @@ use std::io::{self, Read};
 
 /// Declare a queue, or change the settings of one
 ///
-/// broker/HTTP.md lists all settings; durations are in milliseconds. Settings that you leave out have their defaults; with
+/// docs/reference/http/queues.md lists all settings; durations are in milliseconds. Settings that you leave out have their defaults; with
 /// --change they stay as they are. Declaring a queue again with the same settings changes nothing. Lists and objects are
 /// JSON, and on_enqueue=@FILE reads a script from a file.
 #[derive(Args, Debug)]

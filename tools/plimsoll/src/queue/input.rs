@@ -169,7 +169,7 @@ impl<R: Read> Input<R> {
     }
 }
 
-/// The fields of broker/HTTP.md.
+/// The fields of docs/reference/http/publish.md.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {

@@ -23,7 +23,7 @@ use std::time::Duration;
 #[command(after_help = "\
 With --ndjson a line is an object such as
   {\"payload\":\"text\",\"headers\":{\"type\":\"order\"},\"idempotency_key\":\"order-17\"}
-with `payload_base64` in place of `payload` for bytes; broker/HTTP.md lists the fields.
+with `payload_base64` in place of `payload` for bytes; docs/reference/http/publish.md lists the fields.
 
 Examples:
   plimsoll queue publish jobs 'hello' --header type=greeting

@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn every_setting_is_documented_and_takes_its_default_from_a_variable() {
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/settings.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/settings.md");
         let page = std::fs::read_to_string(page).unwrap();
         let defaults = with("PORT", "tcp://10.0.0.1:7272").unwrap();
         for Setting { name, value, .. } in &defaults.shown {

@@ -35,7 +35,7 @@ pub(crate) struct BrokerFlags {
     /// Accept the token in this file, with the right admin
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
-    /// Be a node of a cluster, and listen here for the other nodes. Without --join it founds one: see docs/cluster.md
+    /// Be a node of a cluster, and listen here for the other nodes. Without --join it starts one: see docs/operating/cluster.md
     #[arg(long, value_name = "ADDR", value_parser = address)]
     cluster: Option<SocketAddr>,
     /// Join the cluster of the node that has this address as its --cluster. Only an empty node can
