@@ -69,7 +69,7 @@ for node in 1 2 3; do
     promtool check metrics <"$SCRATCH/node-$node"
 done
 # A node of a cluster has every metric.
-for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/monitoring.md | sort -u); do
+for name in $(grep -ohE '\b(plimsoll|process)_\w+' monitoring/{alerts.yml,grafana.json} docs/operating/monitoring.md | sort -u); do
     grep -q "^# TYPE ${name%_bucket} " "$SCRATCH/node-1" || { echo "there is no $name"; exit 1; }
     ! grep -q "^# HELP ${name%_bucket} Deprecated" "$SCRATCH/node-1" || { echo "$name is deprecated"; exit 1; }
 done

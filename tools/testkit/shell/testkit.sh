@@ -51,8 +51,10 @@ next_url() {
 
 # serve PROGRAM [FLAGS…]: starts a broker at $url. The empty file keeps the settings of an installed broker out.
 serve() {
+    local flags=("${@:2}")
     touch "$SCRATCH/settings.toml"
-    start "$1" serve --json --listen 127.0.0.1:0 --settings "$SCRATCH/settings.toml" "${@:2}"
+    [[ " ${flags[*]} " == *" --settings "* ]] || flags+=(--settings "$SCRATCH/settings.toml")
+    start "$1" serve --json --listen 127.0.0.1:0 "${flags[@]}"
     next_url
 }
 
