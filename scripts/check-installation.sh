@@ -6,19 +6,16 @@
 #
 # Needs root, a Debian mirror, a program that runs on Debian 12, and
 #   apt-get install buildah curl dpkg-dev iproute2 jq lintian mmdebstrap openssl
-set -Eeuo pipefail
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 shopt -s inherit_errexit
 program=$(realpath -e "${1:?usage: $0 PROGRAM}")
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-trap 'echo "FAILED: line $LINENO: $BASH_COMMAND" >&2' ERR
+cd "$ROOT"
 
 if (($# == 1)); then
-    scratch=$(mktemp -d)
-    trap 'rm -rf --one-file-system "$scratch"' EXIT
-    mmdebstrap --quiet --variant=apt --include=adduser,procps bookworm "$scratch/debian.tar"
+    mmdebstrap --quiet --variant=apt --include=adduser,procps bookworm "$SCRATCH/debian.tar"
     # In its own namespaces a check has the default ports to itself, and leaves no mount or process behind.
     for check in package container; do
-        unshare --mount-proc --net --pid --kill-child scripts/check-installation.sh "$program" "$scratch" "$check"
+        unshare --mount-proc --net --pid --kill-child scripts/check-installation.sh "$program" "$SCRATCH" "$check"
     done
     echo "all checks passed"
     exit
@@ -30,15 +27,6 @@ clean_env=(env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin)
 
 inside() {
     "${clean_env[@]}" chroot "$root" "$@"
-}
-
-# until_true COMMAND…
-until_true() {
-    for _ in {1..300}; do
-        if "$@" >/dev/null 2>&1; then return; fi
-        sleep 0.1
-    done
-    "$@"
 }
 
 fails() {
@@ -126,7 +114,7 @@ image_config() {
 }
 
 check_container() {
-    local command health user run secrets=$scratch/plimsoll-secrets url=https://queue.example.com:7273 round
+    local command health user run secrets=$scratch/plimsoll-secrets url=https://queue.example.com:7443 round
     echo "=== container: build"
     build_image
     root=$(buildah mount "$(buildah from --pull-never plimsoll)")
@@ -147,11 +135,11 @@ check_container() {
     timeout 30 unshare --pid --kill-child --mount-proc="$root/proc" "${run[@]}" "${command[@]}" || code=$?
     ((code == 2))
 
-    echo "=== container: main job and restart, with the secrets of docs/installing.md"
-    sed -n '/^mkdir .*secrets$/,/chown/{s/^sudo //;p}' docs/installing.md | HOME=$scratch bash -e
+    echo "=== container: main job and restart, with the secrets of docs/operating/installing.md"
+    sed -n '/^mkdir .*secrets$/,/chown/{s/^sudo //;p}' docs/operating/installing.md | HOME=$scratch bash -e
     mount --bind -o ro "$secrets" "$root/run/secrets/plimsoll"
     ip address add 192.0.2.1/32 dev lo
-    local tls=(--noproxy '*' --resolve queue.example.com:7273:192.0.2.1 --cacert "$secrets/cert.pem")
+    local tls=(--noproxy '*' --resolve queue.example.com:7443:192.0.2.1 --cacert "$secrets/cert.pem")
     local admin=("${tls[@]}" --oauth2-bearer "$(<"$secrets/admin-token")")
     for round in first second; do
         fails "${run[@]}" "${health[@]}"
