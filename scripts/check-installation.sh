@@ -114,7 +114,7 @@ image_config() {
 }
 
 check_container() {
-    local command health user run secrets=$scratch/plimsoll-secrets url=https://queue.example.com:7443 round
+    local command health user run secrets=$scratch/plimsoll-secrets url=https://queue.example.com:7273 round
     echo "=== container: build"
     build_image
     root=$(buildah mount "$(buildah from --pull-never plimsoll)")
@@ -139,7 +139,7 @@ check_container() {
     sed -n '/^mkdir .*secrets$/,/chown/{s/^sudo //;p}' docs/operating/installing.md | HOME=$scratch bash -e
     mount --bind -o ro "$secrets" "$root/run/secrets/plimsoll"
     ip address add 192.0.2.1/32 dev lo
-    local tls=(--noproxy '*' --resolve queue.example.com:7443:192.0.2.1 --cacert "$secrets/cert.pem")
+    local tls=(--noproxy '*' --resolve queue.example.com:7273:192.0.2.1 --cacert "$secrets/cert.pem")
     local admin=("${tls[@]}" --oauth2-bearer "$(<"$secrets/admin-token")")
     for round in first second; do
         fails "${run[@]}" "${health[@]}"
