@@ -13,7 +13,7 @@ const WHAT_TO_DO: &str = "\
 The encoder and the golden file disagree. If that was not meant, mend the encoder.
 If the format was meant to change: files written by earlier releases must stay readable, so it needs a new
 LAYOUT_VERSION, its rules in storage-format.md, and golden files of its own beside these.
-Only before the first release: BLESS=1 cargo test --test format_golden";
+Only before the first release: BLESS=1 cargo test -p engine-tests format_golden";
 
 fn golden(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name)
