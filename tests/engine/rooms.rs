@@ -88,7 +88,9 @@ fn check(house: &House, sources: &[(&str, &str)]) -> Vec<Breach> {
         if !known(house, room) {
             breach(
                 1,
-                format!("room {room} is not in the table of tests/engine/rooms/tables.rs and modules.md"),
+                format!(
+                    "room {room} is not in the table of tests/engine/rooms/tables.rs and modules.md"
+                ),
             );
             continue;
         }

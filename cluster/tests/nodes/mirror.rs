@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 const SHARD: ShardId = ShardId(0);
 const LONG: Duration = Duration::from_secs(120);
+const SNAPSHOT_BYTES: u64 = 30_000;
 const LAYOUT: Layout = Layout {
     shards: 1,
     shard_of: |name| name.starts_with("logs/").then_some(SHARD),
@@ -51,7 +52,7 @@ impl Host {
             secret: Secret::new(&[b'a'; 32]).unwrap(),
             join: others.iter().map(|other| other.address.clone()).collect(),
             join_timeout: LONG,
-            tuning: Tuning { snapshot_bytes: 30_000, cache_bytes: 0, ..Tuning::default() },
+            tuning: Tuning { snapshot_bytes: SNAPSHOT_BYTES, cache_bytes: 0, ..Tuning::default() },
         };
         let of = mirrors.clone();
         let started = Running::start_with(engine.clone(), listener, options, move |shard, copy| {
@@ -199,6 +200,23 @@ impl Model {
             }
         }
     }
+
+    /// Works so that the two hosts drop the entries that the third lacks, however fast the machine is.
+    async fn work_past_kept_entries(&mut self, hosts: &[Host], changes: usize) {
+        // A leader keeps entries for a copy that it has heard lately.
+        until_long("the third is silent", async || {
+            let view = hosts[0].running.look(plimsoll_cluster::Member::view).await.unwrap();
+            view.nodes.values().any(|node| node.label.is_none())
+        })
+        .await;
+        for _ in 0..changes / 10 {
+            self.work(hosts, 10).await;
+            // Entries are dropped with a snapshot, and that waits for its records to be written.
+            let has_written =
+                |of: &Host| of.mirrors.progress(SHARD).unwritten_bytes < SNAPSHOT_BYTES;
+            until_long("a snapshot", async || hosts.iter().all(has_written)).await;
+        }
+    }
 }
 
 async fn three(dir: &Path) -> Vec<Host> {
@@ -247,7 +265,11 @@ async fn every_copy_has_all_records_after_a_stop_and_after_the_loss_of_its_files
         if loses_files {
             std::fs::remove_dir_all(away.join("logs/logs")).unwrap();
         }
-        model.work(&hosts, changes).await;
+        if changes > 10 {
+            model.work_past_kept_entries(&hosts, changes).await;
+        } else {
+            model.work(&hosts, changes).await;
+        }
         hosts.push(Host::start(away, &hosts).await);
         whole(&hosts).await;
         hand_to_last(&hosts).await;
