@@ -18,7 +18,7 @@ use crate::remote;
 use clap::Subcommand;
 use plimsoll_client::Client;
 
-/// Work with the queues of a running broker: declare, publish, receive, look, repair
+/// Work with the queues of a running broker: declare, publish, receive, inspect, redrive
 ///
 /// Speaks HTTP to a broker that `plimsoll serve` runs. If a publish is refused for lack of space or because the queue is full,
 /// the command tries again until --timeout is over. Then it ends with exit code 75, and the message is not stored.
