@@ -39,13 +39,16 @@ fn appends_ask_for_no_memory() {
         publish(&batch);
     }
     publish(&batch);
+    // How many smaller files there were depends on the disk's speed. With 12 or more open files, the tree that orders them by use
+    // may split a node when a checkpoint is written.
+    log.truncate_before(log.durable()).unwrap();
+    testkit::until("the smaller files are closed", || node.open_files() <= 2);
     // What is kept of the last block grows to what it needs at most.
     (0..50).for_each(|_| publish(&one));
     let ((), calls, _) = asked(|| (0..50).for_each(|_| publish(&one)));
     assert_eq!(calls, 0, "for 50 durable appends");
-    // On a busy disk a single one has been seen. What each batch asks for would be in every round.
-    let calls = (0..3).map(|_| asked(|| (0..50).for_each(|_| publish(&batch))).1).min();
-    assert_eq!(calls, Some(0), "for 50 batches");
+    let ((), calls, _) = asked(|| (0..150).for_each(|_| publish(&batch)));
+    assert_eq!(calls, 0, "for 150 batches, with their checkpoints");
     let ((), calls, _) = asked(|| {
         for _ in 0..50 {
             let permit = match log.admit(WriteClass::Publish, 1000) {
