@@ -4,6 +4,7 @@ use plimsoll_client::{Client, QueueSettings};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    #[allow(clippy::disallowed_methods, reason = "only the engine must not read the environment")]
     let url = std::env::var("PLIMSOLL_URL").unwrap_or("http://127.0.0.1:7272".into());
     let jobs = Client::new(url)?.queue("jobs");
     jobs.declare(&QueueSettings::default()).await?;

@@ -298,7 +298,7 @@ async fn more_queues_than_a_page_has_are_all_listed() {
 }
 
 async fn with_jobs(served: &Served, count: usize) -> Queue {
-    let queue = client_of(&served).queue("jobs");
+    let queue = client_of(served).queue("jobs");
     queue.declare(&QueueSettings::default()).await.unwrap();
     queue
         .publish_all((0..count).map(|at| Message::new(vec![0xff; at * 100]).header("a", "b")))
