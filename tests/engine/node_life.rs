@@ -65,7 +65,7 @@ fn i1_a_log_that_is_opened_while_its_node_closes_has_one_writer() {
     let dir = tempfile::tempdir().unwrap();
     let confirmed = Mutex::new(Vec::new());
     for life in 0..30u64 {
-        let node = node(dir.path());
+        let (node, before) = (node(dir.path()), confirmed.lock().unwrap().len());
         std::thread::scope(|scope| {
             for writer in 0..4u64 {
                 let (node, confirmed) = (node.clone(), &confirmed);
@@ -80,7 +80,8 @@ fn i1_a_log_that_is_opened_while_its_node_closes_has_one_writer() {
                     }
                 });
             }
-            std::thread::sleep(std::time::Duration::from_millis(2 + life % 7));
+            testkit::until("two appends", || confirmed.lock().unwrap().len() >= before + 2);
+            std::thread::sleep(std::time::Duration::from_millis(life % 7));
             node.clone().close().unwrap();
         });
     }
