@@ -26,7 +26,10 @@ pub(crate) trait Rule {
     /// The power goes again while the broker goes on after the crash, at one of so many calls.
     const SECOND_CRASH: u64 = 0;
 
-    /// What the broker is started with.
+    /// Of a main file. A directory keeps the size that it was made with.
+    const SEGMENT_SIZE: u64 = 64 << 10;
+
+    /// What the broker is started with, after [`Rule::prepare`].
     fn set(&self, _: &mut BrokerOptions) {}
 
     /// Makes what the rule is about, once, on a disk that works.
@@ -69,10 +72,11 @@ fn seed() -> u64 {
         .map_or(1, |seed: u64| seed.max(1))
 }
 
-async fn prepare(rule: &impl Rule) -> Before {
+async fn prepare<R: Rule>(rule: &R) -> Before {
     let fs = common::disk(seed());
     let clock = Arc::new(Clock::default());
-    let life = Life::start(&fs.process(), &clock, Book::default(), |_| ()).await.unwrap();
+    let sized = |options: &mut BrokerOptions| options.node.segment_size = R::SEGMENT_SIZE;
+    let life = Life::start(&fs.process(), &clock, Book::default(), sized).await.unwrap();
     rule.prepare(&life).await.unwrap();
     life.broker.stop().await;
     Before { fs, ahead_ms: clock.ahead_ms(), book: life.book.into_inner() }

@@ -3,7 +3,6 @@
 use crate::steps::crash::{Rule, holds_at_every_call};
 use crate::steps::life::{Done, LONG, Life, names, sized};
 use plimsoll_broker::api::{QueueSettings, Verb};
-use plimsoll_broker::broker::BrokerOptions;
 use std::time::Duration;
 
 /// The clock's leap with each look: the queue must be quiet for ten minutes, and the engine's log for a while.
@@ -13,9 +12,7 @@ const TINY: u64 = 64 << 10;
 struct Emptied;
 
 impl Rule for Emptied {
-    fn set(&self, options: &mut BrokerOptions) {
-        options.node.segment_size = 1 << 20;
-    }
+    const SEGMENT_SIZE: u64 = 1 << 20;
 
     async fn prepare(&self, life: &Life) -> Done {
         life.declare("jobs", QueueSettings::default()).await?;
