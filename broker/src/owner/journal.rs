@@ -236,6 +236,7 @@ impl Journal {
                         JournalDone::Staged(staged, batch)
                     }));
                 }
+                Err(AppendError::Permit(PermitError::Expired)) => self.put_back(batch),
                 Err(error) => return self.refused(error, batch),
             }
         }
@@ -328,7 +329,12 @@ impl Journal {
     /// by waiting.
     fn refused(&mut self, error: AppendError, batch: Vec<Pending>) -> After {
         match error {
-            AppendError::Busy | AppendError::Permit(PermitError::Expired) => {}
+            // The next drive gets a new one, and need not wait for it.
+            AppendError::Permit(PermitError::Expired) => {
+                self.put_back(batch);
+                return After::Nothing;
+            }
+            AppendError::Busy => {}
             AppendError::Limited(_) | AppendError::Disk(_) | AppendError::Memory(_) => {
                 // Once, and not with each of five tries a second.
                 if self.waits.is_none() {
