@@ -61,7 +61,8 @@ pub struct DiskError {
 
 impl DiskError {
     /// An error of `doing` something to `path`; `doing` reads as in "cannot *open*".
-    pub(crate) fn new(doing: &'static str, path: &Path, source: io::Error) -> Self {
+    #[must_use]
+    pub fn new(doing: &'static str, path: &Path, source: io::Error) -> Self {
         Self { doing, noun: false, path: path.to_path_buf(), source: Arc::new(source) }
     }
 
@@ -316,6 +317,17 @@ pub enum OpenError {
         path: PathBuf,
         /// Why it is refused, with field, value and what was expected.
         reason: String,
+    },
+    /// The log's newest file is shorter than it was made, which no crash does. Only with
+    /// [`LogOptions::refuse_cut`](crate::LogOptions::refuse_cut). Nothing was changed.
+    #[error("{} was cut: it has {len} of its {capacity} bytes", path.display())]
+    Cut {
+        /// The file.
+        path: PathBuf,
+        /// Its length.
+        len: u64,
+        /// The length that it was made with.
+        capacity: u64,
     },
     /// Another process, or another node in this one, has the data directory open.
     #[error("{} is in use by another process", path.display())]

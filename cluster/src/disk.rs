@@ -1,16 +1,18 @@
-//! The disk work that a member asks for, and the engine as its disk. All calls block.
+//! What a member needs of a disk, and the engine as that disk. All calls block.
 
-use crate::id::LogId;
-use crate::store::{Loader, Store};
-use crate::wire::Unreadable;
+mod job;
+
+pub use job::{Done, Job};
+pub(crate) use job::{Loss, Outcome, Unopened, Work};
+
+use crate::wire::{self, Unreadable};
 use bytes::Bytes;
-use plimsoll::error::{AppendError, OpenError, PublishError};
+use plimsoll::error::{AppendError, OpenError, PublishError, ReadError, Stopped};
 use plimsoll::{Log, LogName, LogOptions, NewRecord, Node, Offset, WriteClass};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::fmt::Display;
 use std::ops::{ControlFlow, Range};
-
-/// A read ends after so many bytes, once it has what it must have.
-const READ_BYTES: usize = 1 << 20;
 
 /// A record of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,18 +64,34 @@ pub trait Disk {
     fn free(&self, log: &str, before: u64) -> Result<(), DiskFault>;
     /// Deletes a log, if it is there.
     fn delete(&self, log: &str) -> Result<(), DiskFault>;
+    /// The first offset in a log's newest file. That file can get lost without a trace in the others.
+    fn newest_file(&self, _log: &str) -> Result<u64, DiskFault> {
+        Ok(0)
+    }
+    /// Why a log cannot be read to its end, if its files are damaged. Reads all of it.
+    fn damage(&self, _log: &str) -> Option<String> {
+        None
+    }
 }
 
 fn failed(why: impl Display) -> DiskFault {
     DiskFault::Failed(why.to_string())
 }
 
+fn open(node: &Node, name: &LogName) -> Result<Log, OpenError> {
+    let mut options = LogOptions::default();
+    (options.small, options.refuse_cut) = (!name.as_str().starts_with("cluster/shard/"), true);
+    node.open_log(name, options)
+}
+
 /// A log that shows less than it holds is refused: its copy would deny what it has confirmed.
 pub(crate) fn whole(node: &Node, name: &str) -> Result<Log, DiskFault> {
-    let mut options = LogOptions::default();
-    options.small = !name.starts_with("cluster/shard/");
-    let log = node.open_log(&LogName::new(name).map_err(failed)?, options).map_err(failed)?;
+    let log = open(node, &LogName::new(name).map_err(failed)?).map_err(failed)?;
     log.stopped().map_or(Ok(log), |why| Err(failed(why)))
+}
+
+pub(crate) fn newest_file(log: &Log) -> u64 {
+    log.segments().last().map_or(0, |file| file.base.0)
 }
 
 impl Disk for Node {
@@ -118,87 +136,50 @@ impl Disk for Node {
             Err(why) => Err(failed(why)),
         }
     }
-}
 
-#[derive(Debug)]
-pub(crate) enum Work {
-    Open,
-    Write {
-        first: u64,
-        records: Vec<Record>,
-    },
-    /// The entries from `index` on, which has these offsets.
-    Read {
-        index: u64,
-        offsets: Range<u64>,
-    },
-    Free {
-        before: u64,
-    },
-    Delete,
-}
+    fn newest_file(&self, log: &str) -> Result<u64, DiskFault> {
+        whole(self, log).map(|log| newest_file(&log))
+    }
 
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    Opened(Result<Box<Store>, DiskFault>),
-    Written(Result<(), DiskFault>),
-    Read { index: u64, records: Result<Vec<(u64, Record)>, DiskFault> },
-    Freed,
-    Deleted(Result<(), DiskFault>),
-}
-
-/// Disk work. Jobs may run at the same time and in any order, but each must run once and be [given back](crate::Member::done).
-#[derive(Debug)]
-pub struct Job {
-    pub(crate) log: LogId,
-    pub(crate) work: Work,
-}
-
-/// What became of a [`Job`].
-#[derive(Debug)]
-pub struct Done {
-    pub(crate) log: LogId,
-    pub(crate) outcome: Outcome,
-}
-
-impl Job {
-    /// Does it. Blocks.
-    pub fn run(self, disk: &dyn Disk) -> Done {
-        let name = &self.log.to_string();
-        let outcome = match self.work {
-            Work::Open => Outcome::Opened(load(disk, name).map(Box::new)),
-            Work::Write { first, records } => Outcome::Written(disk.append(name, first, &records)),
-            Work::Read { index, offsets } => {
-                Outcome::Read { index, records: read(disk, name, &offsets) }
-            }
-            Work::Free { before } => {
-                // That costs only space, and the next snapshot tries again.
-                let _ = disk.free(name, before);
-                Outcome::Freed
-            }
-            Work::Delete => Outcome::Deleted(disk.delete(name)),
+    fn damage(&self, log: &str) -> Option<String> {
+        let log = match open(self, &LogName::new(log).ok()?) {
+            Err(why @ OpenError::Cut { .. }) => return Some(why.to_string()),
+            opened => opened.ok()?,
         };
-        Done { log: self.log, outcome }
+        if let Some(Stopped::Damaged(damage)) = log.stopped() {
+            return Some(damage.to_string());
+        }
+        let read = log.read_from(log.head());
+        match read.and_then(|mut reader| reader.scan(|_| ControlFlow::<()>::Continue(()))) {
+            Err(ReadError::Damaged(damage)) => Some(damage.to_string()),
+            _ => None,
+        }
     }
 }
 
-pub(crate) fn load(disk: &dyn Disk, log: &str) -> Result<Store, DiskFault> {
-    let held = disk.open(log)?;
-    let (mut loader, mut result) = (Loader::new(held.start), Ok(()));
-    disk.read(log, held.start, &mut |offset, head, body| {
-        result = loader.push(offset, head, body);
-        if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+/// The value of a log whose last record counts.
+pub(crate) fn read_last<T: DeserializeOwned>(
+    disk: &dyn Disk,
+    log: &str,
+) -> Result<Option<T>, DiskFault> {
+    let (held, mut last) = (disk.open(log)?, None);
+    disk.read(log, held.end.saturating_sub(1).max(held.start), &mut |_, head, _| {
+        last = Some(wire::decode(log, head));
+        ControlFlow::Continue(())
     })?;
-    Ok(result.and_then(|()| loader.finish(held.end))?)
+    Ok(last.transpose()?)
 }
 
-fn read(disk: &dyn Disk, log: &str, least: &Range<u64>) -> Result<Vec<(u64, Record)>, DiskFault> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    disk.read(log, least.start, &mut |offset, head, body| {
-        records.push((offset, Record { head: head.to_vec(), body: Bytes::copy_from_slice(body) }));
-        bytes += head.len() + body.len();
-        let has_enough = offset + 1 >= least.end && bytes >= READ_BYTES;
-        if has_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    Ok(records)
+/// Gives such a log its next value.
+pub(crate) fn write_last(
+    disk: &dyn Disk,
+    log: &str,
+    value: &impl Serialize,
+) -> Result<(), DiskFault> {
+    let record = Record { head: wire::encode(value, Vec::new()), body: Bytes::new() };
+    let end = disk.open(log)?.end;
+    disk.append(log, end, &[record])?;
+    // That costs only space.
+    let _ = disk.free(log, end);
+    Ok(())
 }

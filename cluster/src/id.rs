@@ -67,6 +67,24 @@ impl LogId {
         let log = Self { group, copy: CopyId { node, since: since.parse().ok()? } };
         (log.to_string() == name).then_some(log)
     }
+
+    /// The same for any engine log of that copy: a later part of its log too, or the note of where that ends.
+    #[must_use]
+    pub fn owning(name: &str, node: NodeId) -> Option<Self> {
+        let name = name.split('_').next()?.replacen("cluster/ends/", "cluster/shard/", 1);
+        Self::of_shard(&name, node)
+    }
+
+    /// The engine log that has its records from `base` on.
+    pub(crate) fn part(self, base: u64) -> String {
+        if base == 0 { self.to_string() } else { format!("{self}_{base}") }
+    }
+
+    /// The engine log that notes where it ends.
+    pub(crate) fn ends(self) -> String {
+        let name = self.to_string();
+        format!("cluster/ends/{}", name.rsplit('/').next().unwrap_or_default())
+    }
 }
 
 /// Its name in the engine.

@@ -1,13 +1,11 @@
 //! Who a node is, and how it comes to a cluster. These calls block on the disk.
 
-use crate::disk::{self, Disk, DiskFault, Record, Work};
+use crate::disk::{self, Disk, DiskFault, Job, Outcome, Unopened, Work};
 use crate::group;
 use crate::id::{CopyId, GroupId, Key, LogId, NodeId};
 use crate::meta::{About, Command, Meta, Refused};
 use crate::wire::{self, Frame};
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::ops::ControlFlow;
 
 const LOG: &str = "cluster/node";
 
@@ -49,7 +47,7 @@ impl Identity {
     /// # Errors
     /// Of the disk, or [`JoinError::NotEmpty`].
     pub fn open(disk: &dyn Disk, random: Key) -> Result<Self, JoinError> {
-        if let Some(last) = Self::read(disk)? {
+        if let Some(last) = disk::read_last(disk, LOG)? {
             return Ok(last);
         }
         match disk.list()?.into_iter().find(|log| log != LOG && log.starts_with("cluster/")) {
@@ -58,27 +56,17 @@ impl Identity {
         }
     }
 
-    fn read(disk: &dyn Disk) -> Result<Option<Self>, DiskFault> {
-        let (held, mut last) = (disk.open(LOG)?, None);
-        disk.read(LOG, held.start, &mut |_, head, _| {
-            last = Some(wire::decode("the node's identity", head));
-            ControlFlow::Continue(())
-        })?;
-        Ok(last.transpose()?)
-    }
-
     /// Whether a disk is that of a node which has founded a cluster, or joined one. Makes nothing.
     ///
     /// # Errors
     /// Of the disk.
     pub fn is_seated(disk: &dyn Disk) -> Result<bool, DiskFault> {
         let has_one = disk.list()?.iter().any(|log| log == LOG);
-        Ok(has_one && Self::read(disk)?.is_some_and(|identity| identity.seat.is_some()))
+        Ok(has_one && disk::read_last(disk, LOG)?.is_some_and(|of: Self| of.seat.is_some()))
     }
 
     fn write(self, disk: &dyn Disk) -> Result<Self, JoinError> {
-        let record = Record { head: wire::encode(&self, Vec::new()), body: Bytes::new() };
-        disk.append(LOG, disk.open(LOG)?.end, &[record])?;
+        disk::write_last(disk, LOG, &self)?;
         Ok(self)
     }
 
@@ -95,13 +83,20 @@ impl Identity {
         let node = meta.admit(&self.key, &about)?;
         meta.apply(Command::Join(self.key, about))?;
         let copy = CopyId::of_meta(node);
-        let log = &LogId { group: GroupId::Meta, copy }.to_string();
-        let mut store = disk::load(disk, log)?;
+        let log = LogId { group: GroupId::Meta, copy };
+        let run = |work| Job { log, work }.run(disk).outcome;
+        let mut store = match run(Work::Open(None)) {
+            Outcome::Opened(Ok(store)) if store.last_index() <= 1 => store,
+            Outcome::Opened(Err(Unopened::Disk(fault))) => return Err(fault.into()),
+            // It has had a seat, and the record of that is lost.
+            _ => return Err(JoinError::NotEmpty(log.to_string())),
+        };
         group::found(&mut store, copy, wire::encode(&meta, Vec::new()).into());
         while let Some(work) = store.writer.work() {
-            let Work::Write { first, records } = work else { continue };
-            disk.append(log, first, &records)?;
-            store.writer.written(Ok(())).map_err(DiskFault::Failed)?;
+            store.writer.done(run(work)).map_err(DiskFault::Failed)?;
+        }
+        if let Some(why) = store.writer.no_room() {
+            return Err(DiskFault::NoRoom(why.to_owned()).into());
         }
         Self { seat: Some(Seat { cluster: self.key, node }), ..self }.write(disk)
     }

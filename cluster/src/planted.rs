@@ -47,6 +47,11 @@ faults![
     HungLeaderStays,
     SnapshotWrittenBeforeData,
     SnapshotTakenWithoutData,
+    ShortLogTakenForWhole,
+    NewFileNotNoted,
+    RepairedCopyVotesAtOnce,
+    UnwrittenDataBlocksSnapshots,
+    KeptEntriesFreed,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

@@ -1,6 +1,9 @@
 //! The life of one copy: its log is opened and replayed, its group runs, and after a failure all that begins again.
+//!
+//! A copy whose log has lost entries has forgotten promises. It takes no part until a leader of a later term than all of its own is
+//! heard, and then begins with an empty log. See [`Store::covers_loss`](crate::store::Store::covers_loss).
 
-use crate::disk::{Job, Outcome, Work};
+use crate::disk::{Job, Loss, Outcome, Unopened, Work};
 use crate::group::{self, Group, Machine, Replay};
 use crate::id::{CopyId, GroupId, LogId, Position};
 use crate::levels::{Copies, Label, Level};
@@ -50,6 +53,8 @@ enum Stage {
     Closed(Duration),
     /// A job opens or deletes it.
     Busy,
+    /// Its log has lost entries, and it was in no term after this one. The files stay until a leader can replace them.
+    Lost(u64),
     Replaying(Box<Replay>),
     Running(Box<Group>),
     Deleted,
@@ -69,6 +74,8 @@ pub(crate) struct Slot<M> {
     is_touched: bool,
     /// Why it is not running.
     failure: Option<String>,
+    /// What is done to its log before that is opened.
+    loss: Option<Loss>,
 }
 
 impl<M: Machine> Slot<M> {
@@ -83,6 +90,7 @@ impl<M: Machine> Slot<M> {
             is_retired: false,
             is_touched: true,
             failure: None,
+            loss: None,
         }
     }
 
@@ -103,8 +111,8 @@ impl<M: Machine> Slot<M> {
         Some((group, self.lead.as_mut()?))
     }
 
-    pub(crate) fn trouble(&self) -> Option<&str> {
-        self.group().map_or(self.failure.as_deref(), Group::trouble)
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.group().map_or_else(|| self.failure.clone(), Group::trouble)
     }
 
     pub(crate) const fn is_deleted(&self) -> bool {
@@ -198,7 +206,11 @@ impl<M: Machine> Slot<M> {
         label: Label,
         asked: &mut Asked,
     ) {
-        self.guard(now, asked, |slot, _| {
+        self.guard(now, asked, |slot, asked| {
+            if let Stage::Lost(term) = slot.stage {
+                slot.await_leader(term, &message, asked);
+                return Ok(());
+            }
             let is_held_back = slot.is_held_back(message.from, now);
             if let Some((group, Lead { copies, term, .. })) = slot.leading_mut()
                 && message.term == *term
@@ -212,18 +224,45 @@ impl<M: Machine> Slot<M> {
             }
             if let Stage::Running(group) = &mut slot.stage {
                 group.step(message, &mut slot.machine);
+                if let Some(term) = group.lost_in() {
+                    (slot.stage, slot.loss) = (Stage::Closed(now), Some(Loss::Note(term)));
+                }
             }
             Ok(())
         });
     }
 
+    /// A leader of an earlier term may count on what this copy has lost. An answer from a later term makes the others elect again.
+    fn await_leader(&mut self, term: u64, message: &Message, asked: &mut Asked) {
+        if !matches!(message.body, Body::Heartbeat { .. }) {
+            return;
+        }
+        if message.term > term {
+            (self.stage, self.loss) = (Stage::Closed(Duration::ZERO), Some(Loss::Delete(term)));
+        } else {
+            let (from, to, body) =
+                (self.log.copy, message.from, Body::Appended { index: 0, commit: 0 });
+            let answer = Message { from, to, term: term.saturating_add(1), body };
+            asked.messages.push((self.log.group, answer));
+        }
+    }
+
     pub(crate) fn done(&mut self, outcome: Outcome, context: &Context, asked: &mut Asked) {
         self.jobs = self.jobs.saturating_sub(1);
-        self.guard(context.now, asked, |slot, _| {
+        self.guard(context.now, asked, |slot, asked| {
             match (&mut slot.stage, outcome) {
-                (Stage::Busy, Outcome::Opened(store)) => {
-                    let mut store = *store.map_err(|why| why.to_string())?;
-                    if slot.may_found && store.snapshot().is_none() {
+                (Stage::Busy, Outcome::Opened(Err(Unopened::Disk(why)))) => return Err(why.to_string()),
+                (Stage::Busy, Outcome::Opened(Err(Unopened::Lost(term, why)))) => {
+                    let why = format!(
+                        "this copy has lost entries, and waits for a leader that the other copies elect without it: {why}"
+                    );
+                    asked.events.push(Event::Failed { log: slot.log, why: why.clone() });
+                    (slot.stage, slot.failure, slot.loss) = (Stage::Lost(term), Some(why), None);
+                }
+                (Stage::Busy, Outcome::Opened(Ok(store))) => {
+                    let mut store = *store;
+                    slot.loss = None;
+                    if slot.may_found && store.snapshot().is_none() && store.covers_loss(0) {
                         group::found(&mut store, slot.log.copy, slot.machine.first_state());
                     }
                     slot.stage = Stage::Replaying(Replay::new(store, &mut slot.machine)?.into());
@@ -235,11 +274,11 @@ impl<M: Machine> Slot<M> {
                 (Stage::Replaying(replay), Outcome::Read { records, .. }) => {
                     replay.take(records, &mut slot.machine)?;
                 }
-                (Stage::Running(group), Outcome::Written(result)) => group.written(result)?,
                 (Stage::Running(group), Outcome::Read { index, records }) => {
                     group.fetched(index, records)?;
                 }
-                // Files were freed, or the job is from before a failure.
+                (Stage::Running(group), outcome) => group.done(outcome)?,
+                // The job is from before a failure.
                 _ => {}
             }
             Ok(())
@@ -268,7 +307,10 @@ impl<M: Machine> Slot<M> {
                     && from <= context.now
                     && (!self.is_retired || self.machine.retire()) =>
             {
-                self.start(if self.is_retired { Work::Delete } else { Work::Open }, asked);
+                self.start(
+                    if self.is_retired { Work::Delete } else { Work::Open(self.loss) },
+                    asked,
+                );
             }
             Stage::Replaying(replay) if self.jobs == 0 => match replay.work() {
                 Some(work) => {

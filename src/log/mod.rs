@@ -138,11 +138,14 @@ pub struct LogOptions {
     pub small: bool,
     /// Which of the node's data directories a new log is made in, from 0.
     pub data_dir: usize,
+    /// Fail with [`OpenError::Cut`](crate::error::OpenError::Cut) if the newest file is shorter than it was made. Otherwise the log
+    /// goes on behind what is left, unless that shows a loss. For a replica, which must not deny what it has confirmed.
+    pub refuse_cut: bool,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { create: true, small: false, data_dir: 0 }
+        Self { create: true, small: false, data_dir: 0, refuse_cut: false }
     }
 }
 

@@ -46,6 +46,15 @@ impl Shared {
         sync_above: impl FnOnce() -> Result<(), NotSynced>,
         options: LogOptions,
     ) -> Result<Log, OpenError> {
+        // Before recovery, which gives the file its length again. It also tells why a log cannot be looked at.
+        if options.refuse_cut
+            && let Ok(look) = recovery::look(&*parts.fs, &parts.dir)
+            && let Some((last, tail)) = look.segments.last().zip(look.tail)
+            && tail.len < last.capacity
+        {
+            let (path, len, capacity) = (last.path.clone(), tail.len, last.capacity);
+            return Err(OpenError::Cut { path, len, capacity });
+        }
         let context = Context { fs: &*parts.fs, source: &*parts.source, clock: &*parts.clock };
         let recovered = match recovery::recover(&context, &parts.dir, sync_above) {
             Err(RecoverError::Folder { .. }) => {

@@ -13,6 +13,9 @@ const SNAPSHOT_SOON: u64 = 64 << 10;
 /// For a copy that is catching up, a leader keeps the entries since so many snapshots.
 const SNAPSHOTS_KEPT: usize = 16;
 
+/// A log goes on in a new part when no data has come for so many ticks. Publishes end soon on a full disk, so one part is usually enough.
+const QUIET_TICKS: u32 = 3;
+
 /// What a group asks for.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
@@ -135,9 +138,12 @@ impl Group {
         if self.unsaved.is_none() {
             self.unsaved = self.due_snapshot(machine, is_short);
         }
-        let is_saved =
-            |_: &mut _| machine.is_saved() || planted::is(Fault::SnapshotWrittenBeforeData);
-        let Some(snapshot) = self.unsaved.take_if(is_saved) else { return };
+        if self.unsaved.is_none() {
+            return;
+        }
+        let is_saved = machine.is_saved() || planted::is(Fault::SnapshotWrittenBeforeData);
+        let may_be_written = is_saved || (is_short && self.keep_needed(machine));
+        let Some(snapshot) = self.unsaved.take_if(|_| may_be_written) else { return };
         // Whoever asked meanwhile asks again if this one does not do.
         self.raw.store().wants_snapshot.take();
         let needless = match self.is_leader() {
@@ -151,7 +157,25 @@ impl Group {
             && !is_short
             && self.heard.keys().any(|copy| self.matched(*copy) < last);
         let oldest = self.earlier.front().copied().filter(|_| is_awaited).unwrap_or(last);
-        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(oldest));
+        self.store_mut().compact(snapshot, needless.unwrap_or(0).max(oldest), !is_saved);
+    }
+
+    /// Sets the entries apart whose data the machine has no room for. Says whether its snapshot needs nothing else.
+    fn keep_needed(&mut self, machine: &dyn Machine) -> bool {
+        let needed = machine.needs_entries();
+        let Some(index) = needed.filter(|_| !planted::is(Fault::UnwrittenDataBlocksSnapshots))
+        else {
+            return false;
+        };
+        if index != self.needed.0 {
+            self.needed = (index, 0);
+        }
+        if index > self.kept_to && self.needed.1 >= QUIET_TICKS {
+            let applied = self.applied.at.index;
+            self.store_mut().keep_apart(applied);
+            self.kept_to = applied;
+        }
+        index <= self.kept_to
     }
 
     fn due_snapshot(&mut self, machine: &dyn Machine, is_short: bool) -> Option<Snapshot> {

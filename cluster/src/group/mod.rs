@@ -9,7 +9,7 @@ mod storage;
 
 pub(crate) use replay::Replay;
 
-use crate::disk::{DiskFault, Record};
+use crate::disk::{DiskFault, Outcome, Record};
 use crate::id::{CopyId, GroupId, LogId, Position};
 use crate::members::Members;
 use crate::planted::{self, Fault};
@@ -55,6 +55,15 @@ pub trait Machine {
     fn is_saved(&self) -> bool {
         true
     }
+
+    /// If only a lack of room keeps its last snapshot from being saved: the last index whose data it cannot write. The entries up to
+    /// there then stay on the disk, and snapshots free later ones. So what frees space does not wait for space.
+    fn needs_entries(&self) -> Option<u64> {
+        None
+    }
+
+    /// After the [`Machine::restore`] of a start, gives it the data of those entries, in order. Others may be among them.
+    fn recover(&mut self, _kept: &[Bytes]) {}
 
     /// Whether its disk has all that a leader's snapshot refers to. If not, it sets out to get that. The snapshot is not accepted
     /// before, so a copy never confirms what it does not hold.
@@ -118,8 +127,14 @@ pub(crate) struct Group {
     proposed: (u64, u64),
     /// Its last index at the last tick.
     last_at_tick: u64,
-    /// A leader has said that this copy once confirmed more than it holds.
-    has_lost_entries: bool,
+    /// A leader has said that this copy once confirmed more than it holds; the highest term that is known.
+    lost_in: Option<u64>,
+    /// A leader has another entry than this copy at this index, which is committed here.
+    differs_at: Option<u64>,
+    /// The last [`Machine::needs_entries`], and for how many ticks it has been that.
+    needed: (u64, u32),
+    /// The entries up to this index are not in the log's last part.
+    kept_to: u64,
     /// The machine's state did not fit the last snapshot.
     is_too_large: bool,
 }
@@ -185,7 +200,10 @@ impl Group {
             has_proposed: false,
             proposed: (0, 0),
             last_at_tick: 0,
-            has_lost_entries: false,
+            lost_in: None,
+            differs_at: None,
+            needed: (0, 0),
+            kept_to: 0,
             is_too_large: false,
         })
     }
@@ -232,19 +250,48 @@ impl Group {
     }
 
     /// Why this copy takes no part.
-    pub(crate) fn trouble(&self) -> Option<&str> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         let writer = &self.store().writer;
-        let lost = "this copy has lost entries that it had confirmed: replace the node";
-        let hangs = writer.stalled_ticks() >= HUNG_TICKS;
-        let lost = self.has_lost_entries.then_some(lost);
-        lost.or(writer.no_room()).or(hangs.then_some("the disk does not respond"))
+        let differs = self.differs_at.map(|index| {
+            format!(
+                "this copy differs from its leader at entry {index}, so a node was started from old data: keep this directory, \
+                 which may have messages that the others lack, and replace the node"
+            )
+        });
+        let hangs = (writer.stalled_ticks() >= HUNG_TICKS).then_some("the disk does not respond");
+        let repair = (!self.is_repaired()).then_some("this copy is being repaired from the others");
+        differs.or_else(|| writer.no_room().or(hangs).or(repair).map(str::to_owned))
+    }
+
+    /// Whether it has applied all that it may have applied before it lost its log.
+    pub(crate) fn is_repaired(&self) -> bool {
+        self.store().covers_loss(self.applied.at.term)
+    }
+
+    /// If a leader has shown that it has lost entries: the highest term that it knows.
+    pub(crate) const fn lost_in(&self) -> Option<u64> {
+        self.lost_in
+    }
+
+    /// The first index at which a leader's message contradicts what is committed here. `raft` would answer that the logs agree.
+    fn contradiction(&self, body: &Body) -> Option<u64> {
+        let Body::Append { after, entries, .. } = body else { return None };
+        let all = [*after].into_iter().chain(entries.iter().map(|entry| entry.at));
+        let mut committed = all.take_while(|at| at.index <= self.committed());
+        let log = &self.raw.raft.raft_log;
+        // It gives 0 for an entry that is freed.
+        let is_other = |at: &Position| log.term(at.index).is_ok_and(|of| of != 0 && of != at.term);
+        committed.find(is_other).map(|at| at.index)
     }
 
     /// `raft` must know that all entries are durable: it asserts that of a lone voter, which wins at once. And it must know of the
     /// last snapshot, or it would read entries which that has replaced.
     fn may_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
-        log.persisted == log.last_index() && self.is_applied_durable()
+        log.persisted == log.last_index()
+            && self.is_applied_durable()
+            && self.store().covers_loss(log.last_term())
+            && self.differs_at.is_none()
     }
 
     pub(crate) fn tick(&mut self) {
@@ -259,7 +306,7 @@ impl Group {
         if self.is_leader() {
             self.repeat_snapshots();
             self.raw.tick();
-        } else if is_idle && self.may_campaign() && !self.has_lost_entries {
+        } else if is_idle && self.may_campaign() {
             if self.members().has_majority(|copy| copy == self.me) {
                 let _ = self.raw.campaign();
             } else {
@@ -272,6 +319,7 @@ impl Group {
             self.store_mut().set_commit(applied);
         }
         self.store_mut().writer.tick();
+        self.needed.1 = self.needed.1.saturating_add(1);
     }
 
     /// Takes the snapshot that had to wait, if the machine is ready for it.
@@ -282,9 +330,19 @@ impl Group {
     }
 
     /// Takes a message, or drops it as the network may.
-    pub(crate) fn step(&mut self, message: Message, machine: &mut dyn Machine) {
-        let (last, store) = (self.raw.raft.raft_log.last_index(), self.store());
-        let is_current = message.term >= self.term();
+    pub(crate) fn step(&mut self, mut message: Message, machine: &mut dyn Machine) {
+        let (last, is_current) = (self.raw.raft.raft_log.last_index(), message.term >= self.term());
+        if is_current && self.differs_at.is_none() {
+            self.differs_at = self.contradiction(&message.body);
+        }
+        // After an unnoticed loss this log may differ below what it has confirmed. An entry of the leader's term proves that it does not.
+        if let Body::Heartbeat { commit } = &mut message.body
+            && *commit <= last
+            && !self.raw.raft.raft_log.match_term(*commit, message.term)
+        {
+            *commit = 0;
+        }
+        let store = self.store();
         // The leader's window is no bound: `raft` opens it for one more message with each heartbeat.
         let held_max = self.tuning.pending_bytes + self.tuning.cache_bytes;
         let has_room = store.writer.is_idle()
@@ -292,10 +350,13 @@ impl Group {
             || planted::is(Fault::SlowFollowerTakesAll);
         let is_wanted = match &message.body {
             // A voter has had a snapshot. Without one it has lost its log, and its earlier votes with it.
-            Body::Ask { .. } => store.snapshot().is_some() || planted::is(Fault::EmptyCopyVotes),
+            Body::Ask { last, .. } => {
+                (store.snapshot().is_some() || planted::is(Fault::EmptyCopyVotes))
+                    && store.covers_loss(last.term)
+            }
             Body::TakeOver => self.may_campaign(),
             Body::Heartbeat { commit } if is_current && *commit > last => {
-                self.has_lost_entries |= !planted::is(Fault::EmptyCopyVotes);
+                self.lost_in = Some(message.term).filter(|term| *term < INDEX_MAX);
                 false
             }
             Body::Append { after, entries, .. } => {
@@ -311,7 +372,7 @@ impl Group {
         // Entries and answers would pile up behind a disk that hangs.
         let is_hung = self.store().writer.stalled_ticks() >= HUNG_TICKS && !self.is_leader();
         let is_valid = (1..INDEX_MAX).contains(&message.term) && message.from != self.me;
-        if !is_wanted || !is_valid || is_hung || self.has_lost_entries {
+        if !is_wanted || !is_valid || is_hung || self.differs_at.is_some() {
             return;
         }
         if let Body::Snapshot(snapshot) = &message.body
@@ -343,8 +404,8 @@ impl Group {
 
     /// # Errors
     /// What the log holds is not known any more.
-    pub(crate) fn written(&mut self, result: Result<(), DiskFault>) -> Result<(), String> {
-        self.store_mut().writer.written(result)
+    pub(crate) fn done(&mut self, outcome: Outcome) -> Result<(), String> {
+        self.store_mut().writer.done(outcome)
     }
 
     /// Sends what a job has read to the followers that wait for it.

@@ -53,10 +53,11 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn new(store: Store, machine: &mut dyn Machine) -> Result<Self, String> {
+    pub(crate) fn new(mut store: Store, machine: &mut dyn Machine) -> Result<Self, String> {
         let mut applied = Applied::default();
         let members = store.snapshot().map(|snapshot| applied.restore(snapshot, machine));
         let members = members.transpose()?.unwrap_or_default();
+        machine.recover(&std::mem::take(&mut store.kept));
         Ok(Self { next: applied.at.index + 1, store, members, applied })
     }
 

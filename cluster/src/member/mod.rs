@@ -12,7 +12,7 @@ pub use requests::{Request, RequestError};
 pub use view::{CopyView, GroupView, NodeView, View};
 
 use crate::disk::{Done, Job};
-use crate::group::{Group, Machine};
+use crate::group::Machine;
 use crate::id::{CopyId, GroupId, Key, LogId, NodeId, Position, ShardId};
 use crate::identity::Seat;
 use crate::levels::{Label, Limited};
@@ -59,7 +59,7 @@ pub enum Event {
     Deposed { shard: ShardId, term: u64 },
     /// A request has ended. If it took effect, this node's [`Member::meta`] has it, at this revision.
     Decided(Request, Result<u64, RequestError>),
-    /// A copy has stopped. It is opened again in a second.
+    /// A copy has stopped. It is opened again in a second, or repaired if it has lost entries.
     Failed { log: LogId, why: String },
     /// This node has left the cluster, and does nothing any more.
     Left,
@@ -132,6 +132,8 @@ pub struct Member<M> {
     peers: Peers,
     requests: Requests,
     asked: Asked,
+    /// To which nodes it has handed shards lately, and when.
+    handed: BTreeMap<GroupId, (NodeId, Duration)>,
     /// It is about to stop.
     resigns: bool,
     has_left: bool,
@@ -148,7 +150,7 @@ impl<M: Machine> Member<M> {
         let Start { key, seat, about, contacts, logs, seed, tuning } = start;
         let meta = LogId { group: GroupId::Meta, copy: CopyId::of_meta(seat.node) };
         // They run at once, even if the meta group has no majority or is behind.
-        let logs = logs.iter().filter_map(|name| LogId::of_shard(name, seat.node));
+        let logs = logs.iter().filter_map(|name| LogId::owning(name, seat.node));
         let slot = |log: LogId| match log.group {
             GroupId::Shard(shard) => Some((log, Slot::new(log, make(shard, log.copy)))),
             GroupId::Meta => None,
@@ -170,6 +172,7 @@ impl<M: Machine> Member<M> {
             peers: Peers::default(),
             requests: Requests::new(seed),
             asked: Asked::default(),
+            handed: BTreeMap::new(),
             resigns: false,
             has_left: false,
         }
@@ -326,8 +329,9 @@ impl<M: Machine> Member<M> {
     /// this node may only be behind.
     fn follow_meta(&mut self) {
         let (meta, me) = (&self.meta.machine.meta, self.seat.node);
-        // Else a crash could bring back a state in which a deleted copy is the first of a new shard.
-        let is_durable = self.meta.group().is_some_and(Group::is_applied_durable);
+        // Else a crash or a repair could bring back a state in which a deleted copy is the first of a new shard.
+        let is_durable =
+            self.meta.group().is_some_and(|of| of.is_applied_durable() && of.is_repaired());
         if !is_durable || self.followed.replace(meta.revision) == Some(meta.revision) {
             return;
         }

@@ -9,6 +9,7 @@ use crate::meta::{Command, Role};
 use crate::place;
 use crate::planted::{self, Fault};
 use crate::slot::{LATELY, Lead, Slot};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// After a handover that failed, a shard works for about a second before the next one.
@@ -55,6 +56,7 @@ impl<M: Machine> Member<M> {
     pub(super) fn steer(&mut self) {
         let (now, is_chore_time) = (self.context.now, self.ticks.is_multiple_of(CHORE_TICKS));
         self.steer_meta();
+        self.handed.retain(|_, (_, at)| now < *at + CALM);
         let led = self.shards.values().filter(|slot| slot.leading().is_some());
         let led: Vec<LogId> = led.map(|slot| slot.log).collect();
         let mut spread = is_chore_time.then_some(Reason::Spread(led.len()));
@@ -74,6 +76,7 @@ impl<M: Machine> Member<M> {
                 self.chore(Command::Reached { shard, epoch });
             }
             spread = spread.filter(|_| step.successor.is_none());
+            self.handed.extend(step.successor.map(|to| (log.group, (to.node, now))));
             self.shards.entry(log).and_modify(|slot| take(slot, step, now));
         }
         if is_chore_time
@@ -159,9 +162,15 @@ impl<M: Machine> Member<M> {
     ) -> Option<CopyId> {
         let since = self.context.now.saturating_sub(LATELY);
         let beat = |node| self.alive(node)?.beat.as_ref();
+        // A beat does not show the handovers that are under way.
         let leads = |node| {
-            beat(node)
-                .map_or(0, |beat| beat.leads.iter().filter(|of| of.group != GroupId::Meta).count())
+            let told = beat(node).into_iter().flat_map(|beat| &beat.leads).map(|of| of.group);
+            let handed =
+                self.handed.iter().filter(|(_, (to, _))| *to == node).map(|(group, _)| *group);
+            told.chain(handed)
+                .filter(|group| *group != GroupId::Meta)
+                .collect::<BTreeSet<_>>()
+                .len()
         };
         let is_well = |of: &Standing| {
             of.trouble.is_none() && beat(of.copy.node).is_none_or(|beat| !beat.unfit.contains(&id))

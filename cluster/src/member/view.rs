@@ -60,10 +60,7 @@ pub struct CopyView {
 fn copy_view<M: Machine>(slot: &Slot<M>, is_listed: bool) -> (LogId, CopyView) {
     let applied = slot.group().map(|group| (group.applied(), group.members().clone()));
     let cached_bytes = slot.group().map_or(0, |group| group.store().cache_bytes());
-    (
-        slot.log,
-        CopyView { applied, cached_bytes, trouble: slot.trouble().map(str::to_owned), is_listed },
-    )
+    (slot.log, CopyView { applied, cached_bytes, trouble: slot.trouble(), is_listed })
 }
 
 impl<M: Machine> Member<M> {
@@ -82,6 +79,26 @@ impl<M: Machine> Member<M> {
                 Some((led.committed.term, node))
             });
             claims.max().map(|(_, node)| node)
+        })
+    }
+
+    /// The last index in this node's log of the meta group. None unless that has all that it has ever confirmed.
+    #[must_use]
+    pub fn last_meta_index(&self) -> Option<u64> {
+        let store = self.meta.group().filter(|group| group.is_repaired())?.store();
+        store.snapshot().map(|_| store.last_index())
+    }
+
+    /// Whether this node has applied all that was agreed before other nodes told it their [last indexes](Member::last_meta_index). A
+    /// majority holds each committed entry, so it is enough that a majority has nothing newer.
+    #[must_use]
+    pub fn has_applied(&self, told: &BTreeMap<NodeId, u64>) -> bool {
+        let last = |node| {
+            if node == self.id() { self.last_meta_index() } else { told.get(&node).copied() }
+        };
+        self.meta.group().is_some_and(|group| {
+            let applied = group.applied().index;
+            group.members().has_majority(|copy| last(copy.node).is_some_and(|last| last <= applied))
         })
     }
 

@@ -3,7 +3,7 @@
 use super::log::Reader;
 use super::logs::{List, Name};
 use super::{Mirror, Mirrors, Replica, lock, op};
-use crate::id::{GroupId, ShardId};
+use crate::id::{GroupId, NodeId, ShardId};
 use crate::member::Member;
 use crate::net::{Guest, Purpose, Running, Visit, receive, send};
 use bytes::Bytes;
@@ -97,17 +97,16 @@ fn answer(mirror: &Arc<Mirror>, ask: &Ask) -> Result<Answer, String> {
     Ok(Answer::Records { first, end, records: records.into() })
 }
 
-/// The addresses of the other copies that are alive. The leader comes last, because it has most to do.
-fn sources(member: &Member<Replica>, shard: ShardId) -> Vec<String> {
+/// The other copies that are alive, with their addresses. The leader comes last, because it has most to do.
+pub(super) fn sources(member: &Member<Replica>, shard: ShardId) -> Vec<(NodeId, String)> {
     let view = member.view();
     let leader = view.groups.get(&GroupId::Shard(shard));
     let placed = member.meta().shards.get(&shard).into_iter().flat_map(|of| of.holders());
     let mut nodes: Vec<_> =
         placed.map(|copy| copy.node).filter(|node| *node != member.id()).collect();
     nodes.sort_by_key(|node| leader.is_some_and(|group| group.leader == *node));
-    let alive =
-        nodes.iter().filter_map(|node| view.nodes.get(node)).filter(|of| of.label.is_some());
-    alive.map(|node| node.about.address.clone()).collect()
+    let alive = |node| view.nodes.get(&node).filter(|of| of.label.is_some());
+    nodes.into_iter().filter_map(|node| Some((node, alive(node)?.about.address.clone()))).collect()
 }
 
 /// While the disk is short of space, frees what the other copies have freed.
@@ -119,12 +118,13 @@ pub(super) async fn make_room(mirror: Arc<Mirror>, running: Running<Replica>) {
         if !is_short || mirror.state().locals.is_empty() || mirror.state().lead.is_some() {
             continue;
         }
-        let Some(leader) = running.look(move |member| sources(member, shard).pop()).await.flatten()
+        let Some((leader, address)) =
+            running.look(move |member| sources(member, shard).pop()).await.flatten()
         else {
             continue;
         };
         let list = async {
-            let mut visit = running.visit(&leader, Purpose::Fetch).await?;
+            let mut visit = running.visit_node(leader, &address, Purpose::Fetch).await?;
             send(&mut visit, &Ask { shard, version: 0, name: String::new(), from: 0 }).await?;
             receive(&mut visit).await
         };
@@ -148,10 +148,10 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
             mirror.state().is_fetching = true;
             let turn = turns.acquire().await;
             let mut trouble = Some("records are missing, and no other copy is alive".to_owned());
-            for address in
+            for (node, address) in
                 running.look(move |member| sources(member, shard)).await.unwrap_or_default()
             {
-                let fetched = fetch_all(&mirror, &running, &address).await;
+                let fetched = fetch_all(&mirror, &running, node, &address).await;
                 trouble = fetched.err().map(|why| format!("cannot catch up from {address}: {why}"));
                 if trouble.is_none() {
                     break;
@@ -175,9 +175,10 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
 async fn fetch_all(
     mirror: &Arc<Mirror>,
     running: &Running<Replica>,
+    node: NodeId,
     address: &str,
 ) -> io::Result<()> {
-    let mut visit = running.visit(address, Purpose::Fetch).await?;
+    let mut visit = running.visit_node(node, address, Purpose::Fetch).await?;
     let (version, lacking) = mirror.state().lacking();
     for (name, range) in lacking {
         let mut ask =
@@ -200,6 +201,44 @@ async fn fetch_all(
     Ok(())
 }
 
+/// Reads a range of a log from another copy, and keeps nothing. Gives the first offset that this copy has not freed.
+pub(super) async fn try_out(
+    visit: &mut Visit,
+    (shard, version): (ShardId, u64),
+    name: &Name,
+    range: std::ops::Range<u64>,
+) -> io::Result<u64> {
+    let (mut ask, mut floor) =
+        (Ask { shard, version, name: name.to_string(), from: range.start }, None);
+    while ask.from < range.end {
+        let begun = Instant::now();
+        let (first, mut records) = match exchange(visit, &ask).await? {
+            Answer::Records { first, records, .. } => (first, records),
+            _ => return Ok(u64::MAX),
+        };
+        let next = first + std::iter::from_fn(|| op::take_record(&mut records)).count() as u64;
+        if next <= ask.from {
+            return Err(io::Error::other("it lacks records too"));
+        }
+        (ask.from, floor) = (next, floor.or(Some(first)));
+        sleep(begun.elapsed()).await;
+    }
+    Ok(floor.unwrap_or(range.start))
+}
+
+/// Gives the answers `Records` and `Gone`.
+async fn exchange(visit: &mut Visit, ask: &Ask) -> io::Result<Answer> {
+    let both = async {
+        send(visit, ask).await?;
+        receive(visit).await
+    };
+    match timeout(PATIENCE, both).await?? {
+        Answer::Refused(why) => Err(io::Error::other(why)),
+        Answer::List(_) => Err(io::Error::other("the answer does not fit the question")),
+        answer => Ok(answer),
+    }
+}
+
 /// Gives the next offset that is needed, and the other copy's end. None if no more is needed.
 async fn fetch_part(
     mirror: &Arc<Mirror>,
@@ -207,24 +246,13 @@ async fn fetch_part(
     name: &Name,
     ask: &Ask,
 ) -> io::Result<Option<(u64, u64)>> {
-    let exchange = async {
-        send(visit, ask).await?;
-        receive(visit).await
+    let Answer::Records { first, end, records } = exchange(visit, ask).await? else {
+        mirror.state().gone.insert(name.clone());
+        return Ok(None);
     };
-    match timeout(PATIENCE, exchange).await?? {
-        Answer::Refused(why) => Err(io::Error::other(why)),
-        Answer::List(_) => Err(io::Error::other("the answer does not fit the question")),
-        Answer::Gone => {
-            mirror.state().gone.insert(name.clone());
-            Ok(None)
-        }
-        Answer::Records { first, end, records } => {
-            let (mirror, name, from) = (mirror.clone(), name.clone(), ask.from);
-            let stored =
-                spawn_blocking(move || store(&mirror, &name, (from, first), records)).await?;
-            Ok(stored.map_err(io::Error::other)?.map(|next| (next, end)))
-        }
-    }
+    let (mirror, name, from) = (mirror.clone(), name.clone(), ask.from);
+    let stored = spawn_blocking(move || store(&mirror, &name, (from, first), records)).await?;
+    Ok(stored.map_err(io::Error::other)?.map(|next| (next, end)))
 }
 
 /// Writes what came for `from`, and gives the log's end. Blocks.

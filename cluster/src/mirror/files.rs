@@ -3,11 +3,11 @@
 //! An engine log begins at offset 0, and a copy may begin later. So each has a *base* that is added to its offsets. Unless that is 0, it
 //! is a part of the name: `NAME_BASE`.
 
-use super::logs::Name;
+use super::logs::{Held, Name};
 use super::op::Record;
 use super::{Layout, Mirror};
 use crate::id::ShardId;
-use plimsoll::error::{AppendError, OpenError, Stopped};
+use plimsoll::error::{AppendError, OpenError};
 use plimsoll::permit::Decision;
 use plimsoll::{LogName, LogOptions, Node, Offset, Ticket, WriteClass};
 use std::collections::BTreeMap;
@@ -33,6 +33,13 @@ impl Local {
 
     pub(super) fn head(&self) -> u64 {
         self.base + self.log.head().0
+    }
+
+    /// A sentence, if its oldest files are gone too early.
+    pub(super) fn lacks_start(&self, held: &Held) -> Option<String> {
+        let (floor, head) = (held.floor, self.head());
+        (floor < head.min(held.tail_start()))
+            .then(|| format!("this node lacks records {floor} to {head} of {}", self.log.name()))
     }
 
     pub(super) fn check_whole(&self) -> Result<(), String> {
@@ -106,11 +113,7 @@ impl Mirror {
         if let Some(old) = old.filter(|old| old.base != base) {
             delete(&self.engine, old.log.name())?;
         }
-        match local.log.stopped() {
-            Some(why @ Stopped::Damaged(_)) => Err(format!("{name}: {why}; replace this node")),
-            Some(why) => Err(format!("{name}: {why}")),
-            None => Ok(local),
-        }
+        local.log.stopped().map_or(Ok(local), |why| Err(format!("{name}: {why}")))
     }
 
     /// Stages records that begin at `first`, but for those that the log has. The last ticket stands for all.

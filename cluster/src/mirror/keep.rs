@@ -5,7 +5,7 @@ use super::logs::{List, Name};
 use super::{Mirror, State, lock};
 use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -15,7 +15,7 @@ const EVERY: Duration = Duration::from_secs(5);
 /// Between a round that failed and the next.
 const AGAIN: Duration = Duration::from_millis(250);
 /// A log that the state lacks is left for so long after a restore. The entries that are being replayed may make it.
-const SETTLED: Duration = Duration::from_secs(10);
+pub(super) const SETTLED: Duration = Duration::from_secs(10);
 /// So many logs wait for their syncs together.
 const TOGETHER: usize = 32;
 
@@ -52,7 +52,7 @@ fn truncate(name: &str, local: &Local, floor: u64) -> Result<(), String> {
 }
 
 impl Mirror {
-    fn round(&self) -> Result<(), String> {
+    pub(super) fn round(&self) -> Result<(), String> {
         let _alone = lock(&self.writing);
         let (applied, changed, strays) = {
             let mut state = self.state();
@@ -64,10 +64,11 @@ impl Mirror {
             let changed = state.logs.as_mut().map(|logs| logs.take_changed()).unwrap_or_default();
             (state.applied, Vec::from_iter(changed), strays)
         };
-        let (mut result, mut again) = (Ok(()), BTreeSet::new());
+        // Each with whether it is only a write of messages that has failed.
+        let (mut result, mut again) = (Ok(()), BTreeMap::new());
         let mut note = |name: &Name, done: Result<bool, String>| {
             if done != Ok(true) {
-                again.insert(name.clone());
+                again.insert(name.clone(), done.is_err() && !(self.layout.is_small)(name));
             }
             result = std::mem::replace(&mut result, Ok(())).and(done.map(drop));
         };
@@ -87,11 +88,13 @@ impl Mirror {
             }
         }
         let state = &mut *self.state();
-        if again.is_empty() {
+        if again.values().all(|is_refused| *is_refused) {
+            let held = again.keys().filter_map(|name| state.logs.as_ref()?.all.get(name));
+            state.refused = held.map(|held| held.tail_bytes).reduce(|sum, bytes| sum + bytes);
             state.written = state.written.max(applied);
         }
         if let Some(logs) = &mut state.logs {
-            again.into_iter().for_each(|name| logs.touch(name));
+            again.into_keys().for_each(|name| logs.touch(name));
         }
         result
     }
@@ -144,9 +147,12 @@ impl Mirror {
             self.fetch.notify_one();
             return Ok(None);
         }
-        let first = written.max(held.tail_start());
-        let records: Vec<_> = held.tail_from(first).cloned().collect();
+        let start = held.tail_start();
+        let mut known: Vec<_> = held.tail_from(start).cloned().collect();
         drop(state);
+        let first = written.clamp(start, start + known.len() as u64);
+        let records = known.split_off(usize::try_from(first - start).unwrap_or(0));
+        self.compare(name, start, &known)?;
         if records.is_empty() {
             return Ok(Some(None));
         }

@@ -111,8 +111,13 @@ impl Lead {
 
     /// Whether a majority still follows it, after this call. A leader that is cut off hears of its successor only seconds later.
     pub async fn holds(&self) -> bool {
+        self.probe().await.is_ok()
+    }
+
+    /// The same as a ticket.
+    pub fn probe(&self) -> Ticket {
         let batch = self.stage(&mut self.staged(), |out| out.push(op::NOTHING));
-        self.ticket(batch, 0, 0).await.is_ok()
+        self.ticket(batch, 0, 0)
     }
 
     /// This copy cannot serve. Another one takes over if it can.
@@ -156,11 +161,7 @@ impl Lead {
             return Err(why);
         }
         let held = state.logs.as_ref().and_then(|logs| logs.all.get(name.as_str()));
-        if let Some((held, local)) = held.zip(local)
-            && held.floor < local.head().min(held.tail_start())
-        {
-            let (floor, head) = (held.floor, local.head());
-            let why = format!("this node lacks records {floor} to {head}: move its copy away");
+        if let Some(why) = held.zip(local).and_then(|(held, local)| local.lacks_start(held)) {
             return Err(Stopped::ReadOnly(why.into()));
         }
         if !staged.ends.contains_key(name) {
@@ -303,10 +304,7 @@ impl Lead {
     /// Proposes the batches that are due, and asks what a publish would get. Says whether the group takes nothing for the moment.
     fn offer(&self, member: &mut Member<Replica>, mirror: &Mirror) -> bool {
         let shard = mirror.shard;
-        let unwritten = {
-            let state = mirror.state();
-            state.applied - state.written
-        };
+        let unwritten = mirror.state().unwritten();
         let mut staged = self.staged();
         // The next turn of the member ends this lead.
         if member.term(shard) != Some(self.0.term) {

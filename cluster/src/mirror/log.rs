@@ -275,23 +275,6 @@ enum Source {
     Memory(std::vec::IntoIter<op::Record>),
 }
 
-impl Mirror {
-    /// An error of an engine log, whose offsets are less by `base`. After damage another copy should serve.
-    fn unreadable(&self, error: ReadError, name: &Name, base: u64, wanted: u64) -> ReadError {
-        match error {
-            ReadError::Gone { wanted, next } => {
-                ReadError::Gone { wanted: wanted.plus(base), next: next.plus(base) }
-            }
-            ReadError::Damaged(_) => {
-                let damage = super::Damage { base, offset: wanted, why: error.to_string() };
-                self.state().found_damage(name, damage);
-                error
-            }
-            other => other,
-        }
-    }
-}
-
 impl Reader {
     /// So many records are taken from memory under one lock.
     const AT_ONCE: usize = 32;
@@ -320,15 +303,18 @@ impl Reader {
             self.source = Source::Memory(records.into_iter());
             return Ok(self.position < held.end);
         }
-        let local =
-            state.locals.get(&self.name).filter(|of| (of.base..of.end).contains(&self.position));
+        let local = state
+            .locals
+            .get(&self.name)
+            .filter(|of| (of.base..of.end).contains(&self.position) && !state.differs(&self.name));
         let lacks = || Stopped::ReadOnly(format!("this node lacks record {wanted}").into());
-        let (Local { log, base, end }, held_end) = (local.cloned().ok_or_else(lacks)?, held.end);
+        let (Local { log, base, end }, tail_start) =
+            (local.cloned().ok_or_else(lacks)?, held.tail_start());
         drop(state);
         let reader = log
             .read_from(Offset(self.position - base))
             .map_err(|why| self.mirror.unreadable(why, &self.name, base, self.position))?;
-        self.source = Source::Engine(reader.into(), base, end.min(held_end));
+        self.source = Source::Engine(reader.into(), base, end.min(tail_start));
         Ok(true)
     }
 

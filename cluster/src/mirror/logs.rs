@@ -60,6 +60,12 @@ impl Held {
         self.tail.range(nth.unwrap_or(usize::MAX).min(self.tail.len())..)
     }
 
+    fn append(&mut self, records: Vec<Record>) {
+        self.end += records.len() as u64;
+        self.tail_bytes += records.iter().map(Record::size).sum::<u64>();
+        self.tail.extend(records);
+    }
+
     /// Drops records from memory.
     pub(super) fn forget_before(&mut self, offset: u64) {
         while self.tail_start() < offset
@@ -102,11 +108,16 @@ impl Logs {
         List { version: self.version, logs: logs.collect() }
     }
 
-    /// Applies an entry, and says whether it frees something.
+    /// Applies an entry, and says whether it frees something. `appends` is told the name of each log that gets records.
     ///
     /// # Errors
     /// It cannot be read, or does not fit. Some of it may be applied.
-    pub(super) fn apply(&mut self, index: u64, mut entry: Bytes) -> Result<bool, String> {
+    pub(super) fn apply(
+        &mut self,
+        index: u64,
+        mut entry: Bytes,
+        mut appends: impl FnMut(&str),
+    ) -> Result<bool, String> {
         let unreadable = || format!("entry {index} is damaged, or of a later version");
         let mut frees = false;
         self.version = index;
@@ -117,7 +128,10 @@ impl Logs {
             }
             let (name, op) = op::take_op(&mut entry).ok_or_else(unreadable)?;
             let name = std::str::from_utf8(&name).map_err(|_| unreadable())?;
-            frees |= !matches!(op, Op::Append { .. });
+            match op {
+                Op::Append { .. } => appends(name),
+                _ => frees = true,
+            }
             self.apply_op(name, op).map_err(|why| format!("entry {index}: {name} {why}"))?;
         }
         Ok(frees)
@@ -136,11 +150,7 @@ impl Logs {
         }
         match op {
             Op::Append { first, .. } if first != held.end => return Err("does not end there"),
-            Op::Append { records, .. } => {
-                held.end += records.len() as u64;
-                held.tail_bytes += records.iter().map(Record::size).sum::<u64>();
-                held.tail.extend(records);
-            }
+            Op::Append { records, .. } => held.append(records),
             Op::Truncate { before } => {
                 held.floor = before.clamp(held.floor, held.end);
                 held.forget_before(held.floor);
@@ -148,6 +158,32 @@ impl Logs {
             Op::Delete => drop(self.all.remove(name)),
         }
         Ok(())
+    }
+
+    /// Takes records from entries before the snapshot, as far as they reach the end of their log and are not `written` to it.
+    pub(super) fn recover(&mut self, entries: &[Bytes], written: impl Fn(&str) -> u64) {
+        let mut found = BTreeMap::<Bytes, Held>::new();
+        for mut entry in entries.iter().cloned() {
+            while let Some(&kind) = entry.first() {
+                if kind == op::NOTHING {
+                    entry = entry.slice(1..);
+                    continue;
+                }
+                let Some((name, op)) = op::take_op(&mut entry) else { break };
+                let Op::Append { first, records } = op else { continue };
+                let held = found.entry(name).or_default();
+                if held.end != first {
+                    *held = Held { end: first, ..Held::default() };
+                }
+                held.append(records);
+            }
+        }
+        for (name, held) in &mut self.all {
+            if let Some(found) = found.remove(name.as_bytes()).filter(|of| of.end == held.end) {
+                (held.tail, held.tail_bytes) = (found.tail, found.tail_bytes);
+                held.forget_before(held.floor.max(written(name)));
+            }
+        }
     }
 
     /// The logs that have changed since the last call.
@@ -169,7 +205,9 @@ impl Logs {
 #[doc(hidden)]
 pub fn parse(bytes: &[u8]) {
     let mut logs = Logs::new(List::decode(bytes).unwrap_or_default());
-    let _ = logs.apply(1, Bytes::copy_from_slice(bytes));
+    let entry = Bytes::copy_from_slice(bytes);
+    let _ = logs.apply(1, entry.clone(), |_| ());
+    logs.recover(&[entry], |_| 0);
     for held in logs.all.values() {
         assert!(held.floor <= held.tail_start());
         assert_eq!(

@@ -3,7 +3,7 @@
 //!
 //! A copy keeps applied records in memory, and writes them to engine logs later, many at once. So those logs hold committed records
 //! only, never differ between copies, and are never cut at their end. A snapshot is only a list of ranges. A copy that lacks some of
-//! them fetches them from any other copy.
+//! them fetches them from any other copy, and so does one that finds damage.
 
 mod fetch;
 mod files;
@@ -12,6 +12,7 @@ mod lead;
 mod log;
 mod logs;
 mod op;
+mod repair;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,7 @@ use files::Local;
 use logs::{List, Logs, Name};
 use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
+use repair::Damage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -76,15 +78,6 @@ struct Target {
     asked_at: Duration,
 }
 
-/// Damage in the engine log that has this base.
-#[derive(Debug)]
-struct Damage {
-    base: u64,
-    /// The record that cannot be read.
-    offset: u64,
-    why: String,
-}
-
 #[derive(Debug, Default)]
 struct State {
     /// The epoch of the newest copy. An earlier one on this node is on its way out, and changes nothing.
@@ -97,10 +90,14 @@ struct State {
     /// Logs that another copy knows to be deleted by a later entry.
     gone: BTreeSet<Name>,
     target: Option<Target>,
-    /// Bytes of entries that were applied, that the last snapshot includes, and that are in engine logs. A restore counts as one.
+    /// Bytes of entries that were applied, that the last snapshot includes, and that a round has dealt with. A restore counts as one.
     applied: u64,
     needed: u64,
     written: u64,
+    /// Bytes of messages that this round could not write, if there were any.
+    refused: Option<u64>,
+    /// The last entry with records of a log that is not small.
+    last_large: u64,
     /// Its files are to be deleted.
     is_retired: bool,
     lead: Option<Lead>,
@@ -110,10 +107,13 @@ struct State {
     fetch_trouble: Option<String>,
     /// Why its last term as leader was of no use, and until when that counts.
     failure: Option<(String, Duration)>,
-    /// Damage that reads have found in its logs. Unlike a failure it does not pass with time.
+    /// Damage that was found in its logs. Unlike a failure it does not pass with time.
     damage: BTreeMap<Name, Damage>,
-    /// Why its node serves nothing.
+    /// The shard has no other copy.
+    is_alone: bool,
+    /// Why its node serves nothing, and why it would not serve this shard.
     node_trouble: Option<String>,
+    shard_trouble: Option<String>,
 }
 
 impl State {
@@ -121,27 +121,17 @@ impl State {
         self.locals.get(name).map_or(0, |local| local.end)
     }
 
-    /// Whether it still matters: its record is not freed, and its log not replaced.
-    fn has(&self, name: &Name, damage: &Damage) -> bool {
-        let floor = self.logs.as_ref().and_then(|logs| logs.all.get(name)).map_or(0, |of| of.floor);
-        self.locals.get(name).is_some_and(|local| local.base == damage.base)
-            && floor <= damage.offset
-    }
-
-    /// Of several in one log, it keeps the one that is freed last.
-    fn found_damage(&mut self, name: &Name, damage: Damage) {
-        let covers = |old: &Damage| self.has(name, old) && old.offset >= damage.offset;
-        if !self.damage.get(name).is_some_and(covers) {
-            self.damage.insert(name.clone(), damage);
-        }
+    fn unwritten(&self) -> u64 {
+        self.applied - self.written + self.refused.unwrap_or(0)
     }
 
     fn trouble(&self, now: Duration) -> Option<&String> {
-        let damage =
-            self.damage.iter().find(|(name, of)| self.has(name, of)).map(|(_, of)| &of.why);
+        let damage = self.damaged().next().map(|(_, of)| &of.why);
         let failure = self.failure.as_ref().filter(|(_, until)| now < *until);
-        let own = self.write_trouble.as_ref().or(self.fetch_trouble.as_ref()).or(damage);
-        own.or(failure.map(|(why, _)| why)).or(self.node_trouble.as_ref())
+        let own = damage.or(self.write_trouble.as_ref()).or(self.fetch_trouble.as_ref());
+        own.or(failure.map(|(why, _)| why))
+            .or(self.node_trouble.as_ref())
+            .or(self.shard_trouble.as_ref())
     }
 
     /// What has to be fetched, and the version at which that is known to exist.
@@ -256,7 +246,7 @@ impl Mirrors {
         Replica { mirror, since: copy.since }
     }
 
-    /// Proposes, writes and fetches for all shards, until the future is dropped.
+    /// Proposes, writes, fetches, checks and repairs for all shards, until the future is dropped.
     pub async fn run(&self, running: &Running<Replica>) {
         let (mut tasks, turns) = (tokio::task::JoinSet::new(), Arc::new(fetch::turns()));
         for mirror in &*self.0 {
@@ -264,7 +254,9 @@ impl Mirrors {
             tasks.spawn(keep::run(mirror.clone()));
             tasks.spawn(fetch::make_room(mirror.clone(), running.clone()));
             tasks.spawn(fetch::run(mirror.clone(), running.clone(), turns.clone()));
+            tasks.spawn(repair::run(mirror.clone(), running.clone(), turns.clone()));
         }
+        tasks.spawn(repair::check(self.clone()));
         tasks.join_all().await;
     }
 
@@ -308,7 +300,7 @@ impl Mirrors {
         Progress {
             lacking: state.lacking().1.iter().map(|(_, range)| range.end - range.start).sum(),
             fetched_bytes: state.fetched_bytes,
-            unwritten_bytes: state.applied - state.written,
+            unwritten_bytes: state.unwritten(),
             trouble: state.trouble(SystemClock.elapsed()).cloned(),
         }
     }
@@ -316,6 +308,13 @@ impl Mirrors {
     /// Says why this node serves nothing, or that it serves. Its copies lead only if no other can meanwhile.
     pub fn set_trouble(&self, why: Option<&str>) {
         self.0.iter().for_each(|mirror| mirror.state().node_trouble = why.map(str::to_owned));
+    }
+
+    /// The same for one shard.
+    pub fn set_shard_trouble(&self, shard: ShardId, why: Option<String>) {
+        if let Some(mirror) = self.get(shard) {
+            mirror.state().shard_trouble = why;
+        }
     }
 
     /// Ends all leads, after the member has stopped.
@@ -349,10 +348,17 @@ impl Machine for Replica {
         (state.logs, state.target, state.restored_at) = (Some(logs), None, SystemClock.elapsed());
         state.gone.clear();
         // What was in memory is gone. A round of writing that is under way must not vouch for what comes.
-        state.written = state.applied;
+        (state.written, state.last_large) = (state.applied, 0);
         state.applied += 1;
         mirror.write.notify_one();
         Ok(())
+    }
+
+    fn recover(&mut self, kept: &[Bytes]) {
+        let Some((mirror, mut state)) = self.current() else { return };
+        let State { logs: Some(logs), locals, .. } = &mut *state else { return };
+        logs.recover(kept, |name| locals.get(name).map_or(0, |local| local.end));
+        mirror.write.notify_one();
     }
 
     fn apply(&mut self, at: Position, data: &Bytes) -> Result<(), String> {
@@ -362,7 +368,10 @@ impl Machine for Replica {
             mirror.end_lead(&mut state);
         }
         let logs = state.logs.as_mut().ok_or("an entry comes before the first snapshot")?;
-        let frees = logs.apply(at.index, data.clone())?;
+        let mut is_large = false;
+        let appends = |name: &str| is_large |= !(mirror.layout.is_small)(name);
+        let frees = logs.apply(at.index, data.clone(), appends)?;
+        state.last_large = if is_large { at.index } else { state.last_large };
         state.applied += data.len() as u64;
         if frees || state.applied - state.written >= WRITE_AT {
             mirror.write.notify_one();
@@ -388,7 +397,13 @@ impl Machine for Replica {
     }
 
     fn is_saved(&self) -> bool {
-        self.current().is_some_and(|(_, state)| state.written >= state.needed)
+        self.current()
+            .is_some_and(|(_, state)| state.written >= state.needed && state.refused.is_none())
+    }
+
+    fn needs_entries(&self) -> Option<u64> {
+        let (_, state) = self.current()?;
+        (state.written >= state.needed && state.refused.is_some()).then_some(state.last_large)
     }
 
     fn prepare(&mut self, list: &Bytes) -> bool {
@@ -413,7 +428,7 @@ impl Machine for Replica {
     }
 
     fn is_full(&self) -> bool {
-        self.current().is_some_and(|(_, state)| state.applied - state.written > 2 * UNWRITTEN_MAX)
+        self.current().is_some_and(|(_, state)| state.unwritten() > 2 * UNWRITTEN_MAX)
     }
 
     fn is_unfit(&self) -> bool {
@@ -435,7 +450,7 @@ impl Machine for Replica {
         let Some((mirror, mut state)) = self.current() else { return true };
         mirror.end_lead(&mut state);
         (state.logs, state.target, state.is_retired) = (None, None, true);
-        (state.written, state.write_trouble) = (state.applied, None);
+        (state.written, state.refused, state.write_trouble) = (state.applied, None, None);
         (state.fetch_trouble, state.failure) = (None, None);
         mirror.write.notify_one();
         state.locals.is_empty()

@@ -50,10 +50,30 @@ fn damage_that_a_read_finds_is_shown_until_its_record_is_freed() {
     assert_eq!(trouble_in_a_day(mirror), None);
     let mut reader = Reader::new(mirror, "a".into(), 0).unwrap();
     let error = (0..10).find_map(|_| reader.next_with(|_, _, _| ()).err());
-    assert!(matches!(error, Some(ReadError::Damaged(_))), "{error:?}");
+    // Another copy may have the record, so this one does not call it lost.
+    assert!(matches!(error, Some(ReadError::Disk(_))), "{error:?}");
     free_before(&mut replica, 3);
     assert!(trouble_in_a_day(mirror).unwrap().contains("damaged"));
     assert!(replica.is_unfit());
     free_before(&mut replica, 4);
     assert!(!replica.is_unfit());
+}
+
+#[test]
+fn records_that_differ_from_the_committed_ones_are_found_and_never_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let mirrors = Mirrors::open(&damaged(dir.path()), LAYOUT).unwrap();
+    let mut replica = mirrors.machine(SHARD, CopyId { node: NodeId(1), since: 1 });
+    let list = List { version: 1, logs: [("a".to_owned(), 5..8)].into() };
+    replica.restore(Position::default(), &list.encode()).unwrap();
+    let (mut entry, name) = (Vec::new(), LogName::new("a").unwrap());
+    op::put_append(&mut entry, &name, 8, [(1, NewRecord::new(b"another"))].into_iter());
+    replica.apply(Position { index: 2, term: 1 }, &entry.into()).unwrap();
+    let mirror = mirrors.get(SHARD).unwrap();
+    for _ in 0..2 {
+        assert!(mirror.round().unwrap_err().contains("record 8 of a differs"));
+    }
+    assert!(Reader::new(mirror, "a".into(), 8).is_err() && replica.is_unfit());
+    replica.snapshot();
+    assert!(!replica.is_saved());
 }

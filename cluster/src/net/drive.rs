@@ -147,7 +147,7 @@ impl<M: Machine> Driver<M> {
                 let _ = self.requesters.remove(&request).map(|requester| requester.send(result));
             }
             Event::Failed { log, why } => {
-                tracing::warn!(%log, why, "a copy has stopped, and is opened again")
+                tracing::warn!(%log, why, "a copy has stopped")
             }
             Event::Left => {
                 tracing::info!("this node has left the cluster");

@@ -13,14 +13,14 @@ use tokio::task::{JoinError, JoinSet};
 /// A larger write is a sign of load, and then the event loop has better things to do than to wait for the disk.
 const STAGED_MAX: u64 = 2 << 10;
 
-/// What became of a job. After a write it has the log, for the next one.
-type Ended = (Done, Option<Log>);
+/// What became of a job. After a write it has the part of the log with its base, for the next one.
+type Ended = (Done, Option<(u64, Log)>);
 
 pub(super) struct Jobs {
     pub(super) engine: Node,
     running: JoinSet<Ended>,
     /// Logs that have taken their last write, and have none under way.
-    open: BTreeMap<LogId, Log>,
+    open: BTreeMap<LogId, (u64, Log)>,
 }
 
 /// Never blocks. None if nothing was written.
@@ -41,24 +41,29 @@ impl Jobs {
 
     pub(super) fn start(&mut self, job: Job) {
         let id = job.log;
-        let keeps_log = matches!(job.work, Work::Read { .. } | Work::Free { .. });
+        let keeps_log = matches!(job.work, Work::Read { .. } | Work::Free { .. } | Work::Note(_));
         let open = if keeps_log { None } else { self.open.remove(&id) };
-        if let (Some(log), Work::Write { first, records }) = (open, &job.work)
-            && let Some(ticket) = stage(&log, *first, records)
-        {
-            self.running.spawn(async move {
-                let result =
-                    ticket.await.map(drop).map_err(|why| DiskFault::Failed(why.to_string()));
-                let log = result.is_ok().then_some(log);
-                (Done { log: id, outcome: Outcome::Written(result) }, log)
-            });
-            return;
+        let mut part = 0;
+        if let Work::Write { base, first, records } = &job.work {
+            part = *base;
+            if let Some((_, log)) = open.filter(|(of, _)| *of == part)
+                && let Some(ticket) = stage(&log, first - part, records)
+            {
+                self.running.spawn(async move {
+                    let result = ticket.await.map_err(|why| DiskFault::Failed(why.to_string()));
+                    let result = result.map(|_| part + disk::newest_file(&log));
+                    let log = result.is_ok().then_some((part, log));
+                    (Done { log: id, outcome: Outcome::Written(result) }, log)
+                });
+                return;
+            }
         }
         let engine = self.engine.clone();
         self.running.spawn_blocking(move || {
             let done = job.run(&engine);
-            let has_written = matches!(done.outcome, Outcome::Written(Ok(())));
-            (done, has_written.then(|| disk::whole(&engine, &id.to_string()).ok()).flatten())
+            let has_written = matches!(done.outcome, Outcome::Written(Ok(_)));
+            let log = has_written.then(|| disk::whole(&engine, &id.part(part)).ok());
+            (done, log.flatten().map(|log| (part, log)))
         });
     }
 

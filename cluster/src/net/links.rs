@@ -1,22 +1,21 @@
 //! Connections between nodes. Each carries frames one way, with their length before them. A frame is sent at most once.
 
-use super::Secret;
+use super::dial::{Dialer, PATIENCE};
+use super::greeting::{Greeter, Wanted};
+use super::{receive, send};
 use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::{client, server};
 
-/// For a connection with its handshake, and for bytes that the other machine does not acknowledge.
-const PATIENCE: Duration = Duration::from_secs(2);
 /// Between two tries to connect.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A connection ends after so long without a frame. Members send five a second.
@@ -41,12 +40,7 @@ pub type Visit = client::TlsStream<TcpStream>;
 /// The same at the other node. It comes from a node of this cluster.
 pub type Guest = server::TlsStream<TcpStream>;
 
-/// Where guests go, once this node knows its cluster.
-#[derive(Clone, Debug)]
-struct Guests {
-    cluster: Arc<OnceLock<Key>>,
-    to: mpsc::Sender<(Purpose, Guest)>,
-}
+type Guests = mpsc::Sender<(Purpose, Guest)>;
 
 /// A share of the bytes that may wait for a connection, or for the member: as many as the largest frame has.
 type Held = OwnedSemaphorePermit;
@@ -70,45 +64,48 @@ struct Link {
 /// All connections of a node. They end when it is dropped.
 #[derive(Debug)]
 pub(super) struct Links {
-    secret: Secret,
-    /// By address, and whether it is for snapshots.
-    links: BTreeMap<(String, bool), Link>,
+    dialer: Dialer,
+    /// By address, whom it is for, and whether it is for snapshots.
+    links: BTreeMap<(String, Wanted, bool), Link>,
     tasks: JoinSet<()>,
-    cluster: Arc<OnceLock<Key>>,
     pub(super) failures: Failures,
 }
 
 impl Links {
     pub(super) fn new(
-        secret: Secret,
+        dialer: Dialer,
         listener: TcpListener,
     ) -> (Self, mpsc::UnboundedReceiver<Arrived>, mpsc::Receiver<(Purpose, Guest)>) {
         let ((inbox, arrived), mut tasks) = (mpsc::unbounded_channel(), JoinSet::new());
-        let ((to, guests), cluster) = (mpsc::channel(64), Arc::default());
-        tasks.spawn(listen(
-            listener,
-            secret.clone(),
-            inbox,
-            Guests { cluster: Arc::clone(&cluster), to },
-        ));
+        let (to, guests) = mpsc::channel(64);
+        tasks.spawn(listen(listener, dialer.clone(), inbox, to));
         let (links, failures) = Default::default();
-        (Self { secret, links, tasks, cluster, failures }, arrived, guests)
-    }
-
-    pub(super) fn admit_guests_of(&self, cluster: Key) {
-        let _ = self.cluster.set(cluster);
+        (Self { dialer, links, tasks, failures }, arrived, guests)
     }
 
     /// Never waits. A frame is dropped if too much waits already: Raft sends again what is needed.
     pub(super) fn send(&mut self, address: &str, frame: &Frame) {
-        let parts = if let Frame::Member(envelope) = frame { &envelope.parts[..] } else { &[] };
+        let (wanted, parts) = match frame {
+            Frame::Member(envelope) => (Wanted::Node(envelope.to), &envelope.parts[..]),
+            Frame::Join(..) => (Wanted::Member, &[][..]),
+            Frame::Welcome(..) | Frame::Unwelcome(..) => (Wanted::Anybody, &[][..]),
+        };
         // Snapshots have a connection of their own, so that no heartbeat waits behind them.
-        let key = (address.to_owned(), parts.iter().any(Part::is_snapshot));
+        let key = (address.to_owned(), wanted, parts.iter().any(Part::is_snapshot));
         if self.links.get(&key).is_none_or(|link| link.frames.is_closed()) {
             while self.tasks.try_join_next().is_some() {}
             self.links.retain(|_, link| !link.frames.is_closed());
-            let ((frames, waiting), failures) = (mpsc::unbounded_channel(), self.failures.clone());
-            self.tasks.spawn(carry(address.to_owned(), self.secret.clone(), waiting, failures));
+            // A connection that is seldom used would leave an old failure behind.
+            let is_told = wanted != Wanted::Anybody && !key.2;
+            let failures = if is_told { self.failures.clone() } else { Failures::default() };
+            let (frames, waiting) = mpsc::unbounded_channel();
+            self.tasks.spawn(carry(
+                address.to_owned(),
+                wanted,
+                self.dialer.clone(),
+                waiting,
+                failures,
+            ));
             self.links.insert(key.clone(), Link { frames, room: Semaphore::new(FRAME_MAX).into() });
         }
         if let Some(link) = self.links.get(&key)
@@ -125,33 +122,15 @@ impl Links {
     }
 }
 
-async fn connect(address: &str, secret: &Secret) -> io::Result<client::TlsStream<TcpStream>> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    // Else TCP backs off during a partition, and stays silent for up to two minutes after it: see `TCP_USER_TIMEOUT` in tcp(7).
-    socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PATIENCE))?;
-    let name = ServerName::from(stream.peer_addr()?.ip());
-    secret.connector.connect(name, stream).await.map_err(|why| {
-        let is_other = why
-            .get_ref()
-            .and_then(|why| why.downcast_ref())
-            .is_some_and(|why| matches!(why, &tokio_rustls::rustls::Error::InvalidCertificate(_)));
-        io::Error::other(if is_other {
-            "it has another secret".to_owned()
-        } else {
-            format!("it is no node of a cluster: {why}")
-        })
-    })
-}
-
 pub(super) async fn visit(
+    dialer: &Dialer,
     address: &str,
-    secret: &Secret,
+    wanted: Wanted,
     purpose: Purpose,
     cluster: Key,
 ) -> io::Result<Visit> {
     let open = async {
-        let mut stream = connect(address, secret).await?;
+        let (mut stream, _) = dialer.dial(address, wanted).await?;
         // The other node may leave a large request unread for a while, which this would take for a failure.
         socket2::SockRef::from(stream.get_ref().0).set_tcp_user_timeout(None)?;
         stream.write_all(&[&(purpose as u32).to_le_bytes()[..], &cluster].concat()).await?;
@@ -166,7 +145,8 @@ pub(super) async fn visit(
 /// Sends frames to one address, until there have been none for a while.
 async fn carry(
     address: String,
-    secret: Secret,
+    wanted: Wanted,
+    dialer: Dialer,
     mut frames: mpsc::UnboundedReceiver<(Vec<u8>, Held)>,
     failures: Failures,
 ) {
@@ -180,13 +160,18 @@ async fn carry(
             None => _ = failures.remove(&address),
         }
     };
-    let (mut stream, mut batch) = (None, Vec::new());
+    let (mut stream, mut batch, mut renew_at) = (None, Vec::new(), None);
     while timeout(IDLE, frames.recv_many(&mut batch, 64)).await.is_ok_and(|count| count > 0) {
+        stream.take_if(|_| renew_at.is_some_and(|at| at <= Instant::now()));
         let sent = async {
             let open = match &mut stream {
                 Some(open) => open,
                 None => {
-                    let open = timeout(PATIENCE, connect(&address, &secret)).await??;
+                    let (open, hello) = dialer.dial(&address, wanted).await?;
+                    // Unless it is known to be the right node, a name must get another chance.
+                    let is_right = (hello.is_some() && wanted != Wanted::Anybody)
+                        || address.parse::<std::net::SocketAddr>().is_ok();
+                    renew_at = (!is_right).then(|| Instant::now() + PATIENCE);
                     note(None);
                     stream.insert(open)
                 }
@@ -214,7 +199,7 @@ async fn carry(
 
 async fn listen(
     listener: TcpListener,
-    secret: Secret,
+    Dialer { secret, greeter, .. }: Dialer,
     inbox: mpsc::UnboundedSender<Arrived>,
     guests: Guests,
 ) {
@@ -235,7 +220,7 @@ async fn listen(
             },
             Some(shaken) = strangers.join_next() => {
                 if let Ok(Ok(Ok(stream))) = shaken {
-                    members.spawn(read(stream, inbox.clone(), room.clone(), guests.clone()));
+                    members.spawn(read(stream, greeter.clone(), inbox.clone(), room.clone(), guests.clone()));
                 }
             }
             Some(ended) = members.join_next() => {
@@ -247,13 +232,16 @@ async fn listen(
     }
 }
 
-async fn welcome(mut stream: Guest, purpose: Purpose, guests: Guests) -> io::Result<()> {
+async fn welcome(
+    mut stream: Guest,
+    purpose: Purpose,
+    greeter: &Greeter,
+    guests: Guests,
+) -> io::Result<()> {
     let mut cluster = Key::default();
     timeout(PATIENCE, stream.read_exact(&mut cluster)).await??;
-    if guests.cluster.get() == Some(&cluster)
-        && let Ok(place) = timeout(PATIENCE, guests.to.reserve()).await?
-    {
-        stream.get_ref().0.set_nodelay(true)?;
+    let is_own = greeter.known().seat.is_some_and(|seat| seat.cluster == cluster);
+    if is_own && let Ok(place) = timeout(PATIENCE, guests.reserve()).await? {
         stream.write_u8(1).await?;
         stream.flush().await?;
         place.send((purpose, stream));
@@ -263,16 +251,26 @@ async fn welcome(mut stream: Guest, purpose: Purpose, guests: Guests) -> io::Res
 
 async fn read(
     mut stream: server::TlsStream<TcpStream>,
+    greeter: Arc<Greeter>,
     inbox: mpsc::UnboundedSender<Arrived>,
     room: Arc<Semaphore>,
     guests: Guests,
 ) -> io::Result<()> {
+    stream.get_ref().0.set_nodelay(true)?;
+    let mut admitted = None;
+    if stream.get_ref().1.alpn_protocol().is_some() {
+        let (call, verdict);
+        call = timeout(PATIENCE, receive(&mut stream)).await??;
+        (verdict, admitted) = greeter.answer(call, Instant::now());
+        // The caller leaves unless it is welcome.
+        send(&mut stream, &(greeter.hello(), verdict)).await?;
+    }
     let mut len = timeout(IDLE, stream.read_u32_le()).await??;
     if let Some(purpose) = [Purpose::Fetch, Purpose::Requests, Purpose::Transfers]
         .into_iter()
         .find(|of| *of as u32 == len)
     {
-        return welcome(stream, purpose, guests).await;
+        return welcome(stream, purpose, &greeter, guests).await;
     }
     let mut stream = BufReader::with_capacity(64 << 10, stream);
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
@@ -287,6 +285,9 @@ async fn read(
         // Only now, so that a sender that is cut off in the middle of a snapshot holds up no other.
         let held = room.clone().acquire_many_owned(len).await.map_err(io::Error::other)?;
         let frame = Frame::decode(&bytes).map_err(|why| invalid(why.0))?;
+        if admitted.as_ref().is_some_and(|from| !greeter.hears(from, Instant::now())) {
+            return Ok(());
+        }
         inbox.send(Arrived { frame, _held: held }).map_err(io::Error::other)?;
         len = timeout(IDLE, stream.read_u32_le()).await??;
     }

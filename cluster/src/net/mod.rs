@@ -1,9 +1,12 @@
 //! A member on real sockets, disks and clocks, within a runtime of tokio.
 
+mod dial;
 mod drive;
+mod greeting;
 mod jobs;
 mod links;
 mod parts;
+mod seat;
 mod secret;
 
 pub use links::{Guest, Purpose, Visit};
@@ -18,8 +21,10 @@ use crate::member::{Class, Member, Refusal, RequestError, Start};
 use crate::meta::{About, Command};
 use crate::tuning::Tuning;
 use bytes::Bytes;
+use dial::Dialer;
 use drive::{Call, Driver};
-use links::{Arrived, Links};
+use greeting::{Greeter, Wanted};
+use links::{Failures, Links};
 use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::{FileSystem, OsFileSystem};
@@ -28,9 +33,6 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How often a new node asks to join.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
-
 /// How a node takes part.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -38,7 +40,8 @@ pub struct Options {
     pub about: About,
     /// The cluster's secret.
     pub secret: Secret,
-    /// Addresses of members. A new node joins through them, or founds a cluster if there are none.
+    /// Addresses of members. A new node joins through them, or founds a cluster if there are none. New nodes that all have the
+    /// same list, with their own addresses in it, found one together.
     pub join: Vec<String>,
     /// For how long a new node tries to join.
     pub join_timeout: Duration,
@@ -75,7 +78,8 @@ pub enum ProposeError {
 #[derive(Debug)]
 pub struct Running<M> {
     seat: Seat,
-    secret: Secret,
+    dialer: Dialer,
+    failures: Failures,
     revision: watch::Receiver<u64>,
     calls: mpsc::Sender<Call<M>>,
     /// Closed when all has ended.
@@ -84,11 +88,11 @@ pub struct Running<M> {
 
 impl<M> Clone for Running<M> {
     fn clone(&self) -> Self {
-        let (secret, revision) = (self.secret.clone(), self.revision.clone());
         Self {
             seat: self.seat,
-            secret,
-            revision,
+            dialer: self.dialer.clone(),
+            failures: self.failures.clone(),
+            revision: self.revision.clone(),
             calls: self.calls.clone(),
             runs: self.runs.clone(),
         }
@@ -122,38 +126,6 @@ fn check_address(address: &str) -> Result<(), StartError> {
     if is_usable { Ok(()) } else { Err(StartError::Address(address.to_owned())) }
 }
 
-/// Asks until the node has a seat.
-async fn join(
-    mut identity: Identity,
-    engine: &Node,
-    options: &Options,
-    links: &mut Links,
-    arrived: &mut mpsc::UnboundedReceiver<Arrived>,
-) -> Result<Identity, StartError> {
-    let mut again = tokio::time::interval(ASK_AGAIN);
-    let mut end = std::pin::pin!(tokio::time::sleep(options.join_timeout));
-    while identity.seat.is_none() {
-        tokio::select! {
-            _ = again.tick() => {
-                let ask = identity.ask(options.about.clone());
-                options.join.iter().for_each(|address| links.send(address, &ask));
-            }
-            Some(Arrived { frame, .. }) = arrived.recv() => {
-                identity = on_disk(engine, move |disk| identity.answered(disk, frame)).await?;
-            }
-            () = &mut end => {
-                let failures = links.failures.lock().unwrap_or_else(PoisonError::into_inner);
-                let own = &options.about.address;
-                let silent = format!("no answer; it must reach {own}, and a majority of its nodes");
-                let said = |to: &String| format!("{to}: {}", failures.get(to).unwrap_or(&silent));
-                let all: Vec<_> = options.join.iter().map(said).collect();
-                return Err(StartError::Unanswered(all.join("; ")));
-            }
-        }
-    }
-    Ok(identity)
-}
-
 impl<M: Machine + Send + 'static> Running<M> {
     /// Founds a cluster, joins one, or goes on in the one that `engine` belongs to. `listener` is for other nodes only.
     ///
@@ -181,33 +153,46 @@ impl<M: Machine + Send + 'static> Running<M> {
         make: impl Fn(ShardId, CopyId) -> M + Send + 'static,
     ) -> Result<(Self, mpsc::Receiver<(Purpose, Guest)>), StartError> {
         options.join.iter().chain([&options.about.address]).try_for_each(|of| check_address(of))?;
-        let (key, about, founds): (Key, _, _) =
-            (random()?, options.about.clone(), options.join.is_empty());
-        Command::Join(key, about.clone()).check().map_err(JoinError::from)?;
-        let identity = on_disk(&engine, move |disk| {
-            let identity = Identity::open(disk, key)?;
-            if founds { identity.found(disk, about) } else { Ok(identity) }
-        });
-        let identity = identity.await?;
-        let (mut links, mut arrived, guests) = Links::new(options.secret.clone(), listener);
+        let key: Key = random()?;
+        Command::Join(key, options.about.clone()).check().map_err(JoinError::from)?;
+        let identity = on_disk(&engine, move |disk| Identity::open(disk, key)).await?;
+        let runs = seat::begin_run(&engine).await?;
+        let greeter = Greeter::new(options.about.address.clone(), identity.seat, runs);
+        let dialer = Dialer::new(options.secret.clone(), greeter.clone());
+        let (mut links, mut arrived, guests) = Links::new(dialer.clone(), listener);
         let Identity { key, seat } =
-            join(identity, &engine, &options, &mut links, &mut arrived).await?;
+            seat::take(identity, &engine, &options, (&dialer, &mut links), &mut arrived).await?;
         let seat = seat.ok_or_else(|| StartError::Unanswered(String::new()))?;
-        links.admit_guests_of(seat.cluster);
+        {
+            let mut known = greeter.known();
+            (known.seat, known.caller) = (Some(seat), None);
+        }
         let logs = on_disk(&engine, |disk| Ok(disk.list()?)).await?;
-        let Options { about, join: contacts, tuning, secret, .. } = options;
+        let Options { about, join: contacts, tuning, .. } = options;
         let start =
             Start { key, seat, about, contacts, logs, seed: u64::from_le_bytes(random()?), tuning };
         let (member, (told, revision)) =
             (Member::new(start, SystemClock.elapsed(), make), watch::channel(0));
-        let driver = Driver::new(member, engine, links, told);
+        let failures = links.failures.clone();
+        let driver = Driver::new(member, engine.clone(), links, told);
         let (calls, called) = mpsc::channel(1_024);
-        let (life, runs) = watch::channel(());
+        let ((life, runs), stop) = (watch::channel(()), calls.downgrade());
         tokio::spawn(async move {
-            driver.run(arrived, called).await;
+            let (driving, driven) = oneshot::channel::<()>();
+            let drive = async {
+                driver.run(arrived, called).await;
+                drop(driving);
+            };
+            let keep = async {
+                seat::keep_runs(&greeter, engine, driven).await;
+                if let Some(calls) = stop.upgrade() {
+                    let _ = calls.send(Call::Stop).await;
+                }
+            };
+            tokio::join!(drive, keep);
             drop(life);
         });
-        Ok((Self { seat, secret, revision, calls, runs }, guests))
+        Ok((Self { seat, dialer, failures, revision, calls, runs }, guests))
     }
 
     /// Its number.
@@ -233,7 +218,32 @@ impl<M: Machine + Send + 'static> Running<M> {
     /// # Errors
     /// It cannot be reached within two seconds, or has another secret.
     pub async fn visit(&self, address: &str, purpose: Purpose) -> std::io::Result<Visit> {
-        links::visit(address, &self.secret, purpose, self.seat.cluster).await
+        links::visit(&self.dialer, address, Wanted::Member, purpose, self.seat.cluster).await
+    }
+
+    /// The same, if that is the right node.
+    ///
+    /// # Errors
+    /// As [`Running::visit`], or another node has the address.
+    pub async fn visit_node(
+        &self,
+        node: NodeId,
+        address: &str,
+        purpose: Purpose,
+    ) -> std::io::Result<Visit> {
+        links::visit(&self.dialer, address, Wanted::Node(node), purpose, self.seat.cluster).await
+    }
+
+    /// Why frames do not get to an address, if the last try has failed.
+    #[must_use]
+    pub fn failure(&self, address: &str) -> Option<String> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()
+    }
+
+    /// Why it has ended by itself: its directory is a copy, or it has founded a second cluster.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        self.dialer.greeter.known().refusal.clone()
     }
 
     /// Appends an entry to a shard that this node leads, and waits until a majority has it on disk. [`Member::admit`] tells
@@ -291,7 +301,7 @@ impl<M: Machine + Send + 'static> Running<M> {
         }
     }
 
-    /// Waits until it has given up its port and its engine: it was stopped, or its node has left the cluster.
+    /// Waits until it has given up its port and its engine: it was stopped or [refused](Running::refusal), or its node has left the cluster.
     pub async fn ended(&self) {
         let _ = self.runs.clone().changed().await;
     }

@@ -24,6 +24,9 @@ const SECRET_MIN: usize = 32;
 /// What comes before the 32 bytes of an Ed25519 key in PKCS #8: RFC 8410, section 7.
 const PKCS8: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
+/// A side that has this protocol name (RFC 7301) begins with a [greeting](super::greeting). Earlier versions have none.
+const GREETS: &[u8] = b"plimsoll-2";
+
 /// What all nodes of a cluster know, and nobody else. Whoever has it can join, and read and change everything.
 #[derive(Clone)]
 pub struct Secret {
@@ -74,7 +77,7 @@ impl Secret {
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(same.clone())
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own.clone())));
-        let client = ClientConfig::builder_with_provider(provider)
+        let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)?
             .dangerous()
             .with_custom_certificate_verifier(same)
@@ -82,6 +85,7 @@ impl Secret {
         // Nodes read nothing from a connection for frames, so they would get no ticket.
         let mut server = server;
         server.send_tls13_tickets = 0;
+        (server.alpn_protocols, client.alpn_protocols) = (vec![GREETS.into()], vec![GREETS.into()]);
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 }

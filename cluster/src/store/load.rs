@@ -125,6 +125,7 @@ impl Loader {
             places: self.places,
             cache: VecDeque::new(),
             cache_bytes: 0,
+            kept: Vec::new(),
             writer: Writer::new(end),
         })
     }

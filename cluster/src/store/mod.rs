@@ -5,14 +5,16 @@
 //! last, a copy can hold two changes of members and not know that the first one holds.
 
 mod item;
+mod kept;
 mod load;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub(crate) use item::Ballot;
+pub(crate) use kept::Kept;
 pub(crate) use load::{INDEX_MAX, Loader};
-pub(crate) use writer::Writer;
+pub(crate) use writer::{Ends, Writer};
 
 use crate::disk::{Record, Work};
 use crate::id::Position;
@@ -42,6 +44,8 @@ pub(crate) struct Store {
     /// The newest entries, and all that are not applied.
     cache: VecDeque<Entry>,
     cache_bytes: u64,
+    /// See [`Machine::recover`](crate::Machine::recover). It is taken right after the log is opened.
+    pub(crate) kept: Vec<Bytes>,
     pub(crate) writer: Writer,
 }
 
@@ -55,6 +59,26 @@ fn nth(index: u64, first: u64) -> Option<usize> {
 }
 
 impl Store {
+    pub(crate) fn keeping(self, kept: Kept) -> Self {
+        Self { kept: kept.up_to(self.snapshot.as_ref().map_or(0, |of| of.at.index)), ..self }
+    }
+
+    /// Takes the bases of its parts, the first offset in its newest file, and its last note.
+    pub(crate) fn resume(&mut self, bases: Vec<u64>, newest_file: u64, noted: Ends) {
+        self.writer.resume(bases, newest_file, noted, self.ballot.term);
+        // It follows no leader that may count on what it has forgotten, and never votes twice in a term.
+        if noted.lost_through >= self.ballot.term.max(1) {
+            self.set_ballot(Ballot { term: noted.lost_through + 1, vote: None });
+        }
+    }
+
+    /// Whether a log that ends in this term has all that this copy may have confirmed and lost. A leader of a later term than those
+    /// was elected without it, so it had every committed entry.
+    pub(crate) fn covers_loss(&self, term: u64) -> bool {
+        let lost = self.writer.lost_through();
+        lost == 0 || term > lost || planted::is(Fault::RepairedCopyVotesAtOnce)
+    }
+
     pub(crate) const fn ballot(&self) -> Ballot {
         self.ballot
     }
@@ -104,6 +128,7 @@ impl Store {
 
     pub(crate) fn set_ballot(&mut self, ballot: Ballot) {
         self.ballot = ballot;
+        self.writer.enter(ballot.term);
         self.stage_state();
     }
 
@@ -153,21 +178,31 @@ impl Store {
         self.places.clear();
         self.evict(u64::MAX, 0);
         self.before = snapshot.at;
-        self.stage_snapshot(snapshot, true);
+        let needed = self.stage_snapshot(snapshot, true);
+        self.writer.free_then(needed, false);
     }
 
-    /// Takes a snapshot of what this copy has applied, and frees the entries up to `free_to`.
-    pub(crate) fn compact(&mut self, snapshot: Snapshot, free_to: u64) {
+    /// Ends the part that has the entries up to `applied`, so that they can stay while later ones are freed.
+    pub(crate) fn keep_apart(&mut self, applied: u64) {
+        self.set_commit(applied);
+        self.writer.begin_part();
+    }
+
+    /// Takes a snapshot of what this copy has applied, and frees the entries up to `free_to`. With `keeps_earlier`, those that were
+    /// [kept apart](Self::keep_apart) stay on the disk.
+    pub(crate) fn compact(&mut self, snapshot: Snapshot, free_to: u64, keeps_earlier: bool) {
         while self.before.index < free_to.min(snapshot.at.index)
             && let Some(place) = self.places.pop_front()
         {
             self.before = Position { index: self.before.index + 1, term: place.term };
         }
         self.evict(self.before.index, 0);
-        self.stage_snapshot(snapshot, false);
+        let needed = self.stage_snapshot(snapshot, false);
+        self.writer.free_then(needed, keeps_earlier);
     }
 
-    fn stage_snapshot(&mut self, snapshot: Snapshot, is_received: bool) {
+    /// Gives the first offset that is still needed.
+    fn stage_snapshot(&mut self, snapshot: Snapshot, is_received: bool) -> u64 {
         let first = self.places.front().filter(|_| !planted::is(Fault::SnapshotFreesLaterEntries));
         let needed = first.map_or(self.writer.end(), |place| place.offset);
         let (at, members) = (snapshot.at, snapshot.members.clone());
@@ -175,14 +210,15 @@ impl Store {
         self.commit = self.commit.max(at.index);
         // The last one may be among what is freed.
         self.stage_state();
-        self.writer.free_then(needed);
         self.snapshot = Some(snapshot);
+        needed
     }
 
     /// What reads the entry at `index`, and some behind it.
     pub(crate) fn read(&self, index: u64) -> Option<Work> {
         let end = self.place(index + 1).map_or(self.writer.end(), |next| next.offset);
-        Some(Work::Read { index, offsets: self.place(index)?.offset..end })
+        let start = self.place(index)?.offset;
+        Some(Work::Read { base: self.writer.base_of(start), index, offsets: start..end })
     }
 
     /// The entries from `index` on that are among these records.

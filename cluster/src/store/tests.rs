@@ -1,4 +1,5 @@
 use super::*;
+use crate::disk::Outcome;
 use crate::id::{CopyId, NodeId};
 use crate::members::Members;
 
@@ -20,12 +21,19 @@ fn load(records: &[Record], head: usize) -> Result<Store, Unreadable> {
 fn flush(store: &mut Store, log: &mut Vec<Record>) -> usize {
     let mut freed = 0;
     while let Some(work) = store.writer.work() {
-        match work {
-            Work::Write { records, .. } => log.extend(records),
-            Work::Free { before } => freed = usize::try_from(before).unwrap(),
+        let outcome = match work {
+            Work::Write { records, .. } => {
+                log.extend(records);
+                Outcome::Written(Ok(0))
+            }
+            Work::Note(ends) => Outcome::Noted(Ok(ends)),
+            Work::Free { before, .. } => {
+                freed = usize::try_from(before).unwrap();
+                Outcome::Freed
+            }
             _ => unreachable!(),
-        }
-        store.writer.written(Ok(())).unwrap();
+        };
+        store.writer.done(outcome).unwrap();
     }
     freed
 }
@@ -76,7 +84,7 @@ fn a_read_skips_void_entries() {
 fn a_log_opens_wherever_freeing_ends_and_is_refused_beyond_that() {
     let (mut store, mut log, _) = overwritten();
     let at = Position { index: 3, term: 2 };
-    store.compact(Snapshot { at, members: Members::alone(ME), state: "state".into() }, 3);
+    store.compact(Snapshot { at, members: Members::alone(ME), state: "state".into() }, 3, false);
     let freed = flush(&mut store, &mut log);
     for head in 0..=freed {
         let opened = load(&log, head).unwrap();
@@ -105,11 +113,34 @@ fn a_write_that_found_no_room_is_tried_again_in_small_parts() {
         if has_ticked {
             store.writer.tick();
         }
-        let Work::Write { first: 0, records } = store.writer.work()? else { unreachable!() };
-        store.writer.written(Err(crate::disk::DiskFault::NoRoom("full".to_owned()))).unwrap();
+        let Work::Write { first: 0, records, .. } = store.writer.work()? else { unreachable!() };
+        let full = crate::disk::DiskFault::NoRoom("full".to_owned());
+        store.writer.done(Outcome::Written(Err(full))).unwrap();
         Some(records.len())
     };
     assert_eq!([next(false), next(false), next(true)], [Some(3), None, Some(1)]);
+}
+
+#[test]
+fn a_new_file_and_a_new_term_count_only_when_they_are_noted() {
+    let (mut store, ..) = overwritten();
+    let mut waits_for_note = |newest_file: fn(u64) -> u64, term| {
+        let first = store.writer.end();
+        store.set_ballot(Ballot { term, vote: None });
+        let mut works = Vec::from_iter(std::iter::from_fn(|| store.writer.work()));
+        store.writer.done(Outcome::Written(Ok(newest_file(first)))).unwrap();
+        let waits = store.writer.durable() == first;
+        works.extend(store.writer.work());
+        for work in works {
+            let Work::Note(ends) = work else { continue };
+            store.writer.done(Outcome::Noted(Ok(ends))).unwrap();
+        }
+        assert!(store.writer.is_idle());
+        waits
+    };
+    assert!(!waits_for_note(|_| 0, 2));
+    assert!(waits_for_note(|_| 0, 3));
+    assert!(waits_for_note(|first| first, 3));
 }
 
 /// The examples of `FORMAT.md`.

@@ -9,10 +9,12 @@ use plimsoll_cluster::net::{Options, ProposeError, Running, Secret, StartError};
 use plimsoll_cluster::wire::ENTRY_MAX;
 use plimsoll_cluster::{Machine, Member, Tuning};
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use testkit::asynchronous::until_long;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 const SHARD: ShardId = ShardId(7);
 
@@ -182,4 +184,37 @@ async fn strangers_are_sent_away_and_keep_no_node_out() {
         let _ = stranger.read_to_end(&mut said).await;
         assert!(said.len() < 16, "it was told more than an alert");
     }
+}
+
+#[tokio::test]
+async fn a_node_is_reached_when_its_address_stops_leading_to_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, address) = start(&dir.path().join("1"), &[]).await;
+    // As a name does, it decides when a connection is opened.
+    let (name, leads_to) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Mutex::new(String::new())));
+    let (named, target, (opened, mut connections)) =
+        (name.local_addr().unwrap().to_string(), leads_to.clone(), watch::channel(0));
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = name.accept().await {
+            let to = target.lock().unwrap().clone();
+            opened.send_modify(|count| *count += u32::from(!to.is_empty()));
+            tokio::spawn(async move {
+                tokio::io::copy_bidirectional(&mut near, &mut TcpStream::connect(to).await?).await
+            });
+        }
+    });
+    let behind_name = |options: &mut Options| {
+        *leads_to.lock().unwrap() = std::mem::replace(&mut options.about.address, named.clone());
+    };
+    let (second, _) = start_with(&dir.path().join("2"), &[&address], behind_name).await.unwrap();
+    until(&second, |member| member.meta().nodes.len() == 2).await;
+    leads_to.lock().unwrap().clone_from(&address);
+    connections.mark_unchanged();
+    second.stop().await;
+    connections.changed().await.unwrap();
+    let (second, _) = start_with(&dir.path().join("2"), &[], behind_name).await.unwrap();
+    request(&first, Command::Put { name: "a".into(), expected: None, value: Some("".into()) })
+        .await;
+    until(&second, |member| member.meta().values.contains_key("a")).await;
 }

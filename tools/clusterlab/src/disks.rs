@@ -3,6 +3,7 @@
 use crate::chance::Chance;
 use plimsoll::clock::ManualClock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, Seeded, SimFileSystem, What};
+use plimsoll::fs::{FileSystem, Write};
 use plimsoll::{Node, NodeOptions, Size};
 use plimsoll_cluster::disk::{Disk, DiskFault, Record, Visitor};
 use std::cell::{Cell, RefCell};
@@ -23,6 +24,32 @@ pub(crate) enum Disks {
 struct MemoryLog {
     head: u64,
     records: VecDeque<Record>,
+    newest_file: u64,
+    is_damaged: bool,
+    /// Where it ended at its last two notes. A note can only be made after the one before it, so it knows the earlier end.
+    ends_at_notes: [u64; 2],
+}
+
+impl MemoryLog {
+    fn end(&self) -> u64 {
+        self.head + self.records.len() as u64
+    }
+}
+
+/// What happens to a log while its machine is off.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Harm {
+    Flipped,
+    Cut,
+    NewestFileRemoved,
+    Removed,
+    /// It ends where it did some time ago. On the engine, its newest file is emptied.
+    RolledBack,
+}
+
+impl Harm {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Flipped, Self::Cut, Self::NewestFileRemoved, Self::Removed, Self::RolledBack];
 }
 
 #[derive(Debug)]
@@ -32,6 +59,32 @@ struct Memory {
     /// The next append writes only a part, and fails.
     fails: Cell<bool>,
     is_full: Cell<bool>,
+    /// The most records of all logs, if that is limited.
+    room: Cell<Option<usize>>,
+}
+
+impl Memory {
+    fn records(&self) -> usize {
+        self.logs.borrow().values().map(|log| log.records.len()).sum()
+    }
+
+    fn harm(&self, name: &str, harm: Harm, chance: &mut Chance) {
+        let mut logs = self.logs.borrow_mut();
+        let log = logs.get_mut(name).unwrap();
+        let end = match harm {
+            Harm::Flipped | Harm::Cut => return log.is_damaged = true,
+            Harm::NewestFileRemoved => log.newest_file,
+            Harm::Removed => 0,
+            Harm::RolledBack if name.contains("ends") => {
+                log.end().saturating_sub(1 + chance.below(3) as u64)
+            }
+            Harm::RolledBack => log.ends_at_notes[0].saturating_sub(1 + chance.below(3) as u64),
+        };
+        match end.checked_sub(log.head).filter(|kept| *kept > 0) {
+            Some(kept) => log.records.truncate(kept as usize),
+            None => drop(logs.remove(name)),
+        }
+    }
 }
 
 impl Disk for Memory {
@@ -42,16 +95,43 @@ impl Disk for Memory {
     fn open(&self, log: &str) -> Result<Range<u64>, DiskFault> {
         let mut logs = self.logs.borrow_mut();
         let log = logs.entry(log.to_owned()).or_default();
-        Ok(log.head..log.head + log.records.len() as u64)
+        if log.is_damaged {
+            Err(DiskFault::Failed("it is damaged".to_owned()))
+        } else {
+            Ok(log.head..log.end())
+        }
+    }
+
+    fn damage(&self, log: &str) -> Option<String> {
+        self.logs.borrow().get(log)?.is_damaged.then(|| "it is damaged".to_owned())
+    }
+
+    fn newest_file(&self, log: &str) -> Result<u64, DiskFault> {
+        Ok(self
+            .logs
+            .borrow()
+            .get(log)
+            .map_or(0, |log| log.newest_file.min(log.end().saturating_sub(1))))
     }
 
     fn append(&self, log: &str, first: u64, records: &[Record]) -> Result<(), DiskFault> {
-        if self.is_full.get() {
+        if self.is_full.get() || self.room.get().is_some_and(|room| self.records() > room) {
             return Err(DiskFault::NoRoom("the disk is full".to_owned()));
         }
         let mut logs = self.logs.borrow_mut();
+        if let Some(of) = log.strip_prefix("cluster/ends/") {
+            let noted = logs.get_mut(&if of == "meta" {
+                "cluster/meta".to_owned()
+            } else {
+                format!("cluster/shard/{of}")
+            });
+            noted.into_iter().for_each(|log| log.ends_at_notes = [log.ends_at_notes[1], log.end()]);
+        }
         let log = logs.get_mut(log).expect("a log is written that is not open");
-        assert_eq!(first, log.head + log.records.len() as u64, "a write names another offset");
+        assert_eq!(first, log.end(), "a write names another offset");
+        if self.chance.borrow_mut().one_in(8) {
+            log.newest_file = first + self.chance.borrow_mut().below(records.len()) as u64;
+        }
         if self.fails.take() {
             let kept = self.chance.borrow_mut().below(records.len() + 1);
             log.records.extend(records[..kept].iter().cloned());
@@ -99,6 +179,8 @@ pub(crate) struct Drive {
     medium: Medium,
     /// A call was made to fail since the last start, so errors are no finding.
     pub(crate) has_failed: bool,
+    /// A log was harmed, so the loss of entries is no finding.
+    pub(crate) is_harmed: bool,
     /// The data of the records that were made durable, and the logs that were deleted, since the oracle last looked.
     pub(crate) written: RefCell<Vec<bytes::Bytes>>,
     pub(crate) deleted: RefCell<Vec<String>>,
@@ -108,8 +190,8 @@ impl Drive {
     pub(crate) fn new(disks: Disks, seed: u64) -> Self {
         let medium = match disks {
             Disks::Memory => {
-                let (logs, fails, is_full) = Default::default();
-                Medium::Memory(Memory { logs, chance: Chance(seed).into(), fails, is_full })
+                let (logs, fails, is_full, room) = Default::default();
+                Medium::Memory(Memory { logs, chance: Chance(seed).into(), fails, is_full, room })
             }
             Disks::Engine => {
                 let fs = SimFileSystem::new(seed);
@@ -119,7 +201,7 @@ impl Drive {
             }
         };
         let (written, deleted) = Default::default();
-        Self { medium, has_failed: false, written, deleted }
+        Self { medium, has_failed: false, is_harmed: false, written, deleted }
     }
 
     pub(crate) fn start(&mut self) {
@@ -175,9 +257,45 @@ impl Drive {
         }
     }
 
+    /// Harms a log, while the machine is off.
+    pub(crate) fn harm(&mut self, log: &str, harm: Harm, chance: &mut Chance) {
+        self.is_harmed = true;
+        let fs = match &self.medium {
+            Medium::Memory(memory) => return memory.harm(log, harm, chance),
+            Medium::Engine(fs, _) => fs.process(),
+        };
+        let dir = std::path::Path::new("/data/logs").join(log);
+        let is_own = |file: &std::path::PathBuf| {
+            file.parent() == Some(&dir) && file.extension() == Some("seg".as_ref())
+        };
+        let files: Vec<_> = fs.files().into_iter().filter(is_own).collect();
+        let Some(newest) = files.iter().max() else { return };
+        let file = fs.open_write(newest).unwrap();
+        match harm {
+            // The first record.
+            Harm::Flipped => file.write_and_sync(&[Write { position: 8_192, bytes: &[0x55; 32] }]),
+            Harm::Cut => file.set_len(chance.below(20_000) as u64).and_then(|()| file.sync()),
+            Harm::RolledBack => file.set_len(0).and_then(|()| file.sync()),
+            Harm::NewestFileRemoved => fs.remove_file(newest),
+            Harm::Removed => files.iter().try_for_each(|file| fs.remove_file(file)),
+        }
+        .and_then(|()| fs.sync_dir(&dir))
+        .unwrap();
+    }
+
+    /// From now on its logs can grow by so many records, and by what they free.
+    pub(crate) fn leave_room(&self, records: usize) {
+        if let Medium::Memory(memory) = &self.medium {
+            memory.room.set(Some(memory.records() + records));
+        }
+    }
+
     pub(crate) fn set_full(&mut self, is_full: bool) {
         match &self.medium {
-            Medium::Memory(memory) => memory.is_full.set(is_full),
+            Medium::Memory(memory) => {
+                memory.is_full.set(is_full);
+                memory.room.take();
+            }
             Medium::Engine(fs, _) => {
                 self.has_failed |= is_full;
                 fs.set_capacity(is_full.then(|| fs.used()));
@@ -227,7 +345,21 @@ impl Disk for Drive {
     }
 
     fn delete(&self, log: &str) -> Result<(), DiskFault> {
-        self.deleted.borrow_mut().push(log.to_owned());
+        // Else its copy goes on: in a later part, or with a repair.
+        let part = format!("{log}_");
+        if !self.is_harmed
+            && self.list().is_ok_and(|all| !all.iter().any(|of| of.starts_with(&part)))
+        {
+            self.deleted.borrow_mut().push(log.to_owned());
+        }
         self.disk().delete(log)
+    }
+
+    fn newest_file(&self, log: &str) -> Result<u64, DiskFault> {
+        self.disk().newest_file(log)
+    }
+
+    fn damage(&self, log: &str) -> Option<String> {
+        self.disk().damage(log)
     }
 }

@@ -1,8 +1,9 @@
 //! A random run: nodes join, leave and are drained, shards move, and everything breaks meanwhile. Then all heals, and must come to rest.
 
-use crate::disks::Disks;
+use crate::disks::{Disks, Harm};
 use crate::world::{HOSTS_MAX, ROOMY, Weather, World};
 use plimsoll_cluster::Tuning;
+use plimsoll_cluster::disk::Disk;
 use plimsoll_cluster::id::{NodeId, ShardId};
 use plimsoll_cluster::levels::{Label, Level};
 use plimsoll_cluster::member::Class;
@@ -32,13 +33,14 @@ pub(crate) fn run(seed: u64, disks: Disks, is_verbose: bool) -> World {
     if !chance.one_in(4) {
         world.settle();
     }
-    world.weather = Weather {
+    let weather = Weather {
         frame_ms: chance.pick(&[2, 20, 120]),
         job_ms: chance.pick(&[3, 30, 150]),
         losses: chance.pick(&[0, 50, 8]),
         crashes: chance.pick(&[0, 400, 60]),
         fatal_votes: chance.pick(&[0, 12, 4]),
     };
+    world.weather = weather;
     // Each run has its own mix, so that some have much of one kind.
     let [faults, orders] = [(); 2].map(|()| chance.pick(&[4, 12, 30]));
     for _ in 0..chance.pick(&[100, 250, 400]) {
@@ -55,10 +57,50 @@ pub(crate) fn run(seed: u64, disks: Disks, is_verbose: bool) -> World {
     world.heal();
     end_draining(&mut world);
     world.settle_with(help);
+    if world.running().count() >= 3 && chance.one_in(2) {
+        harm_a_log(&mut world, weather);
+    }
     if world.running().count() >= 3 && chance.one_in(3) {
         lose_a_machine(&mut world);
     }
     world
+}
+
+/// One machine comes back with less than it had, often while another one lags and a third is down.
+fn harm_a_log(world: &mut World, weather: Weather) {
+    let running: Vec<_> = world.running().collect();
+    let [harmed, lagging, down] = [(); 3].map(|()| world.chance.pick(&running));
+    let logs = world.hosts[harmed].drive.list().unwrap();
+    // The lab's machine cannot fetch what an earlier part of a log has kept for it.
+    let has_parts = |log: &&String| {
+        logs.iter().any(|of| of.starts_with(&format!("{log}_"))) || log.contains('_')
+    };
+    let logs: Vec<_> =
+        logs.iter().filter(|log| *log != "cluster/node" && !has_parts(log)).collect();
+    let (log, harm) = (world.chance.pick(&logs), world.chance.pick(&Harm::ALL));
+    world.isolate(lagging, true, true);
+    let at_step = world.chance.below(30);
+    for step in 0..90 {
+        work(world);
+        if step == at_step
+            && world.hosts[harmed].is_up
+            && world.hosts[harmed].drive.list().is_ok_and(|all| all.contains(log))
+        {
+            let [soon, late] = [1..500, 1..6_000].map(|range| world.chance.millis(range));
+            world.crash_for(harmed, soon);
+            world.crash_for(down, late);
+            world.say(harmed, format_args!("{log}: {harm:?}"));
+            world.hosts[harmed].drive.harm(log, harm, &mut world.chance);
+            world.cut.clear();
+            world.weather = weather;
+        } else if step > at_step && world.chance.one_in(12) {
+            break_something(world);
+        }
+        let time = world.chance.millis(0..120);
+        world.run_for(time);
+    }
+    world.heal();
+    world.settle_with(help);
 }
 
 /// One machine is lost with its disk, in the middle of work. It is removed, and perhaps replaced.
@@ -119,7 +161,7 @@ fn break_something(world: &mut World) {
     let (hosts, shards) = (world.hosts.len(), world.shards());
     let leader = shards.first().and_then(|shard| world.leaders(*shard).pop());
     let at = leader.filter(|_| world.chance.one_in(2)).unwrap_or_else(|| world.chance.below(hosts));
-    let (kind, time) = (world.chance.below(17), world.chance.millis(1..3_500));
+    let (kind, time) = (world.chance.below(18), world.chance.millis(1..3_500));
     world.say(at, format_args!("fault {kind}, {time:?}"));
     let host = &mut world.hosts[at];
     match kind {
@@ -150,6 +192,12 @@ fn break_something(world: &mut World) {
         }
         11 => _ = world.cut.insert((at, world.chance.below(hosts))),
         12 => world.lagging = Some(at).filter(|_| world.lagging.is_none()),
+        13 => {
+            let count = world.chance.pick(&[2, hosts]);
+            for host in world.hosts.iter_mut().take(count) {
+                host.label = Label { level: Level::Reserve, room: 0, ..ROOMY };
+            }
+        }
         _ => {
             world.cut.clear();
             for host in &mut world.hosts {

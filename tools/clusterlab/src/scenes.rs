@@ -1,7 +1,7 @@
 //! Scripted runs with the real times: what operators are promised when one thing goes wrong.
 
 use crate::chain::IS_HUGE;
-use crate::disks::Disks;
+use crate::disks::{Disks, Harm};
 use crate::users::applied;
 use crate::world::{ROOMY, World};
 use plimsoll_cluster::disk::Disk;
@@ -35,6 +35,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("the leader is drained", |seed| {
         takeover(seed, |world, at| set_role(world, at, Role::Draining))
     }),
+    ("a drain spreads its shards", a_drain_spreads_its_shards),
     ("the leader leaves", |seed| takeover(seed, |world, at| set_role(world, at, Role::Leaving))),
     ("one of three is left", one_of_three),
     ("a lost node is replaced", replacement),
@@ -46,6 +47,8 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("a new shard's node is lost", a_new_shards_node_is_lost),
     ("all machines sleep", all_sleep),
     ("a copy loses its log", a_copy_loses_its_log),
+    ("a copy loses its newest file", a_copy_loses_its_newest_file),
+    ("all disks are full", all_disks_are_full),
     ("a leader has missed a move", a_leader_has_missed_a_move),
     ("a lone voter keeps crashing", a_lone_voter_keeps_crashing),
     ("copies and leaders spread", spreading),
@@ -336,7 +339,9 @@ fn a_copy_loses_its_log(seed: u64) -> Option<Duration> {
     let log = &shard_log(&world, wiped).unwrap();
     world.crash(first);
     world.crash(wiped);
-    world.hosts[wiped].drive.delete(log).unwrap();
+    for log in [log, &log.replace("shard", "ends")] {
+        world.hosts[wiped].drive.delete(log).unwrap();
+    }
     world.hosts[wiped].drive.deleted.take();
     world.cut.clear();
     world.start(wiped);
@@ -346,6 +351,68 @@ fn a_copy_loses_its_log(seed: u64) -> Option<Duration> {
     world.heal();
     world.settle();
     assert!(applied(&world.member(wiped).view(), SHARD).is_some());
+    None
+}
+
+fn a_copy_loses_its_newest_file(seed: u64) -> Option<Duration> {
+    let mut world = cluster(seed, &[""; 3], 1);
+    let first = leader(&world, SHARD);
+    let (behind, harmed) = ((first + 1) % 3, (first + 2) % 3);
+    world.run_for(2 * SECOND);
+    world.isolate(behind, true, true);
+    load(&mut world, Class::Publish, SECOND * 3 / 2);
+    let log = &shard_log(&world, harmed).unwrap();
+    world.crash(first);
+    world.crash(harmed);
+    world.hosts[harmed].drive.harm(log, Harm::NewestFileRemoved, &mut world.chance);
+    world.cut.clear();
+    world.start(harmed);
+    let has_no_leader = |world: &mut World| {
+        world.run_for(8 * SECOND);
+        assert!(world.leaders(SHARD).is_empty(), "a copy leads that lacks confirmed entries");
+    };
+    has_no_leader(&mut world);
+    // The repair begins with an old snapshot, and its leader dies again.
+    world.withholds_entries = true;
+    world.start(first);
+    world.wait("a repair does not begin", 20 * SECOND, |world| {
+        applied(&world.member(harmed).view(), SHARD).is_some_and(|(at, _)| at.index > 0)
+    });
+    world.run_for(SECOND);
+    world.crash(first);
+    world.withholds_entries = false;
+    has_no_leader(&mut world);
+    world.heal();
+    world.settle();
+    None
+}
+
+/// Just after publishes, whose data no copy can save any more.
+fn all_disks_are_full(seed: u64) -> Option<Duration> {
+    let mut world = cluster(seed, &[""; 3], 1);
+    load(&mut world, Class::Publish, SECOND);
+    for host in &mut world.hosts {
+        host.label = Label { level: Level::Reserve, room: 0, ..ROOMY };
+        host.drive.leave_room(8_000);
+    }
+    let longest = load(&mut world, Class::Acknowledge, 100 * SECOND);
+    assert!(longest < SECOND, "acks wait for room");
+    (0..3).for_each(|at| world.crash_for(at, TICK));
+    assert!(
+        load(&mut world, Class::Acknowledge, 30 * SECOND) < 5 * SECOND,
+        "acks wait after a restart"
+    );
+    world.heal();
+    world.settle();
+    Some(longest)
+}
+
+fn a_drain_spreads_its_shards(seed: u64) -> Option<Duration> {
+    let mut world = cluster(seed, &[""; 3], 8);
+    set_role(&mut world, 0, Role::Draining);
+    world.run_for(3 * SECOND);
+    let leads = |at| world.shards().iter().filter(|shard| leader(&world, **shard) == at).count();
+    assert_eq!([0, 1, 2].map(leads), [0, 4, 4], "a drain gives one node more than its share");
     None
 }
 

@@ -7,7 +7,7 @@ use plimsoll_cluster::id::{GroupId, LogId, NodeId, Position, ShardId};
 use plimsoll_cluster::member::{Class, Event, Refusal, Request, RequestError, View};
 use plimsoll_cluster::meta::{Command, Role};
 use plimsoll_cluster::{Member, TICK};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
@@ -67,6 +67,9 @@ impl World {
         for at in self.leaders(shard) {
             self.users.last_id += 1;
             let (id, member) = (self.users.last_id, self.hosts[at].member.as_mut().unwrap());
+            chain::DATA.with_borrow_mut(|data| {
+                data.published.extend((class == Class::Publish).then_some(id))
+            });
             answer = member.propose(shard, class, chain::entry(shard, id, more)).map(|position| {
                 self.users.proposed.entry((at, shard)).or_default().push_back((position, id));
             });
@@ -145,7 +148,9 @@ impl World {
             Event::Failed { log, why } => {
                 let is_of_disk =
                     ["Input/output error", "No space"].iter().any(|of| why.contains(of));
-                assert!(self.hosts[at].drive.has_failed && is_of_disk, "{log} fails: {why}");
+                let drive = &self.hosts[at].drive;
+                let is_loss = drive.is_harmed && why.contains("has lost entries");
+                assert!(drive.has_failed && is_of_disk || is_loss, "{log} fails: {why}");
             }
             Event::Left => self.lose(at),
         }
@@ -182,8 +187,13 @@ impl World {
             if view.groups.len() != meta.shards.len() + 1 {
                 return Some("a node sees no leader of a group");
             }
+            if view.copies.values().any(|copy| copy.trouble.is_some()) {
+                return Some("a copy is not repaired");
+            }
             let logs = host.drive.list().unwrap_or_default();
-            let held = logs.iter().filter_map(|log| LogId::of_shard(log, member.id())).count();
+            let held =
+                BTreeSet::from_iter(logs.iter().filter_map(|log| LogId::owning(log, member.id())))
+                    .len();
             let own = meta
                 .shards
                 .iter()

@@ -1,6 +1,6 @@
 //! Machines, their clocks and their network, in one thread and in simulated time.
 
-use crate::chain::{Chain, IS_HUGE, SAVED, STEPS};
+use crate::chain::{Chain, DATA, IS_HUGE, SAVED, STEPS};
 use crate::chance::Chance;
 use crate::disks::{Disks, Drive};
 use crate::oracle::Oracle;
@@ -8,10 +8,10 @@ use crate::users::Users;
 use plimsoll_cluster::disk::{Disk, Job};
 use plimsoll_cluster::id::{GroupId, NodeId};
 use plimsoll_cluster::identity::{Identity, JoinError};
-use plimsoll_cluster::levels::Label;
+use plimsoll_cluster::levels::{Label, Level};
 use plimsoll_cluster::member::Start;
 use plimsoll_cluster::meta::About;
-use plimsoll_cluster::wire::{Body, Frame, Part};
+use plimsoll_cluster::wire::{Body, Frame, Message, Part};
 use plimsoll_cluster::{Member, TICK, Tuning};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,12 +19,8 @@ use std::time::Duration;
 pub(crate) const HOSTS_MAX: usize = 7;
 
 /// The label of a machine with room.
-pub(crate) const ROOMY: Label = Label {
-    level: plimsoll_cluster::levels::Level::Ok,
-    is_memory: false,
-    hard_for: Duration::ZERO,
-    room: 1 << 40,
-};
+pub(crate) const ROOMY: Label =
+    Label { level: Level::Ok, is_memory: false, hard_for: Duration::ZERO, room: 1 << 40 };
 
 /// How hostile network and disks are. Rates are "one in so many", and 0 is never.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +87,8 @@ pub(crate) struct World {
     pub(crate) cut: BTreeSet<(usize, usize)>,
     /// This machine gets no messages of the meta group, as if only that log were slow.
     pub(crate) lagging: Option<usize>,
+    /// Appends arrive without their entries, as if those were slow.
+    pub(crate) withholds_entries: bool,
     pub(crate) oracle: Oracle,
     pub(crate) users: Users,
     pub(crate) crashes: u64,
@@ -108,6 +106,7 @@ impl World {
     pub(crate) fn new(seed: u64, disks: Disks, tuning: Tuning) -> Self {
         STEPS.take();
         SAVED.take();
+        DATA.take();
         IS_HUGE.set(false);
         Self {
             now: Duration::ZERO,
@@ -116,6 +115,7 @@ impl World {
             weather: CALM,
             cut: BTreeSet::new(),
             lagging: None,
+            withholds_entries: false,
             oracle: Oracle::default(),
             users: Users::default(),
             crashes: 0,
@@ -268,6 +268,10 @@ impl World {
             (Happening::Start, _) => return self.start(at),
             (_, None) if !host.is_up => return,
             (Happening::Tick, Some(member)) => {
+                DATA.with_borrow_mut(|data| match host.label.level {
+                    Level::Reserve => data.refusing.insert(member.id()),
+                    _ => data.refusing.remove(&member.id()),
+                });
                 member.tick(clock, host.label);
                 host.drive.tidy();
                 let wait = member.next_tick().saturating_sub(clock) * 1_000 / host.speed;
@@ -372,6 +376,13 @@ impl World {
             && self.lagging == Some(to)
         {
             envelope.parts.retain(|part| !matches!(part, Part::Raft(GroupId::Meta, _)));
+        }
+        if let (Frame::Member(envelope), true) = (&mut frame, self.withholds_entries) {
+            for part in &mut envelope.parts {
+                if let Part::Raft(_, Message { body: Body::Append { entries, .. }, .. }) = part {
+                    entries.clear();
+                }
+            }
         }
         if self.disks == Disks::Engine || self.chance.one_in(16) {
             let read = Frame::decode(&frame.encode()).expect("a frame cannot be read");
