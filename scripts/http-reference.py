@@ -138,7 +138,7 @@ def generate() -> dict[str, list[str]]:
     for page in [*PAGES, "errors"]:
         pages[page] += ["## Types", ""]
         for name, schema in TYPES.items():
-            if HOMES[name] == page:
+            if HOMES.get(name) == page:
                 pages[page] += show_type(name, schema)
     return pages
 

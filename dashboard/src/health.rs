@@ -50,7 +50,7 @@ impl Health {
         Ok(health)
     }
 
-    /// What attention says about disks and memory, for viewers who do not see the node.
+    /// What attention says about disks and memory. In a cluster it has those of other nodes too.
     fn shortages(&self) -> Vec<&Value> {
         let is_shortage = |item: &&Value| matches!(item.text("reason"), "disk" | "memory");
         self.attention.iter().filter(is_shortage).collect()
@@ -65,11 +65,18 @@ impl Health {
         self.outages().next().is_some()
     }
 
+    /// The shortages that the node's own figures do not show.
+    fn other_shortages(&self) -> Vec<&Value> {
+        let own = self.node["level"].as_str().map(rank);
+        let is_other = |item: &&Value| {
+            own.is_none_or(|own| item["device"].is_null() && rank(item.text("level")) > own)
+        };
+        self.shortages().into_iter().filter(is_other).collect()
+    }
+
     fn rank(&self) -> usize {
-        match self.node["level"].as_str() {
-            Some(level) => rank(level),
-            None => self.shortages().iter().map(|of| rank(of.text("level"))).max().unwrap_or(0),
-        }
+        let others = self.other_shortages().into_iter().map(|of| rank(of.text("level")));
+        others.fold(rank(self.node.text("level")), usize::max)
     }
 
     pub(crate) fn level(&self) -> &'static str {
@@ -144,7 +151,7 @@ impl Health {
                         @for (dir, disk) in self.disks() {
                             @if is_short(disk) { (short_disk(disk)) (self.largest_in(dir)) }
                         }
-                        @if level != "ok" && self.node.list("data").iter().any(|dir| !is_short(dir)) {
+                        @if rank(self.node.text("level")) > 0 && self.node.list("data").iter().any(|dir| !is_short(dir)) {
                             p { "Queues in other data directories are not affected." }
                         }
                         @if let Some(memory) = self.memory().filter(|memory| is_short(memory)) {
@@ -154,9 +161,7 @@ impl Health {
                                 (bytes(memory.number("limit_bytes"))) " are used."
                             }
                         }
-                        @if self.node.is_null() {
-                            @for item in self.shortages() { p { (sentence(item.text("detail"))) } }
-                        }
+                        @for item in self.other_shortages() { p { (sentence(item.text("detail"))) } }
                     }
                 }
             }

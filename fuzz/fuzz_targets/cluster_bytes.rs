@@ -1,4 +1,4 @@
-//! What a node of a cluster reads: frames from other nodes, the records of its logs, and a mirror's entries. No record may make a node panic.
+//! What a node of a cluster reads: frames and questions from other nodes, the records of its logs, and a mirror's entries. No record may make a node panic.
 //! A frame must be read the same once it is written again. Frames are only parsed here: no member gets them.
 
 #![no_main]
@@ -105,6 +105,7 @@ fn records(pieces: &[&[u8]]) {
 fuzz_target!(|bytes: &[u8]| {
     frame(bytes);
     plimsoll_cluster::mirror::parse(bytes);
+    plimsoll_broker::broker::parse_question(bytes);
     let pieces: Vec<_> = bytes.split(|byte| *byte == 0xfe).collect();
     commands(&pieces);
     records(&pieces);

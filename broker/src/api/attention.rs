@@ -15,7 +15,7 @@ pub struct AttentionItem {
     /// read or written, a catalogue that cannot be written, and an expired certificate. `soft` for other trouble with a certificate, the
     /// admin token or settings. `ok` for everything else.
     pub level: &'static str,
-    /// The data directory on that disk, or that of the catalogue. Null for memory and queues.
+    /// The data directory on that disk, or that of the catalogue. Null for memory, queues and the disks of other nodes.
     pub device: Option<String>,
     /// The queue, or null.
     pub queue: Option<String>,

@@ -307,7 +307,7 @@ pub enum Verb {
 
 /// The result of one receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Settled2"))]
 #[serde(rename_all = "snake_case")]
 pub enum Settled {
     /// Done now.

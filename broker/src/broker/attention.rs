@@ -39,7 +39,7 @@ impl Broker {
         let scripts = self.inner.registry.failing_scripts(self.inner.time.wall_ms());
         let storage = storage.into_iter().map(of_storage).chain(catalogue).chain(troubled);
         storage
-            .chain(self.cluster().into_iter().flat_map(|cluster| cluster.attention()))
+            .chain(self.cluster_attention())
             .chain(full)
             .chain(self.overflowing_throttles())
             .chain(letters)

@@ -199,9 +199,14 @@ impl Inner {
         self: Arc<Self>,
         name: QueueName,
         if_match: Option<u64>,
+        as_owner: bool,
     ) -> Result<Deleted, Fault> {
         let mut keeper = self.current().await?;
         let (meta, record) = keeper.catalogue.plan_delete(&name, if_match, self.time.wall_ms())?;
+        // A later owner writes to the catalogue before it serves. If that comes first, this change is overtaken.
+        if let Some(cluster) = self.cluster().filter(|_| as_owner) {
+            cluster.check_owned(keeper.catalogue.shard(meta.id)).await?;
+        }
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let troubled = self.registry.find(&name).is_ok_and(|listed| listed.is_troubled());
         let told = self.unlist(&meta);

@@ -22,6 +22,8 @@ mod transfer;
 
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
+#[doc(hidden)]
+pub use cluster::parse_question;
 
 pub use cluster::ClusterOptions;
 pub(crate) use cluster::{CatchingUp, Cluster, ClusterChange, ClusterView, Peer, Route};
@@ -124,6 +126,7 @@ pub struct BrokerStats {
 
 #[derive(Debug)]
 struct Inner {
+    bootstrap_failure: std::sync::Mutex<Option<crate::api::AttentionItem>>,
     keyring: Arc<Keyring>,
     kept: kept::Kept,
     limiter: Arc<Limiter>,
@@ -252,6 +255,9 @@ impl Broker {
     pub async fn stop(&self) {
         let inner = &self.inner;
         inner.stopping.store(true, Ordering::Release);
+        if let Some(cluster) = &inner.cluster {
+            cluster.refuse_work(crate::owner::stopping());
+        }
         // What is on its way between two queues is found with the next start.
         inner.transfers.stop();
         // A declaration that is under way ends first, if its disk lets it.
@@ -422,8 +428,19 @@ impl Broker {
     /// # Errors
     /// No such queue, another revision, or of storage.
     pub async fn delete(&self, name: &QueueName, if_match: Option<u64>) -> Result<Deleted, Fault> {
+        self.delete_here(name, if_match, false).await
+    }
+
+    /// The same. With `as_owner`, a node of a cluster refuses unless it owns the queue. So no other owner can miss the deletion.
+    pub(crate) async fn delete_here(
+        &self,
+        name: &QueueName,
+        if_match: Option<u64>,
+        as_owner: bool,
+    ) -> Result<Deleted, Fault> {
         let name = name.clone();
-        let work = Arc::clone(&self.inner).again(move |inner| inner.delete(name.clone(), if_match));
+        let work = Arc::clone(&self.inner)
+            .again(move |inner| inner.delete(name.clone(), if_match, as_owner));
         in_time(self.inner.answer_max, detached(work)).await
     }
 

@@ -427,7 +427,7 @@ pub(super) async fn start(
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
     let memory =
         usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
-    let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone());
+    let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone(), cluster.is_some());
     let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 3));
     let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
     let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory / 16));
@@ -534,6 +534,7 @@ pub(super) async fn start(
     grantor.begin_evicting();
     let transfers = Transfers::start(Arc::clone(&registry), cluster.clone(), time.clone());
     Ok(Inner {
+        bootstrap_failure: Mutex::default(),
         receipts: Receipts::new(format.receipt_key),
         feed,
         outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),

@@ -26,6 +26,11 @@ pub(super) trait PendingHandoff: Send {
 
     /// So many of them are, from the first on.
     fn done_first(&mut self, count: usize);
+
+    /// Whether more of them may go out now.
+    fn poll_allowed(&mut self, _: &mut Context<'_>) -> Poll<bool> {
+        Poll::Ready(true)
+    }
 }
 
 impl PendingHandoff for crate::broker::Handoff {
@@ -35,6 +40,10 @@ impl PendingHandoff for crate::broker::Handoff {
 
     fn done_first(&mut self, count: usize) {
         Self::done_first(self, count);
+    }
+
+    fn poll_allowed(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        Self::poll_allowed(self, cx)
     }
 }
 
@@ -180,6 +189,11 @@ impl Body for AnswerBody {
                 None => self.rest = None,
             }
             self.check_client()?;
+        }
+        if let Some(hand_off) = &mut self.part.hand_off
+            && !ready!(hand_off.poll_allowed(cx))
+        {
+            return Poll::Ready(Some(Err(io::Error::other("the queue has another owner"))));
         }
         Pin::new(&mut self.part).poll_frame(cx).map_err(|never| match never {})
     }

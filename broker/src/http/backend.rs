@@ -213,7 +213,7 @@ impl Backend for Broker {
     }
 
     async fn delete(&self, name: &QueueName, if_match: Option<u64>) -> Result<Deleted, Fault> {
-        Self::delete(self, name, if_match).await
+        self.delete_here(name, if_match, true).await
     }
 
     async fn show(&self, name: &QueueName) -> Result<QueueView, Fault> {

@@ -446,12 +446,10 @@ impl From<&Fault> for Problem {
         };
         let details = details(fault).map(Box::new);
         let retry_after = matches!(fault, Fault::ThrottlesFull(_)).then_some(THROTTLES_FULL_HINT);
-        Self {
-            refusal,
-            details,
-            retry_after,
-            ..Self::new(Code::Fault(fault.kind()), fault.to_string())
-        }
+        // The logs of a deposed owner have the engine's errors, and none of those is about a handover.
+        let said =
+            fault.to_string().replace("the log is open for reading only: its shard", "its shard");
+        Self { refusal, details, retry_after, ..Self::new(Code::Fault(fault.kind()), said) }
     }
 }
 

@@ -196,6 +196,9 @@ pub(super) fn document() -> Value {
             (code.name().to_owned(), of)
         })
         .collect();
+    let mut schemas = schemas.take_definitions(true);
+    // Generated clients may use the name that it was released with.
+    schemas.insert("Counts".to_owned(), json!({ "$ref": "#/components/schemas/KnownCounts" }));
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -207,7 +210,7 @@ pub(super) fn document() -> Value {
         },
         "paths": paths,
         "components": {
-            "schemas": schemas.take_definitions(true),
+            "schemas": schemas,
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
         },
         "x-codes": codes,

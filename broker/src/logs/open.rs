@@ -53,6 +53,11 @@ pub(crate) enum Store {
 }
 
 impl Store {
+    /// None without a cluster.
+    pub(crate) const fn lead(&self) -> Option<&Lead> {
+        if let Self::Replicated(lead, _) = self { Some(lead) } else { None }
+    }
+
     /// As [`open_whole`].
     pub(crate) fn open(&self, name: &str, small: bool) -> Result<super::Log, NotWhole> {
         match self {

@@ -3,7 +3,7 @@
 use super::choose::{Chosen, Plan};
 use super::command::ReplyTo;
 use super::credit::Credit;
-use super::handoff::{Handoff, Received};
+use super::handoff::{Deadline, Handoff, Received};
 use super::journal::{Then, not_written};
 use super::queue::Loaded;
 use super::receivers::{Receivers, Waiter};
@@ -167,10 +167,13 @@ impl Owner {
         };
         let answer = waiter.answer;
         let hand = self.inbox.hand.clone();
+        let lead = self.store().lead().filter(|_| tokens.buckets().next().is_some());
+        let deadline = lead.map(|lead| Deadline::new(lead, &self.time));
         let then: Then = Box::new(move |durable| {
             let result = durable.map(|_| {
                 // From here on the guard answers for them, also if nobody is there to take it.
-                let hand_off = Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens);
+                let hand_off =
+                    Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens).until(deadline);
                 Received { messages: delivered, why: None, ends_in: None, hand_off }
             });
             let _ = answer.send(result);

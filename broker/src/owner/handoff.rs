@@ -2,8 +2,12 @@
 
 use super::command::HandoffOutcome;
 use crate::api::{Delivered, NoMessages, QueueId};
+use crate::boot::Time;
 use crate::event::DeliveryId;
-use crate::throttle::Tokens;
+use crate::throttle::{HANDOFF_US, Tokens};
+use plimsoll_cluster::mirror::{Lead, Ticket};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -35,6 +39,30 @@ struct InTransit {
     lease_ms: u64,
     leased_ms: u64,
     tokens: Tokens,
+    deadline: Option<Box<Deadline>>,
+}
+
+/// Until when tokens may be spent in a cluster. The shard's next owner counts them up to then.
+#[derive(Debug)]
+pub(super) struct Deadline {
+    lead: Lead,
+    time: Time,
+    /// The owner has led after this time.
+    led_at_us: u64,
+    /// What shows that of a later time.
+    renewal: Option<(u64, Ticket)>,
+}
+
+impl Deadline {
+    /// For tokens whose draw is still to be committed.
+    pub(super) fn new(lead: &Lead, time: &Time) -> Box<Self> {
+        Box::new(Self {
+            lead: lead.clone(),
+            time: time.clone(),
+            led_at_us: time.boot_us(),
+            renewal: None,
+        })
+    }
 }
 
 impl Handoff {
@@ -46,7 +74,42 @@ impl Handoff {
         leased_ms: u64,
         tokens: Tokens,
     ) -> Self {
-        Self(Some(InTransit { owner, queue, items, handed: 0, lease_ms, leased_ms, tokens }))
+        Self(Some(InTransit {
+            owner,
+            queue,
+            items,
+            handed: 0,
+            lease_ms,
+            leased_ms,
+            tokens,
+            deadline: None,
+        }))
+    }
+
+    pub(super) fn until(mut self, deadline: Option<Box<Deadline>>) -> Self {
+        if let Some(transit) = &mut self.0 {
+            transit.deadline = deadline;
+        }
+        self
+    }
+
+    /// Whether they may be given to their receiver now. In a cluster, deliveries that count in a throttle may only while this node
+    /// owns their queue. If it has not known that for a second, this asks the other nodes.
+    pub fn poll_allowed(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        let deadline = self.0.as_mut().and_then(|transit| transit.deadline.as_deref_mut());
+        let Some(Deadline { lead, time, led_at_us, renewal }) = deadline else {
+            return Poll::Ready(true);
+        };
+        while let now = time.boot_us()
+            && now >= *led_at_us + HANDOFF_US
+        {
+            let (asked_at, ticket) = renewal.get_or_insert_with(|| (now, lead.probe()));
+            if ready!(Pin::new(ticket).poll(context)).is_err() {
+                return Poll::Ready(false);
+            }
+            (*led_at_us, *renewal) = (*asked_at, None);
+        }
+        Poll::Ready(true)
     }
 
     pub(crate) fn none() -> Self {

@@ -301,6 +301,12 @@ impl Registry {
         queues.by_name.iter().map(|(name, of)| (name.clone(), of.totals())).collect()
     }
 
+    pub(crate) fn with_scripts(&self) -> Vec<(QueueId, QueueName)> {
+        let queues = self.read();
+        let scripted = queues.by_name.iter().filter(|(_, listed)| listed.script().is_some());
+        scripted.map(|(name, listed)| (listed.id, name.clone())).collect()
+    }
+
     /// Queues whose scripts failed lately, by name.
     pub(crate) fn failing_scripts(&self, now_ms: u64) -> Vec<(QueueName, Failing)> {
         let queues = self.read();

@@ -3,6 +3,7 @@
 use super::command::{Change, NOTHING};
 use super::{Inbox, Mode, Owner, Stopping, tell_share};
 use crate::api::{Deleted, Fault};
+use crate::logs;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -40,6 +41,8 @@ impl Owner {
             self.end_sessions(queue);
             self.shared.outcomes.wake_all(queue);
         }
+        let is_own = |queue| logs::shard(queue, logs::SHARDS) == self.layout.shard;
+        self.shared.grantor.ledger().forget(&self.state.history, is_own);
         self.queues.values().for_each(|runtime| self.shared.registry.forget(&runtime.meta));
         tell_share(&self.shared.in_flight, &mut self.told.in_flight, 0);
         tell_share(&self.shared.dedup_bytes, &mut self.told.dedup, 0);

@@ -58,6 +58,10 @@ impl Pool {
         }
     }
 
+    pub(crate) const fn can_run(&self) -> bool {
+        self.command.is_some()
+    }
+
     /// Refuses a script that does not load.
     pub(crate) async fn check(&self, source: &str) -> Result<(), Fault> {
         self.turn(source, &[], &mut Vec::new()).await.map_err(|stop| match stop {

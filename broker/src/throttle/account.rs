@@ -3,7 +3,7 @@
 use super::claims::Claims;
 use super::merge::tighten;
 use super::window::Bucket;
-use super::{ByHash, shrink};
+use super::{ByHash, drift, shrink};
 use crate::api::{ActiveThrottle, BucketView, CountedLimit, Limit, QueueId, ThrottleView};
 use crate::name::QueueName;
 use std::collections::BTreeMap;
@@ -42,6 +42,10 @@ pub(super) struct Account {
     pub(super) active: Option<ActiveThrottle>,
     limits: Vec<Limit>,
     keep: u64,
+    /// Its windows allow for the clocks of other machines.
+    drifts: bool,
+    /// The last queue that has declared it.
+    pub(super) last_queue: Option<QueueId>,
     buckets: ByHash<Bucket>,
     /// Until when buckets are closed.
     pub(super) holds: ByHash<u64>,
@@ -53,12 +57,14 @@ pub(super) struct Account {
 
 impl Account {
     /// Takes the strictest of what its queues declare. Says whether that has changed.
-    pub(super) fn merge_members(&mut self) -> bool {
+    pub(super) fn merge_members(&mut self, drifts: bool) -> bool {
         let mut members = self.members.values().map(|member| &member.declared);
         let old = std::mem::replace(&mut self.active, members.next().cloned());
         let Some(all) = &mut self.active else { return true };
         members.for_each(|one| tighten(all, &one.throttle, one.sessions));
-        (self.limits, self.keep) = (all.throttle.limits.clone(), all.throttle.keep_us());
+        let keep = all.throttle.keep_us();
+        (self.limits, self.drifts) = (all.throttle.limits.clone(), drifts);
+        self.keep = keep + if drifts { drift(keep) } else { 0 };
         old.is_none_or(|old| old.throttle != all.throttle)
     }
 
@@ -74,7 +80,10 @@ impl Account {
     fn room_at(&self, hash: u64, reserved: u32, now: u64) -> u64 {
         let empty = Bucket::default();
         let bucket = self.bucket(hash).unwrap_or(&empty);
-        let each = self.limits.iter().map(|limit| bucket.room_at(*limit, reserved, now));
+        let each = self.limits.iter().map(|limit| match bucket.room_at(*limit, reserved, now) {
+            at if at > 0 && self.drifts => at + drift(limit.window_us()),
+            at => at,
+        });
         each.fold(self.held_until(hash), u64::max)
     }
 
@@ -154,6 +163,12 @@ impl Account {
     pub(super) fn restore(&mut self, hash: u64, keep: u64, steps: Vec<(u64, u32)>) {
         self.keep = self.keep.max(keep);
         self.buckets.entry(hash).or_default().absorb(steps);
+    }
+
+    /// Forgets what a [restore](Self::restore) will bring back. Pending tokens are still to be spent or given back.
+    pub(super) fn forget(&mut self) {
+        self.buckets.values_mut().for_each(Bucket::forget);
+        self.holds.clear();
     }
 
     /// Forgets what counts no more. Gives the bytes of the rest.

@@ -23,9 +23,16 @@ pub(crate) struct Grantor {
 }
 
 impl Grantor {
-    pub(crate) fn new(secret: [u8; 16], bytes_max: usize, time: Time) -> Arc<Self> {
+    pub(crate) fn new(
+        secret: [u8; 16],
+        bytes_max: usize,
+        time: Time,
+        is_in_cluster: bool,
+    ) -> Arc<Self> {
         let boot = if time.boot() == boot::UNKNOWN { time.wall_ms() } else { time.boot() };
-        let ledger = Mutex::new(Ledger::new(secret, bytes_max));
+        let mut ledger = Ledger::new(secret, bytes_max);
+        ledger.is_in_cluster = is_in_cluster;
+        let ledger = Mutex::new(ledger);
         Arc::new(Self { ledger, time, boot, is_used: false.into(), tidy_at: u64::MAX.into() })
     }
 
@@ -62,9 +69,9 @@ impl Grantor {
         Ok(Tokens(Some(Box::new(Granted { grantor: Arc::clone(self), tokens, watched: None }))))
     }
 
-    /// Counts what a shard has delivered and held before the start.
-    pub(crate) fn restore(&self, history: &History) {
-        self.ledger().restore(history, self.boot, self.time.boot_us(), &self.time.stamp());
+    /// See [`Ledger::restore`].
+    pub(crate) fn restore(&self, history: &History) -> u64 {
+        self.ledger().restore(history, self.boot, self.time.boot_us(), &self.time.stamp())
     }
 
     /// All shards are restored. Until now nothing could be evicted: the next one might have declared a longer window.

@@ -3,9 +3,10 @@
 //! A handoff has no event. So a delivery counts from the latest moment at which it can have been handed over: the first event that
 //! says it is not pending any more, or else the start.
 
+use super::drift;
 use super::window::Bucket;
 use crate::event::{BucketId, Draws, Hold, Stamp, ThrottleEvent};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// After so long without a delivery, an event of its own says that the last ones were handed over.
 const OPEN_US: u64 = 1_000_000;
@@ -21,6 +22,8 @@ pub(crate) struct History {
     buckets: BTreeMap<BucketId, (u64, Bucket)>,
     /// When the last stamp leaves its window.
     ends: u64,
+    /// The longest window of that stamp.
+    last_keep: u64,
     holds: BTreeMap<BucketId, Hold>,
     tidy_at: u64,
 }
@@ -30,7 +33,11 @@ fn tokens(draws: &[Draws]) -> impl Iterator<Item = (BucketId, u64, u32)> {
     draws.iter().flat_map(|of| {
         of.buckets.chunk_by(u64::eq).map(|run| {
             let count = u32::try_from(run.len()).unwrap_or(u32::MAX);
-            (BucketId { throttle: of.throttle, hash: run[0] }, of.keep_us, count)
+            (
+                BucketId { throttle: of.throttle, hash: run[0] },
+                of.keep_us.saturating_add(drift(of.keep_us)),
+                count,
+            )
         })
     })
 }
@@ -40,8 +47,10 @@ impl History {
         match event {
             ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws } => {
                 if !self.is_same_boot(*boot, *at_us) {
-                    let old = std::mem::take(self);
-                    for (bucket, keep, steps) in old.at_start(*boot, *at_us) {
+                    let mut old = std::mem::take(self);
+                    // They are older than all draws of this boot. Another machine may still hand them over.
+                    self.open = old.open.drain(..).map(|(_, draws)| (0, draws)).collect();
+                    for (bucket, keep, steps) in old.at_start(*boot, *at_us, *at_us) {
                         self.count(bucket, keep, &steps);
                     }
                     self.holds = old.holds;
@@ -77,24 +86,28 @@ impl History {
             bucket.expire(keep, at);
             bucket.stamp(at, count);
             bucket.coarsen(keep);
-            self.ends = self.ends.max(at.saturating_add(keep));
+            (self.ends, self.last_keep) =
+                (self.ends, self.last_keep).max((at.saturating_add(keep), keep));
         }
     }
 
-    /// What counts after a start: buckets with their longest windows and their steps. A bucket may come several times.
+    /// What counts after a start: buckets with their longest windows and their steps. A bucket may come several times. Open draws
+    /// count from `handed_by`.
     pub(super) fn at_start(
         &self,
         boot: u64,
         now: u64,
+        handed_by: u64,
     ) -> impl Iterator<Item = (BucketId, u64, Vec<(u64, u32)>)> {
-        // Nobody knows how long the machine was off.
-        let earliest = if self.is_same_boot(boot, now) { 0 } else { now };
+        // Nobody knows how long ago the last event of another boot was, so it counts as now.
+        let then = if self.is_same_boot(boot, now) { now } else { self.at };
+        let here = move |at: u64| now.saturating_sub(then.saturating_sub(at));
         let stamped = self.buckets.iter().map(move |(id, (keep, bucket))| {
             let live = bucket.steps().filter(|(at, _)| at.saturating_add(*keep) >= self.at);
-            (*id, *keep, live.map(|(at, count)| (at.clamp(earliest, now), count)).collect())
+            (*id, *keep, live.map(|(at, count)| (here(at), count)).collect())
         });
         stamped.chain(self.open.iter().flat_map(move |(granted, draws)| {
-            let at = if planted!("restart_counts_from_grant") { *granted } else { now };
+            let at = if planted!("restart_counts_from_grant") { *granted } else { handed_by };
             tokens(draws).map(move |(id, keep, count)| (id, keep, vec![(at, count)]))
         }))
     }
@@ -102,6 +115,11 @@ impl History {
     /// The closed buckets, and for how many more milliseconds.
     pub(crate) fn holds(&self, now: &Stamp) -> impl Iterator<Item = (BucketId, u64)> {
         self.holds.iter().map(|(id, hold)| (*id, hold.left_ms(now))).filter(|(_, left)| *left > 0)
+    }
+
+    pub(super) fn throttles(&self) -> BTreeSet<u64> {
+        let open = self.open.iter().flat_map(|(_, draws)| draws).map(|of| of.throttle);
+        self.buckets.keys().chain(self.holds.keys()).map(|id| id.throttle).chain(open).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -116,6 +134,12 @@ impl History {
         }
         let is_done = |at: u64| at < pending_since && now - at >= OPEN_US;
         self.open.front().map_or(counts && now > self.ends, |(at, _)| is_done(*at))
+    }
+
+    /// Whether so much time has passed since the last event that a takeover by another machine would lose much of a window.
+    pub(crate) fn is_stale(&self, now: u64) -> bool {
+        let counts = !self.buckets.is_empty() && self.at <= self.ends;
+        counts && now.saturating_sub(self.at) >= OPEN_US.max(self.last_keep / 64)
     }
 
     /// Forgets what counts no more, if that is due.

@@ -2,7 +2,7 @@
 
 use super::account::{Account, Member, Memory};
 use super::rules::bucket_id;
-use super::{ByHash, History, merge};
+use super::{ByHash, HANDOFF_US, History, drift, merge};
 use crate::api::{ActiveThrottle, BucketView, Fault, QueueId, Throttle, ThrottleView};
 use crate::event::{BucketId, Stamp};
 use crate::name::QueueName;
@@ -58,6 +58,8 @@ pub(crate) struct Ledger {
     holds: usize,
     /// How often a hold was replaced by a shorter one.
     pub(crate) holds_shortened: u64,
+    /// Its shards change their owners.
+    pub(super) is_in_cluster: bool,
 }
 
 impl Ledger {
@@ -70,6 +72,7 @@ impl Ledger {
             memory,
             holds: 0,
             holds_shortened: 0,
+            is_in_cluster: false,
         }
     }
 
@@ -120,14 +123,16 @@ impl Ledger {
         }
         for (id, declared) in ids.iter().zip(all) {
             let member = Member { name: name.clone(), declared, waiting: 0 };
-            self.accounts.entry(*id).or_default().members.insert(queue, member);
+            let account = self.accounts.entry(*id).or_default();
+            account.members.insert(queue, member);
+            account.last_queue = Some(queue);
         }
         if !ids.is_empty() {
             news.changed |= ids != old;
             self.queues.insert(queue, Subscriber { throttles: ids.clone(), news, has_receivers });
         }
         for id in old.into_iter().chain(ids) {
-            if self.accounts.get_mut(&id).is_some_and(Account::merge_members) {
+            if self.accounts.get_mut(&id).is_some_and(|of| of.merge_members(self.is_in_cluster)) {
                 self.tell(id, |news| news.changed = true);
             }
         }
@@ -239,14 +244,28 @@ impl Ledger {
         Ok(())
     }
 
-    /// Counts what a shard has delivered and held before the start.
-    pub(super) fn restore(&mut self, history: &History, boot: u64, now: u64, stamp: &Stamp) {
-        for (bucket, keep, steps) in history.at_start(boot, now) {
+    /// Counts what a shard has delivered and held before the start. Gives the time until which its last owner may still hand over.
+    pub(super) fn restore(&mut self, history: &History, boot: u64, now: u64, stamp: &Stamp) -> u64 {
+        let handed_by = now + if self.is_in_cluster { HANDOFF_US + drift(HANDOFF_US) } else { 0 };
+        for (bucket, keep, steps) in history.at_start(boot, now, handed_by) {
             self.accounts.entry(bucket.throttle).or_default().restore(bucket.hash, keep, steps);
         }
         for (bucket, left_ms) in history.holds(stamp) {
             let until = self.held_until(bucket).max(now + left_ms * 1_000);
             self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
+        }
+        handed_by
+    }
+
+    /// A shard has another owner. If it comes back, its history is counted again.
+    pub(crate) fn forget(&mut self, history: &History, is_its_queue: impl Fn(QueueId) -> bool) {
+        for throttle in history.throttles() {
+            // The name may have passed to another shard.
+            let account = self.accounts.get_mut(&throttle);
+            account
+                .into_iter()
+                .filter(|of| of.last_queue.is_none_or(&is_its_queue))
+                .for_each(Account::forget);
         }
     }
 

@@ -22,6 +22,14 @@ pub(crate) use rules::{Buckets, Label, Rules, bucket_id, check_order, key_of};
 
 use std::hash::{BuildHasherDefault, Hasher};
 
+/// In a cluster, an owner hands drawn deliveries over for so long after it has last known that it leads.
+pub(crate) const HANDOFF_US: u64 = 1_000_000;
+
+/// What a time grows by if it is counted on several machines, whose clocks may each be wrong by 500 ppm.
+const fn drift(us: u64) -> u64 {
+    us.div_ceil(999)
+}
+
 /// A map whose keys are hashes with the broker's secret, so that they need no second hashing.
 pub(crate) type ByHash<V> = std::collections::HashMap<u64, V, Mixed>;
 

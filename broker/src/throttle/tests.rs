@@ -125,3 +125,50 @@ fn t7_t17_case_g8_keys_that_are_used_once_stay_in_the_budget_and_are_forgotten()
     assert_eq!((ledger.tidy(SECOND + 1), ledger.names()["t"]), (Some(0), None));
     assert_eq!(deliver(&mut ledger, 99_999, SECOND + 1), Ok(()));
 }
+
+/// One delivery in ten seconds, drawn at 100 s of boot 1. Its last event is so many seconds later.
+fn history(last_event: u64) -> super::History {
+    use crate::event::{Draws, ThrottleEvent};
+    let BucketId { throttle, hash } = bucket(0);
+    let mut draws = vec![Draws { throttle, keep_us: 10 * SECOND, buckets: vec![hash] }];
+    let mut history = super::History::default();
+    for at_us in (100..=100 + last_event).map(|second| second * SECOND) {
+        let draws = std::mem::take(&mut draws);
+        history.apply(&ThrottleEvent::Drawn { boot: 1, at_us, pending_since_us: at_us, draws });
+    }
+    history
+}
+
+/// How many milliseconds after a takeover by another machine the next delivery may go.
+fn next_after_takeover(ledger: &mut Ledger, history: &super::History) -> u64 {
+    let (now, stamp) = (500 * SECOND, crate::event::Stamp { boot: 2, boot_ms: 0, wall_ms: 0 });
+    ledger.restore(history, 2, now, &stamp);
+    (deliver(ledger, 0, now).unwrap_err() - now) / 1_000
+}
+
+fn in_cluster(count: u32) -> Ledger {
+    let mut ledger = ledger(&[(count, 10_000)], usize::MAX);
+    ledger.is_in_cluster = true;
+    let declared = ledger.of_queue(QUEUE);
+    ledger.declare(QUEUE, &QueueName::new("q").unwrap(), declared);
+    ledger
+}
+
+#[test]
+fn g3_g4_g5_a_takeover_keeps_the_age_of_deliveries_and_allows_for_the_last_owner() {
+    // It was handed over by 101 s, which is 6 s before the last event. Clocks may differ by a thousandth.
+    assert_eq!(next_after_takeover(&mut in_cluster(1), &history(7)), 4_010);
+    // It may still be handed over for a second.
+    assert_eq!(next_after_takeover(&mut in_cluster(1), &history(0)), 11_011);
+    assert!(history(7).is_stale(108 * SECOND) && !history(7).is_stale(108 * SECOND - 1));
+}
+
+#[test]
+fn g4_a_shard_that_returns_counts_once() {
+    let (mut ledger, history) = (in_cluster(2), history(7));
+    let stamp = crate::event::Stamp { boot: 1, boot_ms: 0, wall_ms: 0 };
+    deliver(&mut ledger, 0, 100 * SECOND).unwrap();
+    ledger.forget(&history, |queue| queue == QUEUE);
+    ledger.restore(&history, 1, 108 * SECOND, &stamp);
+    assert_eq!([(); 2].map(|()| deliver(&mut ledger, 0, 108 * SECOND).is_ok()), [true, false]);
+}

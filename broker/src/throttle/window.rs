@@ -89,6 +89,11 @@ impl Bucket {
         }
     }
 
+    /// Forgets all stamps.
+    pub(super) fn forget(&mut self) {
+        *self = Self { pending: self.pending, ..Self::default() };
+    }
+
     /// Merges old stamps, so that a bucket's memory does not grow with its limits.
     pub(super) fn compact(&mut self, limits: &[Limit], now: u64) {
         let total = self.total();

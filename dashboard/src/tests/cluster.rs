@@ -164,3 +164,15 @@ fn attention_and_audit_lead_to_the_cluster() {
         assert_shows(&page, &["<a href=\"/ui/cluster\">cluster</a>", "node 2 drains"]);
     });
 }
+
+#[test]
+fn the_banner_speaks_for_the_cluster() {
+    run(async {
+        let detail = "the disk of node 3 is at hard, so publishes to these shards are refused: 1";
+        let item = json!({ "reason": "disk", "level": "hard", "detail": detail });
+        let answers = json!({ "node": { "level": "ok" }, "attention": { "items": [item] } });
+        let page = Viewer { answers, ..Viewer::admin() }.get("/ui/").await;
+        assert_shows(&page, &["Publishes are refused", "The disk of node 3 is at hard"]);
+        assert!(!page.contains("Publishes are accepted"));
+    });
+}

@@ -321,7 +321,9 @@ async fn serve(
             biased;
             () = signal.notified() => break,
             () = broker.left() => {
-                tracing::warn!("this node ends, because it is in its cluster no more; only an empty node can join");
+                if broker.refusal().is_none() {
+                    tracing::warn!("this node ends, because it is in its cluster no more; only an empty node can join");
+                }
                 break;
             }
             read = reload::watch(secrets, &flags, &broker, &hangup) => read,
@@ -341,9 +343,11 @@ async fn serve(
                 (node, server)
             }
             Err(failure) => {
-                reload::tell_refusal(&failure);
                 let opening = Broker::start(options.clone());
-                start(listener.clone().showing(shown.clone()), opening, &secrets).await?
+                let alone =
+                    start(listener.clone().showing(shown.clone()), opening, &secrets).await?;
+                reload::tell_refusal(&alone.0, &failure);
+                alone
             }
         };
         event_loop.commit_for(broker.nodes());
@@ -357,7 +361,7 @@ async fn serve(
     // While the directories are still this broker's.
     holders.write(Holder::write_stopped).await;
     broker.stop().await;
-    Ok(())
+    broker.refusal().map_or(Ok(()), |why| Err(StartError::Data(why.into()).into()))
 }
 
 /// Does nothing without the variable `NOTIFY_SOCKET`: sd_notify(3).

@@ -7,8 +7,10 @@ use super::Cluster;
 use crate::api::Fault;
 use crate::broker::Inner;
 use crate::broker::declare::Keeper;
-use crate::catalogue::{Admin, Catalogue, QueueMeta, Record};
+use crate::catalogue::{Admin, AdminChange, Catalogue, QueueMeta, Record};
+use crate::logs::{self, SHARDS};
 use plimsoll::Offset;
+use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::member::RequestError;
 use plimsoll_cluster::meta::{Command, FORMAT, Journal, Refused};
 use plimsoll_cluster::mirror::Replica;
@@ -76,6 +78,11 @@ impl Cluster {
             let mut last = self.barrier.lock().await;
             while last.is_none_or(|begun| begun < asked) {
                 let begun = Instant::now();
+                // Anybody can ask for a queue that does not exist, so this must usually write nothing.
+                if self.is_up_to_date().await {
+                    *last = Some(begun);
+                    continue;
+                }
                 // The earlier ones go on, for a disk that is slower than that.
                 let one = || Box::pin(self.running.request(Command::Barrier));
                 let mut sent = futures_util::stream::FuturesUnordered::from_iter([one()]);
@@ -97,6 +104,7 @@ impl Cluster {
 /// Applies what other nodes write.
 pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let mut revision = cluster.running.revision();
+    revision.mark_changed();
     while revision.changed().await.is_ok() {
         let followed = match cluster.running.look(|member| member.meta().check_format(FORMAT)).await
         {
@@ -105,8 +113,20 @@ pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
         };
         if let Err(error) = followed {
             tracing::error!(%error, "this node serves nothing any more");
-            cluster.routes.send_modify(|routes| routes.broken = Some(error));
-            return;
+            return cluster.refuse_work(error);
+        }
+        if !inner.registry.scripts.can_run() {
+            let with_scripts = inner.registry.with_scripts();
+            for shard in 0..SHARDS {
+                let own = with_scripts.iter().find(|(id, _)| logs::shard(*id, SHARDS) == shard);
+                let why = own.map(|(_, name)| {
+                    format!(
+                        "queue {:?} has a script, and this program cannot run scripts",
+                        name.as_str()
+                    )
+                });
+                cluster.mirrors.set_shard_trouble(ShardId(shard.into()), why);
+            }
         }
     }
 }
@@ -121,6 +141,25 @@ impl Inner {
         self.check_running()?;
         self.catch_up(&mut keeper).await?;
         Ok(keeper)
+    }
+
+    /// The same for a shard's new owner. It first writes a record that changes nothing, so that no deletion by an earlier owner can
+    /// follow: this one would go on storing messages in that queue.
+    pub(super) async fn taken_over(&self, shard: u8) -> Result<MutexGuard<'_, Keeper>, Fault> {
+        loop {
+            let mut keeper = self.current().await?;
+            let catalogue = &keeper.catalogue;
+            if catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
+                return Ok(keeper);
+            }
+            let same = Record::Admin(AdminChange::Limits(catalogue.admin().limits.clone()));
+            // Its leader may have died with the last owner, and a request would wait for seconds.
+            match timeout(2 * BARRIER_AGAIN, keeper.write(&same)).await {
+                Ok(Err(fault)) if is_overtaken(&fault) => {}
+                Ok(written) => return written.map(|()| keeper),
+                Err(_) => {}
+            }
+        }
     }
 
     /// Makes a change again that another node's has overtaken.

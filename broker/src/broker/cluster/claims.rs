@@ -26,6 +26,16 @@ fn queues(value: &Value) -> impl Iterator<Item = QueueId> {
     value.bytes.as_chunks().0.iter().map(|id| QueueId(u64::from_le_bytes(*id)))
 }
 
+/// Sets the queues of a throttle, if its value has that revision.
+pub(super) fn put<'a>(
+    throttle: &str,
+    expected: Option<u64>,
+    queues: impl IntoIterator<Item = &'a QueueId>,
+) -> Command {
+    let bytes: Vec<_> = queues.into_iter().flat_map(|id| id.0.to_le_bytes()).collect();
+    Command::Put { name: format!("{PREFIX}{throttle}"), expected, value: Some(bytes.into()) }
+}
+
 impl Cluster {
     /// The value of a throttle, and how many there are.
     async fn claim_of(&self, throttle: &str) -> (Option<Value>, usize) {
@@ -60,10 +70,7 @@ impl Cluster {
         if value.is_none() && all >= CLAIMS_MAX {
             self.drop_a_claim(inner).await?;
         }
-        let bytes: Vec<_> =
-            others.iter().chain([&queue]).flat_map(|id| id.0.to_le_bytes()).collect();
-        let (name, expected) = (format!("{PREFIX}{throttle}"), value.map(|value| value.revision));
-        let put = Command::Put { name, expected, value: Some(bytes.into()) };
+        let put = put(throttle, value.map(|value| value.revision), others.iter().chain([&queue]));
         self.running.request(put).await.map(drop).map_err(fault_of)
     }
 

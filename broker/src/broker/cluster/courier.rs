@@ -1,5 +1,5 @@
 //! The steps of a [transfer](crate::broker::transfer) whose two queues are in different shards. The owner of the other shard is asked,
-//! on this node or another. `owner::arrivals` is its part.
+//! on this node or another. `owner::arrivals` is its part. The same connections carry the question of [`Cluster::is_up_to_date`].
 
 use super::Cluster;
 use super::routes::{Peer, Route};
@@ -11,13 +11,15 @@ use crate::logs::{self, SHARDS};
 use crate::message::{self, MessageHead};
 use crate::owner::{self, Command, Expected, Handle, Listed, Step};
 use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt};
 use plimsoll::Offset;
-use plimsoll_cluster::id::ShardId;
+use plimsoll_cluster::Member;
+use plimsoll_cluster::id::{NodeId, ShardId};
 use plimsoll_cluster::net::{Guest, Purpose, Visit, receive, send};
 use serde::{Deserialize, Serialize};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -27,6 +29,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const IDLE: Duration = Duration::from_secs(5);
 /// How often overdue arrivals are looked for.
 const TIDY_EVERY: Duration = Duration::from_secs(2);
+
+/// How long other nodes may take to tell their last indexes.
+const TOLD_WITHIN: Duration = Duration::from_millis(200);
+
+type Kept = Option<(Peer, Visit, Instant)>;
+/// For each node a connection, which is locked while a question is under way.
+pub(super) type Witnesses = Mutex<BTreeMap<u32, Arc<tokio::sync::Mutex<Kept>>>>;
 
 /// What the owner of a queue is asked.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,6 +50,8 @@ enum Question {
     End(u64),
     /// What is on its way from there?
     Current,
+    /// Where does your log of the meta group end? It is about no queue. Earlier versions close the connection.
+    LastIndex,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,6 +62,7 @@ enum Answer {
     Stored(Vec<Result<(), Failure>>),
     Found(Vec<u64>),
     Current(Option<Expected>),
+    LastIndex(Option<u64>),
 }
 
 /// A fault, as far as a transfer tells them apart.
@@ -110,7 +122,7 @@ fn misfit() -> Fault {
 #[derive(Debug)]
 pub(in crate::broker) struct Courier {
     cluster: Arc<Cluster>,
-    kept: Option<(Peer, Visit, Instant)>,
+    kept: Kept,
 }
 
 impl Courier {
@@ -127,7 +139,7 @@ impl Courier {
         let mut visit = match self.kept.take() {
             Some((of, visit, since)) if of == peer && since.elapsed() < IDLE => visit,
             _ => {
-                let visit = cluster.running.visit(&peer.address, Purpose::Transfers).await;
+                let visit = cluster.visit_for(&peer, Purpose::Transfers).await;
                 visit.map_err(|why| Fault::Unavailable(said(&why)))?
             }
         };
@@ -206,7 +218,47 @@ impl Cluster {
         self.inner.get().and_then(std::sync::Weak::upgrade).ok_or_else(owner::elsewhere)
     }
 
+    /// Whether this node has applied all that was agreed before the call. It writes nothing. False if that cannot be shown at once.
+    pub(super) async fn is_up_to_date(&self) -> bool {
+        let ask = |peer: Peer| {
+            let mut kept = Arc::clone(super::lock(&self.witnesses).entry(peer.node).or_default())
+                .try_lock_owned()
+                .ok()?;
+            let (running, node) = (self.running.clone(), NodeId(peer.node));
+            // It goes on when others have answered, so that its connection is used again.
+            Some(tokio::spawn(timeout(IDLE, async move {
+                let mut visit = match kept.take() {
+                    Some((of, visit, since)) if of == peer && since.elapsed() < IDLE => visit,
+                    _ => running.visit_node(node, &peer.address, Purpose::Transfers).await.ok()?,
+                };
+                send(&mut visit, &(0_u64, Question::LastIndex)).await.ok()?;
+                let answer: Result<Answer, Failure> = receive(&mut visit).await.ok()?;
+                *kept = Some((peer, visit, Instant::now()));
+                if let Ok(Answer::LastIndex(last)) = answer { Some((node, last?)) } else { None }
+            })))
+        };
+        let mut asked = futures_util::stream::FuturesUnordered::from_iter(
+            self.peers().into_iter().filter_map(ask),
+        );
+        let (mut told, until) = (BTreeMap::new(), Instant::now() + TOLD_WITHIN);
+        loop {
+            let so_far = told.clone();
+            if self.running.look(move |member| member.has_applied(&so_far)).await == Some(true) {
+                return true;
+            }
+            let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await else {
+                return false;
+            };
+            told.extend(answer.ok().and_then(Result::ok).flatten());
+        }
+    }
+
     async fn answer(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
+        if matches!(question, Question::LastIndex) {
+            return Ok(Answer::LastIndex(
+                self.running.look(Member::last_meta_index).await.flatten(),
+            ));
+        }
         let inner = self.inner()?;
         let listed = inner.listed(queue).await?.ok_or_else(|| inner.registry.no_queue(queue))?;
         let lead = self.mirrors.present_lead(ShardId(logs::shard(queue, SHARDS).into()));
@@ -229,6 +281,7 @@ impl Cluster {
             Question::End(number) => step(&listed, |to| Step::Arrived(Offset(number), to))
                 .await
                 .map(|()| Answer::Done)?,
+            Question::LastIndex => return Err(misfit()),
             Question::Current => {
                 let current = step(&listed, Step::Current).await?;
                 Answer::Current(current.map(|of| Expected::new(queue, of.to, &of.ends)))
@@ -261,6 +314,24 @@ pub(super) async fn serve(cluster: Arc<Cluster>, mut guest: Guest) -> io::Result
         let answer = cluster.answer(QueueId(queue), question).await.map_err(Failure::from);
         timeout(PATIENCE, send(&mut guest, &answer)).await??;
     }
+}
+
+/// Reads any bytes as another node's question and as its answer, for fuzzing.
+#[doc(hidden)]
+pub fn parse_question(bytes: &[u8]) {
+    let part = [&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes(), bytes].concat();
+    match receive::<(u64, Question)>(&mut &part[..]).now_or_never() {
+        Some(Ok((_, Question::Arrive(_, copies)))) => {
+            copies.into_iter().filter_map(|of| unpack(of).ok()).for_each(|copy| drop(pack(copy)))
+        }
+        Some(Ok((_, Question::Find(expected)))) => drop(expected.ends()),
+        _ => {}
+    }
+    drop(
+        receive::<Result<Answer, Failure>>(&mut &part[..])
+            .now_or_never()
+            .map(|read| read.map(|of| of.map_err(Fault::from))),
+    );
 }
 
 /// Ends the arrivals of a shard that their senders have forgotten. Each would keep a queue's files for ever.

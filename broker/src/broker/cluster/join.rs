@@ -1,6 +1,7 @@
 //! Founding a cluster, joining one, or going on in it.
 
 use super::{Agreed, Cluster, ClusterOptions, lock};
+use crate::api::QueueId;
 use crate::boot::Time;
 use crate::broker::declare::Keeper;
 use crate::broker::{BrokerOptions, StartError};
@@ -29,6 +30,9 @@ pub(in crate::broker) const MARK: &[u8] =
 
 /// How often a start says that it still waits.
 const SAY_EVERY: Duration = Duration::from_secs(10);
+
+/// The queues that declare each throttle.
+type Claims = BTreeMap<String, BTreeSet<QueueId>>;
 
 fn said(why: impl std::fmt::Display) -> StartError {
     StartError::Data(why.to_string().into())
@@ -81,8 +85,8 @@ fn load_alone(
 /// - A queue that lacks files. The cluster would agree on the logs as they are, and the files could never come back.
 /// - A transfer across shards that was stopped in the middle, which has no [arrival](crate::owner::Arrivals).
 /// - Queues that share a throttle across shards, as far as it is declared at present.
-fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<(), StartError> {
-    let (mut users, names) = (BTreeMap::new(), engine.logs()?);
+fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<Claims, StartError> {
+    let (mut users, mut claims, names) = (BTreeMap::new(), Claims::new(), engine.logs()?);
     for shard in BTreeSet::from_iter(catalogue.iter().map(|queue| catalogue.shard(queue.id))) {
         let loaded = load_alone(catalogue, shard, &names, files)?;
         let state = loaded.state();
@@ -102,6 +106,7 @@ fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<(
             }
             let sets = state.queue(queue.id).into_iter().flat_map(|of| of.sets().values());
             for throttle in sets.flat_map(|set| &set.throttles) {
+                claims.entry(throttle.name.clone()).or_default().insert(queue.id);
                 let first: &QueueMeta = users.entry(throttle.name.clone()).or_insert(queue);
                 if catalogue.shard(first.id) != shard {
                     let (one, other, name) =
@@ -113,7 +118,7 @@ fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<(
             }
         }
     }
-    Ok(())
+    Ok(claims)
 }
 
 /// Refuses a broker that has anything, and deletes what its deleted queues have left. The cluster's queues have the same numbers. Blocks.
@@ -163,9 +168,10 @@ pub(in crate::broker) async fn join(
     let (founds, of) = (join.is_empty(), engine.clone());
     let mirrors = spawn_blocking(move || {
         let is_new = !Identity::is_seated(&of).map_err(said)?;
+        let mut claims = Claims::new();
         if is_new && founds {
             check_founder(&own)?;
-            check_shards(&own, &of, &files)?;
+            claims = check_shards(&own, &of, &files)?;
         } else if is_new {
             empty_out(&own, &of)?;
         }
@@ -175,9 +181,11 @@ pub(in crate::broker) async fn join(
                 "a cluster cannot copy that: let workers empty its queue, or delete the queue";
             mirrors.check_whole().map_err(|why| said(format!("{why}; {hint}")))?;
         }
-        Ok::<_, StartError>(mirrors)
+        Ok::<_, StartError>((mirrors, claims))
     });
-    let mirrors = mirrors.await.map_err(said)??;
+    let (mirrors, claims) = mirrors.await.map_err(said)??;
+    // Its groups run first, and the start may still fail or wait.
+    mirrors.set_trouble(Some("its broker is starting"));
     let usual = Tuning::default();
     // A group's log holds up to twice as much, beside the messages themselves.
     let snapshot_bytes =
@@ -197,13 +205,14 @@ pub(in crate::broker) async fn join(
         guests: Mutex::new(Some(guests)),
         barrier: Default::default(),
         claims: Default::default(),
+        witnesses: Mutex::default(),
         concerns: Mutex::default(),
         vacant: Mutex::default(),
         tasks: Mutex::default(),
     });
     lock(&cluster.tasks).spawn(receive(visits, Arc::clone(&cluster), requests));
     lock(&cluster.tasks).spawn(async move { mirrors.run(&running).await });
-    match settle(&cluster, keeper).await {
+    match settle(&cluster, keeper, &claims).await {
         Ok(()) => Ok(cluster),
         Err(error) => {
             cluster.stop().await;
@@ -232,7 +241,7 @@ async fn receive(
 }
 
 /// Marks the directory, and waits for the cluster's catalogue. The founder makes it from its own.
-async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError> {
+async fn settle(cluster: &Cluster, keeper: &mut Keeper, claims: &Claims) -> Result<(), StartError> {
     if !keeper.is_marked {
         let log = keeper.log.clone();
         let marked =
@@ -244,7 +253,14 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError
         let agreed = running.look(|member| {
             member.meta().check_format(FORMAT).map(|()| member.meta().journal.clone())
         });
-        let left = || said("this node has left its cluster; only an empty one can join");
+        let left = || {
+            said(
+                running
+                    .refusal()
+                    .as_deref()
+                    .unwrap_or("this node has left its cluster; only an empty one can join"),
+            )
+        };
         let journal = agreed.await.ok_or_else(left)?.map_err(said)?;
         if journal.end() > 0 {
             keeper.catalogue = super::catalogue::load(&journal).map_err(said)?;
@@ -253,7 +269,7 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError
             return Ok(());
         }
         if running.id() == NodeId(1) {
-            found(cluster, &keeper.catalogue).await;
+            found(cluster, &keeper.catalogue, claims).await;
         }
         if Instant::now() >= say_at {
             say_at += SAY_EVERY;
@@ -266,11 +282,17 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper) -> Result<(), StartError
 }
 
 /// Each step is refused if it was done before.
-async fn found(cluster: &Cluster, own: &Catalogue) {
+async fn found(cluster: &Cluster, own: &Catalogue, claims: &Claims) {
     let running = &cluster.running;
     let add = |shard: u8| running.request(Command::AddShard(ShardId(shard.into()), running.id()));
     futures_util::future::join_all((0..logs::SHARDS).map(add)).await;
-    if running.look(|member| member.meta().shards.len()).await == Some(logs::SHARDS.into()) {
+    for (throttle, queues) in claims {
+        let _ = running.request(super::claims::put(throttle, None, queues)).await;
+    }
+    let counts = running.look(|member| (member.meta().shards.len(), member.meta().values.len()));
+    if counts.await.is_some_and(|(shards, values)| {
+        shards == usize::from(logs::SHARDS) && values >= claims.len()
+    }) {
         let records = own.compaction().iter().map(Record::encode).map(Into::into).collect();
         if let Err(error) =
             running.request(Command::Append { at: 0, records, replaces: true }).await

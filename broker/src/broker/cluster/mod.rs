@@ -11,16 +11,22 @@ mod status;
 
 pub(super) use catalogue::{Agreed, is_overtaken};
 pub(super) use courier::Courier;
+pub use courier::parse_question;
 pub(super) use join::{MARK, join, not_alone};
 pub(super) use place::shard_for;
 pub(crate) use routes::{Peer, Route};
 pub(crate) use status::{CatchingUp, ClusterChange, ClusterView};
 
 use super::{Broker, Inner};
+use crate::api::{AttentionItem, Fault};
 use crate::owner::{Files, Inbox, Layout, Shared};
+use futures_util::FutureExt;
+use plimsoll_cluster::id::NodeId;
 use plimsoll_cluster::mirror::{Mirrors, Replica};
 use plimsoll_cluster::net::{Guest, Purpose, Running, Secret, Visit};
 use routes::Routes;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -40,7 +46,8 @@ pub struct ClusterOptions {
     pub address: String,
     /// Nodes that may fail together have the same one.
     pub zone: String,
-    /// Addresses of members. A new node joins through them, or founds a cluster if there are none.
+    /// Addresses of members. A new node joins through them, or founds a cluster if there are none. New nodes that all have the
+    /// same list, with their own addresses in it, found one together.
     pub join: Vec<String>,
     /// For how long a new node tries to join; a minute by default.
     pub join_timeout: Duration,
@@ -80,8 +87,9 @@ pub(crate) struct Cluster {
     /// When the last barrier that has passed was begun. Held while one is under way.
     barrier: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     claims: claims::Known,
-    /// What needs attention: its level, a sentence, and since when in Unix milliseconds.
-    concerns: Mutex<Vec<(&'static str, String, u64)>>,
+    witnesses: courier::Witnesses,
+    /// What needs attention.
+    concerns: Mutex<Vec<AttentionItem>>,
     /// Shards without an owner on this node, until their tasks start.
     vacant: Mutex<Vec<Vacant>>,
     tasks: Mutex<JoinSet<()>>,
@@ -116,25 +124,43 @@ impl Cluster {
 
     /// Opens a connection for requests to another node.
     pub(crate) async fn visit(&self, peer: &Peer) -> std::io::Result<Visit> {
-        self.running.visit(&peer.address, Purpose::Requests).await
+        self.visit_for(peer, Purpose::Requests).await
+    }
+
+    async fn visit_for(&self, peer: &Peer, purpose: Purpose) -> std::io::Result<Visit> {
+        self.running.visit_node(NodeId(peer.node), &peer.address, purpose).await
+    }
+
+    /// From now on this node is not ready, and its copies lead only if no others can.
+    pub(super) fn refuse_work(&self, why: Fault) {
+        self.mirrors.set_trouble(Some(&why.to_string()));
+        self.routes.send_modify(|routes| _ = routes.broken.get_or_insert(why));
+    }
+
+    /// Runs a task that the broker cannot do without. Its groups would go on, and take work.
+    fn need(self: &Arc<Self>, inner: &Arc<Inner>, task: impl Future<Output = ()> + Send + 'static) {
+        let (cluster, inner) = (Arc::clone(self), Arc::clone(inner));
+        lock(&self.tasks).spawn(async move {
+            let has_panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
+            if has_panicked && !inner.stopping.load(Ordering::Acquire) {
+                cluster.refuse_work(Fault::Unavailable(
+                    "this node has had an internal error: restart it".into(),
+                ));
+            }
+        });
     }
 
     /// Starts what follows the cluster, and owns shards when it is this node's turn.
     pub(super) fn begin(self: &Arc<Self>, broker: &Broker, gate: &plimsoll::Log) {
         let _ = self.inner.set(Arc::downgrade(&broker.inner));
-        let mut tasks = lock(&self.tasks);
-        for (shard, owner) in (0..).zip(broker.inner.owners.iter().cloned()) {
-            tasks.spawn(courier::tidy(Arc::clone(self), Arc::clone(&broker.inner), shard, owner));
+        let inner = &broker.inner;
+        for (shard, owner) in (0..).zip(inner.owners.iter().cloned()) {
+            self.need(inner, courier::tidy(Arc::clone(self), Arc::clone(inner), shard, owner));
         }
-        tasks.spawn(routes::watch(Arc::clone(self), Arc::clone(&broker.inner)));
-        tasks.spawn(catalogue::follow(Arc::clone(self), Arc::clone(&broker.inner)));
+        self.need(inner, routes::watch(Arc::clone(self), Arc::clone(inner)));
+        self.need(inner, catalogue::follow(Arc::clone(self), Arc::clone(inner)));
         for shard in lock(&self.vacant).drain(..) {
-            tasks.spawn(shards::run(
-                Arc::clone(self),
-                Arc::clone(&broker.inner),
-                shard,
-                gate.clone(),
-            ));
+            self.need(inner, shards::run(Arc::clone(self), Arc::clone(inner), shard, gate.clone()));
         }
     }
 
@@ -168,6 +194,28 @@ impl Broker {
     pub async fn hand_over(&self) {
         if let Some(cluster) = self.cluster() {
             cluster.running.resign().await;
+        }
+    }
+
+    /// Why its cluster has refused this node, once it has [left](Self::left) for that: its directory is a copy, or it has founded a second
+    /// cluster.
+    #[must_use]
+    pub fn refusal(&self) -> Option<String> {
+        self.cluster()?.running.refusal()
+    }
+
+    /// Shows in [attention](Self::attention) why this broker could not found a cluster, or ends that.
+    pub fn set_bootstrap_failure(&self, why: Option<&str>) {
+        *lock(&self.inner.bootstrap_failure) = why.map(|why| {
+            let detail = format!("this broker could not found a cluster, and goes on alone: {why}");
+            AttentionItem { since_ms: self.inner.time.wall_ms(), ..status::concern("soft", detail) }
+        });
+    }
+
+    pub(super) fn cluster_attention(&self) -> Vec<AttentionItem> {
+        match self.cluster() {
+            Some(cluster) => lock(&cluster.concerns).clone(),
+            None => lock(&self.inner.bootstrap_failure).iter().cloned().collect(),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::logs::{self, SHARDS};
 use crate::name::QueueName;
 use plimsoll_cluster::TICK;
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
-use plimsoll_cluster::levels::Level;
+use plimsoll_cluster::levels::{Level, Trouble};
 use plimsoll_cluster::member::{Member, View};
 use plimsoll_cluster::mirror::Replica;
 use std::sync::Arc;
@@ -17,6 +17,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// An owner that is replaced may still answer what it has. It gets so long for that.
 const LAST_WORDS: Duration = Duration::from_millis(500);
+
+/// A connection counts as broken after so long. By then the meta group's leader would miss a node that is down.
+const BROKEN_AFTER: Duration = Duration::from_secs(4);
 
 /// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +58,10 @@ pub(super) struct Routes {
     heard: Heard,
     /// It has had a majority since it last caught up with the catalogue.
     is_current: bool,
-    /// Why it cannot follow the catalogue.
+    /// Why it will never serve again.
     pub(super) broken: Option<Fault>,
+    /// Why it is cut off from a node that runs.
+    cut: Option<String>,
     /// Whose owners run here.
     pub(super) served: [bool; SHARDS as usize],
 }
@@ -98,15 +103,36 @@ fn heard(view: &View, me: NodeId) -> Heard {
     }
 }
 
+/// A node that the meta group's leader reaches, and this one does not. `fails` tells that of an address.
+fn unreached(view: &View, fails: impl Fn(&str) -> bool) -> Option<NodeId> {
+    let copies = view.groups.get(&GroupId::Meta)?.copies.iter();
+    let answering =
+        copies.filter(|of| of.matched > 0 && matches!(of.trouble, None | Some(Trouble::Behind)));
+    let is_cut = |node: &NodeId| {
+        view.nodes.get(node).is_some_and(|of| of.label.is_none() || fails(&of.about.address))
+    };
+    answering.map(|of| of.copy.node).find(is_cut)
+}
+
 /// Keeps the routes up to date.
 pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let listen = async {
         let look = |member: &Member<Replica>| {
             let view = member.view();
-            (heard(&view, member.id()), super::status::status(member, &view).concerns())
+            (heard(&view, member.id()), super::status::concerns(member, &view), view)
         };
-        while let Some((heard, concerns)) = cluster.running.look(look).await {
-            cluster.note(concerns, inner.time.wall_ms());
+        let mut whole_at = Instant::now();
+        while let Some((heard, concerns, view)) = cluster.running.look(look).await {
+            let unreached = unreached(&view, |address| cluster.running.failure(address).is_some());
+            whole_at = if unreached.is_some() { whole_at } else { Instant::now() };
+            let cut = unreached.filter(|_| whole_at.elapsed() >= BROKEN_AFTER);
+            let cut = cut.map(|node| {
+                format!("node {} does not reach {node}, though other nodes do", cluster.node())
+            });
+            cluster
+                .routes
+                .send_if_modified(|routes| std::mem::replace(&mut routes.cut, cut.clone()) != cut);
+            cluster.note(concerns, cut.clone(), inner.time.wall_ms());
             if cluster.routes.borrow().heard != heard {
                 inner.limiter.share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
                 cluster.routes.send_modify(|routes| {
@@ -115,7 +141,10 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                 });
             }
             // A node that is cut off only from the meta group's leader still has the majority of its shards, and would keep them.
-            cluster.mirrors.set_trouble(cluster.trouble().map(|why| why.to_string()).as_deref());
+            // Both ends of a broken connection give theirs to a node that all can reach.
+            cluster
+                .mirrors
+                .set_trouble(cluster.trouble().map(|why| why.to_string()).or(cut).as_deref());
             sleep(TICK / 2).await;
         }
     };
@@ -149,13 +178,24 @@ impl Cluster {
         (!routes.serves()).then(|| routes.broken.clone().unwrap_or_else(no_majority))
     }
 
+    /// The same, or why other nodes would serve more.
+    pub(crate) fn unready(&self) -> Option<Fault> {
+        self.trouble().or_else(|| {
+            let routes = self.routes.borrow();
+            let cut =
+                routes.cut.as_deref().filter(|_| routes.heard.shards.iter().any(|of| !of.is_led));
+            cut.map(|why| Fault::Unavailable(why.into()))
+        })
+    }
+
     /// Where a request for a shard goes, or one for none. Waits for a takeover, and for a majority.
     pub(crate) async fn route(&self, shard: Option<u8>, until: Instant) -> Result<Route, Fault> {
         if let Some(route) = self.routes.borrow().of(shard) {
             return Ok(route);
         }
         let mut routes = self.routes.subscribe();
-        let found = timeout_at(until, routes.wait_for(|routes| routes.of(shard).is_some())).await;
+        let is_decided = |routes: &Routes| routes.of(shard).is_some() || routes.broken.is_some();
+        let found = timeout_at(until, routes.wait_for(is_decided)).await;
         let found = found.ok().and_then(|routes| routes.ok()?.of(shard));
         found.ok_or_else(|| {
             let why = format!(

@@ -34,7 +34,7 @@ pub(super) async fn run(
         };
         let begun = tokio::time::Instant::now();
         // The events of a queue that the catalogue lacks would be dropped, so it must be as new as they are.
-        let Some(keeper) = inbox.stand_in(inner.current()).await else { return };
+        let Some(keeper) = inbox.stand_in(inner.taken_over(layout.shard)).await else { return };
         let Ok(keeper) = keeper else {
             sleep(AGAIN / 10).await;
             continue;
@@ -107,6 +107,15 @@ fn load(
     Ok((loaded, arrivals))
 }
 
+impl Cluster {
+    pub(in crate::broker) async fn check_owned(&self, shard: u8) -> Result<(), Fault> {
+        match self.mirrors.present_lead(ShardId(shard.into())) {
+            Some(lead) if lead.holds().await => Ok(()),
+            _ => Err(owner::elsewhere()),
+        }
+    }
+}
+
 impl Broker {
     /// Refuses unless this node still owns a queue. An owner that is cut off knows nothing of what its successor has stored and
     /// delivered, so it must ask before it says that there is no such thing.
@@ -114,10 +123,7 @@ impl Broker {
         let Some((cluster, shard)) = self.cluster().zip(self.known_shard(name)) else {
             return Ok(());
         };
-        match cluster.mirrors.present_lead(ShardId(shard.into())) {
-            Some(lead) if lead.holds().await => Ok(()),
-            _ => Err(owner::elsewhere()),
-        }
+        cluster.check_owned(shard).await
     }
 
     /// The same for the results of receipts. If one of them has changed something, that commit has shown it.

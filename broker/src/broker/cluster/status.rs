@@ -199,7 +199,7 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
     }
 }
 
-pub(super) fn status(member: &Member<Replica>, view: &View) -> ClusterView {
+fn status(member: &Member<Replica>, view: &View) -> ClusterView {
     let meta = view.groups.get(&GroupId::Meta).map(|group| MetaView {
         leader: group.leader.0,
         term: group.committed.term,
@@ -236,7 +236,7 @@ impl ClusterView {
     }
 
     /// What is wrong, each with its level.
-    pub(super) fn concerns(&self) -> Vec<(&'static str, String)> {
+    fn concerns(&self) -> Vec<(&'static str, String)> {
         let mut all = Vec::new();
         for NodeStatus { node, address, level, .. } in &self.nodes {
             match level {
@@ -253,14 +253,55 @@ impl ClusterView {
             all.push(("hard", format!("these shards have no owner: {}", unowned.join(", "))));
         }
         let copies = self.shards.iter().flat_map(|shard| &shard.copies);
-        let troubled = copies.filter_map(|of| Some((of.node, of.trouble?)));
-        let troubled: BTreeSet<_> =
-            troubled.filter(|(_, why)| matches!(*why, "behind" | "incomplete")).collect();
+        let why = |copy: &CopyStatus| match copy.trouble {
+            Some(why @ ("behind" | "incomplete")) => Some(why),
+            _ => (copy.voter && !copy.in_sync && copy.lag.is_some()).then_some("out of sync"),
+        };
+        let troubled: BTreeSet<_> = copies.filter_map(|of| Some((of.node, why(of)?))).collect();
         all.extend(
             troubled.iter().map(|(node, why)| ("soft", format!("copies on node {node} are {why}"))),
         );
         all
     }
+}
+
+/// An item of attention, without its time.
+pub(super) fn concern(level: &'static str, detail: String) -> AttentionItem {
+    AttentionItem { reason: "cluster", level, device: None, queue: None, since_ms: 0, detail }
+}
+
+/// Another node whose level limits publishes.
+fn shortage(view: &View, id: NodeId, node: &NodeView) -> Option<AttentionItem> {
+    let label = node.label.filter(|label| label.level > Level::Ok)?;
+    let counts = |copy: &Standing| copy.copy.node == id && copy.is_voter && copy.is_in_sync;
+    let limited =
+        view.groups.iter().filter(|(_, of)| of.leader == id || of.copies.iter().any(counts));
+    let number = |(group, _): (&GroupId, _)| {
+        if let GroupId::Shard(shard) = group { Some(shard.0.to_string()) } else { None }
+    };
+    let shards = Vec::from_iter(limited.filter_map(number)).join(", ");
+    let (level, effect) =
+        if label.level < Level::Hard { ("soft", "slowed") } else { ("hard", "refused") };
+    let reason = if label.is_memory { "memory" } else { "disk" };
+    let detail = format!(
+        "the {reason} of {id} is at {level}, so publishes to these shards are {effect}: {shards}"
+    );
+    (!shards.is_empty()).then(|| AttentionItem { reason, ..concern(level, detail) })
+}
+
+/// What is wrong in the cluster.
+pub(super) fn concerns(member: &Member<Replica>, view: &View) -> Vec<AttentionItem> {
+    let all =
+        status(member, view).concerns().into_iter().map(|(level, detail)| concern(level, detail));
+    let others = view.nodes.iter().filter(|(id, _)| **id != member.id());
+    let of_meta = view
+        .copies
+        .iter()
+        .find(|(log, _)| log.group == GroupId::Meta)
+        .and_then(|(_, of)| of.trouble.as_ref());
+    let of_meta =
+        of_meta.map(|why| concern("soft", format!("the meta group on {}: {why}", member.id())));
+    all.chain(others.filter_map(|(id, node)| shortage(view, *id, node))).chain(of_meta).collect()
 }
 
 impl Cluster {
@@ -287,27 +328,21 @@ impl Cluster {
         all.fold((0, 0), |sum, of| (sum.0 + of.fetched_bytes, sum.1 + of.unwritten_bytes))
     }
 
-    pub(in crate::broker) fn attention(&self) -> Vec<AttentionItem> {
-        let item = |(level, detail, since_ms): &(&'static str, String, u64)| AttentionItem {
-            reason: "cluster",
-            level,
-            device: None,
-            queue: None,
-            since_ms: *since_ms,
-            detail: detail.clone(),
-        };
-        super::lock(&self.concerns).iter().map(item).collect()
-    }
-
-    /// Takes note of what is wrong at present. What was wrong before keeps its time.
-    pub(super) fn note(&self, concerns: Vec<(&'static str, String)>, now_ms: u64) {
+    /// Takes note of what is wrong at present, and logs what is new. What was wrong before keeps its time.
+    pub(super) fn note(&self, concerns: Vec<AttentionItem>, cut: Option<String>, now_ms: u64) {
+        let own = self.trouble().map(|why| concern("hard", why.to_string()));
+        let mut all = Vec::from_iter(
+            own.into_iter().chain(cut.map(|why| concern("soft", why))).chain(concerns),
+        );
         let mut noted = super::lock(&self.concerns);
-        let own = self.trouble().map(|why| ("hard", why.to_string()));
-        let since =
-            |detail: &String| noted.iter().find(|of| of.1 == *detail).map_or(now_ms, |of| of.2);
-        let all =
-            own.into_iter().chain(concerns).map(|(level, detail)| (level, since(&detail), detail));
-        *noted = all.map(|(level, since, detail)| (level, detail, since)).collect();
+        for item in &mut all {
+            let old = noted.iter().find(|old| old.detail == item.detail);
+            if old.is_none() && item.detail.ends_with("out of sync") {
+                tracing::warn!("{}", item.detail);
+            }
+            item.since_ms = old.map_or(now_ms, |old| old.since_ms);
+        }
+        *noted = all;
     }
 }
 

@@ -51,9 +51,9 @@ impl Relay {
         answer.headers.insert(NODE, self.number.clone());
     }
 
-    /// Why this node takes no requests.
+    /// Why this node should get no requests.
     pub(super) fn trouble(&self) -> Option<Fault> {
-        self.cluster.trouble()
+        self.cluster.unready()
     }
 
     /// The shard that a request is for, if it is for one that exists.

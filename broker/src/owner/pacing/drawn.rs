@@ -11,7 +11,8 @@ impl Owner {
         while self.paced.pending.pop_front_if(|(_, tokens)| tokens.strong_count() == 0).is_some() {}
         // The clock is read last: all that was dropped above was handed over by then.
         let now = self.time.boot_us();
-        (now, self.paced.pending.front().map_or(now + 1, |(at, _)| *at))
+        let own = self.paced.pending.front().map_or(now + 1, |(at, _)| *at);
+        (now, if now < self.paced.inherited_until { 0 } else { own })
     }
 
     /// The event for the tokens of deliveries, if they have any.
@@ -35,7 +36,10 @@ impl Owner {
     pub(super) fn tidy_buckets(&mut self) {
         let (boot, (at_us, pending_since_us)) = (self.shared.grantor.boot, self.pending_since());
         self.shared.grantor.tidy(at_us);
-        if self.state.history.is_behind(boot, at_us, pending_since_us) {
+        let history = &self.state.history;
+        if history.is_behind(boot, at_us, pending_since_us)
+            || (self.store().lead().is_some() && history.is_stale(at_us))
+        {
             self.throttle_event(
                 NO_QUEUE,
                 ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws: Vec::new() },

@@ -64,6 +64,8 @@ pub(super) struct Paced {
     queues: BTreeSet<QueueId>,
     /// The times of draws whose tokens may be pending, the oldest first.
     pending: VecDeque<(u64, Weak<()>)>,
+    /// Until then the shard's last owner may hand over what it has drawn.
+    inherited_until: u64,
     upkeep_at: Duration,
     /// The number of the last scheduler.
     epoch: u64,

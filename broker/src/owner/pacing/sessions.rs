@@ -99,7 +99,7 @@ impl Owner {
     /// Tells the grantor what a start has found, before anything is delivered.
     pub(in crate::owner) fn restore_throttles(&mut self) {
         if !self.state.history.is_empty() {
-            self.shared.grantor.restore(&self.state.history);
+            self.paced.inherited_until = self.shared.grantor.restore(&self.state.history);
         }
         let declared = self
             .state

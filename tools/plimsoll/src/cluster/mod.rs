@@ -3,12 +3,12 @@
 mod demo;
 mod status;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::remote::{self, Remote};
 use crate::serve::Serve;
 use crate::{confirm, output};
 use clap::{Args, Subcommand};
-use plimsoll_client::{Client, ClusterChange};
+use plimsoll_client::{Advice, Client, ClusterChange};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -30,9 +30,12 @@ pub(crate) enum Command {
     /// Show the nodes, and the leader and replicas of each shard
     #[command(after_help = "Example:\n  plimsoll cluster status --url http://127.0.0.1:7272")]
     Status {
-        /// Wait until every shard has three replicas in sync
+        /// Wait until the nodes are ready, and every shard has three replicas in sync
         #[arg(long)]
         wait: bool,
+        /// Give up waiting after so long, with exit code 75, such as 30s or 5m
+        #[arg(long, value_name = "TIME", requires = "wait", value_parser = crate::duration::parse)]
+        timeout: Option<Duration>,
         #[command(flatten)]
         remote: Remote,
     },
@@ -104,8 +107,11 @@ impl Command {
                 serve.flags.join.push(join.member.clone());
                 return serve.run(as_json);
             }
-            &Self::Status { wait, ref remote } => {
-                let view = remote::run(remote.client(), async |of| view(of, wait).await)?;
+            &Self::Status { wait, timeout, ref remote } => {
+                let view = remote::run(remote.client(), async |client| match wait {
+                    true => whole(client, timeout).await,
+                    false => Ok(client.cluster().await?),
+                })?;
                 return if as_json {
                     output::line(view)
                 } else {
@@ -136,7 +142,11 @@ impl Command {
             ),
         };
         let view = remote::run(remote.client(), async |client| {
-            let view = client.change_cluster(change).await?;
+            let view = client.change_cluster(change).await.map_err(|error| {
+                let is_missing =
+                    error.status() == Some(400) && error.to_string().contains("there is no ");
+                if is_missing { Failure::new(Exit::Io, error.to_string()) } else { error.into() }
+            })?;
             match *self {
                 Self::Leave { node, wait: true, .. } => left(client, node, view).await,
                 _ => Ok(view),
@@ -146,19 +156,35 @@ impl Command {
     }
 }
 
-async fn view(client: &Client, waits: bool) -> Result<Value, Failure> {
-    let mut tell_at = Some(Instant::now() + TELL_AFTER);
-    loop {
-        let view = client.cluster().await?;
-        if !waits || status::is_whole(&view) {
-            return Ok(view);
-        } else if view["node"].is_null() {
-            return Err(Failure::usage("this broker is in no cluster, so it has one copy"));
-        } else if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
-            output::note(format_args!("still waiting. {}", status::lines(&view)[0]));
+/// Waits until the cluster is whole. The node that is asked may still be starting.
+async fn whole(client: &Client, most: Option<Duration>) -> Result<Value, Failure> {
+    let (mut tell_at, mut state) =
+        (Some(Instant::now() + TELL_AFTER), "No node has answered.".to_owned());
+    let wait = async {
+        loop {
+            state = match client.cluster().await {
+                Ok(view) if status::is_whole(&view) => return Ok(view),
+                Ok(view) if view["node"].is_null() => {
+                    return Err(Failure::usage("this broker is in no cluster, so it has one copy"));
+                }
+                Ok(view) => status::lines(&view).swap_remove(0),
+                // Without a limit, a wrong URL would be waited for for ever.
+                Err(error)
+                    if error.status() == Some(503)
+                        || (error.advice() == Advice::Retry && most.is_some()) =>
+                {
+                    error.to_string()
+                }
+                Err(error) => return Err(error.into()),
+            };
+            if tell_at.take_if(|at| *at <= Instant::now()).is_some() {
+                output::note(format_args!("still waiting. {state}"));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+    };
+    let waited = tokio::time::timeout(most.unwrap_or(Duration::MAX), wait).await;
+    waited.unwrap_or_else(|_| Err(Failure::new(Exit::Limited, format!("the time is up. {state}"))))
 }
 
 /// Waits until the cluster lists that node no more, and gives the last view.

@@ -39,20 +39,21 @@ pub(super) async fn watch(
 ) -> (Secrets, Wanted) {
     loop {
         let is_asked = timeout(EVERY, hangup.notified()).await.is_ok();
-        let (broker, flags) = (broker.clone(), flags.clone());
+        let (own, flags) = (broker.clone(), flags.clone());
         let read = spawn_blocking(move || {
-            secrets.read_again(&broker);
-            let may_change = is_asked && broker.node_number().is_none();
+            secrets.read_again(&own);
+            let may_change = is_asked && own.node_number().is_none();
             let found =
-                if may_change { read_cluster(&flags, &broker, &mut secrets) } else { Ok(None) };
+                if may_change { read_cluster(&flags, &own, &mut secrets) } else { Ok(None) };
             (secrets, found)
         });
         let Ok((kept, found)) = read.await else { return std::future::pending().await };
         secrets = kept;
         match take_port(found, &mut secrets).await {
             Ok(Some(wanted)) => return (secrets, wanted),
+            Ok(None) if is_asked => broker.set_bootstrap_failure(None),
             Ok(None) => {}
-            Err(failure) => tell_refusal(&failure),
+            Err(failure) => tell_refusal(broker, &failure),
         }
     }
 }
@@ -89,7 +90,8 @@ async fn take_port(
     Ok(Some(Wanted { options: super::cluster_options(settings, secrets).await?, shown }))
 }
 
-pub(super) fn tell_refusal(failure: &Failure) {
+pub(super) fn tell_refusal(broker: &Broker, failure: &Failure) {
     let why = failure.message();
+    broker.set_bootstrap_failure(Some(why));
     tracing::error!(why, "the settings were not applied; this broker goes on without a cluster");
 }

@@ -1,6 +1,8 @@
 //! Brokers as a cluster, as their users see it. The cluster lab has partitions, full and hung disks, and load.
 
+mod faults;
 pub(crate) mod nodes;
+mod released;
 
 use crate::support::served::{Running, line};
 use crate::support::{Dir, finish, run, signal, spawn};
@@ -81,6 +83,7 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     nodes.ask(2, "POST /queue/jobs/messages", "new").has(201);
     nodes.kill(1);
     assert!(!nodes.command(2, "status").text().contains("every shard has three"));
+    nodes.command(2, "status --wait --timeout 1s").exits(75).says(&["the time is up"]);
     nodes.start(4);
     until("only node 1 is missed", || {
         let told = nodes.ask(2, "GET /attention", "").text().to_owned();
@@ -91,6 +94,7 @@ fn a_broker_with_data_becomes_a_cluster_and_is_replaced() {
     for _ in 0..2 {
         nodes.command(2, "leave 1 --yes --wait").exits(0);
     }
+    nodes.command(2, "drain 9").exits(3).says(&["there is no node 9"]);
     nodes.command(2, "drain 1").exits(2).says(&["node 1 is leaving, or has left"]);
     assert!(nodes.command(2, "status --wait").text().contains("every shard has three"));
     assert!(nodes.ask(3, "GET /queue/jobs", "").header("plimsoll-shard") == Some("1"));
@@ -150,10 +154,16 @@ fn a_broker_founds_a_cluster_while_it_runs_and_goes_on_if_it_cannot() {
         try_once(nodes.url(1), "GET /../readyz", "").filter(|reply| reply.status == 200)
     });
     assert_eq!((&nodes.view(1)["node"], listen(&nodes)), (&Value::Null, Value::Null));
+    until("the refusal is shown", || {
+        nodes.ask(1, "GET /attention", "").text().contains("share the throttle")
+    });
     for queue in ["a", "b"] {
         nodes.ask(1, &format!("DELETE /queue/{queue}"), "").has(200);
     }
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    for queue in ["jobs", "mail"] {
+        nodes.ask(1, &format!("PUT /queue/{queue}"), "").has(201);
+    }
+    nodes.ask(1, "POST /queue/mail/throttles", THROTTLES).has(200);
     // No connection is refused meanwhile.
     let mut sent = Vec::new();
     until("a cluster of one", || {
@@ -169,6 +179,8 @@ fn a_broker_founds_a_cluster_while_it_runs_and_goes_on_if_it_cannot() {
         .then_some(())
     });
     assert!(listen(&nodes).is_string());
+    // The throttle belongs to the shard that has declared it before.
+    nodes.ask(1, "POST /queue/jobs/throttles", THROTTLES).has(400);
     nodes.token = nodes.ask(1, "POST /tokens", r#"{"rights":["admin"]}"#).json()["token"]
         .as_str()
         .map(str::to_owned);
@@ -555,41 +567,6 @@ fn one_node_of_three_serves_nothing_and_one_that_was_away_learns_all() {
     assert_eq!(nodes.ask(3, "GET /attention", "").json()["items"][0]["reason"], "cluster");
     nodes.start(2);
     assert_eq!(nodes.drain(3, "kept"), ["x"]);
-}
-
-#[test]
-fn a_damaged_copy_is_shown_and_hands_its_shard_over() {
-    let mut nodes = Nodes::three();
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
-    (0..50).for_each(|nth| {
-        drop(nodes.ask(1, "POST /queue/jobs/messages", &format!("message {nth};")).has(201))
-    });
-    let log = nodes.home(3).join("data/logs/broker/queue/0000000000000001/4");
-    let holds = |file: &std::fs::DirEntry, text: &[u8]| {
-        let bytes = std::fs::read(file.path()).ok()?;
-        Some((file.path(), bytes.windows(text.len()).position(|of| of == text)?, bytes))
-    };
-    let find = |text: &[u8]| log.read_dir().ok()?.find_map(|file| holds(&file.ok()?, text));
-    until("the messages are in their log", || find(b"message 49;"));
-    // A later batch vouches for them.
-    nodes.ask(1, "POST /queue/jobs/messages", "last").has(201);
-    until("the last one too", || find(b"last"));
-    nodes.kill(3);
-    let (file, at, mut bytes) = find(b"message 7;").unwrap();
-    bytes[at] ^= 1;
-    std::fs::write(file, bytes).unwrap();
-    nodes.start(3);
-    // The others would rather not own it.
-    (1..=2).for_each(|node| drop(nodes.command(3, &format!("drain {node}")).exits(0)));
-    until("the copy is shown", || {
-        nodes.ask(1, "GET /queue/jobs/messages?max=32", "");
-        // For a moment after its start a whole copy is incomplete too.
-        let copy = &nodes.view(2)["shards"][1]["copies"][2];
-        let error = copy["catching_up"]["error"].as_str();
-        copy["trouble"] == "incomplete" && error.is_some_and(|error| error.contains("damaged"))
-    });
-    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
-    assert_eq!(nodes.drain(3, "jobs").len(), 51);
 }
 
 #[test]

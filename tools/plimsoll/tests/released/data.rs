@@ -185,7 +185,7 @@ fn a_directory_of_a_killed_broker_opens_whole() {
 /// Version 0.1 itself lost them with its next start.
 #[test]
 fn messages_that_were_read_early_and_whose_file_went_are_delivered() {
-    for release in releases() {
+    for release in releases().into_iter().filter(|of| of.join("early.tar.gz").exists()) {
         let (_scratch, data) = unpacked(&release, "early");
         // In the year 2033.
         let clock = ClockFrom::new(2_000_000_000_000);

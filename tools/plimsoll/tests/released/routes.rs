@@ -6,6 +6,7 @@
 use super::corrections::{ROUTES, hold};
 use super::{read_json, released};
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// Who reads what a schema describes.
 #[derive(Clone, Copy, PartialEq)]
@@ -262,6 +263,37 @@ fn every_released_route_is_served() {
     let text = include_str!("../../../../broker/openapi.json");
     let now = serde_json::from_str(text).unwrap();
     hold(&narrowed(&read_json(&released("interface/openapi.json")), &now), ROUTES);
+}
+
+/// Generated clients name their types by these. A name must stay with its fields or its values.
+#[test]
+fn schemas_keep_their_names_and_the_second_release_is_served() {
+    let now: Value = serde_json::from_str(include_str!("../../../../broker/openapi.json")).unwrap();
+    let second = read_json(&released("stored/2173a34/openapi.json"));
+    assert_eq!(narrowed(&second, &now), [""; 0]);
+    let first = read_json(&released("interface/openapi.json"));
+    let marks = |document: &Value, name: &str| {
+        let ways = ways(document, &document["components"]["schemas"][name]);
+        let fields = ways
+            .iter()
+            .flat_map(|way| members(way.get("properties")))
+            .map(|(name, _)| name.clone());
+        BTreeSet::from_iter(
+            fields.chain(ways.iter().filter_map(|way| Some(way.get("const")?.to_string()))),
+        )
+    };
+    // The second release had swapped these two.
+    for (then, swapped) in [(&first, &[][..]), (&second, &["Settled", "Settled2"])] {
+        for (name, _) in members(then.pointer("/components/schemas"))
+            .filter(|(of, _)| !swapped.contains(&of.as_str()))
+        {
+            assert!(now["components"]["schemas"][name].is_object(), "{name} is gone");
+            assert!(
+                marks(then, name).is_subset(&marks(&now, name)),
+                "{name} is another schema now"
+            );
+        }
+    }
 }
 
 /// Each kind of break, made in the release's own document.

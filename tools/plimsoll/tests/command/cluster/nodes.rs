@@ -67,14 +67,19 @@ impl Nodes {
     }
 
     /// Where the other nodes reach it.
-    fn address(&self, node: usize) -> String {
+    pub(crate) fn address(&self, node: usize) -> String {
         format!("{}:7273", self.network.host(node))
     }
 
-    pub(crate) fn flags(&self, node: usize) -> String {
+    /// Those of a founder.
+    pub(crate) fn own_flags(&self, node: usize) -> String {
         let (address, secret) = (self.address(node), self.dir.path("secret"));
-        let join: String = self.alive().map(|of| format!(" --join {}", self.address(of))).collect();
-        format!("--listen 127.0.0.1:0 --cluster {address} --secret-file {}{join}", secret.display())
+        format!("--listen 127.0.0.1:0 --cluster {address} --secret-file {}", secret.display())
+    }
+
+    pub(crate) fn flags(&self, node: usize) -> String {
+        let join = self.alive().map(|of| format!(" --join {}", self.address(of)));
+        self.own_flags(node) + &String::from_iter(join)
     }
 
     /// A new node, or one that was stopped. Returns when it serves.
@@ -84,6 +89,19 @@ impl Nodes {
         self.adopt(node, running);
         // It may know the newest token only then.
         ask(self.url(node), "GET /../readyz", "").has(200);
+    }
+
+    /// Starts nodes at once, with all three addresses to join. Returns when they have started, with or without a majority.
+    pub(crate) fn start_together(&mut self, nodes: &[usize]) {
+        let join = [1, 2, 3].map(|node| self.address(node)).join(",");
+        let line = |node: &usize| {
+            (format!("{} --log-level off --join {join}", self.own_flags(*node)), self.home(*node))
+        };
+        for (node, running) in
+            nodes.iter().zip(Running::together(&Vec::from_iter(nodes.iter().map(line))))
+        {
+            self.adopt(*node, running);
+        }
     }
 
     pub(crate) fn adopt(&mut self, node: usize, running: Running) {

@@ -3,7 +3,7 @@
 use super::{Run, command, finish, signal, spawn};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 /// A server on a port of its own, and what it told until it listens.
@@ -40,6 +40,16 @@ impl Running {
         let mut command = command(&format!("serve --json --data {{}}/data {flags}"), dir);
         command.envs(variables.iter().copied());
         Self::start(command)
+    }
+
+    /// Starts several at once, each with its flags and its `dir`. A node may not serve before the others run.
+    pub(crate) fn together(all: &[(String, PathBuf)]) -> Vec<Self> {
+        std::thread::scope(|scope| {
+            let starting = Vec::from_iter(
+                all.iter().map(|(flags, dir)| scope.spawn(|| Self::new(flags, dir, &[]))),
+            );
+            starting.into_iter().map(|of| of.join().unwrap()).collect()
+        })
     }
 
     fn start(mut command: Command) -> Self {

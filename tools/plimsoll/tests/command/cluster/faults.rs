@@ -1,0 +1,188 @@
+//! Nodes whose files are damaged, old, copied or gone.
+
+use super::THROTTLES;
+use super::nodes::{Nodes, ask_once, send};
+use crate::support::run;
+use serde_json::json;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use testkit::until_long as until;
+
+const QUEUE_LOG: &str = "data/logs/broker/queue/0000000000000001/4";
+
+fn files(log: &Path) -> Vec<PathBuf> {
+    let all = log.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut files = Vec::from_iter(all.filter(|file| file.extension() == Some("seg".as_ref())));
+    files.sort();
+    files
+}
+
+/// The file of a queue's log that has a text, and where.
+fn find(home: &Path, text: &str) -> Option<(PathBuf, u64)> {
+    let holds = |file: PathBuf| {
+        let bytes = std::fs::read(&file).ok()?;
+        Some((file, bytes.windows(text.len()).position(|of| of == text.as_bytes())? as u64))
+    };
+    let queue = home.join(QUEUE_LOG);
+    let logs = queue.parent()?.read_dir().ok()?.flatten();
+    logs.flat_map(|log| files(&log.path())).find_map(holds)
+}
+
+fn write_at((file, at): &(PathBuf, u64), text: &str) {
+    let file = std::fs::File::options().write(true).open(file).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, text.as_bytes(), *at).unwrap();
+}
+
+fn copy(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to.join("data"));
+    // The files of a node that runs may come and go.
+    Command::new("cp").arg("-a").arg(from.join("data")).arg(to).output().unwrap();
+}
+
+fn publish(nodes: &Nodes, node: usize, texts: &[String]) {
+    let lines = texts.iter().map(|text| format!("{}\n", json!({ "payload": text })));
+    let line = "POST /queue/jobs/messages\nContent-Type: application/x-ndjson";
+    until("a publish", || {
+        nodes.ask(node, line, &String::from_iter(lines.clone())).json()["results"][0]["status"]
+            == 201
+    });
+}
+
+fn texts(count: usize) -> Vec<String> {
+    (0..count).map(|nth| format!("message {nth};")).collect()
+}
+
+#[test]
+#[ignore = "second tier"]
+fn a_node_that_has_lost_entries_elects_nobody_and_is_repaired() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    nodes.whole();
+    nodes.kill(2);
+    let sent = Vec::from_iter(texts(20).into_iter().map(|text| text + &"x".repeat(1_000)));
+    publish(&nodes, 1, &sent);
+    [1, 3].into_iter().for_each(|node| nodes.kill(node));
+    let logs = nodes.home(3).join("data/logs/cluster/shard").read_dir().unwrap().flatten();
+    let log = logs.map(|log| log.path()).find(|log| log.to_str().unwrap().contains("shard/1-"));
+    let newest = files(&log.unwrap()).pop().unwrap();
+    std::fs::File::options().write(true).open(newest).unwrap().set_len(12_288).unwrap();
+    nodes.start_together(&[2, 3]);
+    until("the copy says what it waits for", || {
+        let shard = &nodes.view(2)["shards"][1];
+        assert!(shard["owner"].is_null(), "{shard}");
+        shard["copies"][2]["catching_up"]["error"]
+            .as_str()
+            .is_some_and(|why| why.contains("waits for a leader"))
+    });
+    ask_once(nodes.url(2), "POST /queue/jobs/messages", "refused").has(503);
+    nodes.start(1);
+    nodes.whole();
+    // Only the repaired copy can confirm anything beside the one that has lagged.
+    nodes.kill(1);
+    nodes.owner_and_other("jobs");
+    assert_eq!(nodes.drain(3, "jobs"), sent);
+}
+
+#[test]
+fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
+    let nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let mut sent = texts(20);
+    publish(&nodes, 1, &sent);
+    let got = nodes.ask(1, "POST /queue/jobs/receive", r#"{"max":32,"lease_ms":600000}"#).json();
+    let receipts =
+        Vec::from_iter(got["messages"].as_array().unwrap().iter().map(|of| &of["receipt"]));
+    let places = [1, 2, 3].map(|node| {
+        until("the messages are in their log", || find(&nodes.home(node), "message 7;"))
+    });
+    places.iter().for_each(|place| write_at(place, "massage"));
+    // Nobody reads the followers' files but their own check.
+    until("all three are shown", || {
+        let copies = nodes.view(2)["shards"][1]["copies"].as_array().unwrap().clone();
+        copies.iter().all(|of| {
+            of["catching_up"]["error"].as_str().is_some_and(|why| why.contains("damaged"))
+        })
+    });
+    let nack = json!({ "receipts": receipts, "delay_ms": 0 }).to_string();
+    nodes.ask(1, "POST /queue/jobs/nack", &nack).has(200);
+    ask_once(
+        nodes.url(1),
+        "POST /queue/jobs/receive",
+        r#"{"max":32,"wait_ms":500,"lease_ms":1000}"#,
+    );
+    assert!(nodes.command(2, "status").text().contains("fewer than three healthy copies"));
+    // One whole copy is enough.
+    write_at(&places[2], "message");
+    for node in [1, 2] {
+        until("a repair", || find(&nodes.home(node), "message 7;"));
+    }
+    nodes.whole();
+    let mut got = Vec::new();
+    until("all come again", || {
+        got.extend(nodes.drain(3, "jobs"));
+        got.len() >= sent.len()
+    });
+    got.sort();
+    sent.sort();
+    assert_eq!(got, sent);
+}
+
+#[test]
+fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs() {
+    let mut nodes = Nodes::none();
+    nodes.start_together(&[1, 2, 3]);
+    nodes.whole();
+    nodes.ask(3, "PUT /queue/jobs", "").has(201);
+    let serve = |nodes: &Nodes, home: usize, flags: &str| {
+        run(&format!("serve --data {{}}/data {flags}"), &nodes.home(home))
+    };
+    // The copy is older than its node as soon as that has started again.
+    nodes.kill(3);
+    copy(&nodes.home(3), &nodes.home(4));
+    nodes.start(3);
+    serve(&nodes, 4, &nodes.flags(4)).exits(3).says(&["an old copy of node", "--join"]);
+    serve(&nodes, 4, &nodes.flags(4)).exits(3).says(&["an old copy of node"]);
+    nodes.whole();
+    copy(&nodes.home(3), &nodes.home(4));
+    serve(&nodes, 4, &nodes.flags(4)).exits(3).says(&["a copy of node", &nodes.address(3)]);
+    nodes.kill(1);
+    std::fs::remove_dir_all(nodes.home(1)).unwrap();
+    serve(&nodes, 1, &nodes.own_flags(1))
+        .exits(3)
+        .says(&["a cluster with this secret exists", "--join"]);
+    std::fs::remove_dir_all(nodes.home(1)).unwrap();
+    nodes.start_together(&[1]);
+    assert_eq!(nodes.view(1)["node"], 4);
+    nodes.ask(1, "GET /queue/jobs", "").has(200);
+}
+
+#[test]
+fn a_404_writes_nothing_and_a_cut_off_owner_hands_no_throttled_message_over() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let records =
+        || run("read {}/data cluster/meta --json", &nodes.home(2)).exits(0).text().lines().count();
+    // On a busy machine, a node may not get its answer in time, and writes then.
+    until("ten in a row", || {
+        let before = records();
+        (0..10).for_each(|nth| drop(nodes.ask(1 + nth % 3, "GET /queue/missing", "").has(404)));
+        records() == before
+    });
+    nodes
+        .ask(1, "POST /queue/jobs/throttles", &THROTTLES.replace(r#""count":3"#, r#""count":99"#))
+        .has(200);
+    (0..32).for_each(|_| publish(&nodes, 1, &["x".repeat(250_000)]));
+    let (owner, _) = nodes.owner_and_other("jobs");
+    let mut slow = send(nodes.url(owner), "POST /queue/jobs/receive", r#"{"max":32}"#);
+    let mut response = vec![0; 1_000];
+    slow.read_exact(&mut response).unwrap();
+    (1..=3).filter(|node| *node != owner).for_each(|node| nodes.kill(node));
+    until("it knows that it is alone", || nodes.view(owner)["trouble"].is_string());
+    let _ = slow.read_to_end(&mut response);
+    assert!(
+        response.starts_with(b"HTTP/1.0 200") && !response.ends_with(b"}\n"),
+        "{} bytes came",
+        response.len()
+    );
+}
