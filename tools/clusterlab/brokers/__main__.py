@@ -3,6 +3,9 @@
     python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60] [--nodes 3] [--seed N] [--fault NAME]
     python3 tools/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
     python3 tools/clusterlab/brokers PROGRAM catch-up [--gib 10]
+    python3 tools/clusterlab/brokers PROGRAM full-disks | handovers [--seconds 60]
+    python3 tools/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
+    python3 tools/clusterlab/brokers PROGRAM broken-link
 
 TMPDIR picks the disk. The exit code is 1 if a promise was broken, and 77 without namespaces or mounts. The logs of a failed run stay.
 """
@@ -22,12 +25,16 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(sys.path[0], "../../testkit/python"))
 
 from catch_up import catch_up
+from damage import damage
 from faults import FAULTS, faults
+from full_disks import full_disks
+from handovers import broken_link, handovers
 from hosts import Unable, enter_hub
 from lab import Lab
 from small_disk import small_disk
 
 SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up}
+SCENES |= {"full-disks": full_disks, "damage": damage, "handovers": handovers, "broken-link": broken_link}
 SKIPPED = 77
 
 

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import subprocess
+import uuid
 
 from testkit import serve, until
 
@@ -37,6 +38,8 @@ class Host:
         self.dir, self.log = f"{lab.dir}/{number}", f"{lab.dir}/{number}.log"
         self.process, self.is_mounted = None, False
         os.mkdir(self.dir)
+        with open(f"{self.dir}.boot", "w") as file:
+            print(uuid.uuid4(), file=file)
 
     def build(self):
         run(f"ip netns add {self.space}")
@@ -58,7 +61,9 @@ class Host:
         join = ["--join", ",".join(f"{ip}:7273" for ip in others)] if self.number > 1 else []
         flags = ["--plain", "--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
         flags += ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
-        command = ["ip", "netns", "exec", self.space, lab.program]
+        # As on machines of their own, no node can compare its boot time with that of another.
+        own_boot = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
+        command = ["ip", "netns", "exec", self.space, "sh", "-c", own_boot, f"{self.dir}.boot", lab.program]
         self.process = serve(command, f"{self.dir}/data", *flags, environment=env, log=self.log).process
 
     def end(self, how=signal.SIGKILL):

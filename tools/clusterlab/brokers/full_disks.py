@@ -1,0 +1,74 @@
+"""Another program holds all three disks at 0 bytes, from just after publishes on. Receives, extends, acks and purges go on."""
+
+import asyncio
+import contextlib
+import json
+import shutil
+import time
+from argparse import Namespace
+from typing import Any
+
+LINES = "Content-Type: application/x-ndjson\r\n"
+LEASE = {"lease_ms": 3_600_000}
+
+
+async def full_disks(lab: Any, options: Namespace) -> None:
+    for _ in range(3):
+        await lab.add("300M")
+    await lab.whole()
+
+    async def ask(line: str, body: object = b"", headers: str = "", expected: tuple[int, ...] = (200, 201)) -> Any:
+        method, path = line.split()
+        return await lab.ask(f"{method} /api/v1/queue/work:{path}", body, headers=headers, expected=expected)
+
+    async def publish(queue: str, count: int, size: int) -> int:
+        lines = (json.dumps({"payload": "x" * size}) + "\n") * count
+        answer = await ask(f"POST {queue}/messages", lines.encode(), LINES, (200, 429))
+        return sum(line["status"] == 201 for line in answer.get("results", []))
+
+    async def receive(queue: str, most: int) -> list[str]:
+        return [message["receipt"] for message in (await ask(f"POST {queue}/receive", {"max": most, **LEASE}))["messages"]]
+
+    async def fill() -> None:
+        while True:
+            for host in lab.hosts:
+                with contextlib.suppress(OSError):
+                    host.leave_free(0)
+                with contextlib.suppress(OSError), open(f"{host.dir}/rest", "ab", buffering=0) as rest:
+                    while shutil.disk_usage(host.dir).free:
+                        rest.write(bytes(1_024))
+            await asyncio.sleep(0.1)
+
+    for queue in ["held", "slow", "big", "late"]:
+        await ask(f"PUT {queue}", {"max_queue_depth": 0})
+    for queue, count, size in [("held", 1_000, 1), *[("slow", 1_000, 1)] * 5, *[("big", 10, 250_000)] * 8]:
+        assert await publish(queue, count, size) == count
+    held = [receipt for _ in range(32) for receipt in await receive("held", 32)]
+    # A copy keeps these in memory for up to 5 s, and then needs a new file for them.
+    late = await publish("late", 100, 1_000)
+    filler = asyncio.create_task(fill())
+    while more := await publish("late", 1, 1_000):
+        late += more
+    await lab.until("no copy can write", lambda view: all(copy["catching_up"] for copy in view["shards"][1]["copies"]))
+    lab.say(f"all disks are full, and {late} messages are in no queue's log")
+    begun, rounds, acked, longest = time.monotonic(), 0, 0, 0.0
+    while (now := time.monotonic()) < begun + options.seconds:
+        assert set((await ask("POST held/extend", {"receipts": held, **LEASE}))["results"]) == {"done"}
+        if acked < 4_000 * (now - begun) / options.seconds and (receipts := await receive("slow", 32)):
+            acked += (await ask("POST slow/ack", {"receipts": receipts}))["results"].count("done")
+        rounds, longest = rounds + 1, max(longest, time.monotonic() - now)
+        # A long run leaves the processor to others. The first seconds write more than the reserved files hold.
+        await asyncio.sleep(0 if now < begun + 60 else 0.2)
+    lab.say(f"{rounds} extends of 1,000 leases, and {acked} receives with their acks; the slowest round took {longest:.1f} s")
+    for host in lab.hosts:
+        host.end()
+    for host in lab.hosts:
+        host.start()
+    await lab.until("the shard has an owner", lambda view: not view["trouble"] and view["shards"][1]["owner"])
+    assert set((await ask("POST held/ack", {"receipts": held}))["results"]) == {"done"}
+    assert (await ask("POST big/purge"))["purged"] == 80
+    while receipts := await receive("late", 32):
+        late -= (await ask("POST late/ack", {"receipts": receipts}))["results"].count("done")
+    assert late == 0, f"{late} messages are lost"
+    lab.say("after a restart of all nodes, acks and a purge work, and those messages are delivered")
+    filler.cancel()
