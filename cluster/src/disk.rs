@@ -81,12 +81,16 @@ fn failed(why: impl Display) -> DiskFault {
 fn open(node: &Node, name: &LogName) -> Result<Log, OpenError> {
     let mut options = LogOptions::default();
     (options.small, options.refuse_cut) = (!name.as_str().starts_with("cluster/shard/"), true);
+    options.use_reserve = true;
     node.open_log(name, options)
 }
 
 /// A log that shows less than it holds is refused: its copy would deny what it has confirmed.
 pub(crate) fn whole(node: &Node, name: &str) -> Result<Log, DiskFault> {
-    let log = open(node, &LogName::new(name).map_err(failed)?).map_err(failed)?;
+    let log = open(node, &LogName::new(name).map_err(failed)?).map_err(|why| match why {
+        OpenError::Disk(why) if why.is_no_space() => DiskFault::NoRoom(why.to_string()),
+        other => failed(other),
+    })?;
     log.stopped().map_or(Ok(log), |why| Err(failed(why)))
 }
 

@@ -141,11 +141,13 @@ pub struct LogOptions {
     /// Fail with [`OpenError::Cut`](crate::error::OpenError::Cut) if the newest file is shorter than it was made. Otherwise the log
     /// goes on behind what is left, unless that shows a loss. For a replica, which must not deny what it has confirmed.
     pub refuse_cut: bool,
+    /// If a full disk has no space for a new log's directory, delete reserved files to make some. For a log that takes acknowledgements.
+    pub use_reserve: bool,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { create: true, small: false, data_dir: 0, refuse_cut: false }
+        Self { create: true, small: false, data_dir: 0, refuse_cut: false, use_reserve: false }
     }
 }
 

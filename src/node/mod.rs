@@ -27,7 +27,7 @@ use crate::log::{BufferPool, CommitCounts, Indexes, Log, LogOptions, Parts, Rece
 use crate::planted::{self, Fault};
 use crate::pool::{SparePool, Step};
 use crate::segment::Files;
-use crate::types::SizeClass;
+use crate::types::{SizeClass, WriteClass};
 use data_dir::DataDir;
 use hub::{Hub, Job};
 use pressure::{Disk, Watch};
@@ -231,9 +231,14 @@ impl Inner {
             field: "data_dir",
             reason: format!("the node has {} data directories", self.dirs.len()),
         })?;
-        match dir.log_dir(&*self.fs, name, true)? {
-            Some((log_dir, parents)) => Ok((dir, log_dir, parents)),
-            None => Err(OpenError::Missing(name.clone())),
+        let make_room = || options.use_reserve && dir.source.make_room(WriteClass::Acknowledge);
+        loop {
+            match dir.log_dir(&*self.fs, name, true) {
+                Ok(Some((log_dir, parents))) => return Ok((dir, log_dir, parents)),
+                Ok(None) => return Err(OpenError::Missing(name.clone())),
+                Err(OpenError::Disk(error)) if error.is_no_space() && make_room() => {}
+                Err(error) => return Err(error),
+            }
         }
     }
 }

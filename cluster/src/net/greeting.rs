@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 /// A process that runs sends several frames within this time.
 const ALIVE: Duration = Duration::from_secs(1);
+pub(super) const NOT_JOINED: &str = "it has not joined a cluster";
 
 /// One process on a node's directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,7 +193,7 @@ impl Greeter {
         let known = &mut *self.known();
         match (wanted, other.seat) {
             (Wanted::Anybody, _) => {}
-            (_, None) => return Err("it has not joined a cluster".to_owned()),
+            (_, None) => return Err(NOT_JOINED.to_owned()),
             (_, Some(seat)) if known.seat.is_some_and(|own| own.cluster != seat.cluster) => {
                 return Err("it belongs to another cluster".to_owned());
             }

@@ -1,7 +1,7 @@
 //! Connections between nodes. Each carries frames one way, with their length before them. A frame is sent at most once.
 
 use super::dial::{Dialer, PATIENCE};
-use super::greeting::{Greeter, Wanted};
+use super::greeting::{Greeter, NOT_JOINED, Wanted};
 use super::{receive, send};
 use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
@@ -154,7 +154,10 @@ async fn carry(
         let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
         match why {
             Some(why) if failures.insert(address.clone(), why.clone()).is_none() => {
-                tracing::warn!(?address, why, "a node cannot be reached");
+                // A node is listed a moment before it hears its welcome.
+                if why != NOT_JOINED {
+                    tracing::warn!(?address, why, "a node cannot be reached");
+                }
             }
             Some(_) => {}
             None => _ = failures.remove(&address),

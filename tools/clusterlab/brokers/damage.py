@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from testkit import comes_true
-from users import Caller, NoAnswer
+from users import NoAnswer
 
 WAYS = ["flipped", "cut", "emptied", "removed", "rolled back"]
 LINES = "Content-Type: application/x-ndjson\r\n"
@@ -50,7 +50,7 @@ async def damage(lab: Any, options: Namespace) -> None:
     for _ in range(3):
         await lab.add("300M")
     await lab.whole()
-    caller, (owner, lagging, follower) = Caller(lab.token), lab.hosts
+    caller, (owner, lagging, follower) = lab.caller(), lab.hosts
 
     async def ask(host: Any, path: str, body: object, headers: str = "") -> Any:
         with contextlib.suppress(NoAnswer):

@@ -8,6 +8,8 @@ import time
 from argparse import Namespace
 from typing import Any
 
+from testkit import comes_true
+
 LINES = "Content-Type: application/x-ndjson\r\n"
 LEASE = {"lease_ms": 3_600_000}
 
@@ -18,16 +20,22 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     await lab.whole()
 
     async def ask(line: str, body: object = b"", headers: str = "", expected: tuple[int, ...] = (200, 201)) -> Any:
-        method, path = line.split()
-        return await lab.ask(f"{method} /api/v1/queue/work:{path}", body, headers=headers, expected=expected)
+        """A node whose disk is full first hands its shards over, so a request may have to be sent again."""
+        (method, path), until = line.split(), time.monotonic() + 15
+        while True:
+            allowed = (*expected, 503, 504) if time.monotonic() < until else expected
+            answer = await lab.ask(f"{method} /api/v1/queue/work:{path}", body, headers=headers, expected=allowed)
+            if answer.get("code") not in ("ERR_UNAVAILABLE", "ERR_OUTCOME_UNKNOWN"):
+                return answer
+            await asyncio.sleep(0.05)
 
     async def publish(queue: str, count: int, size: int) -> int:
         lines = (json.dumps({"payload": "x" * size}) + "\n") * count
         answer = await ask(f"POST {queue}/messages", lines.encode(), LINES, (200, 429))
         return sum(line["status"] == 201 for line in answer.get("results", []))
 
-    async def receive(queue: str, most: int) -> list[str]:
-        return [message["receipt"] for message in (await ask(f"POST {queue}/receive", {"max": most, **LEASE}))["messages"]]
+    async def receive(queue: str, lease_ms: int) -> list[str]:
+        return [message["receipt"] for message in (await ask(f"POST {queue}/receive", {"max": 32, "lease_ms": lease_ms}))["messages"]]
 
     async def fill() -> None:
         while True:
@@ -43,7 +51,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
         await ask(f"PUT {queue}", {"max_queue_depth": 0})
     for queue, count, size in [("held", 1_000, 1), *[("slow", 1_000, 1)] * 5, *[("big", 10, 250_000)] * 8]:
         assert await publish(queue, count, size) == count
-    held = [receipt for _ in range(32) for receipt in await receive("held", 32)]
+    held = [receipt for _ in range(32) for receipt in await receive("held", LEASE["lease_ms"])]
     # A copy keeps these in memory for up to 5 s, and then needs a new file for them.
     late = await publish("late", 100, 1_000)
     filler = asyncio.create_task(fill())
@@ -54,7 +62,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     begun, rounds, acked, longest = time.monotonic(), 0, 0, 0.0
     while (now := time.monotonic()) < begun + options.seconds:
         assert set((await ask("POST held/extend", {"receipts": held, **LEASE}))["results"]) == {"done"}
-        if acked < 4_000 * (now - begun) / options.seconds and (receipts := await receive("slow", 32)):
+        if acked < 4_000 * (now - begun) / options.seconds and (receipts := await receive("slow", 30_000)):
             acked += (await ask("POST slow/ack", {"receipts": receipts}))["results"].count("done")
         rounds, longest = rounds + 1, max(longest, time.monotonic() - now)
         # A long run leaves the processor to others. The first seconds write more than the reserved files hold.
@@ -65,10 +73,16 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     for host in lab.hosts:
         host.start()
     await lab.until("the shard has an owner", lambda view: not view["trouble"] and view["shards"][1]["owner"])
-    assert set((await ask("POST held/ack", {"receipts": held}))["results"]) == {"done"}
-    assert (await ask("POST big/purge"))["purged"] == 80
-    while receipts := await receive("late", 32):
-        late -= (await ask("POST late/ack", {"receipts": receipts}))["results"].count("done")
-    assert late == 0, f"{late} messages are lost"
+    assert set((await ask("POST held/ack", {"receipts": held}))["results"]) <= {"done", "already"}
+    await ask("POST big/purge")
+    assert (await ask("GET big"))["messages"]["ready"] == 0
+    delivered: set[str] = set()
+
+    async def all_come() -> bool:
+        messages = (await ask("POST late/receive", {"max": 32, "lease_ms": 5_000}))["messages"]
+        delivered.update(message["id"] for message in messages)
+        return len(delivered) >= late
+
+    assert await comes_true(all_come), f"{late - len(delivered)} messages are lost"
     lab.say("after a restart of all nodes, acks and a purge work, and those messages are delivered")
     filler.cancel()

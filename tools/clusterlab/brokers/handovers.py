@@ -10,7 +10,7 @@ from argparse import Namespace
 from typing import Any
 
 from testkit import comes_true
-from users import Caller, NoAnswer
+from users import NoAnswer
 
 LINES = "Content-Type: application/x-ndjson\r\n"
 COUNT, WINDOW = 5, 8
@@ -77,17 +77,17 @@ async def handovers(lab: Any, options: Namespace) -> None:
             paced.extend((asked, time.monotonic()) for _ in answer.get("messages", []))
 
     async def operate() -> int:
-        for count in itertools.count():
-            if time.monotonic() >= end:
-                break
+        count = 0
+        while time.monotonic() < end:
             await hand_over(lab)
+            count += 1
             # An owner's time counts from its first note to its last, and it writes one a second.
             await asyncio.sleep(3 if time.monotonic() < end - options.seconds + 5 * WINDOW else 0.2)
         return count
 
-    users = [publish(host, Caller(lab.token)) for host in lab.hosts]
-    count, *_ = await asyncio.gather(operate(), *users, keep_working(Caller(lab.token)), receive_paced(Caller(lab.token)))
-    caller, confirmed = Caller(lab.token), {name for name, status in statuses.items() if status == 201}
+    users = [publish(host, lab.caller()) for host in lab.hosts]
+    count, *_ = await asyncio.gather(operate(), *users, keep_working(lab.caller()), receive_paced(lab.caller()))
+    caller, confirmed = lab.caller(), {name for name, status in statuses.items() if status == 201}
 
     async def is_drained() -> bool:
         while await work(caller):

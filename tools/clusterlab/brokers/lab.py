@@ -29,6 +29,9 @@ class Lab:
             file.write(self.token)
         self.begun = time.monotonic()
 
+    def caller(self):
+        return Caller(self.token)
+
     def say(self, text):
         print(f"{time.monotonic() - self.begun:7.1f} s  {text}", flush=True)
 

@@ -161,15 +161,18 @@ fn scenes(seeds: u64) -> bool {
 /// What catches a mistake first, and what that says.
 fn catch(fault: Fault, runs: u64) -> Option<String> {
     planted::set(Some(fault));
-    let by_scene = scenes::ALL.iter().find_map(|(name, scene)| {
+    let by_scene = |(name, scene): &(&str, scenes::Scene)| {
         attempt(|| scene(1)).err().map(|why| format!("when {name}: {why}"))
-    });
+    };
     let by_run = |seed| {
         attempt(|| random::run(seed, Disks::Memory, false))
             .err()
             .map(|why| format!("seed {seed}: {why}"))
     };
-    let caught = by_scene.or_else(|| (1..=runs).find_map(by_run));
+    // All scenes take as long as a hundred runs.
+    let first = runs.min(15);
+    let caught = (1..=first).find_map(by_run).or_else(|| scenes::ALL.iter().find_map(by_scene));
+    let caught = caught.or_else(|| (first + 1..=runs).find_map(by_run));
     planted::set(None);
     caught
 }

@@ -146,10 +146,14 @@ impl Inner {
     /// The same for a shard's new owner. It first writes a record that changes nothing, so that no deletion by an earlier owner can
     /// follow: this one would go on storing messages in that queue.
     pub(super) async fn taken_over(&self, shard: u8) -> Result<MutexGuard<'_, Keeper>, Fault> {
+        let mut first_end = None;
         loop {
             let mut keeper = self.current().await?;
-            let catalogue = &keeper.catalogue;
-            if catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
+            let (catalogue, end) =
+                (&keeper.catalogue, keeper.agreed.as_ref().map(|agreed| agreed.next));
+            // Any other record does as well.
+            let has_grown = *first_end.get_or_insert(end) < end;
+            if has_grown || catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
                 return Ok(keeper);
             }
             let same = Record::Admin(AdminChange::Limits(catalogue.admin().limits.clone()));
