@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import json
 import shutil
 import time
@@ -52,12 +53,29 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     for queue, count, size in [("held", 1_000, 1), *[("slow", 1_000, 1)] * 5, *[("big", 10, 250_000)] * 8]:
         assert await publish(queue, count, size) == count
     held = [receipt for _ in range(32) for receipt in await receive("held", LEASE["lease_ms"])]
-    # A copy keeps these in memory for up to 5 s, and then needs a new file for them.
-    late = await publish("late", 100, 1_000)
-    filler = asyncio.create_task(fill())
-    while more := await publish("late", 1, 1_000):
-        late += more
-    await lab.until("no copy can write", lambda view: all(copy["catching_up"] for copy in view["shards"][1]["copies"]))
+    late = 0
+
+    async def takes_more() -> bool:
+        nonlocal late
+        late += (more := await publish("late", 20, 1_000))
+        return more > 0
+
+    async def none_can_write() -> bool:
+        copies = (await lab.ask("GET /api/v1/cluster"))["shards"][1]["copies"]
+        return all("broker/queue" in str(copy["catching_up"]) for copy in copies)
+
+    # A copy keeps messages in memory for up to 5 s. It may just have written them when its disk fills up.
+    for tries in itertools.count(1):
+        assert tries <= 10, "the copies have always written everything"
+        assert await comes_true(takes_more, 120)
+        filler = asyncio.create_task(fill())
+        while await takes_more():
+            pass
+        if await comes_true(none_can_write, 8):
+            break
+        filler.cancel()
+        for host in lab.hosts:
+            host.leave_free(None)
     lab.say(f"all disks are full, and {late} messages are in no queue's log")
     begun, rounds, acked, longest = time.monotonic(), 0, 0, 0.0
     while (now := time.monotonic()) < begun + options.seconds:
@@ -65,6 +83,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
         if acked < 4_000 * (now - begun) / options.seconds and (receipts := await receive("slow", 30_000)):
             acked += (await ask("POST slow/ack", {"receipts": receipts}))["results"].count("done")
         rounds, longest = rounds + 1, max(longest, time.monotonic() - now)
+        assert longest < 25, f"the shard has answered nothing for {longest:.0f} s"
         # A long run leaves the processor to others. The first seconds write more than the reserved files hold.
         await asyncio.sleep(0 if now < begun + 60 else 0.2)
     lab.say(f"{rounds} extends of 1,000 leases, and {acked} receives with their acks; the slowest round took {longest:.1f} s")

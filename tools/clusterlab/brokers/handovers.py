@@ -107,7 +107,9 @@ async def handovers(lab: Any, options: Namespace) -> None:
 async def broken_link(lab: Any, _: Namespace) -> None:
     """Two nodes do not reach each other. The third leads the meta group, and gets the shard."""
     await three_nodes(lab, "work")
+    tries = itertools.count()
     while (view := await lab.whole())["shards"][1]["owner"] == view["meta"]["leader"]:
+        assert next(tries) < 30, "the shard stays with the leader of the meta group"
         # A drain moves the lead of the meta group too, so only chance parts the two.
         await hand_over(lab)
     owner = lab.hosts[view["shards"][1]["owner"] - 1]

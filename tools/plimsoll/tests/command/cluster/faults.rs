@@ -129,6 +129,7 @@ fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs() {
     let mut nodes = Nodes::none();
     nodes.start_together(&[1, 2, 3]);
@@ -158,9 +159,9 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
 }
 
 #[test]
-fn a_404_writes_nothing_and_a_cut_off_owner_hands_no_throttled_message_over() {
-    let mut nodes = Nodes::three();
-    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+#[ignore = "second tier"]
+fn a_404_writes_nothing() {
+    let nodes = Nodes::three();
     let records =
         || run("read {}/data cluster/meta --json", &nodes.home(2)).exits(0).text().lines().count();
     // On a busy machine, a node may not get its answer in time, and writes then.
@@ -169,6 +170,13 @@ fn a_404_writes_nothing_and_a_cut_off_owner_hands_no_throttled_message_over() {
         (0..10).for_each(|nth| drop(nodes.ask(1 + nth % 3, "GET /queue/missing", "").has(404)));
         records() == before
     });
+}
+
+#[test]
+#[ignore = "second tier"]
+fn an_owner_that_is_cut_off_hands_no_throttled_message_over() {
+    let mut nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
     nodes
         .ask(1, "POST /queue/jobs/throttles", &THROTTLES.replace(r#""count":3"#, r#""count":99"#))
         .has(200);
