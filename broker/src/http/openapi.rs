@@ -197,8 +197,13 @@ pub(super) fn document() -> Value {
         })
         .collect();
     let mut schemas = schemas.take_definitions(true);
-    // Generated clients may use the name that it was released with.
-    schemas.insert("Counts".to_owned(), json!({ "$ref": "#/components/schemas/KnownCounts" }));
+    // Generated clients may use the names that these were released with.
+    for (released, now) in
+        [("Counts", "KnownCounts"), ("QueueLineOfSettled", "QueueLineOfSettled2")]
+    {
+        schemas
+            .insert(released.to_owned(), json!({ "$ref": format!("#/components/schemas/{now}") }));
+    }
     json!({
         "openapi": "3.1.0",
         "info": {
