@@ -19,7 +19,9 @@ pub enum JoinError {
     #[error(transparent)]
     Refused(#[from] Refused),
     /// It holds logs, and does not know whose they are.
-    #[error("{0} is there, and the node's identity is not; only an empty node can join")]
+    #[error(
+        "{0} is there, but the node's identity, cluster/node, is missing; only an empty node can join"
+    )]
     NotEmpty(String),
 }
 

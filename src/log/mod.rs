@@ -411,6 +411,23 @@ impl Log {
         state.segments.iter().map(view).collect()
     }
 
+    /// The newest file that was removed behind the log's back, and the next file's base, if there is one. Reads may not notice: they
+    /// work for as long as the file stays open. Blocks.
+    #[must_use]
+    pub fn missing_file(&self) -> Option<(PathBuf, Option<Offset>)> {
+        let segments = self.shared.lock().segments.clone();
+        let missing = segments.into_iter().rev().find(|of| {
+            of.committed.load(std::sync::atomic::Ordering::Acquire)
+                && (self.shared.fs.metadata(&of.path))
+                    .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+        })?;
+        // The log itself may have given it up meanwhile.
+        let state = self.shared.lock();
+        let at = state.segments.iter().position(|of| Arc::ptr_eq(of, &missing))?;
+        matches!(state.status, Status::Open)
+            .then(|| (missing.path.clone(), state.segments.get(at + 1).map(|next| next.base)))
+    }
+
     /// What recovery saw and did when the log was opened.
     #[must_use]
     pub fn recovery_report(&self) -> &RecoveryReport {

@@ -171,6 +171,13 @@ impl Mirror {
         let (floor, local) = (state.floor(name), state.locals.get(name).cloned());
         drop(state);
         let Some(local) = local else { return (0, None) };
+        if let Some((file, end)) = (from == 0).then(|| local.log.missing_file()).flatten() {
+            let offset = end.map_or(u64::MAX, |end| (local.base + end.0).saturating_sub(1));
+            if offset >= floor {
+                let why = format!("{} is missing", file.display());
+                self.state().found(name, Damage { base: local.base, offset, differs: false, why });
+            }
+        }
         let (from, base, mut bytes) = (from.max(floor).max(local.head()), local.base, STEP / 16);
         if from >= local.end {
             return (0, None);

@@ -56,7 +56,7 @@ pub fn write(fs: &dyn FileSystem, dir: &Path, noted: &Ends) -> io::Result<()> {
 pub fn lost(name: &str) -> String {
     format!(
         "{name} is missing or empty, though a broker has kept its queues here: bring the directory's files back. To start \
-         without any queue remove the whole data directory"
+         without any queue remove the whole data directory. Never restore a node of a cluster: start an empty one with --join"
     )
 }
 

@@ -107,6 +107,9 @@ impl Command {
                 serve.flags.join.push(join.member.clone());
                 return serve.run(as_json);
             }
+            Self::Status { timeout: Some(Duration::ZERO), .. } => {
+                return Err(Failure::usage("--timeout must be more than 0"));
+            }
             &Self::Status { wait, timeout, ref remote } => {
                 let view = remote::run(remote.client(), async |client| match wait {
                     true => whole(client, timeout).await,

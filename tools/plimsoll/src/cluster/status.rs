@@ -12,7 +12,7 @@ fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => text.escape_debug().to_string(),
+        Value::String(text) => text.escape_debug().to_string().replace("\\'", "'"),
         other => other.to_string(),
     }
 }

@@ -128,6 +128,26 @@ fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
     assert_eq!(got, sent);
 }
 
+/// The node has the file open, so it can still read it.
+#[test]
+#[ignore = "second tier"]
+fn a_file_that_is_removed_while_its_node_runs_comes_back() {
+    let nodes = Nodes::three();
+    nodes.ask(1, "PUT /queue/jobs", "").has(201);
+    let sent = texts(20);
+    publish(&nodes, 1, &sent);
+    let file =
+        |node| until("the messages are in their log", || find(&nodes.home(node), "message 7;"));
+    for (path, _) in [file(1), file(2)] {
+        std::fs::remove_file(path).unwrap();
+    }
+    for node in [1, 2] {
+        file(node);
+    }
+    nodes.whole();
+    assert_eq!(nodes.drain(1, "jobs"), sent);
+}
+
 #[test]
 #[ignore = "second tier"]
 fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs() {
