@@ -54,7 +54,7 @@ async def damage(lab: Any, options: Namespace) -> None:
 
     async def ask(host: Any, path: str, body: object, headers: str = "") -> Any:
         with contextlib.suppress(NoAnswer):
-            return (await caller.ask(host, f"POST /api/v1/queue/work/{path}", body, headers, patience=2))[1]
+            return (await caller.ask(host, f"POST /api/v1/queue/jobs/{path}", body, headers, patience=2))[1]
         return {}
 
     async def publish(host: Any, kind: str) -> set[str]:
@@ -69,7 +69,7 @@ async def damage(lab: Any, options: Namespace) -> None:
         metrics = [(await lab.ask("GET /metrics", host=host)).decode() for host in lab.hosts if host.process]
         return all("\nplimsoll_cluster_unwritten_bytes 0\n" in text for text in metrics)
 
-    await lab.ask("PUT /api/v1/queue/work", {"max_queue_depth": 0})
+    await lab.ask("PUT /api/v1/queue/jobs", {"max_queue_depth": 0})
     confirmed = await publish(owner, "first")
     assert await comes_true(are_written)
     for host in lab.hosts:

@@ -106,7 +106,7 @@ async def handovers(lab: Any, options: Namespace) -> None:
 
 async def broken_link(lab: Any, _: Namespace) -> None:
     """Two nodes do not reach each other. The third leads the meta group, and gets the shard."""
-    await three_nodes(lab, "work")
+    await three_nodes(lab, "jobs")
     tries = itertools.count()
     while (view := await lab.whole())["shards"][1]["owner"] == view["meta"]["leader"]:
         assert next(tries) < 30, "the shard stays with the leader of the meta group"
@@ -119,7 +119,7 @@ async def broken_link(lab: Any, _: Namespace) -> None:
     begun = time.monotonic()
 
     async def all_serve() -> bool:
-        answers = [await lab.ask("POST /api/v1/queue/work/messages", b"x", host, (201, 503, 504)) for host in lab.hosts]
+        answers = [await lab.ask("POST /api/v1/queue/jobs/messages", b"x", host, (201, 503, 504)) for host in lab.hosts]
         return all("id" in answer for answer in answers)
 
     assert await comes_true(all_serve, 60), "a node refuses the queue"
