@@ -123,7 +123,7 @@ impl Lead {
     /// This copy cannot serve. Another one takes over if it can.
     pub fn fail(&self, why: String) {
         if let Some(mirror) = self.0.mirror.upgrade() {
-            mirror.fail(why);
+            mirror.fail(self, why);
         }
     }
 
@@ -141,7 +141,7 @@ impl Lead {
     /// The term is over, or this copy's files of the log are damaged or missing.
     pub fn open(&self, name: &LogName) -> Result<Log, Stopped> {
         self.try_open(name).inspect_err(|why| {
-            if !self.has_ended() && !matches!(why, Stopped::Deleted) {
+            if !matches!(why, Stopped::Deleted) {
                 self.fail(format!("{name}: {why}"));
             }
         })

@@ -105,7 +105,7 @@ struct State {
     fetched_bytes: u64,
     write_trouble: Option<String>,
     fetch_trouble: Option<String>,
-    /// Why its last term as leader was of no use, and until when that counts.
+    /// Why its last term as leader was of no use, unless that was damage, and until when that counts.
     failure: Option<(String, Duration)>,
     /// Damage that was found in its logs. Unlike a failure it does not pass with time.
     damage: BTreeMap<Name, Damage>,
@@ -179,8 +179,13 @@ impl Mirror {
         lock(&self.state)
     }
 
-    fn fail(&self, why: String) {
-        self.state().failure = Some((why, SystemClock.elapsed() + FAILURE_KEPT));
+    /// Damage explains a failure, and ends when it is repaired or freed. Nothing says when another cause has ended.
+    fn fail(&self, lead: &Lead, why: String) {
+        self.look_over();
+        let mut state = self.state();
+        if !lead.has_ended() && state.damaged().next().is_none() {
+            state.failure = Some((why, SystemClock.elapsed() + FAILURE_KEPT));
+        }
     }
 
     fn end_lead(&self, state: &mut State) {

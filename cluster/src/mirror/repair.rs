@@ -69,6 +69,8 @@ impl State {
             );
         }
         if old.is_none_or(|old| (old.differs, old.offset) < (damage.differs, damage.offset)) {
+            // It was the likely cause. If not, the next term as leader fails again.
+            self.failure = None;
             self.damage.insert(name.clone(), damage);
         }
     }
@@ -144,7 +146,7 @@ impl Mirror {
     }
 
     /// Notes what shows without reading.
-    fn look_over(&self) {
+    pub(super) fn look_over(&self) {
         // A copy frees ahead of its entries when it is short of space, and has done so before a start.
         let is_short = self.is_at(Level::Soft);
         let state = &mut *self.state();
@@ -203,7 +205,7 @@ impl Mirror {
         self.delete(name, |state| state.has(name, damage))?;
         let mut state = self.state();
         state.logs.iter_mut().for_each(|logs| logs.touch(name.clone()));
-        (state.failure, state.is_fetching) = (None, true);
+        state.is_fetching = true;
         self.fetch.notify_one();
         Ok(())
     }
@@ -244,7 +246,7 @@ pub(super) async fn run(mirror: Arc<Mirror>, running: Running<Replica>, turns: A
         });
         mirror.state().is_alone = is_alone.await.unwrap_or(false);
         sleep(std::mem::replace(&mut rest, AGAIN)).await;
-        if look_at <= Instant::now() || mirror.state().failure.is_some() {
+        if look_at <= Instant::now() {
             mirror.look_over();
             look_at = Instant::now() + PASS_REST;
         }

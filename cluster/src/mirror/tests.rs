@@ -77,3 +77,33 @@ fn records_that_differ_from_the_committed_ones_are_found_and_never_read() {
     replica.snapshot();
     assert!(!replica.is_saved());
 }
+
+#[test]
+fn a_leader_that_has_failed_for_its_damage_is_fit_again_when_those_records_are_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut options = NodeOptions::default();
+    options.segment_size = 1 << 20;
+    let (engine, name) = (Node::open(dir.path(), options).unwrap(), LogName::new("a").unwrap());
+    let log = engine.open_log(&name, LogOptions::default()).unwrap();
+    for _ in 0..10 {
+        log.publish(WriteClass::Publish, &[NewRecord::new(&vec![1; 300_000])]).unwrap();
+    }
+    log.truncate_before(plimsoll::Offset(5)).unwrap();
+    let mirrors = Mirrors::open(&engine, LAYOUT).unwrap();
+    let mut replica = mirrors.machine(SHARD, CopyId { node: NodeId(1), since: 1 });
+    free_before(&mut replica, 0);
+    replica.set_lead(Some(1));
+    let lead = mirrors.present_lead(SHARD).unwrap();
+    // As the broker does when it cannot load a shard.
+    lead.fail(lead.open(&name).unwrap_err().to_string());
+    replica.set_lead(None);
+    assert!(mirrors.progress(SHARD).trouble.unwrap().contains("lacks records 0 to"));
+    free_before(&mut replica, 5);
+    assert_eq!(mirrors.progress(SHARD).trouble, None);
+
+    // Any other cause may still be there.
+    replica.set_lead(Some(2));
+    mirrors.present_lead(SHARD).unwrap().fail("another cause".into());
+    free_before(&mut replica, 10);
+    assert!(replica.is_unfit());
+}
