@@ -52,6 +52,7 @@ faults![
     RepairedCopyVotesAtOnce,
     UnwrittenDataBlocksSnapshots,
     KeptEntriesFreed,
+    ReachedNodeNotChecked,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

@@ -3,6 +3,7 @@
 
 use crate::id::{Key, NodeId};
 use crate::identity::Seat;
+use crate::planted::{self, Fault};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -193,6 +194,7 @@ impl Greeter {
         let known = &mut *self.known();
         match (wanted, other.seat) {
             (Wanted::Anybody, _) => {}
+            _ if planted::is(Fault::ReachedNodeNotChecked) => {}
             (_, None) => return Err(NOT_JOINED.to_owned()),
             (_, Some(seat)) if known.seat.is_some_and(|own| own.cluster != seat.cluster) => {
                 return Err("it belongs to another cluster".to_owned());

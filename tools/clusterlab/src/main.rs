@@ -187,6 +187,11 @@ fn mutants(runs: u64) -> bool {
     results.filter(|is_caught| !is_caught).count() == 0
 }
 
+/// On this thread, which has the planted fault.
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}
+
 fn main() -> ExitCode {
     let command = Command::parse();
     if !matches!(command, Command::Node(_) | Command::Speed { .. }) {
@@ -199,7 +204,6 @@ fn main() -> ExitCode {
         eprintln!("clusterlab: TMPDIR takes no directory: {why}");
         return ExitCode::from(2);
     }
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let has_held = match command {
         Command::Processes { seed, seconds, partitions } => {
             let network = match partitions.then(namespaces::Namespaces::new).transpose() {

@@ -4,16 +4,17 @@ use crate::chain::{self, Chain, STEPS, Step};
 use crate::chance::Chance;
 use crate::namespaces::{self, Namespaces};
 use crate::oracle::Oracle;
+use crate::speed::Forgetful;
 use bytes::Bytes;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use plimsoll::{Node, NodeOptions};
-use plimsoll_cluster::id::{GroupId, Position, ShardId};
+use plimsoll_cluster::id::{GroupId, NodeId, Position, ShardId};
 use plimsoll_cluster::member::Class;
 use plimsoll_cluster::meta::{About, Command};
-use plimsoll_cluster::net::{Options, Running, Secret};
+use plimsoll_cluster::net::{Options, Purpose, Running, Secret};
 use plimsoll_cluster::{Machine, Member, Tuning};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
@@ -73,6 +74,26 @@ pub(crate) async fn start<M: Machine + Default + Send + 'static>(
         let _ = node.request(Command::AddShard(SHARD, node.id())).await;
     }
     (node, address)
+}
+
+/// The simulator has no connections, so this scene has a real node. It calls node 2 at its own address.
+pub(crate) fn stale_name() -> Option<Duration> {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = Node::open(dir.path(), NodeOptions::default()).unwrap();
+    crate::runtime().block_on(async {
+        let (node, address) =
+            start::<Forgetful>(engine, "127.0.0.1:0", Vec::new(), Tuning::default()).await;
+        let why = loop {
+            match node.visit_node(NodeId(2), &address, Purpose::Fetch).await.err() {
+                // The machine is busy.
+                Some(why) if why.kind() == ErrorKind::TimedOut => {}
+                why => break why.map(|why| why.to_string()),
+            }
+        };
+        assert!(why.as_deref() == Some("it is node 1, and not node 2"), "it is taken for node 2");
+        node.stop().await;
+    });
+    None
 }
 
 /// Both groups have three voters.

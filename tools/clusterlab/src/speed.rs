@@ -13,7 +13,7 @@ const TURN: Duration = Duration::from_millis(300);
 static PAYLOAD: [u8; 1024] = [7; 1024];
 
 #[derive(Debug, Default)]
-struct Forgetful;
+pub(crate) struct Forgetful;
 
 impl Machine for Forgetful {
     fn restore(&mut self, _: Position, _: &Bytes) -> Result<(), String> {
