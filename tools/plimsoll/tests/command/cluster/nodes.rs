@@ -178,13 +178,18 @@ impl Nodes {
         }
     }
 
-    /// The node that owns a queue, and one that does not.
-    pub(crate) fn owner_and_other(&self, queue: &str) -> (usize, usize) {
+    /// Waits until one of the nodes that run owns a queue.
+    pub(crate) fn owner(&self, queue: &str) -> usize {
         let owns = |node: &usize| {
             let shown = self.ask(*node, &format!("GET /queue/{queue}"), "").has(200);
             shown.header("plimsoll-owner").is_none()
         };
-        let owner = until("an owner", || self.alive().find(owns));
+        until("an owner", || self.alive().find(owns))
+    }
+
+    /// The node that owns a queue, and one that does not.
+    pub(crate) fn owner_and_other(&self, queue: &str) -> (usize, usize) {
+        let owner = self.owner(queue);
         (owner, self.alive().find(|node| *node != owner).unwrap())
     }
 
