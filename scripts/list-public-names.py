@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
-"""Writes Rust source that uses every public item of the crates `plimsoll`, `plimsoll-broker` and `plimsoll-client`.
+"""Writes Rust source that uses every public item of the crates `plimsoll`, `plimsoll-broker`, `plimsoll-client` and `plimsoll-cluster`.
 
 list-public-names.py DOCS OUT
 
-DOCS has rustdoc's JSON of the three (tools/plimsoll/tests/released/README.md has the command), OUT gets a file for each.
+DOCS has rustdoc's JSON of them (record-release.py makes it), OUT has a file for each, which gets the uses that it lacks.
 A later version in which that source compiles still has each item, with types that fit.
 """
 import json
+import pathlib
 import re
 import sys
 
-CRATES = ["plimsoll", "plimsoll_broker", "plimsoll_client"]
+CRATES = ["plimsoll", "plimsoll_broker", "plimsoll_client", "plimsoll_cluster"]
 # Where the standard library and others show what they define elsewhere.
 SHOWN = {
     "bytes::bytes::Bytes": "bytes::Bytes",
@@ -54,7 +55,15 @@ SHOWN = {
     "serde_json::map::Map": "serde_json::Map",
     "serde_json::error::Error": "serde_json::Error",
     "futures_core::stream::Stream": "futures_core::Stream",
+    "core::iter::traits::double_ended::DoubleEndedIterator": "DoubleEndedIterator",
+    "tokio::io::async_read::AsyncRead": "tokio::io::AsyncRead",
+    "tokio::io::async_write::AsyncWrite": "tokio::io::AsyncWrite",
+    "tokio::net::tcp::listener::TcpListener": "tokio::net::TcpListener",
+    "tokio::sync::mpsc::bounded::Receiver": "tokio::sync::mpsc::Receiver",
+    "tokio::time::instant::Instant": "tokio::time::Instant",
 }
+# In the place of a type that the documentation hides. What names one is left out.
+HIDDEN = "HIDDEN!"
 # Known without a path.
 PRELUDE = {"AsRef", "Clone", "Copy", "Default", "Eq", "From", "Into", "Ord", "PartialEq", "PartialOrd", "Send", "Sync", "TryFrom"}
 # What the compiler derives beside others, and what nobody names.
@@ -106,18 +115,20 @@ class Writer:
     """Source for one crate."""
 
     def __init__(self, crate):
-        self.crate, self.lines, self.count = crate, [], 0
+        self.crate, self.lines = crate, []
         self.this = self.elided = None
 
     # Types, as source.
 
-    def path(self, written, item):
+    def path(self, item):
         known = self.crate.paths.get(str(item))
         if known is None:
-            return written
+            return HIDDEN
         definition = "::".join(known["path"])
         if definition in Crate.shown_by_definition:
             return Crate.shown_by_definition[definition]
+        if known["path"][0] in CRATES:
+            return HIDDEN
         if definition.split("::")[-1] in PRELUDE and definition.split("::")[0] == "core":
             return definition.split("::")[-1]
         shown = SHOWN.get(definition)
@@ -151,7 +162,7 @@ class Writer:
         return f"<{', '.join(parts)}>" if parts else ""
 
     def trait(self, trait):
-        return self.path(trait["path"], trait["id"]) + self.arguments(trait["args"])
+        return self.path(trait["id"]) + self.arguments(trait["args"])
 
     def higher(self, params):
         names = [param["name"] for param in params]
@@ -173,7 +184,7 @@ class Writer:
             return "_"
         kind, body = next(iter(one.items()))
         if kind == "resolved_path":
-            return self.path(body["path"], body["id"]) + self.arguments(body["args"])
+            return self.path(body["id"]) + self.arguments(body["args"])
         if kind == "generic":
             return self.this if body == "Self" and self.this else body
         if kind == "primitive":
@@ -193,7 +204,8 @@ class Writer:
         if kind == "borrowed_ref":
             lifetime = self.lifetime(body["lifetime"])
             mutable = "mut " if body["is_mutable"] else ""
-            return f"&{lifetime + ' ' if lifetime else ''}{mutable}{self.type(body['type'])}"
+            inner = f"({self.type(body['type'])})" if "impl_trait" in body["type"] else self.type(body["type"])
+            return f"&{lifetime + ' ' if lifetime else ''}{mutable}{inner}"
         if kind == "raw_pointer":
             return f"*{'mut' if body['is_mutable'] else 'const'} {self.type(body['type'])}"
         if kind == "function_pointer":
@@ -237,8 +249,7 @@ class Writer:
     # Items, each as a function that uses it.
 
     def write(self, text):
-        self.lines.append(text.replace("fn _", f"fn _{self.count}", 1))
-        self.count += 1
+        self.lines.append(text)
 
     def function(self, name, item, owners=(), extra=()):
         body = item["inner"]["function"]
@@ -260,6 +271,7 @@ class Writer:
             output = f"impl Future<Output = {output}> + Send"
             # A future that holds what is not `Send` is not either.
             taken = [f"{one} + Send" if one.startswith("impl ") else one for one in taken]
+            taken = [one.replace("&(impl ", "&(impl Sync + ").replace("&mut (impl ", "&mut (impl Send + ") for one in taken]
         params, where = self.generics(*owners, body["generics"], extra=extra)
         arguments = ", ".join(f"a{place}: {one}" for place, one in enumerate(taken))
         call = ", ".join(f"a{place}" for place in range(len(taken)))
@@ -310,7 +322,7 @@ class Writer:
                 continue
             if any("lifetime" not in param["kind"] for param in own_generics):
                 continue
-            trait = self.trait(body["trait"])
+            trait = re.sub(r"<&(?!')", "<&'static ", self.trait(body["trait"]))
             types = [self.crate.index[str(one)] for one in body["items"] if "assoc_type" in self.crate.index[str(one)]["inner"]]
             if types:
                 bound = [f"{one['name']} = {self.type(one['inner']['assoc_type']['type'])}" for one in types]
@@ -361,8 +373,11 @@ class Writer:
         """A trait: its functions are there, and who implements it needs no more of them."""
         needed = []
         for function in (self.crate.index[str(one)] for one in body["items"]):
+            if "assoc_type" in function["inner"]:
+                needed.append(f"type {function['name']} = ();")
+                continue
             if "function" not in function["inner"]:
-                raise ValueError(f"{path} has more than functions")
+                raise ValueError(f"{path} has more than functions and types")
             self.this = "T"
             self.function(f"T::{function['name']}", function, extra=(f"T: {path}",))
             if not function["inner"]["function"]["has_body"]:
@@ -383,9 +398,13 @@ def main():
         writer = Writer(crate)
         for item, paths in sorted(crate.public.items(), key=lambda entry: min(entry[1])):
             writer.item(item, paths)
-        with open(f"{out}/{crate.name}.rs", "w") as file:
-            file.write("// @generated by scripts/list-public-names.py\n" + "\n".join(writer.lines) + "\n")
-        print(f"{crate.name}: {writer.count} uses of {len(crate.public)} items")
+        file = pathlib.Path(out, f"{crate.name}.rs")
+        lines = file.read_text().splitlines() if file.exists() else ["// @generated by scripts/list-public-names.py"]
+        known = {re.sub(r"^fn _\d+", "fn _", line) for line in lines}
+        new = [line for line in writer.lines if line not in known and HIDDEN not in line]
+        lines += [re.sub(r"^fn _", f"fn _{number}", line) for number, line in enumerate(new, len(lines))]
+        file.write_text("\n".join(lines) + "\n")
+        print(f"{crate.name}: {len(new)} new uses of {len(crate.public)} items")
 
 
 main()

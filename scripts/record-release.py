@@ -3,7 +3,7 @@
 
 record-release.py [PROGRAM]
 
-Writes data directories that it made, and lists of its interface in place of those of the release before. PROGRAM is its
+Writes data directories that it made, adds its public Rust names, and replaces the other lists of its interface. PROGRAM is its
 `plimsoll`, built by this script if it is not named. Needs git and tar; CARGO_TARGET_DIR is honoured.
 """
 import contextlib
@@ -153,7 +153,7 @@ def record_names():
         rustdoc = pathlib.Path(scratch, "rustdoc")
         rustdoc.write_text('#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n')
         rustdoc.chmod(0o755)
-        for crate in ("plimsoll", "plimsoll-broker", "plimsoll-client"):
+        for crate in ("plimsoll", "plimsoll-broker", "plimsoll-client", "plimsoll-cluster"):
             command = ["cargo", "rustdoc", "-p", crate, "--lib", "--", "-Zunstable-options", "--output-format=json"]
             subprocess.run(command, check=True, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)})
     subprocess.run([sys.executable, ROOT / "scripts/list-public-names.py", TARGET / "doc", RELEASED / "interface/names"], check=True)

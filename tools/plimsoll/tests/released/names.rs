@@ -1,4 +1,4 @@
-//! The public items of the three crates: source that uses each one of the release, with its types, must compile. So a break
+//! The public items of the four crates: source that uses each one of the release, with its types, must compile. So a break
 //! stops this file from being built, and the compiler names it.
 //!
 //! It holds paths, functions with what they take and give, fields, variants, constants, traits with what they ask of those who
@@ -29,10 +29,13 @@ mod broker;
 #[rustfmt::skip]
 #[path = "interface/names/plimsoll_client.rs"]
 mod client;
+#[rustfmt::skip]
+#[path = "interface/names/plimsoll_cluster.rs"]
+mod cluster;
 
 #[test]
 fn each_name_that_is_gone_has_a_reason() {
-    let text = ["plimsoll", "plimsoll_broker", "plimsoll_client"].map(|name| {
+    let text = ["plimsoll", "plimsoll_broker", "plimsoll_client", "plimsoll_cluster"].map(|name| {
         std::fs::read_to_string(super::released(&format!("interface/names/{name}.rs"))).unwrap()
     });
     let gone =

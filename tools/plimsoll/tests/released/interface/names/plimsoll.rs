@@ -941,3 +941,26 @@ fn _699() -> [plimsoll::types::SizeClass; 3] { <plimsoll::types::SizeClass>::ALL
 fn _700(a0: plimsoll::types::SizeClass) -> plimsoll::types::SizeClass { <plimsoll::types::SizeClass>::up(a0) }
 fn _701(a0: plimsoll::types::SizeClass) -> &'static str { <plimsoll::types::SizeClass>::name(a0) }
 fn _702(a: plimsoll::types::SizeClass) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + std::fmt::Debug + std::fmt::Display + std::hash::Hash { a }
+const _: () = { use plimsoll::Commit as _0; use plimsoll::log::Commit as _1; };
+fn _944<'s>(a0: &'s plimsoll::Commit) -> std::time::Duration { <plimsoll::Commit>::usual_time(a0) }
+fn _945<'s>(a0: &'s plimsoll::Commit) -> usize { <plimsoll::Commit>::tickets(a0) }
+fn _946<'s>(a0: &'s plimsoll::Commit) -> usize { <plimsoll::Commit>::bytes(a0) }
+fn _947(a0: plimsoll::Commit) -> () { <plimsoll::Commit>::run(a0) }
+fn _948(a: plimsoll::Commit) -> impl Send + Sync + std::fmt::Debug { a }
+fn _949<'s>(a0: &'s plimsoll::Log, a1: plimsoll::Offset, a2: &plimsoll::permit::Permit, a3: &[plimsoll::NewRecord<'_>]) -> Result<plimsoll::Ticket, plimsoll::error::AppendError> { <plimsoll::Log>::try_append_at(a0, a1, a2, a3) }
+fn _950<'s, 'a>(a0: &'s plimsoll::Log, a1: plimsoll::Offset, a2: plimsoll::permit::Permit, a3: &'a [plimsoll::NewRecord<'a>]) -> plimsoll::AppendFuture<'a> { <plimsoll::Log>::append_at_async(a0, a1, a2, a3) }
+fn _951<'s>(a0: &'s plimsoll::Log, a1: plimsoll::permit::Permit, a2: &[plimsoll::Record]) -> Result<plimsoll::Ticket, plimsoll::error::AppendError> { <plimsoll::Log>::append_copies(a0, a1, a2) }
+fn _952<'s>(a0: &'s plimsoll::Log) -> bool { <plimsoll::Log>::is_healthy(a0) }
+const _: () = { use plimsoll::LogName as _0; use plimsoll::types::LogName as _1; };
+fn _954<'s>(a0: &'s plimsoll::Node, a1: impl Fn(plimsoll::Commit) + Send + Sync + 'static) -> () { <plimsoll::Node>::offer_commits(a0, a1) }
+fn _955(a0: plimsoll::NodeBuilder, a1: &plimsoll::SpareBudget) -> plimsoll::NodeBuilder { <plimsoll::NodeBuilder>::spare_budget(a0, a1) }
+const _: () = { use plimsoll::SpareBudget as _0; };
+fn _957(a: plimsoll::SpareBudget) -> impl Clone + Default + Send + Sync + std::fmt::Debug { a }
+fn _958(a: &plimsoll::error::AppendError) -> bool { matches!(a, plimsoll::error::AppendError::Empty { .. } | plimsoll::error::AppendError::RecordTooLarge { .. } | plimsoll::error::AppendError::HeadersTooLarge { .. } | plimsoll::error::AppendError::BatchTooLarge { .. } | plimsoll::error::AppendError::Busy { .. } | plimsoll::error::AppendError::Permit { .. } | plimsoll::error::AppendError::Stopped { .. } | plimsoll::error::AppendError::Limited { .. } | plimsoll::error::AppendError::Disk { .. } | plimsoll::error::AppendError::Memory { .. } | plimsoll::error::AppendError::WrongOffset { .. }) }
+fn _959<'s>(a: &'s plimsoll::error::AppendError) -> (&'s plimsoll::Offset, &'s plimsoll::Offset,) { let plimsoll::error::AppendError::WrongOffset { expected: x0, next: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _960(a: plimsoll::error::OpenError) -> impl Clone + From<plimsoll::LimitsError> + From<plimsoll::error::DiskError> + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+fn _961<'s>(a0: &'s plimsoll::fs::OsFileSystem, a1: &std::path::Path) -> std::io::Result<bool> { <plimsoll::fs::OsFileSystem>::keeps_dsync(a0, a1) }
+fn _962<'s>(a: &'s plimsoll::pressure::DiskReading) -> (&'s u64, &'s Vec<std::path::PathBuf>, &'s plimsoll::Level, &'s u16, &'s plimsoll::pressure::DiskReason, &'s u64, &'s std::time::Duration, &'s u64, &'s u64, &'s u64, &'s u64, &'s plimsoll::pressure::Thresholds, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s Option<plimsoll::pressure::Thresholds>, &'s Option<std::time::Duration>, &'s Option<std::time::Duration>, &'s bool, &'s u64,) { let plimsoll::pressure::DiskReading { device: x0, dirs: x1, level: x2, permille: x3, reason: x4, since_unix_millis: x5, hard_for: x6, total: x7, available: x8, withheld: x9, free: x10, thresholds: x11, reclaimable: x12, released: x13, debited: x14, inodes: x15, inodes_available: x16, inode_thresholds: x17, hard_in: x18, age: x19, no_space: x20, short_of: x21, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12, x13, x14, x15, x16, x17, x18, x19, x20, x21,) }
+fn _963(a: plimsoll::repair::RepairError) -> impl From<plimsoll::error::DiskError> + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+const _: () = { use plimsoll::types::LogNameError as _0; };
+fn _965(a0: plimsoll::types::SizeClass) -> Option<plimsoll::types::SizeClass> { <plimsoll::types::SizeClass>::down(a0) }

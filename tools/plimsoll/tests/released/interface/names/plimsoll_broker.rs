@@ -639,3 +639,514 @@ const _: () = { use plimsoll_broker::state::delay_ms as _0; };
 fn _484(a0: &plimsoll_broker::api::QueueSettings, a1: u32, a2: u64) -> u32 { plimsoll_broker::state::delay_ms(a0, a1, a2) }
 const _: () = { use plimsoll_broker::state::settled as _0; };
 fn _485(a0: plimsoll_broker::api::Verb, a1: plimsoll_broker::state::Standing) -> plimsoll_broker::api::Settled { plimsoll_broker::state::settled(a0, a1) }
+const _: () = { use plimsoll_broker::access::Digest as _0; };
+fn _642<'s>(a0: &'s plimsoll_broker::access::Digest) -> String { <plimsoll_broker::access::Digest>::id(a0) }
+fn _643(a: plimsoll_broker::access::Digest) -> impl Clone + Copy + Eq + From<plimsoll_broker::access::Digest> + Ord + PartialEq + PartialOrd + Send + Sync + TryFrom<String, Error = &'static str> + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::access::Grant as _0; };
+fn _645<'s>(a: &'s plimsoll_broker::access::Grant) -> (&'s std::collections::BTreeSet<plimsoll_broker::access::Right>, &'s String, &'s Option<String>, &'s Option<String>, &'s Option<String>, &'s Option<u64>,) { let plimsoll_broker::access::Grant { rights: x0, prefix: x1, name: x2, tenant: x3, tier: x4, expires_ms: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _646(a0: impl IntoIterator<Item = plimsoll_broker::access::Right>) -> plimsoll_broker::access::Grant { <plimsoll_broker::access::Grant>::new(a0) }
+fn _647(a: plimsoll_broker::access::Grant) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::access::Network as _0; };
+fn _649(a: plimsoll_broker::access::Network) -> impl Clone + Copy + Send + Sync + std::fmt::Debug + std::str::FromStr<Err = &'static str> { a }
+const _: () = { use plimsoll_broker::access::Proxies as _0; };
+fn _651<'s>(a: &'s plimsoll_broker::access::Proxies) -> (&'s Vec<plimsoll_broker::access::Network>,) { let plimsoll_broker::access::Proxies { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _652<'s>(a0: &'s plimsoll_broker::access::Proxies, a1: std::net::IpAddr) -> bool { <plimsoll_broker::access::Proxies>::trusts(a0, a1) }
+fn _653<'s, 'a>(a0: &'s plimsoll_broker::access::Proxies, a1: std::net::IpAddr, a2: impl DoubleEndedIterator<Item = &'a [u8]>) -> std::net::IpAddr { <plimsoll_broker::access::Proxies>::client(a0, a1, a2) }
+fn _654(a: plimsoll_broker::access::Proxies) -> impl Clone + Default + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::access::Right as _0; };
+fn _656(a: &plimsoll_broker::access::Right) -> bool { matches!(a, plimsoll_broker::access::Right::Watch { .. } | plimsoll_broker::access::Right::Publish { .. } | plimsoll_broker::access::Right::Consume { .. } | plimsoll_broker::access::Right::Declare { .. } | plimsoll_broker::access::Right::Admin { .. }) }
+fn _657(a0: plimsoll_broker::access::Right) -> &'static str { <plimsoll_broker::access::Right>::name(a0) }
+fn _658(a: plimsoll_broker::access::Right) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::access::Secret as _0; };
+fn _660<'s>(a0: &'s plimsoll_broker::access::Secret) -> &'s str { <plimsoll_broker::access::Secret>::reveal(a0) }
+fn _661(a: plimsoll_broker::access::Secret) -> impl Clone + Send + Sync + std::fmt::Debug + std::str::FromStr<Err = &'static str> { a }
+const _: () = { use plimsoll_broker::access::Token as _0; };
+fn _663<'s>(a: &'s plimsoll_broker::access::Token) -> (&'s plimsoll_broker::access::Digest, &'s u64, &'s plimsoll_broker::access::Grant,) { let plimsoll_broker::access::Token { sha256: x0, created_ms: x1, grant: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _664(a: plimsoll_broker::access::Token) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::ActiveThrottle as _0; };
+fn _666<'s>(a: &'s plimsoll_broker::api::ActiveThrottle) -> (&'s plimsoll_broker::api::Throttle, &'s u64,) { let plimsoll_broker::api::ActiveThrottle { throttle: x0, sessions: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _667(a: plimsoll_broker::api::ActiveThrottle) -> impl Clone + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::AttentionItem as _0; };
+fn _669<'s>(a: &'s plimsoll_broker::api::AttentionItem) -> (&'s &'static str, &'s &'static str, &'s Option<String>, &'s Option<String>, &'s u64, &'s String,) { let plimsoll_broker::api::AttentionItem { reason: x0, level: x1, device: x2, queue: x3, since_ms: x4, detail: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _670(a: plimsoll_broker::api::AttentionItem) -> impl Clone + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::Attributes as _0; };
+fn _672(a: &plimsoll_broker::api::Attributes) -> bool { matches!(a, plimsoll_broker::api::Attributes::Computed { .. } | plimsoll_broker::api::Attributes::Unclassified { .. }) }
+fn _673<'s>(a: &'s plimsoll_broker::api::Attributes) -> (&'s Vec<(String, String)>,) { let plimsoll_broker::api::Attributes::Computed { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _674() -> plimsoll_broker::api::Attributes { <plimsoll_broker::api::Attributes>::NONE }
+fn _675<'s>(a0: &'s plimsoll_broker::api::Attributes, a1: &str) -> Option<&'s str> { <plimsoll_broker::api::Attributes>::get(a0, a1) }
+fn _676<'s>(a0: &'s plimsoll_broker::api::Attributes) -> &'s [(String, String)] { <plimsoll_broker::api::Attributes>::pairs(a0) }
+fn _677<'s>(a0: &'s plimsoll_broker::api::Attributes) -> bool { <plimsoll_broker::api::Attributes>::is_unclassified(a0) }
+fn _678(a: plimsoll_broker::api::Attributes) -> impl Clone + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::BucketView as _0; };
+fn _680<'s>(a: &'s plimsoll_broker::api::BucketView) -> (&'s Vec<String>, &'s Vec<plimsoll_broker::api::CountedLimit>, &'s u64, &'s u64, &'s u64,) { let plimsoll_broker::api::BucketView { key: x0, limits: x1, waiting: x2, room_in_ms: x3, held_ms: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _681(a: plimsoll_broker::api::BucketView) -> impl Clone + Default + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::CREDIT_MAX as _0; };
+fn _683() -> usize { plimsoll_broker::api::CREDIT_MAX }
+const _: () = { use plimsoll_broker::api::Cancelled as _0; };
+fn _685<'s>(a: &'s plimsoll_broker::api::Cancelled) -> (&'s plimsoll_broker::api::Seq, &'s plimsoll_broker::api::MessageState,) { let plimsoll_broker::api::Cancelled { seq: x0, was: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _686(a: plimsoll_broker::api::Cancelled) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+fn _687<'s>(a: &'s plimsoll_broker::api::Consumer) -> (&'s Option<String>, &'s u64, &'s u64, &'s std::time::Duration, &'s Option<u64>,) { let plimsoll_broker::api::Consumer { name: x0, in_flight: x1, waiting: x2, idle: x3, prefetch: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+const _: () = { use plimsoll_broker::api::CountedLimit as _0; };
+fn _689<'s>(a: &'s plimsoll_broker::api::CountedLimit) -> (&'s plimsoll_broker::api::Limit, &'s u32,) { let plimsoll_broker::api::CountedLimit { limit: x0, counted: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _690(a: plimsoll_broker::api::CountedLimit) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+fn _691(a: plimsoll_broker::api::Counts) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _692<'s>(a: &'s plimsoll_broker::api::DeadLetter) -> (&'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::name::QueueName, &'s plimsoll_broker::api::Seq, &'s plimsoll_broker::api::DeadReason, &'s u32, &'s Option<Box<str>>,) { let plimsoll_broker::api::DeadLetter { queue: x0, name: x1, seq: x2, reason: x3, attempts: x4, error: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _693<'s>(a: &'s plimsoll_broker::api::DeadMessage) -> (&'s plimsoll_broker::api::Seq, &'s plimsoll_broker::api::DeadReason, &'s u32, &'s u32, &'s u64, &'s Option<String>,) { let plimsoll_broker::api::DeadMessage { seq: x0, reason: x1, attempts: x2, bytes: x3, died_ms: x4, error: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+const _: () = { use plimsoll_broker::api::DeadReason as _0; use plimsoll_broker::event::DeadReason as _1; };
+fn _695(a: &plimsoll_broker::api::DeadReason) -> bool { matches!(a, plimsoll_broker::api::DeadReason::Rejected { .. } | plimsoll_broker::api::DeadReason::Attempts { .. } | plimsoll_broker::api::DeadReason::Unreadable { .. } | plimsoll_broker::api::DeadReason::Expired { .. } | plimsoll_broker::api::DeadReason::Dropped { .. }) }
+fn _696(a0: plimsoll_broker::api::DeadReason) -> &'static str { <plimsoll_broker::api::DeadReason>::name(a0) }
+fn _697(a: plimsoll_broker::api::DeadReason) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::Declaration as _0; };
+fn _699(a0: Option<&str>, a1: Option<&plimsoll_broker::name::ConsumerName>, a2: Vec<plimsoll_broker::api::Throttle>) -> Result<plimsoll_broker::api::Declaration, plimsoll_broker::api::Fault> { <plimsoll_broker::api::Declaration>::new(a0, a1, a2) }
+fn _700(a0: plimsoll_broker::api::Declaration, a1: std::time::Duration) -> Result<plimsoll_broker::api::Declaration, plimsoll_broker::api::Fault> { <plimsoll_broker::api::Declaration>::lapsing_after(a0, a1) }
+fn _701(a: plimsoll_broker::api::Declaration) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+fn _702<'s>(a: &'s plimsoll_broker::api::Explained) -> (&'s Vec<plimsoll_broker::api::Waits>, &'s Vec<plimsoll_broker::api::Waits>, &'s Vec<plimsoll_broker::api::Waits>, &'s Option<plimsoll_broker::api::NoMessages>,) { let plimsoll_broker::api::Explained { publish: x0, receive: x1, dead_letters: x2, would: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _703(a: &plimsoll_broker::api::Fault) -> bool { matches!(a, plimsoll_broker::api::Fault::Name { .. } | plimsoll_broker::api::Fault::Invalid { .. } | plimsoll_broker::api::Fault::NoQueue { .. } | plimsoll_broker::api::Fault::NoMessage { .. } | plimsoll_broker::api::Fault::MessageInFlight { .. } | plimsoll_broker::api::Fault::OtherSettings { .. } | plimsoll_broker::api::Fault::OtherRevision { .. } | plimsoll_broker::api::Fault::KeyReused { .. } | plimsoll_broker::api::Fault::PayloadTooLarge { .. } | plimsoll_broker::api::Fault::LargerThanQueue { .. } | plimsoll_broker::api::Fault::HeadersTooLarge { .. } | plimsoll_broker::api::Fault::Limited { .. } | plimsoll_broker::api::Fault::Full { .. } | plimsoll_broker::api::Fault::Unavailable { .. } | plimsoll_broker::api::Fault::NotServed { .. } | plimsoll_broker::api::Fault::Unknown { .. } | plimsoll_broker::api::Fault::NoThrottle { .. } | plimsoll_broker::api::Fault::ThrottleConflict { .. } | plimsoll_broker::api::Fault::ThrottlesFull { .. } | plimsoll_broker::api::Fault::RateLimited { .. } | plimsoll_broker::api::Fault::LargerThanQuota { .. }) }
+fn _704<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s plimsoll_broker::name::QueueName, &'s plimsoll_broker::api::Seq,) { let plimsoll_broker::api::Fault::NoMessage { queue: x0, seq: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _705<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s plimsoll_broker::name::QueueName, &'s plimsoll_broker::api::Seq, &'s &'static str,) { let plimsoll_broker::api::Fault::MessageInFlight { queue: x0, seq: x1, why: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _706<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s std::sync::Arc<str>,) { let plimsoll_broker::api::Fault::NotServed { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _707<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s std::sync::Arc<str>,) { let plimsoll_broker::api::Fault::NoThrottle { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _708<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s Box<plimsoll_broker::api::ThrottleConflict>,) { let plimsoll_broker::api::Fault::ThrottleConflict { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _709<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s std::sync::Arc<str>,) { let plimsoll_broker::api::Fault::ThrottlesFull { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _710<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s Box<plimsoll_broker::api::RateLimited>,) { let plimsoll_broker::api::Fault::RateLimited { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _711<'s>(a: &'s plimsoll_broker::api::Fault) -> (&'s u64, &'s u64,) { let plimsoll_broker::api::Fault::LargerThanQuota { len: x0, max: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _712(a: &plimsoll_broker::api::FaultKind) -> bool { matches!(a, plimsoll_broker::api::FaultKind::Name { .. } | plimsoll_broker::api::FaultKind::Invalid { .. } | plimsoll_broker::api::FaultKind::NoQueue { .. } | plimsoll_broker::api::FaultKind::NoMessage { .. } | plimsoll_broker::api::FaultKind::MessageInFlight { .. } | plimsoll_broker::api::FaultKind::OtherSettings { .. } | plimsoll_broker::api::FaultKind::OtherRevision { .. } | plimsoll_broker::api::FaultKind::KeyReused { .. } | plimsoll_broker::api::FaultKind::PayloadTooLarge { .. } | plimsoll_broker::api::FaultKind::HeadersTooLarge { .. } | plimsoll_broker::api::FaultKind::Limited { .. } | plimsoll_broker::api::FaultKind::Full { .. } | plimsoll_broker::api::FaultKind::Unavailable { .. } | plimsoll_broker::api::FaultKind::NotServed { .. } | plimsoll_broker::api::FaultKind::Unknown { .. } | plimsoll_broker::api::FaultKind::NoThrottle { .. } | plimsoll_broker::api::FaultKind::ThrottleConflict { .. } | plimsoll_broker::api::FaultKind::ThrottlesFull { .. } | plimsoll_broker::api::FaultKind::RateLimited { .. }) }
+const _: () = { use plimsoll_broker::api::HOLD_MAX as _0; };
+fn _714() -> std::time::Duration { plimsoll_broker::api::HOLD_MAX }
+const _: () = { use plimsoll_broker::api::HoldScope as _0; };
+fn _716(a: &plimsoll_broker::api::HoldScope) -> bool { matches!(a, plimsoll_broker::api::HoldScope::Key { .. } | plimsoll_broker::api::HoldScope::Queue { .. }) }
+fn _717(a: plimsoll_broker::api::HoldScope) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::KEY_WINDOW_MS as _0; };
+fn _719() -> u64 { plimsoll_broker::api::KEY_WINDOW_MS }
+const _: () = { use plimsoll_broker::api::KeyPart as _0; };
+fn _721(a: &plimsoll_broker::api::KeyPart) -> bool { matches!(a, plimsoll_broker::api::KeyPart::Header { .. } | plimsoll_broker::api::KeyPart::Attribute { .. } | plimsoll_broker::api::KeyPart::FairnessKey { .. }) }
+fn _722<'s>(a: &'s plimsoll_broker::api::KeyPart) -> (&'s String,) { let plimsoll_broker::api::KeyPart::Header { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _723<'s>(a: &'s plimsoll_broker::api::KeyPart) -> (&'s String,) { let plimsoll_broker::api::KeyPart::Attribute { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _724(a: plimsoll_broker::api::KeyPart) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::hash::Hash { a }
+const _: () = { use plimsoll_broker::api::Limit as _0; };
+fn _726<'s>(a: &'s plimsoll_broker::api::Limit) -> (&'s u32, &'s u64,) { let plimsoll_broker::api::Limit { count: x0, per_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _727(a: plimsoll_broker::api::Limit) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display + std::hash::Hash { a }
+const _: () = { use plimsoll_broker::api::MessageState as _0; };
+fn _729(a: &plimsoll_broker::api::MessageState) -> bool { matches!(a, plimsoll_broker::api::MessageState::Ready { .. } | plimsoll_broker::api::MessageState::Delayed { .. } | plimsoll_broker::api::MessageState::InFlight { .. } | plimsoll_broker::api::MessageState::Dead { .. }) }
+fn _730<'s>(a: &'s plimsoll_broker::api::MessageState) -> (&'s u64,) { let plimsoll_broker::api::MessageState::Delayed { until_ms: x0, .. } = a else { loop {} }; (x0,) }
+fn _731<'s>(a: &'s plimsoll_broker::api::MessageState) -> (&'s Option<plimsoll_broker::name::ConsumerName>, &'s Option<u64>,) { let plimsoll_broker::api::MessageState::InFlight { consumer: x0, until_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _732<'s>(a: &'s plimsoll_broker::api::MessageState) -> (&'s plimsoll_broker::api::DeadReason, &'s u64,) { let plimsoll_broker::api::MessageState::Dead { reason: x0, died_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _733<'s>(a0: &'s plimsoll_broker::api::MessageState) -> &'static str { <plimsoll_broker::api::MessageState>::name(a0) }
+fn _734(a: plimsoll_broker::api::MessageState) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::MessageView as _0; };
+fn _736<'s>(a: &'s plimsoll_broker::api::MessageView) -> (&'s plimsoll_broker::api::StoredMessage, &'s plimsoll_broker::api::MessageState, &'s u32, &'s Option<u64>, &'s Option<String>,) { let plimsoll_broker::api::MessageView { message: x0, state: x1, attempts: x2, first_delivered_ms: x3, error: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _737(a: plimsoll_broker::api::MessageView) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::Missing as _0; };
+fn _739(a: &plimsoll_broker::api::Missing) -> bool { matches!(a, plimsoll_broker::api::Missing::SharedBucket { .. } | plimsoll_broker::api::Missing::Unthrottled { .. }) }
+fn _740(a: plimsoll_broker::api::Missing) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::hash::Hash { a }
+const _: () = { use plimsoll_broker::api::Moved as _0; };
+fn _742<'s>(a: &'s plimsoll_broker::api::Moved) -> (&'s u64, &'s u64, &'s Vec<plimsoll_broker::api::Stay>, &'s bool,) { let plimsoll_broker::api::Moved { redriven: x0, dead: x1, stay: x2, more: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _743(a: plimsoll_broker::api::Moved) -> impl Clone + Default + Eq + From<plimsoll_broker::api::Moved> + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+fn _744<'s>(a: &'s plimsoll_broker::api::NewMessage) -> (&'s bytes::Bytes, &'s Vec<(String, String)>, &'s Option<String>, &'s Option<String>, &'s Option<String>, &'s plimsoll_broker::api::Band, &'s Option<Box<plimsoll_broker::api::DeadLetter>>, &'s Option<u64>, &'s Option<String>, &'s u64, &'s Option<(plimsoll_broker::api::QueueId, plimsoll_broker::api::Seq)>, &'s plimsoll_broker::api::Attributes, &'s Option<std::sync::Arc<str>>,) { let plimsoll_broker::api::NewMessage { payload: x0, headers: x1, content_type: x2, correlation_id: x3, key: x4, priority: x5, dead_letter: x6, ttl_ms: x7, fairness_key: x8, delay_ms: x9, moved_from: x10, attributes: x11, tenant: x12, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12,) }
+const _: () = { use plimsoll_broker::api::NoMessages as _0; };
+fn _746(a: &plimsoll_broker::api::NoMessages) -> bool { matches!(a, plimsoll_broker::api::NoMessages::Empty { .. } | plimsoll_broker::api::NoMessages::Delayed { .. } | plimsoll_broker::api::NoMessages::DelayedCap { .. } | plimsoll_broker::api::NoMessages::Paused { .. } | plimsoll_broker::api::NoMessages::InFlightCap { .. } | plimsoll_broker::api::NoMessages::NodeInFlightCap { .. } | plimsoll_broker::api::NoMessages::Concurrency { .. } | plimsoll_broker::api::NoMessages::Storage { .. } | plimsoll_broker::api::NoMessages::Throttled { .. } | plimsoll_broker::api::NoMessages::Ordered { .. }) }
+fn _747(a0: plimsoll_broker::api::NoMessages) -> &'static str { <plimsoll_broker::api::NoMessages>::name(a0) }
+fn _748(a: plimsoll_broker::api::NoMessages) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::OrderingKeyMissing as _0; };
+fn _750(a: &plimsoll_broker::api::OrderingKeyMissing) -> bool { matches!(a, plimsoll_broker::api::OrderingKeyMissing::Reject { .. } | plimsoll_broker::api::OrderingKeyMissing::Unordered { .. }) }
+fn _751(a: plimsoll_broker::api::OrderingKeyMissing) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::PAYLOAD_CEILING as _0; };
+fn _753() -> usize { plimsoll_broker::api::PAYLOAD_CEILING }
+const _: () = { use plimsoll_broker::api::PUBLISH_CEILING as _0; };
+fn _755() -> usize { plimsoll_broker::api::PUBLISH_CEILING }
+fn _756<'s>(a: &'s plimsoll_broker::api::QueueSettings) -> (&'s u32, &'s u64, &'s u64, &'s u64, &'s u32, &'s u64, &'s u64, &'s plimsoll_broker::api::Overflow, &'s u64, &'s u64, &'s u64, &'s bool, &'s Option<String>, &'s plimsoll_broker::api::Delivery, &'s u16, &'s std::collections::BTreeMap<String, u16>, &'s Vec<plimsoll_broker::api::KeyPart>, &'s plimsoll_broker::api::OrderingKeyMissing, &'s u64, &'s Option<String>, &'s u64, &'s bool, &'s bool,) { let plimsoll_broker::api::QueueSettings { max_attempts: x0, lease_ms: x1, max_queue_depth: x2, max_delayed: x3, max_in_flight: x4, max_messages: x5, max_bytes: x6, overflow: x7, retry_delay_ms: x8, retry_delay_max_ms: x9, message_ttl_ms: x10, dead_letter_expired: x11, on_enqueue: x12, delivery: x13, data_dir: x14, fairness_weights: x15, ordering_key: x16, when_ordering_key_missing: x17, max_dead: x18, dead_letter_queue: x19, result_retention_ms: x20, tenant_fairness: x21, adaptive_prefetch: x22, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12, x13, x14, x15, x16, x17, x18, x19, x20, x21, x22,) }
+fn _757<'s>(a: &'s plimsoll_broker::api::QueueSummary) -> (&'s plimsoll_broker::name::QueueName, &'s u64, &'s plimsoll_broker::api::Counts, &'s bool, &'s Option<String>,) { let plimsoll_broker::api::QueueSummary { name: x0, revision: x1, counts: x2, paused: x3, trouble: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+const _: () = { use plimsoll_broker::api::QueueThrottles as _0; };
+fn _759<'s>(a: &'s plimsoll_broker::api::QueueThrottles) -> (&'s Vec<plimsoll_broker::api::ActiveThrottle>, &'s u64, &'s u64, &'s bool, &'s usize,) { let plimsoll_broker::api::QueueThrottles { throttles: x0, throttled: x1, unclassified: x2, is_partial: x3, index_bytes: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _760(a: plimsoll_broker::api::QueueThrottles) -> impl Clone + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::QueueTotals as _0; };
+fn _762<'s>(a: &'s plimsoll_broker::api::QueueTotals) -> (&'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64,) { let plimsoll_broker::api::QueueTotals { published: x0, delivered: x1, acked: x2, nacked: x3, expired: x4, outlived: x5, dead: x6, dropped: x7, dead_trimmed: x8, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8,) }
+fn _763(a: plimsoll_broker::api::QueueTotals) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::RATE_MAX as _0; };
+fn _765() -> u64 { plimsoll_broker::api::RATE_MAX }
+const _: () = { use plimsoll_broker::api::RECEIVE_CEILING as _0; };
+fn _767() -> usize { plimsoll_broker::api::RECEIVE_CEILING }
+const _: () = { use plimsoll_broker::api::RESULT_MAX as _0; };
+fn _769() -> usize { plimsoll_broker::api::RESULT_MAX }
+const _: () = { use plimsoll_broker::api::Rate as _0; };
+fn _771<'s>(a: &'s plimsoll_broker::api::Rate) -> (&'s u64, &'s u64,) { let plimsoll_broker::api::Rate { per_second: x0, burst: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _772(a: plimsoll_broker::api::Rate) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::RateLimit as _0; };
+fn _774(a: &plimsoll_broker::api::RateLimit) -> bool { matches!(a, plimsoll_broker::api::RateLimit::PerSecond { .. } | plimsoll_broker::api::RateLimit::MessagesPerDay { .. } | plimsoll_broker::api::RateLimit::BytesPerDay { .. } | plimsoll_broker::api::RateLimit::Node { .. }) }
+fn _775(a: plimsoll_broker::api::RateLimit) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::RateLimited as _0; };
+fn _777<'s>(a: &'s plimsoll_broker::api::RateLimited) -> (&'s std::sync::Arc<str>, &'s Option<std::sync::Arc<str>>, &'s plimsoll_broker::api::RateLimit, &'s u64, &'s Vec<plimsoll_broker::api::RateLimit>, &'s std::time::Duration, &'s Option<std::time::Duration>,) { let plimsoll_broker::api::RateLimited { tenant: x0, tier: x1, by: x2, limit: x3, reasons: x4, retry_after: x5, demoted_for: x6, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6,) }
+fn _778<'s>(a0: &'s plimsoll_broker::api::RateLimited) -> String { <plimsoll_broker::api::RateLimited>::setting(a0) }
+fn _779(a: plimsoll_broker::api::RateLimited) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug + std::fmt::Display { a }
+const _: () = { use plimsoll_broker::api::Rates as _0; };
+fn _781<'s>(a: &'s plimsoll_broker::api::Rates) -> (&'s Option<String>, &'s std::collections::BTreeMap<String, plimsoll_broker::api::Tier>, &'s std::collections::BTreeMap<String, String>, &'s plimsoll_broker::api::Rate, &'s std::time::Duration, &'s std::time::Duration,) { let plimsoll_broker::api::Rates { default_tier: x0, tiers: x1, tenants: x2, node: x3, demote_after: x4, demote_for: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _782<'s>(a0: &'s plimsoll_broker::api::Rates) -> Result<(), plimsoll_broker::api::RatesError> { <plimsoll_broker::api::Rates>::check(a0) }
+fn _783(a: plimsoll_broker::api::Rates) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::RatesError as _0; };
+fn _785<'s>(a: &'s plimsoll_broker::api::RatesError) -> (&'s String, &'s String,) { let plimsoll_broker::api::RatesError { field: x0, reason: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _786(a: plimsoll_broker::api::RatesError) -> impl Clone + Eq + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+fn _787(a: plimsoll_broker::api::Redriven) -> impl Clone + Copy + Default + Eq + From<plimsoll_broker::api::Moved> + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::SCRIPT_MAX as _0; };
+fn _789() -> usize { plimsoll_broker::api::SCRIPT_MAX }
+const _: () = { use plimsoll_broker::api::Setting as _0; };
+fn _791<'s>(a: &'s plimsoll_broker::api::Setting) -> (&'s String, &'s serde_json::Value, &'s String,) { let plimsoll_broker::api::Setting { name: x0, value: x1, source: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _792() -> &'static str { <plimsoll_broker::api::Setting>::BUILT_IN }
+fn _793(a: plimsoll_broker::api::Setting) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::Stay as _0; };
+fn _795<'s>(a: &'s plimsoll_broker::api::Stay) -> (&'s u64, &'s String,) { let plimsoll_broker::api::Stay { messages: x0, why: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _796(a: plimsoll_broker::api::Stay) -> impl Clone + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::TENANT_MAX as _0; };
+fn _798() -> usize { plimsoll_broker::api::TENANT_MAX }
+const _: () = { use plimsoll_broker::api::THROTTLES_MAX as _0; };
+fn _800() -> usize { plimsoll_broker::api::THROTTLES_MAX }
+const _: () = { use plimsoll_broker::api::Throttle as _0; };
+fn _802<'s>(a: &'s plimsoll_broker::api::Throttle) -> (&'s String, &'s Vec<plimsoll_broker::api::KeyPart>, &'s plimsoll_broker::api::Missing, &'s Vec<plimsoll_broker::api::Limit>,) { let plimsoll_broker::api::Throttle { name: x0, key: x1, when_key_missing: x2, limits: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _803(a: plimsoll_broker::api::Throttle) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::hash::Hash { a }
+const _: () = { use plimsoll_broker::api::ThrottleConflict as _0; };
+fn _805<'s>(a: &'s plimsoll_broker::api::ThrottleConflict) -> (&'s String, &'s Vec<plimsoll_broker::api::KeyPart>, &'s Vec<plimsoll_broker::api::KeyPart>, &'s Vec<String>,) { let plimsoll_broker::api::ThrottleConflict { throttle: x0, key: x1, asked: x2, queues: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _806(a: plimsoll_broker::api::ThrottleConflict) -> impl Clone + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::ThrottleView as _0; };
+fn _808<'s>(a: &'s plimsoll_broker::api::ThrottleView) -> (&'s plimsoll_broker::api::ActiveThrottle, &'s Vec<String>, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s Option<Vec<plimsoll_broker::api::BucketView>>,) { let plimsoll_broker::api::ThrottleView { active: x0, queues: x1, active_buckets: x2, buckets_at_limit: x3, waiting: x4, limited: x5, tokens_expired: x6, top_buckets: x7, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7,) }
+fn _809(a: plimsoll_broker::api::ThrottleView) -> impl Clone + Eq + PartialEq + Send + Sync + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::api::Tier as _0; };
+fn _811<'s>(a: &'s plimsoll_broker::api::Tier) -> (&'s u64, &'s u64, &'s u64, &'s u64,) { let plimsoll_broker::api::Tier { per_second: x0, burst: x1, messages_per_day: x2, bytes_per_day: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _812(a: plimsoll_broker::api::Tier) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _813<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Vec<plimsoll_broker::api::AttentionItem> { <plimsoll_broker::broker::Broker>::attention(a0) }
+fn _814<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Option<u32> { <plimsoll_broker::broker::Broker>::node_number(a0) }
+fn _815<'s>(a0: &'s plimsoll_broker::broker::Broker) -> impl Future<Output = ()> + Send { <plimsoll_broker::broker::Broker>::hand_over(a0) }
+fn _816<'s>(a0: &'s plimsoll_broker::broker::Broker) -> impl Future<Output = ()> + Send { <plimsoll_broker::broker::Broker>::left(a0) }
+fn _817<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: Option<Vec<plimsoll_broker::api::Seq>>, a3: Option<plimsoll_broker::name::QueueName>) -> impl Future<Output = Result<plimsoll_broker::api::Moved, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::redrive_to(a0, a1, a2, a3) }
+fn _818<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName) -> impl Future<Output = Result<plimsoll_broker::api::Purged, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::purge_dead(a0, a1) }
+fn _819<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: serde_json::Value) -> impl Future<Output = Result<plimsoll::Limits, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::keep_limits(a0, a1) }
+fn _820<'s>(a0: &'s plimsoll_broker::broker::Broker) -> plimsoll::Limits { <plimsoll_broker::broker::Broker>::limits(a0) }
+fn _821<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &serde_json::Value) -> Result<plimsoll::Limits, plimsoll_broker::api::Fault> { <plimsoll_broker::broker::Broker>::change_limits(a0, a1) }
+fn _822<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: plimsoll_broker::api::Seq) -> impl Future<Output = Result<plimsoll_broker::api::MessageView, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::message(a0, a1, a2) }
+fn _823<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: plimsoll_broker::api::Seq) -> impl Future<Output = Result<plimsoll_broker::api::Cancelled, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::cancel(a0, a1, a2) }
+fn _824<'s>(a0: &'s plimsoll_broker::broker::Broker) -> plimsoll_broker::api::Rates { <plimsoll_broker::broker::Broker>::rates(a0) }
+fn _825<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &serde_json::Value) -> Result<plimsoll_broker::api::Rates, plimsoll_broker::api::Fault> { <plimsoll_broker::broker::Broker>::change_rates(a0, a1) }
+fn _826<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: serde_json::Value) -> impl Future<Output = Result<plimsoll_broker::api::Rates, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::keep_rates(a0, a1) }
+fn _827<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: plimsoll_broker::api::Declaration) -> impl Future<Output = Result<Vec<plimsoll_broker::api::ActiveThrottle>, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::declare_throttles(a0, a1, a2) }
+fn _828<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: plimsoll_broker::api::Receive, a3: plimsoll_broker::api::Declaration) -> impl Future<Output = Result<plimsoll_broker::broker::Received, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::receive_declaring(a0, a1, a2, a3) }
+fn _829<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName, a2: Vec<String>, a3: plimsoll_broker::api::HoldScope, a4: std::time::Duration) -> impl Future<Output = Result<Vec<plimsoll_broker::api::Settled>, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::nack_and_hold(a0, a1, a2, a3, a4) }
+fn _830<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &str, a2: &[String], a3: std::time::Duration) -> impl Future<Output = Result<(), plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::hold_bucket(a0, a1, a2, a3) }
+fn _831<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::name::QueueName) -> impl Future<Output = Result<plimsoll_broker::api::QueueThrottles, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::queue_throttles(a0, a1) }
+fn _832<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Vec<plimsoll_broker::api::ThrottleView> { <plimsoll_broker::broker::Broker>::throttles(a0) }
+fn _833<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &str, a2: usize) -> impl Future<Output = Result<plimsoll_broker::api::ThrottleView, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::throttle(a0, a1, a2) }
+fn _834<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &str, a2: Vec<String>) -> impl Future<Output = Result<plimsoll_broker::api::BucketView, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::throttle_bucket(a0, a1, a2) }
+fn _835<'s>(a0: &'s plimsoll_broker::broker::Broker) -> bool { <plimsoll_broker::broker::Broker>::needs_tokens(a0) }
+fn _836<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &plimsoll_broker::access::Secret) -> () { <plimsoll_broker::broker::Broker>::set_admin_token(a0, a1) }
+fn _837<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &str) -> () { <plimsoll_broker::broker::Broker>::keep_admin_token(a0, a1) }
+fn _838<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Vec<plimsoll_broker::access::Token> { <plimsoll_broker::broker::Broker>::tokens(a0) }
+fn _839<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: plimsoll_broker::access::Grant) -> impl Future<Output = Result<(plimsoll_broker::access::Token, plimsoll_broker::access::Secret), plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::create_token(a0, a1) }
+fn _840<'s>(a0: &'s plimsoll_broker::broker::Broker, a1: &str) -> impl Future<Output = Result<Option<plimsoll_broker::access::Token>, plimsoll_broker::api::Fault>> + Send { <plimsoll_broker::broker::Broker>::revoke_token(a0, a1) }
+fn _841<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Vec<(plimsoll_broker::name::QueueName, String, u64)> { <plimsoll_broker::broker::Broker>::troubled(a0) }
+fn _842(a0: plimsoll_broker::broker::BrokerOptions, a1: plimsoll_broker::broker::ClusterOptions) -> impl Future<Output = Result<plimsoll_broker::broker::Broker, plimsoll_broker::broker::StartError>> + Send { <plimsoll_broker::broker::Broker>::start_in_cluster(a0, a1) }
+fn _843<'s>(a0: &'s plimsoll_broker::broker::Broker) -> Vec<(plimsoll_broker::name::QueueName, plimsoll_broker::api::QueueTotals)> { <plimsoll_broker::broker::Broker>::totals(a0) }
+fn _844<'s>(a: &'s plimsoll_broker::broker::BrokerOptions) -> (&'s Vec<std::path::PathBuf>, &'s plimsoll::NodeOptions, &'s usize, &'s usize, &'s usize, &'s std::time::Duration, &'s std::time::Duration, &'s usize, &'s u64, &'s u64, &'s Option<usize>, &'s Option<u64>, &'s plimsoll_broker::broker::ShardLog, &'s u8, &'s std::time::Duration, &'s plimsoll_broker::api::Rates, &'s Option<std::sync::Arc<(dyn plimsoll::fs::FileSystem)>>, &'s Option<std::sync::Arc<(dyn plimsoll::clock::Clock)>>,) { let plimsoll_broker::broker::BrokerOptions { data: x0, node: x1, payload_max: x2, publish_max: x3, receive_max: x4, wait_max: x5, key_window: x6, queues_max: x7, in_flight_max: x8, snapshot_bytes: x9, index_bytes: x10, results_max: x11, shard_log: x12, shards_used: x13, answer_max: x14, rates: x15, fs: x16, clock: x17, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12, x13, x14, x15, x16, x17,) }
+fn _845<'s>(a: &'s plimsoll_broker::broker::BrokerStats) -> (&'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64,) { let plimsoll_broker::broker::BrokerStats { queues: x0, published: x1, duplicates: x2, queue_full: x3, delivered: x4, undone: x5, acked: x6, nacked: x7, expired: x8, outlived: x9, dead: x10, dropped: x11, dead_trimmed: x12, in_flight: x13, marks: x14, marks_dropped: x15, script_runs: x16, script_failures: x17, reloads: x18, shard_log_published: x19, shard_log_moved: x20, shard_log_finished: x21, prefetch_reductions: x22, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12, x13, x14, x15, x16, x17, x18, x19, x20, x21, x22,) }
+const _: () = { use plimsoll_broker::broker::ClusterOptions as _0; };
+fn _847<'s>(a: &'s plimsoll_broker::broker::ClusterOptions) -> (&'s tokio::net::TcpListener, &'s String, &'s String, &'s Vec<String>, &'s std::time::Duration, &'s std::time::Duration,) { let plimsoll_broker::broker::ClusterOptions { listener: x0, address: x1, zone: x2, join: x3, join_timeout: x4, sync_after: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _848(a0: tokio::net::TcpListener, a1: String, a2: &[u8]) -> Result<plimsoll_broker::broker::ClusterOptions, String> { <plimsoll_broker::broker::ClusterOptions>::new(a0, a1, a2) }
+fn _849(a: plimsoll_broker::broker::ClusterOptions) -> impl Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::broker::Handoff as _0; };
+fn _851<'s>(a0: &'s mut plimsoll_broker::broker::Handoff) -> () { <plimsoll_broker::broker::Handoff>::done(a0) }
+fn _852(a: plimsoll_broker::broker::Handoff) -> impl Send + Sync + std::fmt::Debug { a }
+fn _853<'s>(a: &'s plimsoll_broker::broker::Received) -> (&'s Vec<plimsoll_broker::api::Delivered>, &'s Option<plimsoll_broker::api::NoMessages>, &'s Option<std::time::Duration>, &'s plimsoll_broker::broker::Handoff,) { let plimsoll_broker::broker::Received { messages: x0, why: x1, ends_in: x2, hand_off: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+const _: () = { use plimsoll_broker::broker::ShardLog as _0; };
+fn _855(a: &plimsoll_broker::broker::ShardLog) -> bool { matches!(a, plimsoll_broker::broker::ShardLog::Auto { .. } | plimsoll_broker::broker::ShardLog::Always { .. } | plimsoll_broker::broker::ShardLog::Never { .. }) }
+fn _856(a: plimsoll_broker::broker::ShardLog) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug + std::str::FromStr<Err = &'static str> { a }
+const _: () = { use plimsoll_broker::catalogue::AdminChange as _0; };
+fn _858(a: &plimsoll_broker::catalogue::AdminChange) -> bool { matches!(a, plimsoll_broker::catalogue::AdminChange::Token { .. } | plimsoll_broker::catalogue::AdminChange::Revoke { .. } | plimsoll_broker::catalogue::AdminChange::NeedsTokens { .. } | plimsoll_broker::catalogue::AdminChange::Limits { .. } | plimsoll_broker::catalogue::AdminChange::Rates { .. }) }
+fn _859<'s>(a: &'s plimsoll_broker::catalogue::AdminChange) -> (&'s plimsoll_broker::access::Token,) { let plimsoll_broker::catalogue::AdminChange::Token { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _860<'s>(a: &'s plimsoll_broker::catalogue::AdminChange) -> (&'s plimsoll_broker::access::Digest,) { let plimsoll_broker::catalogue::AdminChange::Revoke { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _861<'s>(a: &'s plimsoll_broker::catalogue::AdminChange) -> (&'s serde_json::Map<String, serde_json::Value>,) { let plimsoll_broker::catalogue::AdminChange::Limits { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _862<'s>(a: &'s plimsoll_broker::catalogue::AdminChange) -> (&'s serde_json::Map<String, serde_json::Value>,) { let plimsoll_broker::catalogue::AdminChange::Rates { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _863(a: plimsoll_broker::catalogue::AdminChange) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _864<'s>(a0: &'s plimsoll_broker::catalogue::Catalogue, a1: plimsoll_broker::api::QueueId) -> Option<&'s plimsoll_broker::catalogue::Newer> { <plimsoll_broker::catalogue::Catalogue>::newer(a0, a1) }
+const _: () = { use plimsoll_broker::catalogue::Newer as _0; };
+fn _866<'s>(a0: &'s plimsoll_broker::catalogue::Newer) -> String { <plimsoll_broker::catalogue::Newer>::why(a0) }
+fn _867(a: plimsoll_broker::catalogue::Newer) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+fn _868(a: &plimsoll_broker::catalogue::Record) -> bool { matches!(a, plimsoll_broker::catalogue::Record::Format { .. } | plimsoll_broker::catalogue::Record::Declare { .. } | plimsoll_broker::catalogue::Record::Delete { .. } | plimsoll_broker::catalogue::Record::Begin { .. } | plimsoll_broker::catalogue::Record::Queue { .. } | plimsoll_broker::catalogue::Record::End { .. } | plimsoll_broker::catalogue::Record::Newer { .. } | plimsoll_broker::catalogue::Record::Admin { .. } | plimsoll_broker::catalogue::Record::Carried { .. }) }
+fn _869<'s>(a: &'s plimsoll_broker::catalogue::Record) -> (&'s Box<plimsoll_broker::catalogue::Record>, &'s plimsoll_broker::catalogue::Newer,) { let plimsoll_broker::catalogue::Record::Newer { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _870<'s>(a: &'s plimsoll_broker::catalogue::Record) -> (&'s plimsoll_broker::catalogue::AdminChange,) { let plimsoll_broker::catalogue::Record::Admin { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _871<'s>(a: &'s plimsoll_broker::catalogue::Record) -> (&'s plimsoll_broker::catalogue::AdminChange,) { let plimsoll_broker::catalogue::Record::Carried { 0: x0, .. } = a else { loop {} }; (x0,) }
+const _: () = { use plimsoll_broker::dedup::BadEntries as _0; };
+fn _873(a: &plimsoll_broker::dedup::BadEntries) -> bool { matches!(a, plimsoll_broker::dedup::BadEntries::Version { .. } | plimsoll_broker::dedup::BadEntries::Length { .. } | plimsoll_broker::dedup::BadEntries::Band { .. }) }
+fn _874<'s>(a: &'s plimsoll_broker::dedup::BadEntries) -> (&'s u8,) { let plimsoll_broker::dedup::BadEntries::Version { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _875<'s>(a: &'s plimsoll_broker::dedup::BadEntries) -> (&'s u8,) { let plimsoll_broker::dedup::BadEntries::Band { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _876(a: plimsoll_broker::dedup::BadEntries) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+const _: () = { use plimsoll_broker::dedup::CarriedEntries as _0; };
+fn _878<'s>(a: &'s plimsoll_broker::dedup::CarriedEntries) -> (&'s plimsoll_broker::event::Stamp, &'s Vec<plimsoll_broker::dedup::CarriedEntry>,) { let plimsoll_broker::dedup::CarriedEntries { at: x0, marks: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _879(a: plimsoll_broker::dedup::CarriedEntries) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::CarriedEntry as _0; };
+fn _881<'s>(a: &'s plimsoll_broker::dedup::CarriedEntry) -> (&'s u128, &'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::dedup::DedupEntry, &'s u64,) { let plimsoll_broker::dedup::CarriedEntry { id: x0, queue: x1, mark: x2, age_ms: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _882(a: plimsoll_broker::dedup::CarriedEntry) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::DedupEntry as _0; };
+fn _884<'s>(a: &'s plimsoll_broker::dedup::DedupEntry) -> (&'s u64, &'s plimsoll_broker::api::Seq, &'s u32, &'s plimsoll_broker::event::Place,) { let plimsoll_broker::dedup::DedupEntry { content: x0, seq: x1, bytes: x2, place: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _885(a0: plimsoll_broker::dedup::Digests, a1: &plimsoll_broker::api::StoredMessage, a2: plimsoll_broker::event::Place) -> plimsoll_broker::dedup::DedupEntry { <plimsoll_broker::dedup::DedupEntry>::of(a0, a1, a2) }
+fn _886(a: plimsoll_broker::dedup::DedupEntry) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::DedupIndex as _0; };
+fn _888(a0: [u8; 16], a1: usize, a2: u64) -> plimsoll_broker::dedup::DedupIndex { <plimsoll_broker::dedup::DedupIndex>::new(a0, a1, a2) }
+fn _889<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: usize) -> () { <plimsoll_broker::dedup::DedupIndex>::set_max_bytes(a0, a1) }
+fn _890<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> plimsoll_broker::dedup::Digests { <plimsoll_broker::dedup::DedupIndex>::digests(a0) }
+fn _891<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: &str, a3: u64, a4: u64) -> plimsoll_broker::dedup::Look { <plimsoll_broker::dedup::DedupIndex>::look(a0, a1, a2, a3, a4) }
+fn _892<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: &str) -> () { <plimsoll_broker::dedup::DedupIndex>::claim(a0, a1, a2) }
+fn _893<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: &str) -> () { <plimsoll_broker::dedup::DedupIndex>::release(a0, a1, a2) }
+fn _894<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: &str, a3: plimsoll_broker::dedup::DedupEntry, a4: u64) -> () { <plimsoll_broker::dedup::DedupIndex>::stored(a0, a1, a2, a3, a4) }
+fn _895<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: u64) -> () { <plimsoll_broker::dedup::DedupIndex>::expire(a0, a1) }
+fn _896<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> Option<u64> { <plimsoll_broker::dedup::DedupIndex>::next_expiry(a0) }
+fn _897<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId) -> () { <plimsoll_broker::dedup::DedupIndex>::remove_queue(a0, a1) }
+fn _898<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: plimsoll_broker::api::Band, a3: plimsoll::Offset, a4: u64) -> Vec<plimsoll_broker::dedup::CarriedEntry> { <plimsoll_broker::dedup::DedupIndex>::carry(a0, a1, a2, a3, a4) }
+fn _899<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: &[plimsoll_broker::dedup::CarriedEntry]) -> () { <plimsoll_broker::dedup::DedupIndex>::carried(a0, a1) }
+fn _900<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: &plimsoll_broker::event::Stamp, a2: &plimsoll_broker::dedup::CarriedEntry, a3: &plimsoll_broker::event::Stamp) -> () { <plimsoll_broker::dedup::DedupIndex>::restore_carried(a0, a1, a2, a3) }
+fn _901<'s>(a0: &'s mut plimsoll_broker::dedup::DedupIndex, a1: plimsoll_broker::api::QueueId, a2: &str, a3: plimsoll_broker::dedup::DedupEntry, a4: u64, a5: &plimsoll_broker::event::Stamp) -> () { <plimsoll_broker::dedup::DedupIndex>::restore_message(a0, a1, a2, a3, a4, a5) }
+fn _902<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> u64 { <plimsoll_broker::dedup::DedupIndex>::dropped(a0) }
+fn _903<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> usize { <plimsoll_broker::dedup::DedupIndex>::len(a0) }
+fn _904<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> bool { <plimsoll_broker::dedup::DedupIndex>::is_empty(a0) }
+fn _905<'s>(a0: &'s plimsoll_broker::dedup::DedupIndex) -> usize { <plimsoll_broker::dedup::DedupIndex>::bytes(a0) }
+fn _906(a: plimsoll_broker::dedup::DedupIndex) -> impl Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::Digests as _0; };
+fn _908(a0: [u8; 16]) -> plimsoll_broker::dedup::Digests { <plimsoll_broker::dedup::Digests>::new(a0) }
+fn _909<'s>(a0: &'s plimsoll_broker::dedup::Digests, a1: plimsoll_broker::api::QueueId, a2: &str) -> u128 { <plimsoll_broker::dedup::Digests>::key(a0, a1, a2) }
+fn _910<'s>(a0: &'s plimsoll_broker::dedup::Digests, a1: &plimsoll_broker::api::NewMessage) -> u64 { <plimsoll_broker::dedup::Digests>::content(a0, a1) }
+fn _911(a: plimsoll_broker::dedup::Digests) -> impl Clone + Copy + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::ENTRY_BYTES as _0; };
+fn _913() -> usize { plimsoll_broker::dedup::ENTRY_BYTES }
+const _: () = { use plimsoll_broker::dedup::Look as _0; };
+fn _915(a: &plimsoll_broker::dedup::Look) -> bool { matches!(a, plimsoll_broker::dedup::Look::New { .. } | plimsoll_broker::dedup::Look::InProgress { .. } | plimsoll_broker::dedup::Look::Stored { .. } | plimsoll_broker::dedup::Look::OtherContent { .. }) }
+fn _916<'s>(a: &'s plimsoll_broker::dedup::Look) -> (&'s plimsoll_broker::api::Seq, &'s u64,) { let plimsoll_broker::dedup::Look::Stored { seq: x0, bytes: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _917<'s>(a: &'s plimsoll_broker::dedup::Look) -> (&'s plimsoll_broker::api::Seq,) { let plimsoll_broker::dedup::Look::OtherContent { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _918(a: plimsoll_broker::dedup::Look) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::dedup::RECORD_MAX as _0; };
+fn _920() -> usize { plimsoll_broker::dedup::RECORD_MAX }
+const _: () = { use plimsoll_broker::dedup::VERSION as _0; };
+fn _922() -> u8 { plimsoll_broker::dedup::VERSION }
+const _: () = { use plimsoll_broker::dedup::decode as _0; };
+fn _924(a0: &[u8]) -> Result<plimsoll_broker::dedup::CarriedEntries, plimsoll_broker::dedup::BadEntries> { plimsoll_broker::dedup::decode(a0) }
+const _: () = { use plimsoll_broker::dedup::encode as _0; };
+fn _926(a0: &plimsoll_broker::event::Stamp, a1: &[plimsoll_broker::dedup::CarriedEntry]) -> Vec<Vec<u8>> { plimsoll_broker::dedup::encode(a0, a1) }
+const _: () = { use plimsoll_broker::event::BucketId as _0; };
+fn _928<'s>(a: &'s plimsoll_broker::event::BucketId) -> (&'s u64, &'s u64,) { let plimsoll_broker::event::BucketId { throttle: x0, hash: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _929(a: plimsoll_broker::event::BucketId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::event::Draws as _0; };
+fn _931<'s>(a: &'s plimsoll_broker::event::Draws) -> (&'s u64, &'s u64, &'s Vec<u64>,) { let plimsoll_broker::event::Draws { throttle: x0, keep_us: x1, buckets: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _932(a: plimsoll_broker::event::Draws) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+fn _933<'s>(a: &'s plimsoll_broker::event::End) -> (&'s plimsoll_broker::api::DeadReason,) { let plimsoll_broker::event::End::Dead { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _934(a: &plimsoll_broker::event::Entry) -> bool { matches!(a, plimsoll_broker::event::Entry::Event { .. } | plimsoll_broker::event::Entry::SnapshotBegin { .. } | plimsoll_broker::event::Entry::SnapshotPart { .. } | plimsoll_broker::event::Entry::SnapshotEnd { .. } | plimsoll_broker::event::Entry::Young { .. } | plimsoll_broker::event::Entry::Newer { .. }) }
+fn _935<'s>(a: &'s plimsoll_broker::event::Entry) -> (&'s plimsoll_broker::event::YoungEntry,) { let plimsoll_broker::event::Entry::Young { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _936<'s>(a: &'s plimsoll_broker::event::Entry) -> (&'s u64, &'s plimsoll_broker::api::QueueId, &'s Vec<u8>,) { let plimsoll_broker::event::Entry::Newer { kind: x0, queue: x1, rest: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _937(a: &plimsoll_broker::event::Event) -> bool { matches!(a, plimsoll_broker::event::Event::Delivered { .. } | plimsoll_broker::event::Event::Ended { .. } | plimsoll_broker::event::Event::Extended { .. } | plimsoll_broker::event::Event::Returned { .. } | plimsoll_broker::event::Event::PutOff { .. } | plimsoll_broker::event::Event::Purged { .. } | plimsoll_broker::event::Event::Removed { .. } | plimsoll_broker::event::Event::SetAside { .. } | plimsoll_broker::event::Event::Redriven { .. } | plimsoll_broker::event::Event::Moving { .. } | plimsoll_broker::event::Event::Moved { .. } | plimsoll_broker::event::Event::Withdrawn { .. } | plimsoll_broker::event::Event::Paused { .. } | plimsoll_broker::event::Event::Throttle { .. }) }
+fn _938<'s>(a: &'s plimsoll_broker::event::Event) -> (&'s plimsoll_broker::api::QueueId, &'s u64, &'s plimsoll_broker::api::DeadReason, &'s bool, &'s plimsoll_broker::api::Seq, &'s Vec<plimsoll_broker::event::DeliveredItem>,) { let plimsoll_broker::event::Event::Removed { queue: x0, at_ms: x1, reason: x2, keep: x3, next_seq: x4, items: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _939<'s>(a: &'s plimsoll_broker::event::Event) -> (&'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::api::Seq, &'s Option<(plimsoll_broker::api::QueueId, Vec<(plimsoll_broker::api::Band, plimsoll::Offset)>)>, &'s Vec<plimsoll_broker::event::DeliveredItem>,) { let plimsoll_broker::event::Event::Withdrawn { queue: x0, next_seq: x1, to: x2, items: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _940<'s>(a: &'s plimsoll_broker::event::Event) -> (&'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::event::ThrottleEvent,) { let plimsoll_broker::event::Event::Throttle { queue: x0, change: x1, .. } = a else { loop {} }; (x0, x1,) }
+const _: () = { use plimsoll_broker::event::Hold as _0; };
+fn _942<'s>(a: &'s plimsoll_broker::event::Hold) -> (&'s plimsoll_broker::event::Stamp, &'s u32,) { let plimsoll_broker::event::Hold { at: x0, for_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _943(a: plimsoll_broker::event::Hold) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::event::NO_QUEUE as _0; };
+fn _945() -> plimsoll_broker::api::QueueId { plimsoll_broker::event::NO_QUEUE }
+const _: () = { use plimsoll_broker::event::STUBS_MAX as _0; };
+fn _947() -> u32 { plimsoll_broker::event::STUBS_MAX }
+const _: () = { use plimsoll_broker::event::ThrottleEvent as _0; };
+fn _949(a: &plimsoll_broker::event::ThrottleEvent) -> bool { matches!(a, plimsoll_broker::event::ThrottleEvent::Declared { .. } | plimsoll_broker::event::ThrottleEvent::Drawn { .. } | plimsoll_broker::event::ThrottleEvent::OutOfOrder { .. } | plimsoll_broker::event::ThrottleEvent::QueueHeld { .. } | plimsoll_broker::event::ThrottleEvent::BucketHeld { .. } | plimsoll_broker::event::ThrottleEvent::Excused { .. } | plimsoll_broker::event::ThrottleEvent::Counted { .. } | plimsoll_broker::event::ThrottleEvent::NotRedriven { .. }) }
+fn _950<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s String, &'s plimsoll_broker::event::ThrottleSet,) { let plimsoll_broker::event::ThrottleEvent::Declared { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _951<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s u64, &'s u64, &'s u64, &'s Vec<plimsoll_broker::event::Draws>,) { let plimsoll_broker::event::ThrottleEvent::Drawn { boot: x0, at_us: x1, pending_since_us: x2, draws: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _952<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s bool,) { let plimsoll_broker::event::ThrottleEvent::OutOfOrder { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _953<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s plimsoll_broker::event::Hold,) { let plimsoll_broker::event::ThrottleEvent::QueueHeld { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _954<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s plimsoll_broker::event::BucketId, &'s plimsoll_broker::event::Hold,) { let plimsoll_broker::event::ThrottleEvent::BucketHeld { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _955<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s Vec<plimsoll_broker::event::DeliveryId>,) { let plimsoll_broker::event::ThrottleEvent::Excused { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _956<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s plimsoll_broker::event::BucketId, &'s u64, &'s Vec<(u64, u32)>,) { let plimsoll_broker::event::ThrottleEvent::Counted { bucket: x0, keep_us: x1, steps: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _957<'s>(a: &'s plimsoll_broker::event::ThrottleEvent) -> (&'s Vec<plimsoll_broker::event::DeliveryId>,) { let plimsoll_broker::event::ThrottleEvent::NotRedriven { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _958(a: plimsoll_broker::event::ThrottleEvent) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::event::ThrottleSet as _0; };
+fn _960<'s>(a: &'s plimsoll_broker::event::ThrottleSet) -> (&'s Vec<plimsoll_broker::api::Throttle>, &'s u32,) { let plimsoll_broker::event::ThrottleSet { throttles: x0, lapse_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _961(a: plimsoll_broker::event::ThrottleSet) -> impl Clone + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::event::YoungEntry as _0; };
+fn _963(a: &plimsoll_broker::event::YoungEntry) -> bool { matches!(a, plimsoll_broker::event::YoungEntry::Oldest { .. } | plimsoll_broker::event::YoungEntry::Publish { .. } | plimsoll_broker::event::YoungEntry::Stubs { .. }) }
+fn _964<'s>(a: &'s plimsoll_broker::event::YoungEntry) -> (&'s plimsoll::Offset,) { let plimsoll_broker::event::YoungEntry::Oldest { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _965<'s>(a: &'s plimsoll_broker::event::YoungEntry) -> (&'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::api::Band, &'s plimsoll::Record,) { let plimsoll_broker::event::YoungEntry::Publish { queue: x0, band: x1, record: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _966<'s>(a: &'s plimsoll_broker::event::YoungEntry) -> (&'s plimsoll_broker::api::QueueId, &'s plimsoll_broker::event::Place, &'s u64, &'s u32, &'s plimsoll_broker::api::Seq, &'s u64,) { let plimsoll_broker::event::YoungEntry::Stubs { queue: x0, first: x1, millis: x2, count: x3, seq: x4, total: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _967(a: plimsoll_broker::event::YoungEntry) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::event_loop::EventLoop as _0; };
+fn _969<'s>(a0: &'s plimsoll_broker::event_loop::EventLoop, a1: &[plimsoll::Node]) -> () { <plimsoll_broker::event_loop::EventLoop>::commit_for(a0, a1) }
+fn _970<T: Send + 'static>(a0: plimsoll_broker::event_loop::EventLoop, a1: impl Future<Output = T> + Send + 'static) -> std::io::Result<T> { <plimsoll_broker::event_loop::EventLoop>::run(a0, a1) }
+fn _971(a: plimsoll_broker::event_loop::EventLoop) -> impl Clone + Default + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::frames::Frame as _0; };
+fn _973<'s, 'a>(a: &'s plimsoll_broker::frames::Frame<'a>) -> (&'s &'a [u8], &'s &'a [u8],) { let plimsoll_broker::frames::Frame { json: x0, payload: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _974<'a>(a: plimsoll_broker::frames::Frame<'a>) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::frames::MEDIA_TYPE as _0; };
+fn _976() -> &'static str { plimsoll_broker::frames::MEDIA_TYPE }
+const _: () = { use plimsoll_broker::frames::split as _0; };
+fn _978(a0: &[u8]) -> Option<(plimsoll_broker::frames::Frame<'_>, &[u8])> { plimsoll_broker::frames::split(a0) }
+const _: () = { use plimsoll_broker::http::AccessOptions as _0; };
+fn _980<'s>(a: &'s plimsoll_broker::http::AccessOptions) -> (&'s Vec<plimsoll_broker::http::Listen>, &'s plimsoll_broker::access::Proxies, &'s std::time::Duration, &'s u32, &'s std::time::Duration,) { let plimsoll_broker::http::AccessOptions { listen: x0, trusted_proxies: x1, session: x2, failed_logins: x3, failed_login_every: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _981(a: plimsoll_broker::http::AccessOptions) -> impl Clone + Default + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::http::Api as _0; };
+fn _983<'s>(a: &'s plimsoll_broker::http::HttpOptions) -> (&'s std::net::SocketAddr, &'s Vec<String>, &'s usize, &'s usize, &'s u32, &'s Option<u64>, &'s plimsoll_broker::http::Timers, &'s plimsoll_broker::http::RateHeaders,) { let plimsoll_broker::http::HttpOptions { listen: x0, hosts: x1, connections: x2, connections_kept: x3, streams: x4, body_budget: x5, timers: x6, ratelimit_headers: x7, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7,) }
+const _: () = { use plimsoll_broker::http::Listen as _0; };
+fn _985<'s>(a: &'s plimsoll_broker::http::Listen) -> (&'s std::net::SocketAddr, &'s Option<std::sync::Arc<plimsoll_broker::tls::Certificate>>, &'s bool,) { let plimsoll_broker::http::Listen { address: x0, tls: x1, plain: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _986(a0: std::net::SocketAddr) -> plimsoll_broker::http::Listen { <plimsoll_broker::http::Listen>::new(a0) }
+fn _987<'s>(a0: &'s plimsoll_broker::http::Listen) -> bool { <plimsoll_broker::http::Listen>::is_loopback(a0) }
+fn _988<'s>(a0: &'s plimsoll_broker::http::Listen) -> String { <plimsoll_broker::http::Listen>::url(a0) }
+fn _989(a: plimsoll_broker::http::Listen) -> impl Clone + Send + Sync + std::fmt::Debug { a }
+fn _990(a0: plimsoll_broker::http::HttpOptions, a1: plimsoll_broker::http::AccessOptions) -> Result<plimsoll_broker::http::Listener, plimsoll_broker::http::ListenError> { <plimsoll_broker::http::Listener>::bind_with(a0, a1) }
+fn _991(a0: plimsoll_broker::http::Listener, a1: Vec<plimsoll_broker::api::Setting>) -> plimsoll_broker::http::Listener { <plimsoll_broker::http::Listener>::showing(a0, a1) }
+fn _992(a0: plimsoll_broker::http::Listener, a1: impl Fn(http::request::Request<bytes::Bytes>, plimsoll_broker::http::Api) -> plimsoll_broker::http::Reply + Send + Sync + 'static) -> plimsoll_broker::http::Listener { <plimsoll_broker::http::Listener>::with_pages(a0, a1) }
+fn _993<'s>(a0: &'s plimsoll_broker::http::Listener) -> &'s [plimsoll_broker::http::Listen] { <plimsoll_broker::http::Listener>::addresses(a0) }
+fn _994(a0: plimsoll_broker::http::Listener) -> plimsoll_broker::http::Starting { <plimsoll_broker::http::Listener>::listen(a0) }
+fn _995(a: plimsoll_broker::http::Listener) -> impl Clone + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::http::RateHeaders as _0; };
+fn _997(a: &plimsoll_broker::http::RateHeaders) -> bool { matches!(a, plimsoll_broker::http::RateHeaders::Both { .. } | plimsoll_broker::http::RateHeaders::X { .. } | plimsoll_broker::http::RateHeaders::Ietf { .. } | plimsoll_broker::http::RateHeaders::Off { .. }) }
+fn _998(a: plimsoll_broker::http::RateHeaders) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug + std::str::FromStr<Err = &'static str> { a }
+const _: () = { use plimsoll_broker::http::Reply as _0; };
+const _: () = { use plimsoll_broker::http::Starting as _0; };
+fn _1001<'s>(a0: &'s plimsoll_broker::http::Starting) -> std::net::SocketAddr { <plimsoll_broker::http::Starting>::address(a0) }
+fn _1002(a0: plimsoll_broker::http::Starting, a1: plimsoll_broker::broker::Broker) -> plimsoll_broker::http::Server { <plimsoll_broker::http::Starting>::serve(a0, a1) }
+fn _1003(a0: plimsoll_broker::http::Starting) -> impl Future<Output = ()> + Send { <plimsoll_broker::http::Starting>::stop(a0) }
+fn _1004(a: plimsoll_broker::http::Starting) -> impl Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::json::leaves as _0; };
+fn _1006<'a>(a0: &str, a1: &'a serde_json::Value) -> Vec<(String, &'a serde_json::Value)> { plimsoll_broker::json::leaves(a0, a1) }
+const _: () = { use plimsoll_broker::json::plain as _0; };
+fn _1008(a0: &str) -> String { plimsoll_broker::json::plain(a0) }
+const _: () = { use plimsoll_broker::logs::CLUSTER_META as _0; };
+fn _1010() -> &'static str { plimsoll_broker::logs::CLUSTER_META }
+const _: () = { use plimsoll_broker::logs::Directory as _0; };
+fn _1012<'s>(a: &'s plimsoll_broker::logs::Directory) -> (&'s String, &'s String,) { let plimsoll_broker::logs::Directory { broker: x0, directory: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _1013(a0: String, a1: String) -> plimsoll_broker::logs::Directory { <plimsoll_broker::logs::Directory>::new(a0, a1) }
+fn _1014(a0: &[u8]) -> Result<plimsoll_broker::logs::Directory, String> { <plimsoll_broker::logs::Directory>::decode(a0) }
+fn _1015<'s>(a0: &'s plimsoll_broker::logs::Directory) -> Vec<u8> { <plimsoll_broker::logs::Directory>::encode(a0) }
+fn _1016(a: plimsoll_broker::logs::Directory) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::logs::ENDS as _0; };
+fn _1018() -> &'static str { plimsoll_broker::logs::ENDS }
+const _: () = { use plimsoll_broker::logs::QUOTAS as _0; };
+fn _1020() -> &'static str { plimsoll_broker::logs::QUOTAS }
+const _: () = { use plimsoll_broker::logs::RESULTS as _0; };
+fn _1022() -> &'static str { plimsoll_broker::logs::RESULTS }
+const _: () = { use plimsoll_broker::logs::dedup as _0; };
+fn _1024(a0: u8) -> String { plimsoll_broker::logs::dedup(a0) }
+const _: () = { use plimsoll_broker::logs::ends as _0; };
+fn _1026(a0: u8) -> String { plimsoll_broker::logs::ends(a0) }
+const _: () = { use plimsoll_broker::logs::ends::Ends as _0; };
+const _: () = { use plimsoll_broker::logs::ends::Extent as _0; };
+fn _1029<'s>(a: &'s plimsoll_broker::logs::ends::Extent) -> (&'s plimsoll::Offset, &'s plimsoll::Offset,) { let plimsoll_broker::logs::ends::Extent { from: x0, to: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _1030(a0: plimsoll_broker::logs::ends::Extent, a1: plimsoll_broker::logs::ends::Extent) -> plimsoll_broker::logs::ends::Extent { <plimsoll_broker::logs::ends::Extent>::and(a0, a1) }
+fn _1031(a: plimsoll_broker::logs::ends::Extent) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::logs::ends::apply as _0; };
+fn _1033(a0: &mut plimsoll_broker::logs::ends::Ends, a1: &[u8]) -> Result<(), String> { plimsoll_broker::logs::ends::apply(a0, a1) }
+const _: () = { use plimsoll_broker::logs::ends::begin as _0; };
+const _: () = { use plimsoll_broker::logs::ends::beyond_catalogue as _0; };
+fn _1036(a0: &str, a1: plimsoll_broker::api::QueueId, a2: plimsoll_broker::api::QueueId) -> Option<String> { plimsoll_broker::logs::ends::beyond_catalogue(a0, a1, a2) }
+const _: () = { use plimsoll_broker::logs::ends::encode as _0; };
+fn _1038(a0: &plimsoll_broker::logs::ends::Ends) -> Vec<Vec<u8>> { plimsoll_broker::logs::ends::encode(a0) }
+const _: () = { use plimsoll_broker::logs::ends::given_up as _0; };
+fn _1040<'a>(a0: impl Iterator<Item = &'a str>, a1: u8) -> std::collections::BTreeSet<u8> { plimsoll_broker::logs::ends::given_up(a0, a1) }
+const _: () = { use plimsoll_broker::logs::ends::lock::lost as _0; };
+fn _1042(a0: &str) -> String { plimsoll_broker::logs::ends::lock::lost(a0) }
+const _: () = { use plimsoll_broker::logs::ends::lock::noted as _0; };
+fn _1044(a0: bool) -> plimsoll_broker::logs::ends::Ends { plimsoll_broker::logs::ends::lock::noted(a0) }
+const _: () = { use plimsoll_broker::logs::ends::lock::read as _0; };
+fn _1046(a0: &(dyn plimsoll::fs::FileSystem), a1: &std::path::Path) -> plimsoll_broker::logs::ends::Ends { plimsoll_broker::logs::ends::lock::read(a0, a1) }
+const _: () = { use plimsoll_broker::logs::ends::lock::write as _0; };
+fn _1048(a0: &(dyn plimsoll::fs::FileSystem), a1: &std::path::Path, a2: &plimsoll_broker::logs::ends::Ends) -> std::io::Result<()> { plimsoll_broker::logs::ends::lock::write(a0, a1, a2) }
+const _: () = { use plimsoll_broker::logs::ends::missing as _0; };
+fn _1050(a0: &str, a1: plimsoll_broker::logs::ends::Extent, a2: Option<plimsoll_broker::logs::ends::Extent>) -> Option<String> { plimsoll_broker::logs::ends::missing(a0, a1, a2) }
+const _: () = { use plimsoll_broker::logs::ends::no_events as _0; };
+fn _1052(a0: &str, a1: u8) -> String { plimsoll_broker::logs::ends::no_events(a0, a1) }
+const _: () = { use plimsoll_broker::logs::ends::no_young as _0; };
+fn _1054(a0: &(dyn plimsoll::fs::FileSystem), a1: &std::path::Path, a2: &str, a3: plimsoll::Offset) -> Option<String> { plimsoll_broker::logs::ends::no_young(a0, a1, a2, a3) }
+const _: () = { use plimsoll_broker::machine::KEPT as _0; };
+fn _1056() -> std::time::Duration { plimsoll_broker::machine::KEPT }
+const _: () = { use plimsoll_broker::machine::Meter as _0; };
+fn _1058() -> plimsoll_broker::machine::Meter { <plimsoll_broker::machine::Meter>::new() }
+fn _1059(a0: std::time::Duration) -> plimsoll_broker::machine::Meter { <plimsoll_broker::machine::Meter>::kept_for(a0) }
+fn _1060<'s>(a0: &'s plimsoll_broker::machine::Meter) -> plimsoll_broker::machine::Usage { <plimsoll_broker::machine::Meter>::read(a0) }
+fn _1061(a: plimsoll_broker::machine::Meter) -> impl Default + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::machine::SHORTEST as _0; };
+fn _1063() -> std::time::Duration { plimsoll_broker::machine::SHORTEST }
+const _: () = { use plimsoll_broker::machine::Usage as _0; };
+fn _1065<'s>(a: &'s plimsoll_broker::machine::Usage) -> (&'s Option<u64>, &'s Option<f64>, &'s Option<u64>, &'s Option<u64>, &'s Option<f64>, &'s Option<std::time::Duration>, &'s Option<u64>, &'s Option<u64>, &'s Option<u64>, &'s Option<u64>,) { let plimsoll_broker::machine::Usage { cpus: x0, cpu_percent: x1, memory_total: x2, memory_available: x3, own_cpu_percent: x4, own_cpu_time: x5, started: x6, resident: x7, open_files: x8, open_files_max: x9, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9,) }
+fn _1066(a: plimsoll_broker::machine::Usage) -> impl Clone + Copy + Default + PartialEq + Send + Sync + std::fmt::Debug { a }
+fn _1067(a: &plimsoll_broker::message::BadMessage) -> bool { matches!(a, plimsoll_broker::message::BadMessage::Short { .. } | plimsoll_broker::message::BadMessage::Version { .. } | plimsoll_broker::message::BadMessage::Band { .. } | plimsoll_broker::message::BadMessage::Unknown { .. } | plimsoll_broker::message::BadMessage::Place { .. } | plimsoll_broker::message::BadMessage::Field { .. } | plimsoll_broker::message::BadMessage::Stub { .. }) }
+const _: () = { use plimsoll_broker::message::Properties as _0; };
+fn _1069<'a>(a0: &'a [u8]) -> Result<plimsoll_broker::message::Properties<'a>, plimsoll_broker::message::BadMessage> { <plimsoll_broker::message::Properties<'a>>::of(a0) }
+fn _1070<'a>(a0: plimsoll_broker::message::Properties<'a>, a1: &str) -> Option<&'a str> { <plimsoll_broker::message::Properties<'a>>::header(a0, a1) }
+fn _1071<'a>(a0: plimsoll_broker::message::Properties<'a>) -> Option<&'a str> { <plimsoll_broker::message::Properties<'a>>::fairness_key(a0) }
+fn _1072<'a>(a0: plimsoll_broker::message::Properties<'a>) -> Option<&'a str> { <plimsoll_broker::message::Properties<'a>>::tenant(a0) }
+fn _1073<'a>(a0: plimsoll_broker::message::Properties<'a>, a1: &str) -> Option<&'a str> { <plimsoll_broker::message::Properties<'a>>::attribute(a0, a1) }
+fn _1074<'a>(a0: plimsoll_broker::message::Properties<'a>) -> bool { <plimsoll_broker::message::Properties<'a>>::expires(a0) }
+fn _1075<'a>(a0: plimsoll_broker::message::Properties<'a>) -> bool { <plimsoll_broker::message::Properties<'a>>::is_unclassified(a0) }
+fn _1076<'a>(a: plimsoll_broker::message::Properties<'a>) -> impl Clone + Copy + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::message::put_attributes as _0; };
+fn _1078(a0: &plimsoll_broker::api::Attributes, a1: &mut Vec<u8>) -> () { plimsoll_broker::message::put_attributes(a0, a1) }
+const _: () = { use plimsoll_broker::message::put_moved_from as _0; };
+fn _1080(a0: &plimsoll_broker::api::NewMessage, a1: &mut Vec<u8>) -> () { plimsoll_broker::message::put_moved_from(a0, a1) }
+const _: () = { use plimsoll_broker::message::put_tenant as _0; };
+fn _1082(a0: Option<&str>, a1: &mut Vec<u8>) -> () { plimsoll_broker::message::put_tenant(a0, a1) }
+const _: () = { use plimsoll_broker::message::stub as _0; };
+fn _1084(a0: &plimsoll_broker::message::MessageHead) -> Vec<u8> { plimsoll_broker::message::stub(a0) }
+const _: () = { use plimsoll_broker::script::enable as _0; };
+fn _1086(a0: fn() -> std::process::Command) -> () { plimsoll_broker::script::enable(a0) }
+const _: () = { use plimsoll_broker::script::protocol::Answer as _0; };
+const _: () = { use plimsoll_broker::script::protocol::Input as _0; };
+fn _1089<'s>(a: &'s plimsoll_broker::script::protocol::Input) -> (&'s Vec<(String, String)>, &'s Option<String>, &'s Option<String>, &'s u8,) { let plimsoll_broker::script::protocol::Input { headers: x0, content_type: x1, fairness_key: x2, priority: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _1090(a: plimsoll_broker::script::protocol::Input) -> impl Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::script::protocol::Interpreter as _0; };
+fn _1092<'s, T: plimsoll_broker::script::protocol::Interpreter>(a0: &'s mut T, a1: &[u8]) -> Result<<T>::Script, String> { T::load(a0, a1) }
+fn _1093<'s, T: plimsoll_broker::script::protocol::Interpreter>(a0: &'s mut T, a1: &<T>::Script, a2: plimsoll_broker::script::protocol::Input, a3: &[u8]) -> plimsoll_broker::script::protocol::Answer { T::run(a0, a1, a2, a3) }
+const _: () = { #[derive(Debug)] struct Own; impl plimsoll_broker::script::protocol::Interpreter for Own { type Script = (); fn load(self: &mut Self, _: &[u8]) -> Result<<Self>::Script, String> { loop {} } fn run(self: &mut Self, _: &<Self>::Script, _: plimsoll_broker::script::protocol::Input, _: &[u8]) -> plimsoll_broker::script::protocol::Answer { loop {} } } };
+const _: () = { use plimsoll_broker::script::protocol::TIMEOUT_SIGNAL as _0; };
+fn _1096() -> i32 { plimsoll_broker::script::protocol::TIMEOUT_SIGNAL }
+const _: () = { use plimsoll_broker::script::protocol::check as _0; };
+fn _1098(a0: &std::collections::BTreeMap<String, String>) -> Result<(), String> { plimsoll_broker::script::protocol::check(a0) }
+const _: () = { use plimsoll_broker::script::protocol::serve as _0; };
+fn _1100(a0: impl plimsoll_broker::script::protocol::Interpreter, a1: impl std::io::BufRead, a2: impl std::io::Write) -> std::io::Result<()> { plimsoll_broker::script::protocol::serve(a0, a1, a2) }
+fn _1101<'s>(a: &'s plimsoll_broker::state::Dead) -> (&'s plimsoll_broker::api::Seq, &'s plimsoll_broker::event::Place, &'s plimsoll_broker::api::DeadReason, &'s u32, &'s u32, &'s u64,) { let plimsoll_broker::state::Dead { seq: x0, place: x1, reason: x2, attempts: x3, bytes: x4, died_ms: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+const _: () = { use plimsoll_broker::state::Departure as _0; };
+fn _1103<'s>(a: &'s plimsoll_broker::state::Departure) -> (&'s bool, &'s bool, &'s bool,) { let plimsoll_broker::state::Departure { is_in_flight: x0, is_dead: x1, expires: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _1104() -> plimsoll_broker::state::Departure { <plimsoll_broker::state::Departure>::FRESH }
+fn _1105(a: plimsoll_broker::state::Departure) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::state::HANDOFF_MS as _0; };
+fn _1107() -> u64 { plimsoll_broker::state::HANDOFF_MS }
+fn _1108<'s>(a0: &'s plimsoll_broker::state::Next, a1: plimsoll_broker::event::Place) -> bool { <plimsoll_broker::state::Next>::holds(a0, a1) }
+fn _1109<'s>(a0: &'s plimsoll_broker::state::Queue, a1: usize, a2: usize) -> Vec<plimsoll_broker::state::Next> { <plimsoll_broker::state::Queue>::plan_exact(a0, a1, a2) }
+fn _1110<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Band) -> impl Iterator<Item = plimsoll_broker::event::DeliveredItem> { <plimsoll_broker::state::Queue>::redeliveries(a0, a1) }
+fn _1111<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::event::Place) -> Option<plimsoll::Offset> { <plimsoll_broker::state::Queue>::relocated_at(a0, a1) }
+fn _1112<'s>(a0: &'s plimsoll_broker::state::Queue) -> impl Iterator<Item = plimsoll_broker::state::Kept> { <plimsoll_broker::state::Queue>::kept_relocated(a0) }
+fn _1113<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::QueueId, a2: plimsoll_broker::event::Stamp, a3: plimsoll::Offset, a4: Vec<plimsoll_broker::event::DeliveryId>) -> Vec<plimsoll_broker::event::Event> { <plimsoll_broker::state::Queue>::plan_relocation(a0, a1, a2, a3, a4) }
+fn _1114<'s>(a0: &'s mut plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Band, a2: plimsoll::Offset) -> Vec<plimsoll_broker::state::Unnamed> { <plimsoll_broker::state::Queue>::take_unnamed(a0, a1, a2) }
+fn _1115<'s>(a0: &'s mut plimsoll_broker::state::Queue, a1: plimsoll_broker::state::Unnamed, a2: u32) -> () { <plimsoll_broker::state::Queue>::restore_relocated(a0, a1, a2) }
+fn _1116<'s>(a0: &'s plimsoll_broker::state::Queue) -> Option<&'s plimsoll_broker::state::Transfer> { <plimsoll_broker::state::Queue>::transfer(a0) }
+fn _1117<'s>(a0: &'s plimsoll_broker::state::Queue) -> Option<&'s plimsoll_broker::state::Transfer> { <plimsoll_broker::state::Queue>::moving(a0) }
+fn _1118<'s>(a0: &'s mut plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Seq, a2: plimsoll_broker::event::Place, a3: u32, a4: u64) -> bool { <plimsoll_broker::state::Queue>::promote(a0, a1, a2, a3, a4) }
+fn _1119<'s>(a0: &'s plimsoll_broker::state::Queue, a1: Option<plimsoll_broker::api::Seq>, a2: plimsoll_broker::event::Place) -> Option<plimsoll_broker::state::Departure> { <plimsoll_broker::state::Queue>::departure(a0, a1, a2) }
+fn _1120<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Seq) -> Option<plimsoll_broker::event::Place> { <plimsoll_broker::state::Queue>::find(a0, a1) }
+fn _1121<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Seq, a2: plimsoll_broker::event::Place, a3: &plimsoll_broker::state::Frame) -> Option<plimsoll_broker::state::Stands> { <plimsoll_broker::state::Queue>::stands(a0, a1, a2, a3) }
+fn _1122<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::Seq, a2: plimsoll_broker::event::Place, a3: u32) -> Result<plimsoll_broker::event::DeliveredItem, plimsoll_broker::state::Stays> { <plimsoll_broker::state::Queue>::withdrawable(a0, a1, a2, a3) }
+fn _1123<'s>(a0: &'s plimsoll_broker::state::Queue, a1: plimsoll_broker::api::QueueId, a2: u64) -> (Vec<plimsoll_broker::event::Event>, u64) { <plimsoll_broker::state::Queue>::plan_purge_dead(a0, a1, a2) }
+fn _1124<'s>(a0: &'s plimsoll_broker::state::Queue, a1: Option<plimsoll_broker::event::Place>, a2: usize) -> Vec<(plimsoll_broker::event::Place, Option<plimsoll_broker::api::Seq>)> { <plimsoll_broker::state::Queue>::perhaps_letters(a0, a1, a2) }
+fn _1125<'s>(a0: &'s plimsoll_broker::state::Shard, a1: &plimsoll_broker::state::Stands) -> Option<&'s str> { <plimsoll_broker::state::Shard>::error_of(a0, a1) }
+fn _1126<'s>(a0: &'s mut plimsoll_broker::state::Shard, a1: plimsoll_broker::api::QueueId) -> () { <plimsoll_broker::state::Shard>::note_newer(a0, a1) }
+fn _1127<'s>(a0: &'s plimsoll_broker::state::Shard, a1: plimsoll_broker::api::QueueId) -> bool { <plimsoll_broker::state::Shard>::is_newer(a0, a1) }
+fn _1128<'s>(a0: &'s plimsoll_broker::state::Shard) -> bool { <plimsoll_broker::state::Shard>::has_newer(a0) }
+fn _1129<'s>(a0: &'s mut plimsoll_broker::state::Shard, a1: plimsoll_broker::api::QueueId) -> () { <plimsoll_broker::state::Shard>::still(a0, a1) }
+fn _1130<'s>(a0: &'s plimsoll_broker::state::Shard, a1: plimsoll_broker::api::QueueId, a2: plimsoll_broker::api::Seq) -> bool { <plimsoll_broker::state::Shard>::has_lost_its_key(a0, a1, a2) }
+fn _1131<'s>(a: &'s plimsoll_broker::state::Standing) -> (&'s plimsoll_broker::api::DeadReason,) { let plimsoll_broker::state::Standing::Dead { 0: x0, .. } = a else { loop {} }; (x0,) }
+const _: () = { use plimsoll_broker::state::Stands as _0; };
+fn _1133<'s>(a: &'s plimsoll_broker::state::Stands) -> (&'s plimsoll_broker::api::MessageState, &'s u32, &'s Option<u64>,) { let plimsoll_broker::state::Stands { state: x0, attempts: x1, first_delivered_ms: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _1134<'s>(a0: &'s plimsoll_broker::state::Stands) -> bool { <plimsoll_broker::state::Stands>::expires(a0) }
+fn _1135(a: plimsoll_broker::state::Stands) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::state::Stays as _0; };
+fn _1137(a: &plimsoll_broker::state::Stays) -> bool { matches!(a, plimsoll_broker::state::Stays::Gone { .. } | plimsoll_broker::state::Stays::InFlight { .. } | plimsoll_broker::state::Stays::InTransfer { .. }) }
+fn _1138(a: plimsoll_broker::state::Stays) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::state::Transfer as _0; };
+fn _1140<'s>(a: &'s plimsoll_broker::state::Transfer) -> (&'s plimsoll_broker::api::QueueId, &'s Vec<(plimsoll_broker::api::Band, plimsoll::Offset)>, &'s Vec<plimsoll_broker::event::DeliveryId>,) { let plimsoll_broker::state::Transfer { to: x0, ends: x1, items: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _1141(a: plimsoll_broker::state::Transfer) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::state::Unnamed as _0; };
+fn _1143<'s>(a: &'s plimsoll_broker::state::Unnamed) -> (&'s plimsoll_broker::api::Seq, &'s plimsoll_broker::event::Place, &'s plimsoll::Offset,) { let plimsoll_broker::state::Unnamed { seq: x0, place: x1, at: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _1144(a: plimsoll_broker::state::Unnamed) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::tls::Certificate as _0; };
+fn _1146(a0: impl Into<String>, a1: plimsoll_broker::tls::Pem) -> Result<std::sync::Arc<plimsoll_broker::tls::Certificate>, String> { <plimsoll_broker::tls::Certificate>::new(a0, a1) }
+fn _1147<'s>(a0: &'s plimsoll_broker::tls::Certificate, a1: Result<plimsoll_broker::tls::Pem, String>) -> () { <plimsoll_broker::tls::Certificate>::replace(a0, a1) }
+fn _1148(a: plimsoll_broker::tls::Certificate) -> impl Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_broker::tls::Pem as _0; };
+fn _1150<'s>(a: &'s plimsoll_broker::tls::Pem) -> (&'s Vec<u8>, &'s Vec<u8>, &'s Option<Vec<u8>>,) { let plimsoll_broker::tls::Pem { cert: x0, key: x1, client_ca: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _1151(a: plimsoll_broker::tls::Pem) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }

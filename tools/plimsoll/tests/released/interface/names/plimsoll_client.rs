@@ -171,3 +171,135 @@ fn _130(a: plimsoll_client::Tally) -> impl Clone + Default + Eq + PartialEq + Se
 const _: () = { use plimsoll_client::Waits as _0; };
 fn _131<'s>(a: &'s plimsoll_client::Waits) -> (&'s String, &'s String, &'s Option<u64>,) { let plimsoll_client::Waits { reason: x0, detail: x1, ends_in_ms: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
 fn _132(a: plimsoll_client::Waits) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::ActiveThrottle as _0; };
+fn _174<'s>(a: &'s plimsoll_client::ActiveThrottle) -> (&'s plimsoll_client::Throttle, &'s u64,) { let plimsoll_client::ActiveThrottle { throttle: x0, sessions: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _175(a: plimsoll_client::ActiveThrottle) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Bucket as _0; };
+fn _177<'s>(a: &'s plimsoll_client::Bucket) -> (&'s Vec<String>, &'s Vec<plimsoll_client::Counted>, &'s u64, &'s u64, &'s u64,) { let plimsoll_client::Bucket { key: x0, limits: x1, waiting: x2, room_in_ms: x3, held_ms: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _178(a: plimsoll_client::Bucket) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _179<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<(), plimsoll_client::Error>> + Send { <plimsoll_client::Client>::ready(a0) }
+fn _180<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::node(a0) }
+fn _181<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::cluster(a0) }
+fn _182<'s>(a0: &'s plimsoll_client::Client, a1: plimsoll_client::ClusterChange) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::change_cluster(a0, a1) }
+fn _183<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::attention(a0) }
+fn _184<'s>(a0: &'s plimsoll_client::Client, a1: &str, a2: &str, a3: usize) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::queue_figures(a0, a1, a2, a3) }
+fn _185<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<serde_json::Value, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::limits(a0) }
+fn _186<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<Vec<plimsoll_client::Setting>, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::settings(a0) }
+fn _187<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<Vec<plimsoll_client::Token>, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::tokens(a0) }
+fn _188<'s>(a0: &'s plimsoll_client::Client, a1: &plimsoll_client::Grant) -> impl Future<Output = Result<plimsoll_client::CreatedToken, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::create_token(a0, a1) }
+fn _189<'s>(a0: &'s plimsoll_client::Client, a1: &str) -> impl Future<Output = Result<plimsoll_client::Token, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::revoke_token(a0, a1) }
+fn _190<'s>(a0: &'s plimsoll_client::Client, a1: impl Into<String>) -> plimsoll_client::Subscribe { <plimsoll_client::Client>::subscribe(a0, a1) }
+fn _191<'s>(a0: &'s plimsoll_client::Client) -> impl Future<Output = Result<Vec<plimsoll_client::ThrottleStats>, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::throttles(a0) }
+fn _192<'s>(a0: &'s plimsoll_client::Client, a1: &str, a2: plimsoll_client::TopBuckets) -> impl Future<Output = Result<plimsoll_client::ThrottleStats, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::throttle_stats(a0, a1, a2) }
+fn _193<'s, 'a>(a0: &'s plimsoll_client::Client, a1: &str, a2: impl IntoIterator<Item = &'a str> + Send) -> impl Future<Output = Result<plimsoll_client::Bucket, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::throttle_bucket(a0, a1, a2) }
+fn _194<'s, 'a>(a0: &'s plimsoll_client::Client, a1: &str, a2: impl IntoIterator<Item = &'a str> + Send, a3: std::time::Duration) -> impl Future<Output = Result<plimsoll_client::Bucket, plimsoll_client::Error>> + Send { <plimsoll_client::Client>::hold_bucket(a0, a1, a2, a3) }
+fn _195(a0: plimsoll_client::ClientBuilder, a1: impl Into<String>) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::address(a0, a1) }
+fn _196(a0: plimsoll_client::ClientBuilder, a1: impl AsRef<str>) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::token(a0, a1) }
+fn _197(a0: plimsoll_client::ClientBuilder, a1: impl Into<std::path::PathBuf>) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::ca_file(a0, a1) }
+fn _198(a0: plimsoll_client::ClientBuilder, a1: impl Into<std::path::PathBuf>, a2: impl Into<std::path::PathBuf>) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::client_certificate(a0, a1, a2) }
+fn _199(a0: plimsoll_client::ClientBuilder) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::env(a0) }
+fn _200(a0: plimsoll_client::ClientBuilder, a1: usize) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::payload_max(a0, a1) }
+fn _201(a0: plimsoll_client::ClientBuilder) -> plimsoll_client::ClientBuilder { <plimsoll_client::ClientBuilder>::transparent_proxy(a0) }
+const _: () = { use plimsoll_client::ClusterChange as _0; };
+fn _203(a: &plimsoll_client::ClusterChange) -> bool { matches!(a, plimsoll_client::ClusterChange::Drain { .. } | plimsoll_client::ClusterChange::Activate { .. } | plimsoll_client::ClusterChange::Leave { .. } | plimsoll_client::ClusterChange::Move { .. }) }
+fn _204<'s>(a: &'s plimsoll_client::ClusterChange) -> (&'s u32,) { let plimsoll_client::ClusterChange::Drain { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _205<'s>(a: &'s plimsoll_client::ClusterChange) -> (&'s u32,) { let plimsoll_client::ClusterChange::Activate { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _206<'s>(a: &'s plimsoll_client::ClusterChange) -> (&'s u32,) { let plimsoll_client::ClusterChange::Leave { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _207<'s>(a: &'s plimsoll_client::ClusterChange) -> (&'s u32, &'s u32, &'s u32,) { let plimsoll_client::ClusterChange::Move { shard: x0, from: x1, to: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _208(a: plimsoll_client::ClusterChange) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Consumer as _0; };
+fn _210<'s>(a: &'s plimsoll_client::Consumer) -> (&'s Option<String>, &'s u64, &'s u64, &'s u64, &'s Option<u64>,) { let plimsoll_client::Consumer { name: x0, in_flight: x1, waiting: x2, idle_ms: x3, prefetch: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _211(a: plimsoll_client::Consumer) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Counted as _0; };
+fn _213<'s>(a: &'s plimsoll_client::Counted) -> (&'s plimsoll_client::Limit, &'s u64,) { let plimsoll_client::Counted { limit: x0, counted: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _214(a: plimsoll_client::Counted) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _215<'s>(a: &'s plimsoll_client::Counts) -> (&'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64,) { let plimsoll_client::Counts { ready: x0, in_flight: x1, delayed: x2, redelivered: x3, dead: x4, throttled: x5, unclassified: x6, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6,) }
+const _: () = { use plimsoll_client::CreatedToken as _0; };
+fn _217<'s>(a: &'s plimsoll_client::CreatedToken) -> (&'s String, &'s bool, &'s plimsoll_client::Token,) { let plimsoll_client::CreatedToken { token: x0, first: x1, stored: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _218(a: plimsoll_client::CreatedToken) -> impl Clone + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _219<'s>(a: &'s plimsoll_client::Declared) -> (&'s String, &'s String, &'s u64, &'s plimsoll_client::QueueSettings, &'s serde_json::Map<String, serde_json::Value>,) { let plimsoll_client::Declared { name: x0, result: x1, revision: x2, settings: x3, other_settings: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+const _: () = { use plimsoll_client::Found as _0; };
+fn _221<'s>(a: &'s plimsoll_client::Found) -> (&'s plimsoll_client::Stored, &'s String, &'s u32, &'s Option<u64>, &'s Option<u64>, &'s Option<String>, &'s Option<String>, &'s Option<u64>, &'s Option<String>,) { let plimsoll_client::Found { message: x0, state: x1, attempts: x2, first_delivered_ms: x3, until_ms: x4, consumer: x5, reason: x6, died_ms: x7, error: x8, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8,) }
+fn _222(a: plimsoll_client::Found) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Grant as _0; };
+fn _224<'s>(a: &'s plimsoll_client::Grant) -> (&'s Vec<String>, &'s String, &'s Option<String>, &'s Option<String>, &'s Option<String>, &'s Option<u64>,) { let plimsoll_client::Grant { rights: x0, prefix: x1, name: x2, tenant: x3, tier: x4, expires_ms: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
+fn _225(a0: impl IntoIterator<Item = impl Into<String>>) -> plimsoll_client::Grant { <plimsoll_client::Grant>::new(a0) }
+fn _226(a: plimsoll_client::Grant) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Key as _0; };
+fn _228(a: &plimsoll_client::Key) -> bool { matches!(a, plimsoll_client::Key::Header { .. } | plimsoll_client::Key::Attribute { .. } | plimsoll_client::Key::FairnessKey { .. }) }
+fn _229<'s>(a: &'s plimsoll_client::Key) -> (&'s String,) { let plimsoll_client::Key::Header { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _230<'s>(a: &'s plimsoll_client::Key) -> (&'s String,) { let plimsoll_client::Key::Attribute { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _231(a0: impl Into<String>) -> plimsoll_client::Key { <plimsoll_client::Key>::header(a0) }
+fn _232(a0: impl Into<String>) -> plimsoll_client::Key { <plimsoll_client::Key>::attribute(a0) }
+fn _233() -> plimsoll_client::Key { <plimsoll_client::Key>::fairness_key() }
+fn _234(a: plimsoll_client::Key) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Limit as _0; };
+fn _236<'s>(a: &'s plimsoll_client::Limit) -> (&'s u64, &'s u64,) { let plimsoll_client::Limit { count: x0, per_ms: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _237(a: plimsoll_client::Limit) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Missing as _0; };
+fn _239(a: &plimsoll_client::Missing) -> bool { matches!(a, plimsoll_client::Missing::SharedBucket { .. } | plimsoll_client::Missing::Unthrottled { .. }) }
+fn _240(a: plimsoll_client::Missing) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::MissingOrderingKey as _0; };
+fn _242(a: &plimsoll_client::MissingOrderingKey) -> bool { matches!(a, plimsoll_client::MissingOrderingKey::Reject { .. } | plimsoll_client::MissingOrderingKey::Unordered { .. }) }
+fn _243(a: plimsoll_client::MissingOrderingKey) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Moved as _0; };
+fn _245<'s>(a: &'s plimsoll_client::Moved) -> (&'s u64, &'s u64, &'s Vec<plimsoll_client::Stay>, &'s bool,) { let plimsoll_client::Moved { redriven: x0, dead: x1, stay: x2, more: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _246(a: plimsoll_client::Moved) -> impl Clone + Eq + From<plimsoll_client::Moved> + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _247(a0: plimsoll_client::Nack, a1: std::time::Duration) -> plimsoll_client::Nack { <plimsoll_client::Nack>::hold(a0, a1) }
+fn _248(a0: plimsoll_client::Nack, a1: std::time::Duration) -> plimsoll_client::Nack { <plimsoll_client::Nack>::hold_queue(a0, a1) }
+const _: () = { use plimsoll_client::NotReady as _0; };
+fn _250<'s>(a: &'s plimsoll_client::NotReady) -> (&'s tokio::time::Instant, &'s std::time::Duration, &'s plimsoll_client::PacedBy,) { let plimsoll_client::NotReady { until: x0, wait: x1, by: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _251(a: plimsoll_client::NotReady) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+const _: () = { use plimsoll_client::PacedBy as _0; };
+fn _253(a: &plimsoll_client::PacedBy) -> bool { matches!(a, plimsoll_client::PacedBy::Rate { .. } | plimsoll_client::PacedBy::RetryAfter { .. } | plimsoll_client::PacedBy::Budget { .. }) }
+fn _254(a: plimsoll_client::PacedBy) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug + std::hash::Hash { a }
+const _: () = { use plimsoll_client::Pacer as _0; };
+fn _256(a0: u32, a1: std::time::Duration) -> plimsoll_client::Pacer { <plimsoll_client::Pacer>::new(a0, a1) }
+fn _257<'s>(a0: &'s plimsoll_client::Pacer) -> impl Future<Output = ()> + Send { <plimsoll_client::Pacer>::ready(a0) }
+fn _258<'s>(a0: &'s plimsoll_client::Pacer, a1: std::time::Duration) -> impl Future<Output = Result<(), plimsoll_client::NotReady>> + Send { <plimsoll_client::Pacer>::ready_within(a0, a1) }
+fn _259<'s>(a0: &'s plimsoll_client::Pacer) -> Result<(), plimsoll_client::NotReady> { <plimsoll_client::Pacer>::try_ready(a0) }
+fn _260<'s, N: AsRef<str>, V: AsRef<[u8]>>(a0: &'s plimsoll_client::Pacer, a1: u16, a2: impl IntoIterator<Item = (N, V)>) -> () { <plimsoll_client::Pacer>::observe(a0, a1, a2) }
+fn _261<'s>(a0: &'s plimsoll_client::Pacer) -> Option<u64> { <plimsoll_client::Pacer>::remaining(a0) }
+fn _262(a: plimsoll_client::Pacer) -> impl Clone + Send + Sync + std::fmt::Debug { a }
+fn _263<'s>(a0: &'s plimsoll_client::Queue, a1: &(impl Sync + serde::ser::Serialize + ?std::marker::Sized)) -> impl Future<Output = Result<plimsoll_client::Declared, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::declare_json(a0, a1) }
+fn _264<'s>(a0: &'s plimsoll_client::Queue, a1: &(impl Sync + serde::ser::Serialize + ?std::marker::Sized), a2: Option<u64>) -> impl Future<Output = Result<plimsoll_client::Declared, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::update(a0, a1, a2) }
+fn _265<'s>(a0: &'s plimsoll_client::Queue) -> impl Future<Output = Result<Vec<plimsoll_client::Consumer>, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::consumers(a0) }
+fn _266<'s>(a0: &'s plimsoll_client::Queue) -> impl Future<Output = Result<plimsoll_client::Purged, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::purge_dead(a0) }
+fn _267<'s>(a0: &'s plimsoll_client::Queue, a1: Option<&[u64]>, a2: Option<&str>) -> impl Future<Output = Result<plimsoll_client::Moved, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::redrive_to(a0, a1, a2) }
+fn _268<'s>(a0: &'s plimsoll_client::Queue, a1: u64) -> impl Future<Output = Result<plimsoll_client::Found, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::message(a0, a1) }
+fn _269<'s>(a0: &'s plimsoll_client::Queue, a1: u64) -> impl Future<Output = Result<String, plimsoll_client::Error>> + Send { <plimsoll_client::Queue>::cancel(a0, a1) }
+fn _270<'s>(a0: &'s plimsoll_client::Queue, a1: impl IntoIterator<Item = plimsoll_client::Delivery> + Send) -> impl Future<Output = Vec<Result<plimsoll_client::Settled, plimsoll_client::Error>>> + Send { <plimsoll_client::Queue>::ack_all(a0, a1) }
+fn _271<'s>(a: &'s plimsoll_client::QueueSettings) -> (&'s u32, &'s u64, &'s u64, &'s u64, &'s u32, &'s u16, &'s u64, &'s u64, &'s plimsoll_client::Overflow, &'s u64, &'s u64, &'s u64, &'s Option<String>, &'s bool, &'s plimsoll_client::DeliveryMode, &'s u64, &'s Option<String>, &'s std::collections::BTreeMap<String, u32>, &'s Vec<plimsoll_client::Key>, &'s plimsoll_client::MissingOrderingKey, &'s u64, &'s bool, &'s bool,) { let plimsoll_client::QueueSettings { max_attempts: x0, lease_ms: x1, max_queue_depth: x2, max_delayed: x3, max_in_flight: x4, data_dir: x5, max_messages: x6, max_bytes: x7, overflow: x8, retry_delay_ms: x9, retry_delay_max_ms: x10, message_ttl_ms: x11, dead_letter_queue: x12, dead_letter_expired: x13, delivery: x14, max_dead: x15, on_enqueue: x16, fairness_weights: x17, ordering_key: x18, when_ordering_key_missing: x19, result_retention_ms: x20, tenant_fairness: x21, adaptive_prefetch: x22, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12, x13, x14, x15, x16, x17, x18, x19, x20, x21, x22,) }
+fn _272<'s>(a: &'s plimsoll_client::QueueSummary) -> (&'s String, &'s u64, &'s bool, &'s plimsoll_client::Counts, &'s Option<String>,) { let plimsoll_client::QueueSummary { name: x0, revision: x1, paused: x2, messages: x3, trouble: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
+fn _273<'s>(a: &'s plimsoll_client::QueueView) -> (&'s plimsoll_client::QueueSummary, &'s plimsoll_client::QueueSettings, &'s serde_json::Map<String, serde_json::Value>, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s Option<plimsoll_client::Totals>, &'s Vec<plimsoll_client::ActiveThrottle>, &'s bool,) { let plimsoll_client::QueueView { summary: x0, settings: x1, other_settings: x2, depth: x3, bytes: x4, bytes_on_disk: x5, waiting: x6, published: x7, delivered: x8, acked: x9, totals: x10, throttles: x11, throttled_whole: x12, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11, x12,) }
+fn _274(a0: plimsoll_client::Receive, a1: plimsoll_client::Throttle) -> plimsoll_client::Receive { <plimsoll_client::Receive>::throttle(a0, a1) }
+fn _275(a: plimsoll_client::Redriven) -> impl Clone + Copy + Eq + From<plimsoll_client::Moved> + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Setting as _0; };
+fn _277<'s>(a: &'s plimsoll_client::Setting) -> (&'s String, &'s serde_json::Value, &'s String,) { let plimsoll_client::Setting { name: x0, value: x1, source: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _278(a: plimsoll_client::Setting) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Stay as _0; };
+fn _280<'s>(a: &'s plimsoll_client::Stay) -> (&'s u64, &'s String,) { let plimsoll_client::Stay { messages: x0, why: x1, .. } = a else { loop {} }; (x0, x1,) }
+fn _281(a: plimsoll_client::Stay) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+fn _282<'s>(a: &'s plimsoll_client::Stored) -> (&'s u64, &'s bytes::Bytes, &'s Option<String>, &'s Option<String>, &'s Vec<(String, String)>, &'s u64, &'s Option<u8>, &'s Option<String>, &'s Option<u64>, &'s Option<plimsoll_client::Origin>, &'s std::collections::BTreeMap<String, String>, &'s bool,) { let plimsoll_client::Stored { id: x0, payload: x1, content_type: x2, correlation_id: x3, headers: x4, published_ms: x5, priority: x6, fairness_key: x7, expires_ms: x8, dead_letter: x9, attributes: x10, unclassified: x11, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8, x9, x10, x11,) }
+fn _283(a0: plimsoll_client::Subscribe, a1: plimsoll_client::Throttle) -> plimsoll_client::Subscribe { <plimsoll_client::Subscribe>::throttle(a0, a1) }
+fn _284(a: plimsoll_client::Subscribe) -> impl Clone + Send + Sync + std::fmt::Debug + std::future::IntoFuture<Output = Result<plimsoll_client::Subscription, plimsoll_client::Error>, IntoFuture = std::pin::Pin<Box<(dyn Future<Output = <plimsoll_client::Subscribe as std::future::IntoFuture>::Output> + Send)>>> { a }
+fn _285(a0: plimsoll_client::Subscription) -> impl Future<Output = ()> + Send { <plimsoll_client::Subscription>::close(a0) }
+const _: () = { use plimsoll_client::Throttle as _0; };
+fn _287<'s>(a: &'s plimsoll_client::Throttle) -> (&'s String, &'s Vec<plimsoll_client::Key>, &'s plimsoll_client::Missing, &'s Vec<plimsoll_client::Limit>,) { let plimsoll_client::Throttle { name: x0, key: x1, when_key_missing: x2, limits: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
+fn _288(a0: impl Into<String>) -> plimsoll_client::Throttle { <plimsoll_client::Throttle>::named(a0) }
+fn _289(a0: plimsoll_client::Throttle, a1: u64, a2: std::time::Duration) -> plimsoll_client::Throttle { <plimsoll_client::Throttle>::limit(a0, a1, a2) }
+fn _290(a0: plimsoll_client::Throttle, a1: impl IntoIterator<Item = plimsoll_client::Key>) -> plimsoll_client::Throttle { <plimsoll_client::Throttle>::key(a0, a1) }
+fn _291(a0: plimsoll_client::Throttle, a1: plimsoll_client::Missing) -> plimsoll_client::Throttle { <plimsoll_client::Throttle>::when_key_missing(a0, a1) }
+fn _292(a: plimsoll_client::Throttle) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::ThrottleStats as _0; };
+fn _294<'s>(a: &'s plimsoll_client::ThrottleStats) -> (&'s plimsoll_client::Throttle, &'s u64, &'s Vec<String>, &'s u64, &'s u64, &'s u64, &'s Vec<plimsoll_client::Bucket>,) { let plimsoll_client::ThrottleStats { throttle: x0, sessions: x1, queues: x2, active_buckets: x3, buckets_at_limit: x4, waiting: x5, top_buckets: x6, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6,) }
+fn _295(a: plimsoll_client::ThrottleStats) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Token as _0; };
+fn _297<'s>(a: &'s plimsoll_client::Token) -> (&'s String, &'s u64, &'s plimsoll_client::Grant,) { let plimsoll_client::Token { id: x0, created_ms: x1, grant: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
+fn _298(a: plimsoll_client::Token) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::TopBuckets as _0; };
+fn _300<'s>(a: &'s plimsoll_client::TopBuckets) -> (&'s usize,) { let plimsoll_client::TopBuckets { 0: x0, .. } = a else { loop {} }; (x0,) }
+fn _301(a: plimsoll_client::TopBuckets) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
+const _: () = { use plimsoll_client::Totals as _0; };
+fn _303<'s>(a: &'s plimsoll_client::Totals) -> (&'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64, &'s u64,) { let plimsoll_client::Totals { published: x0, delivered: x1, acked: x2, nacked: x3, expired: x4, outlived: x5, dead: x6, dropped: x7, dead_trimmed: x8, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6, x7, x8,) }
+fn _304(a: plimsoll_client::Totals) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
