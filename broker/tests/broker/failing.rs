@@ -351,6 +351,7 @@ async fn q7_the_queues_of_a_shard_whose_events_are_not_written_say_so() {
         let jobs = name("jobs");
         declare(&broker, &jobs).await;
         publish(&broker, &jobs, "kept").await;
+        common::events_written(&broker, &jobs).await;
         for kind in [OpKind::Write, OpKind::Sync] {
             fs.inject(Bad::nth(kind, 0, What::Errno(5)).on(part).forever());
         }

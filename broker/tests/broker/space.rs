@@ -2,7 +2,7 @@
 
 use broker_tests::clock::Clock;
 use broker_tests::common::{
-    ack, ask, declare, disk, message, name, on_disk, publish, receive, text,
+    ack, ask, declare, disk, events_written, message, name, on_disk, publish, receive, text,
 };
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
 use plimsoll_broker::api::{Fault, NewMessage, QueueSettings, Settled, Verb};
@@ -89,6 +89,7 @@ async fn a_shard_that_fails_again_and_again_is_loaded_with_pauses() {
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
     publish(&broker, &jobs, "kept").await;
+    events_written(&broker, &jobs).await;
     fs.inject(Bad::nth(OpKind::Write, 0, What::Errno(5)).forever());
     fs.inject(Bad::nth(OpKind::Sync, 0, What::Errno(5)).forever());
     let begun = tokio::time::Instant::now();

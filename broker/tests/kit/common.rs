@@ -73,6 +73,11 @@ pub async fn publish(broker: &Broker, queue: &QueueName, payload: &str) -> u64 {
     answers[0].as_ref().unwrap().seq.0
 }
 
+/// Waits for all events so far. A publish does not, so a fault that is injected after it may meet one of them.
+pub async fn events_written(broker: &Broker, queue: &QueueName) {
+    broker.settle(queue, Verb::Ack, vec![String::new()]).await.unwrap();
+}
+
 /// Receives, and takes them over.
 pub async fn receive(
     broker: &Broker,

@@ -178,8 +178,7 @@ impl Scene {
     /// Lets time pass. An owner looks at its clock after each command.
     pub async fn pass(&self, time: Duration) {
         self.view().await;
-        // This waits for all events so far.
-        self.broker.settle(&self.queue, Verb::Ack, vec![String::new()]).await.unwrap();
+        common::events_written(&self.broker, &self.queue).await;
         self.clock.advance(time);
         self.broker.peek(&self.queue, 1).await.unwrap();
     }

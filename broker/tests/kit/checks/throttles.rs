@@ -1,6 +1,6 @@
 //! Rules of throttles for which `tests/failpoints.rs` plants faults.
 
-use crate::common::ask;
+use crate::common::{ask, events_written};
 use crate::scene::{Scene, TICK, WINDOW, each, of, overall, set, texts};
 use plimsoll::fs::sim::{Fault, OpKind, What};
 use plimsoll::{NewRecord, WriteClass};
@@ -44,6 +44,7 @@ pub async fn t1_merged_stamps_never_leave_early() {
 
 pub async fn t5_a_token_that_is_not_used_is_given_back_once() {
     let scene = Scene::new(&[each(1)], "a1 a2").await;
+    events_written(&scene.broker, &scene.queue).await;
     scene.fs.inject(Fault::nth(OpKind::Write, 0, What::Errno(5)).on("events/01").forever());
     scene.broker.receive(&scene.queue, ask(1, Duration::ZERO)).await.unwrap_err();
     scene.fs.clear_faults();
