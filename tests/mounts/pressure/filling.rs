@@ -22,11 +22,21 @@ fn level(node: &Node) -> Level {
     node.pressure().level
 }
 
+/// A sample that is taken during an allocation counts that file twice, until the next sample.
+fn counts_each_file_once(place: &Place, node: &Node) -> bool {
+    const HALF_A_FILE: u64 = 256 << 10;
+    let disk = &node.pressure().disks[0];
+    disk.available + HALF_A_FILE >= place.available() + disk.debited
+}
+
 /// Publishes to `heap` until that is refused. Gives what was told at how much free space.
-fn until_refused(place: &Place, heap: &mut Queue) -> Vec<(u64, Duration)> {
+fn until_refused(place: &Place, node: &Node, heap: &mut Queue) -> Vec<(u64, Duration)> {
     let mut told = Vec::new();
     for _ in 0..4_000 {
-        let wait = heap.told(RECORD as u64);
+        let wait = until_long("each file counts once", || {
+            let wait = counts_each_file_once(place, node).then(|| heap.told(RECORD as u64));
+            wait.filter(|_| counts_each_file_once(place, node))
+        });
         let free = place.available();
         match heap.publish(WriteClass::Publish, 4, RECORD) {
             Ok(()) => told.push((free, wait.unwrap_or(Duration::ZERO))),
@@ -67,7 +77,7 @@ fn nobody_reads(place: &Place) {
     }
     wait_for_kept_back(&node);
     let lowest = Lowest::of(place.path());
-    let told = until_refused(place, &mut heap);
+    let told = until_refused(place, &node, &mut heap);
     let lowest = lowest.end();
     let Thresholds { soft, hard, .. } = lines(&node);
     let delays: Vec<_> = told.iter().map(|(_, delay)| delay.as_micros()).collect();
