@@ -58,8 +58,8 @@ fn case_H1_restarts_open_no_more_files_and_make_no_more_segments() {
             }
         }
         assert!(most <= OPEN_FILES, "{most} files are open");
-        // The cache, and the lock of the directory.
-        assert!(descriptors(dir.path()) <= OPEN_FILES + 1);
+        // A committer may hold a file for a moment after it has answered.
+        testkit::until("only the cache and the lock", || descriptors(dir.path()) <= OPEN_FILES + 1);
         if restart % 2 == 0 {
             node.close().unwrap();
         }

@@ -355,9 +355,10 @@ async fn a_snapshot_names_a_purged_dead_message_only_if_its_queue_has_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_counts_as_long_as_the_setting_says_over_restarts_too() {
     let (dir, queue) = (tempfile::tempdir().unwrap(), name("jobs"));
-    let clock = Arc::new(plimsoll::clock::ManualClock::new(1 << 40));
+    let clock = Arc::new(broker_tests::still::StillClock::new(1 << 40));
     let mut options = options(dir.path());
-    (options.key_window, options.clock) = (Duration::from_mins(30), Some(clock.clone() as _));
+    options.key_window = Duration::from_mins(30);
+    clock.set_in(&mut options);
     for duplicates in [[false, true], [true, true], [true, false]] {
         let broker = Broker::start(options.clone()).await.unwrap();
         broker.declare(&queue, QueueSettings::default(), None).await.unwrap();

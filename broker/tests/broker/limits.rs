@@ -319,10 +319,11 @@ async fn q1_a_confirmed_message_does_not_give_way_to_those_in_flight() {
             receive(&broker, &jobs, 1, Duration::ZERO).await
         };
         let publishing = broker.publish(&jobs, vec![message(&payload)]);
-        tokio::pin!(publishing);
+        tokio::pin!(publishing, later);
         let (early, mut got) = tokio::select! {
-            answer = &mut publishing => (Some(answer), Vec::new()),
-            got = later => (None, got),
+            // A receive that is given up would keep its message in flight for a moment.
+            answer = &mut publishing => (Some(answer), later.await),
+            got = &mut later => (None, got),
         };
         // It is confirmed when there is room for it, or refused.
         let waits = tokio::time::timeout(Duration::from_millis(30), &mut publishing);

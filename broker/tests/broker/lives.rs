@@ -44,6 +44,10 @@ impl Known {
         self.faults.push(said);
     }
 
+    fn may_be_repeated(&self, text: &str) -> bool {
+        text.starts_with("key-") && !self.confirmed.contains_key(text)
+    }
+
     fn stored(&mut self, text: &str, seq: u64, duplicate: bool) {
         match self.confirmed.insert(text.to_owned(), seq) {
             Some(before) if before != seq => {
@@ -223,7 +227,10 @@ async fn consumer(
         let verb = match chance.u64(..12) {
             0 => Verb::Nack,
             1 => Verb::NackAfter(Duration::from_millis(chance.u64(..300))),
-            2 => Verb::Reject,
+            // The key of a dead message is free again, so a publisher that still repeats it would store it twice.
+            2 if receipts.iter().all(|(_, text)| !hold(&known).may_be_repeated(text)) => {
+                Verb::Reject
+            }
             _ => Verb::Ack,
         };
         if verb == Verb::Reject {

@@ -8,6 +8,7 @@ use plimsoll_broker::broker::Broker;
 use plimsoll_broker::event::DeadReason;
 use plimsoll_broker::name::QueueName;
 use std::time::Duration;
+use testkit::asynchronous::until;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -160,6 +161,8 @@ async fn a_dead_letter_that_is_too_large_lets_others_pass() {
         got.extend(receive(&broker, &grave, 9, 4 * SOON).await);
     }
     assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["a", "b"]);
+    // A dead letter is removed only after its copy can be received.
+    until("both have left", async || count(&broker, &jobs).await.dead == 1).await;
     let left = broker.dead(&jobs, None, 9).await.unwrap();
     assert_eq!(left.dead.iter().map(|dead| dead.seq.0).collect::<Vec<_>>(), [1]);
     broker.stop().await;

@@ -73,9 +73,7 @@ impl Scene {
         let mut options = common::on_disk(&fs);
         options.node.committers = 2;
         options.node.limits.pool.kept_back = plimsoll::Size(256 << 10);
-        options.clock = Some(Arc::<StillClock>::clone(&clock));
-        // After a leap the samples are old, and a publish would wait for a clock that stands.
-        options.node.limits.slow.max_delay = Duration::ZERO;
+        clock.set_in(&mut options);
         change(&mut options);
         let broker = Broker::start(options.clone()).await.unwrap();
         Self { broker, queue: name("jobs"), clock, fs, options }.beside("jobs", settings).await

@@ -1,6 +1,8 @@
 //! A manual clock that the engine's own sleeps do not move: windows and hints are tested to the microsecond.
 
 use plimsoll::clock::{Clock, ManualClock};
+use plimsoll_broker::broker::BrokerOptions;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -9,6 +11,13 @@ pub struct StillClock(pub ManualClock);
 impl StillClock {
     pub fn new(wall_ms: u64) -> Self {
         Self(ManualClock::new(wall_ms))
+    }
+
+    /// Makes it the clock of a broker.
+    pub fn set_in(self: &Arc<Self>, options: &mut BrokerOptions) {
+        options.clock = Some(Arc::<Self>::clone(self));
+        // After a leap the samples are old, and a publish would wait for a clock that stands.
+        options.node.limits.slow.max_delay = Duration::ZERO;
     }
 
     pub fn advance(&self, by: Duration) {

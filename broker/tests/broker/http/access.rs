@@ -69,7 +69,8 @@ async fn loopback_is_open_until_the_first_token_and_never_again() {
 async fn open_requests_end_when_their_token_is_revoked_or_expires() {
     let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(StillClock::new(1_000_000)));
     let mut options = BrokerOptions::new(vec![directory.path().join("data")]);
-    (options.node.segment_size, options.clock) = (1 << 20, Some(clock.clone() as _));
+    options.node.segment_size = 1 << 20;
+    clock.set_in(&mut options);
     let served = Served::over(Broker::start(options).await.unwrap(), directory, |_| {});
     let admin = served.admin().await;
     for (queue, end) in [("revoked", None), ("expired", Some(1_000_500))] {

@@ -17,7 +17,7 @@ const LINES: &str = "Content-Type: application/x-ndjson\r\n";
 async fn with_tier(tier: Value, headers: RateHeaders) -> (Served, Arc<StillClock>) {
     let (directory, clock) = (tempfile::tempdir().unwrap(), Arc::new(StillClock::new(WALL_MS)));
     let mut options = broker_tests::common::defaults(vec![directory.path().join("data")]);
-    options.clock = Some(Arc::<StillClock>::clone(&clock));
+    clock.set_in(&mut options);
     let rates = json!({ "default_tier": "free", "tiers": { "free": tier } });
     options.rates = serde_json::from_value(rates).unwrap();
     let broker = Broker::start(options).await.unwrap();

@@ -82,11 +82,8 @@ async fn live(seed: u64) -> Vec<Handoff> {
     let (clock, handed) = (Arc::new(StillClock::new(1_700_000_000_000)), RefCell::default());
     for life in 0..6 {
         let process = fs.process();
-        let clocked = BrokerOptions {
-            clock: Some(Arc::<StillClock>::clone(&clock)),
-            snapshot_bytes: 300,
-            ..options(&process)
-        };
+        let mut clocked = BrokerOptions { snapshot_bytes: 300, ..options(&process) };
+        clock.set_in(&mut clocked);
         let broker = Broker::start(clocked).await.unwrap();
         if life == 0 {
             fill(&broker, &mut chance).await;

@@ -5,10 +5,12 @@ use broker_tests::clock::Clock;
 use broker_tests::common::{message, name, on_disk};
 use plimsoll::fs::sim::SimFileSystem;
 use plimsoll_broker::api::{
-    Delivered, Fault, LEASE_MIN, NewMessage, QueueSettings, QueueView, Receive, Seq, Settled, Verb,
+    Delivered, Fault, NewMessage, QueueSettings, QueueView, Receive, Seq, Settled, Verb,
 };
 use plimsoll_broker::broker::{Broker, BrokerOptions, StartError};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -245,12 +247,14 @@ impl Life {
     /// Lets the leases of so many messages end, which no event says.
     pub(crate) async fn let_lapse(&self, queue: &str, count: usize) -> Done {
         let held = self.book.borrow().of(queue, &[Stands::Held]).len() as u64;
-        let names = self.receive(queue, count, LEASE_MIN).await?;
+        // If a crash comes first, it must not end by itself while the next lives look.
+        let lease = Duration::from_secs(3_600);
+        let names = self.receive(queue, count, lease).await?;
         // The handoff is taken by now: the lease runs.
         self.view(queue).await?;
         self.book.borrow_mut().becomes(&names, Stands::Ready);
         // What a restart adds to a lease is over too.
-        self.clock.advance(Duration::from_secs(10));
+        self.clock.advance(lease + Duration::from_secs(10));
         let is_over = async || Ok(self.view(queue).await?.summary.counts.in_flight <= held);
         self.wait(Duration::ZERO, is_over).await
     }
@@ -279,10 +283,14 @@ impl Life {
 
     /// How many files logs of these names have.
     pub(crate) fn files(&self, logs: &str) -> usize {
+        self.file_names(logs).len()
+    }
+
+    pub(crate) fn file_names(&self, logs: &str) -> BTreeSet<PathBuf> {
         let part = format!("/logs/broker/{logs}");
         let files = self.fs.files().into_iter();
         let files = files.filter(|file| file.extension().is_some_and(|end| end == "seg"));
-        files.filter(|file| file.to_str().unwrap().contains(&part)).count()
+        files.filter(|file| file.to_str().unwrap().contains(&part)).collect()
     }
 
     /// Fills a queue with fourteen messages: the first three are held, two wait for a retry, one was given back, two are dead, and

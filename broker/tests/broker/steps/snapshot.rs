@@ -33,14 +33,16 @@ impl Rule for Snapshot {
     }
 
     async fn steps(&self, life: &Life) -> Done {
-        let files = life.files("events/");
+        // Not their number: the snapshot may begin a new file.
+        let files = life.file_names("events/");
         let some = life.receive("jobs", 20, LONG).await?;
         for one in some[..8].chunks(1) {
             life.settle("jobs", Verb::Reject, one).await?;
         }
         life.settle("jobs", Verb::Ack, &some[8..12]).await?;
         life.settle("jobs", Verb::NackAfter(LONG), &some[12..14]).await?;
-        life.few_files("events/", files - 1, Duration::ZERO).await?;
+        let is_one_freed = async || Ok(!files.is_subset(&life.file_names("events/")));
+        life.wait(Duration::ZERO, is_one_freed).await?;
         life.settle("jobs", Verb::Ack, &some[14..16]).await
     }
 }

@@ -3,7 +3,7 @@
 use crate::time::start;
 use crate::time::ttl::{clock, counts};
 use broker_tests::common::{ack, ask, message, name, receive, text};
-use plimsoll::clock::ManualClock;
+use broker_tests::still::StillClock;
 use plimsoll_broker::api::{Band, Fault, NewMessage, NoMessages, QueueSettings, Settled};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
@@ -23,7 +23,7 @@ async fn publish(broker: &Broker, queue: &QueueName, message: NewMessage) -> Res
 
 /// Receives until there are so many.
 async fn texts(
-    clock: &ManualClock,
+    clock: &StillClock,
     broker: &Broker,
     queue: &QueueName,
     count: usize,

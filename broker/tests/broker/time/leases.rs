@@ -2,7 +2,7 @@
 
 use crate::time::start;
 use broker_tests::common::{ack, declare, name, publish, receive};
-use plimsoll::clock::ManualClock;
+use broker_tests::still::StillClock;
 use plimsoll_broker::api::Settled;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const WALL_MS: u64 = 1_800_000_000_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn case_k1_a_step_of_the_wall_clock_ends_no_lease_and_keeps_none() {
     let dir = tempfile::tempdir().unwrap();
-    let clock = Arc::new(ManualClock::new(WALL_MS));
+    let clock = Arc::new(StillClock::new(WALL_MS));
     let broker = start(dir.path(), &clock).await;
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
@@ -22,7 +22,7 @@ async fn case_k1_a_step_of_the_wall_clock_ends_no_lease_and_keeps_none() {
     let first = receive(&broker, &jobs, 1, Duration::ZERO).await;
     assert_eq!(first.len(), 1);
     for wall in [WALL_MS + HOUR_MS, WALL_MS - HOUR_MS] {
-        clock.set_wall(wall);
+        clock.0.set_wall(wall);
         tokio::time::sleep(Duration::from_millis(150)).await;
         let counts = broker.show(&jobs).await.unwrap().summary.counts;
         assert_eq!((counts.in_flight, counts.ready), (1, 0), "the lease ended early");

@@ -7,13 +7,13 @@ mod throttles;
 mod ttl;
 
 use broker_tests::common::options;
-use plimsoll::clock::ManualClock;
+use broker_tests::still::StillClock;
 use plimsoll_broker::broker::Broker;
 use std::path::Path;
 use std::sync::Arc;
 
-async fn start(dir: &Path, clock: &Arc<ManualClock>) -> Broker {
+async fn start(dir: &Path, clock: &Arc<StillClock>) -> Broker {
     let mut options = options(dir);
-    options.clock = Some(Arc::<ManualClock>::clone(clock));
+    clock.set_in(&mut options);
     Broker::start(options).await.unwrap()
 }

@@ -2,7 +2,7 @@
 
 use crate::time::start;
 use broker_tests::common::{ask, declare, name, publish, receive, text};
-use plimsoll::clock::ManualClock;
+use broker_tests::still::StillClock;
 use plimsoll_broker::api::{NoMessages, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
@@ -20,7 +20,7 @@ async fn settle(broker: &Broker, queue: &QueueName, verb: Verb, receipt: &str) -
 #[tokio::test(flavor = "multi_thread")]
 async fn q5_a_delayed_message_waits_over_a_restart_and_comes_before_newer_ones() {
     let dir = tempfile::tempdir().unwrap();
-    let clock = Arc::new(ManualClock::new(1_800_000_000_000));
+    let clock = Arc::new(StillClock::new(1_800_000_000_000));
     let jobs = name("jobs");
     let broker = start(dir.path(), &clock).await;
     declare(&broker, &jobs).await;
@@ -38,7 +38,7 @@ async fn q5_a_delayed_message_waits_over_a_restart_and_comes_before_newer_ones()
     assert_eq!((counts.ready, counts.delayed, counts.depth()), (0, 1, 0));
     broker.stop().await;
     // The same boot: the wall clock does not matter.
-    clock.set_wall(0);
+    clock.0.set_wall(0);
     let broker = start(dir.path(), &clock).await;
     publish(&broker, &jobs, "second").await;
     let explained = broker.explain(&jobs).await.unwrap();
@@ -63,7 +63,7 @@ async fn q5_a_delayed_message_waits_over_a_restart_and_comes_before_newer_ones()
 #[tokio::test(flavor = "multi_thread")]
 async fn the_delay_of_a_queue_doubles_with_each_delivery() {
     let dir = tempfile::tempdir().unwrap();
-    let clock = Arc::new(ManualClock::new(1_800_000_000_000));
+    let clock = Arc::new(StillClock::new(1_800_000_000_000));
     let jobs = name("jobs");
     let broker = start(dir.path(), &clock).await;
     let settings = QueueSettings {

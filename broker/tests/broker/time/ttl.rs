@@ -2,7 +2,7 @@
 
 use crate::time::start;
 use broker_tests::common::{message, name, receive, text};
-use plimsoll::clock::ManualClock;
+use broker_tests::still::StillClock;
 use plimsoll_broker::api::{Counts, NewMessage, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::Broker;
 use plimsoll_broker::name::QueueName;
@@ -12,8 +12,8 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-pub(crate) fn clock() -> Arc<ManualClock> {
-    Arc::new(ManualClock::new(1_800_000_000_000))
+pub(crate) fn clock() -> Arc<StillClock> {
+    Arc::new(StillClock::new(1_800_000_000_000))
 }
 
 /// Publishes a message that lives for a minute.
@@ -27,7 +27,7 @@ pub(crate) async fn counts(broker: &Broker, queue: &QueueName) -> Counts {
 }
 
 /// Waits for what an owner does by itself.
-async fn until_depth(clock: &ManualClock, broker: &Broker, queue: &QueueName, depth: u64) {
+async fn until_depth(clock: &StillClock, broker: &Broker, queue: &QueueName, depth: u64) {
     for _ in 0..500 {
         if counts(broker, queue).await.depth() == depth {
             return;
@@ -171,7 +171,7 @@ async fn case_k2_a_wrong_wall_clock_at_the_publish_keeps_no_file_and_drops_nothi
     // Now, in the year 2100, in 1970, and as if nanoseconds were milliseconds.
     let now = 1_800_000_000_000;
     for wall_ms in [now, 4_102_444_800_000, 0, now * 1_000_000, now] {
-        clock.set_wall(wall_ms);
+        clock.0.set_wall(wall_ms);
         let large = "x".repeat(250_000);
         let four = vec![message(&large); 4];
         assert!(broker.publish(&jobs, four).await.unwrap().iter().all(Result::is_ok));
