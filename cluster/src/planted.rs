@@ -53,6 +53,7 @@ faults![
     UnwrittenDataBlocksSnapshots,
     KeptEntriesFreed,
     ReachedNodeNotChecked,
+    ShardsShareTimeouts,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

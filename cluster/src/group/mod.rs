@@ -178,6 +178,11 @@ impl Group {
             skip_bcast_commit: log.group != GroupId::Meta,
             ..Config::default()
         };
+        // Groups with the same election timeouts would all choose the same node when their leader dies.
+        let of_group = match log.group {
+            GroupId::Shard(shard) if !planted::is(Fault::ShardsShareTimeouts) => u64::from(shard.0),
+            _ => 0,
+        };
         let ballot_end = store.writer.end();
         let (fetched, wanted, wants_snapshot) = Default::default();
         let storage = Storage { store, members, fetched, wanted, wants_snapshot };
@@ -185,7 +190,7 @@ impl Group {
         Ok(Self {
             raw: RawNode::new(&config, storage, &logger).map_err(|why| why.to_string())?,
             me: log.copy,
-            seed: seed ^ config.id.rotate_left(17),
+            seed: seed ^ config.id.rotate_left(17) ^ of_group.rotate_left(40),
             tuning,
             applied,
             waiting: VecDeque::new(),

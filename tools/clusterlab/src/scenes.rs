@@ -36,6 +36,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
         takeover(seed, |world, at| set_role(world, at, Role::Draining))
     }),
     ("a drain spreads its shards", a_drain_spreads_its_shards),
+    ("a crash spreads its shards", a_crash_spreads_its_shards),
     ("the leader leaves", |seed| takeover(seed, |world, at| set_role(world, at, Role::Leaving))),
     ("one of three is left", one_of_three),
     ("a lost node is replaced", replacement),
@@ -414,6 +415,16 @@ fn a_drain_spreads_its_shards(seed: u64) -> Option<Duration> {
     world.run_for(3 * SECOND);
     let leads = |at| world.shards().iter().filter(|shard| leader(&world, **shard) == at).count();
     assert_eq!([0, 1, 2].map(leads), [0, 4, 4], "a drain gives one node more than its share");
+    None
+}
+
+/// Each shard chooses by chance, so there are many.
+fn a_crash_spreads_its_shards(seed: u64) -> Option<Duration> {
+    let mut world = cluster(seed, &[""; 3], 32);
+    world.crash(0);
+    world.run_for(5 * SECOND);
+    let leads = |at| world.shards().iter().any(|shard| world.leaders(*shard) == [at]);
+    assert!(leads(1) && leads(2), "one node takes all shards of a node that has crashed");
     None
 }
 
