@@ -104,7 +104,12 @@ async fn q6_already_is_said_only_of_what_is_durable() {
     let mut broker = start(&fs).await;
     let jobs = name("jobs");
     declare(&broker, &jobs).await;
-    for round in 0..5 {
+    let mut failed = 0;
+    for round in 0.. {
+        if failed == 5 {
+            break;
+        }
+        assert!(round < 50, "the fault does not meet the ack");
         publish(&broker, &jobs, &format!("round {round}")).await;
         broker = restart(broker, &fs).await;
         let got = receive(&broker, &jobs, 1, SOON).await;
@@ -115,8 +120,11 @@ async fn q6_already_is_said_only_of_what_is_durable() {
         // One that is looked at only after the shard was loaded again may do it.
         let early =
             |told: &Result<Vec<Settled>, Fault>| matches!(told.as_deref(), Ok([Settled::Already]));
-        assert!(first.is_err() || second.is_err(), "{first:?} {second:?}");
-        assert!(!early(&first) && !early(&second), "{first:?} {second:?}");
+        // The fault may meet another sync, such as that of a start.
+        if first.is_err() || second.is_err() {
+            failed += 1;
+            assert!(!early(&first) && !early(&second), "{first:?} {second:?}");
+        }
         for _ in 0..100 {
             match broker.settle(&jobs, Verb::Ack, vec![receipt.clone()]).await {
                 Ok(answers) => {
