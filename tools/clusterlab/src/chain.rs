@@ -163,8 +163,11 @@ impl Machine for Chain {
         let (hash, is_done) = self.saving.get();
         self.saving.set((hash, true));
         if is_done && !self.is_refused() {
-            self.unsaved.borrow_mut().drain(..self.unsaved_in_snapshot.take());
             self.save(hash);
+        }
+        // It may have been saved before a crash, and its entries applied again since.
+        if self.has(hash) {
+            self.unsaved.borrow_mut().drain(..self.unsaved_in_snapshot.take());
         }
         self.has(hash)
     }

@@ -7,7 +7,7 @@ use plimsoll::fs::{FileSystem, Write};
 use plimsoll::{Node, NodeOptions, Size};
 use plimsoll_cluster::disk::{Disk, DiskFault, Record, Visitor};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -184,6 +184,8 @@ pub(crate) struct Drive {
     /// The data of the records that were made durable, and the logs that were deleted, since the oracle last looked.
     pub(crate) written: RefCell<Vec<bytes::Bytes>>,
     pub(crate) deleted: RefCell<Vec<String>>,
+    /// The logs of shards that it has ever deleted.
+    pub(crate) retired: RefCell<BTreeSet<String>>,
 }
 
 impl Drive {
@@ -200,8 +202,8 @@ impl Drive {
                 Medium::Engine(fs, None)
             }
         };
-        let (written, deleted) = Default::default();
-        Self { medium, has_failed: false, is_harmed: false, written, deleted }
+        let (written, deleted, retired) = Default::default();
+        Self { medium, has_failed: false, is_harmed: false, written, deleted, retired }
     }
 
     pub(crate) fn start(&mut self) {
@@ -351,6 +353,7 @@ impl Disk for Drive {
             && self.list().is_ok_and(|all| !all.iter().any(|of| of.starts_with(&part)))
         {
             self.deleted.borrow_mut().push(log.to_owned());
+            self.retired.borrow_mut().extend(log.contains("/shard/").then(|| log.to_owned()));
         }
         self.disk().delete(log)
     }

@@ -149,8 +149,16 @@ impl World {
                 let is_of_disk =
                     ["Input/output error", "No space"].iter().any(|of| why.contains(of));
                 let drive = &self.hosts[at].drive;
-                let is_loss = drive.is_harmed && why.contains("has lost entries");
-                assert!(drive.has_failed && is_of_disk || is_loss, "{log} fails: {why}");
+                // A repair waits for room, and tries again.
+                let is_loss = drive.is_harmed
+                    && ["has lost entries", "the disk is full"].iter().any(|of| why.contains(of));
+                // A start may pass an old placement, and make a deleted copy again. That must not count as what it was.
+                let is_made_again = why.contains("has lost entries")
+                    && drive.retired.borrow().contains(&log.to_string());
+                assert!(
+                    drive.has_failed && is_of_disk || is_loss || is_made_again,
+                    "{log} fails: {why}"
+                );
             }
             Event::Left => self.lose(at),
         }

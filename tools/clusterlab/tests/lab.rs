@@ -20,10 +20,11 @@ fn random_runs_hold() {
     assert!(holds(&["runs", "--runs", "50"]).contains(" 50  runs"));
 }
 
-/// In the first, a shard was begun again, and its old first copy added the new one as a learner. The others need the operator twice.
+/// In the first, a shard was begun again, and its old first copy added the new one as a learner. The next three need the operator
+/// twice. The last three have data that is saved twice, a repair on a full disk, and a deleted copy that is made again.
 #[test]
 fn rare_runs_that_have_failed_hold() {
-    for seed in ["383228", "19732", "40335", "667209"] {
+    for seed in ["383228", "19732", "40335", "667209", "3099", "2173", "19189"] {
         holds(&["runs", "--seed", seed, "--runs", "1"]);
     }
 }
