@@ -91,11 +91,16 @@ impl ClientBuilder {
         self
     }
 
-    /// Takes the token from `PLIMSOLL_TOKEN` and the CA file from `PLIMSOLL_CA_FILE`, if they are set and not empty.
+    /// Takes the token from `PLIMSOLL_TOKEN` and the CA file from `PLIMSOLL_CA_FILE`, if they are set and not empty. A line end
+    /// after them does not count.
     #[must_use]
     pub fn env(mut self) -> Self {
         #[allow(clippy::disallowed_methods, reason = "not the engine: the caller asks for it")]
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+        let variable = |name| {
+            let value = std::env::var_os(name)?;
+            let text = value.to_str().map(|text| text.trim_end_matches(['\r', '\n']).into());
+            Some(text.unwrap_or(value)).filter(|value| !value.is_empty())
+        };
         if let Some(token) = variable("PLIMSOLL_TOKEN") {
             self = self.token(token.to_string_lossy());
         }

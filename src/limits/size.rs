@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// A number of bytes: written `4GiB`, `512 MiB`, `1.5GB`, `0B`. `K`, `M`, `G` alone are refused, as people mean either by
+/// A number of bytes: written `4GiB`, `512 MiB`, `2Gi`, `1.5GB`, `0B`. `K`, `M`, `G` alone are refused, as people mean either by
 /// them, and so is a number without a unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Size(pub u64);
@@ -62,7 +62,10 @@ impl FromStr for Size {
         if unit.is_empty() {
             return refuse("has no unit: write it as 4GiB, 512MiB, 2GB or 100B");
         }
-        let known = BINARY.iter().chain(&DECIMAL).find(|(name, _)| name.eq_ignore_ascii_case(unit));
+        // Kubernetes leaves the B out.
+        let unit = if unit.ends_with(['i', 'I']) { format!("{unit}B") } else { unit.to_owned() };
+        let known =
+            BINARY.iter().chain(&DECIMAL).find(|(name, _)| name.eq_ignore_ascii_case(&unit));
         let Some((_, unit)) = known else {
             return refuse("has another unit than B, KiB, MiB, GiB, TiB, kB, MB, GB, TB");
         };

@@ -6,6 +6,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,46 +45,161 @@ pub struct Certificate {
 struct Loaded {
     pem: Pem,
     config: Arc<ServerConfig>,
-    leaf: CertificateDer<'static>,
+    /// The server's own certificate comes first.
+    chain: Vec<CertificateDer<'static>>,
+    loaded_ms: u64,
+    begins_ms: u64,
     expires_ms: u64,
     /// Since when a newer one cannot be used, and why.
     refused: Option<(u64, String)>,
 }
 
-fn certificates(field: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Option<Vec<_>> = CertificateDer::pem_slice_iter(pem).map(Result::ok).collect();
-    all.filter(|all| !all.is_empty())
-        .ok_or_else(|| format!("{field} is not a certificate in PEM format"))
+/// Where files were joined, a byte-order mark or a missing newline would hide the next item.
+fn parted(pem: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(pem).replace('\u{feff}', "\n");
+    text.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes()
 }
 
-/// The end of a certificate. rustls names it only in the error for a later time, which it checks before the issuer
-/// (`build_chain_inner` of rustls-webpki). That saves a second parser of X.509.
-fn expires_ms(leaf: &CertificateDer<'_>) -> Option<u64> {
-    let (leaf, roots) = (ParsedCertificate::try_from(leaf).ok()?, RootCertStore::empty());
-    let never = UnixTime::since_unix_epoch(Duration::MAX);
-    match rustls::client::verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], never, &[])
-    {
-        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
-            not_after,
-            ..
-        })) => Some(not_after.as_secs() * 1_000),
-        _ => None,
+fn certificates(field: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = parted(pem);
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
+    match all {
+        Ok(all) if !all.is_empty() => Ok(all),
+        Ok(_) if PrivateKeyDer::from_pem_slice(&pem).is_ok() => {
+            Err(format!("{field} holds a private key, and no certificate"))
+        }
+        Ok(_) => Err(format!("{field} is not a certificate in PEM format")),
+        Err(_) => Err(format!("{field} is in PEM format, but cut or damaged")),
     }
 }
 
-fn load(pem: Pem) -> Result<Loaded, String> {
+fn provider() -> CryptoProvider {
     #[allow(
         deprecated,
         reason = "ring has no post-quantum key exchange, but is small and quick to build"
     )]
-    let provider: Arc<CryptoProvider> = rustls::crypto::ring::default_provider().into();
+    rustls::crypto::ring::default_provider()
+}
+
+/// Why a client that trusts `roots` refuses a server's certificate at this time. rustls checks times and purposes before the issuer
+/// (`build_chain_inner` of rustls-webpki), and names them in its errors. That saves a second parser of X.509.
+fn refusal(
+    cert: &CertificateDer<'_>,
+    roots: &RootCertStore,
+    at_ms: u64,
+) -> Option<CertificateError> {
+    let at = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
+    let algorithms = provider().signature_verification_algorithms.all;
+    let checked = ParsedCertificate::try_from(cert).and_then(|cert| {
+        rustls::client::verify_server_cert_signed_by_trust_anchor(&cert, roots, &[], at, algorithms)
+    });
+    checked.err().map(|error| match error {
+        rustls::Error::InvalidCertificate(why) => why,
+        _ => CertificateError::BadEncoding,
+    })
+}
+
+/// Whether this is the error of rustls-webpki with that name. rustls does not export its type.
+fn is_named(error: &CertificateError, name: &str) -> bool {
+    matches!(error, CertificateError::Other(other) if format!("{other:?}").contains(name))
+}
+
+/// The beginning and the end of a certificate.
+fn validity_ms(cert: &CertificateDer<'_>) -> Result<(u64, u64), &'static str> {
+    let begins = match refusal(cert, &RootCertStore::empty(), 0) {
+        Some(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
+        _ => 0,
+    };
+    match refusal(cert, &RootCertStore::empty(), u64::MAX) {
+        Some(CertificateError::ExpiredContext { not_after, .. }) => {
+            Ok((begins * 1_000, not_after.as_secs() * 1_000))
+        }
+        Some(error) if is_named(&error, "ExtensionValueInvalid") => Err(
+            "cert has an extension twice; OpenSSL 1.1.1 does that if -addext names one that its configuration has too",
+        ),
+        Some(error) if is_named(&error, "UnsupportedCriticalExtension") => {
+            Err("cert has a critical extension that is not supported")
+        }
+        _ => Err("cert is not a valid certificate of X.509 version 3"),
+    }
+}
+
+impl Loaded {
+    /// Why some clients refuse it, whichever authorities they trust.
+    fn flaw(&self, now_ms: u64) -> Option<&'static str> {
+        let is_over = |cert| validity_ms(cert).is_ok_and(|(_, end_ms)| end_ms <= now_ms);
+        Some(match refusal(&self.chain[0], &RootCertStore::empty(), now_ms)? {
+            _ if self.expires_ms <= now_ms => "it has expired",
+            _ if self.begins_ms > now_ms => "it is not valid yet",
+            error if is_named(&error, "CaUsedAsEndEntity") => {
+                "it is an authority's certificate; a server's needs basicConstraints=CA:FALSE"
+            }
+            CertificateError::InvalidPurposeContext { .. } => {
+                "its extendedKeyUsage lacks serverAuth"
+            }
+            _ if self.has_no_names() => "it has no subjectAltName",
+            _ if self.chain.get(1).is_some_and(is_over) => {
+                "its intermediate certificate has expired"
+            }
+            _ => return None,
+        })
+    }
+
+    fn has_no_names(&self) -> bool {
+        let any = ServerName::from(std::net::Ipv4Addr::UNSPECIFIED);
+        let leaf = ParsedCertificate::try_from(&self.chain[0]);
+        matches!(
+            leaf.and_then(|leaf| rustls::client::verify_server_name(&leaf, &any)),
+            Err(rustls::Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }))
+                if presented.is_empty()
+        )
+    }
+
+    /// Whether it comes alone, though the intermediate certificate of the old one has issued it.
+    fn lacks_issuer_of(&self, old: &Self, now_ms: u64) -> bool {
+        let ([leaf], [_, issuer, ..]) = (&self.chain[..], &old.chain[..]) else { return false };
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates([issuer.clone()]);
+        // A root, which no server needs to send, has its name twice: also as that of its issuer.
+        let is_root = roots.roots.iter().any(|root| {
+            issuer.windows(root.subject.len().max(1)).filter(|part| **part == *root.subject).count()
+                > 1
+        });
+        !is_root && refusal(leaf, &roots, now_ms).is_none()
+    }
+
+    /// Why it must not replace the old one. Clients that have taken a flaw so far will take it again, unless it is one of time.
+    fn objection(&self, old: &Self, now_ms: u64) -> Option<&'static str> {
+        let (flaw, is_valid) =
+            (self.flaw(now_ms), (self.begins_ms..self.expires_ms).contains(&now_ms));
+        if is_valid && old.flaw(now_ms).is_some() {
+            return None;
+        }
+        let lacks =
+            || self.lacks_issuer_of(old, now_ms).then_some("it lacks its intermediate certificate");
+        flaw.or_else(lacks)
+    }
+}
+
+fn load(pem: Pem) -> Result<Loaded, String> {
+    let provider = Arc::new(provider());
     let chain = certificates("cert", &pem.cert)?;
-    let leaf = chain[0].clone();
-    let expires_ms =
-        expires_ms(&leaf).ok_or("cert is not a valid certificate of X.509 version 3")?;
-    // Not its own error, which may quote the key.
-    let key = PrivateKeyDer::from_pem_slice(&pem.key)
+    // Not their own errors, which may quote the key.
+    let key = PrivateKeyDer::from_pem_slice(&parted(&pem.key))
         .map_err(|_| "key is not an unencrypted private key in PEM format")?;
+    let signer = provider.key_provider.load_private_key(key.clone_key()).map_err(|_| {
+        "key has an unsupported algorithm; expected RSA of 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
+    })?;
+    let is_own = |cert: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![cert.clone()], Arc::clone(&signer)).keys_match().is_ok()
+    };
+    if let Some(at @ 1..) = chain.iter().position(is_own) {
+        return Err(format!(
+            "cert has the wrong order: the key belongs to its certificate number {}, which must come first",
+            at + 1
+        ));
+    }
+    let (begins_ms, expires_ms) = validity_ms(&chain[0])?;
     let clients = match &pem.client_ca {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(authorities) => {
@@ -96,13 +212,24 @@ fn load(pem: Pem) -> Result<Loaded, String> {
     };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .and_then(|config| config.with_client_cert_verifier(clients).with_single_cert(chain, key))
+        .and_then(|config| {
+            config.with_client_cert_verifier(clients).with_single_cert(chain.clone(), key)
+        })
         .map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => "the key belongs to another certificate".into(),
             other => other.to_string(),
         })?;
     config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
-    Ok(Loaded { pem, config: config.into(), leaf, expires_ms, refused: None })
+    let loaded_ms = SystemClock.unix_millis();
+    Ok(Loaded {
+        pem,
+        config: config.into(),
+        chain,
+        loaded_ms,
+        begins_ms,
+        expires_ms,
+        refused: None,
+    })
 }
 
 impl Certificate {
@@ -111,27 +238,35 @@ impl Certificate {
     /// # Errors
     /// A sentence: a part cannot be read, or the key belongs to another certificate.
     pub fn new(name: impl Into<String>, pem: Pem) -> Result<Arc<Self>, String> {
-        Ok(Arc::new(Self { name: name.into(), state: load(pem)?.into() }))
+        let (name, state) = (name.into(), load(pem)?);
+        if let Some(why) = state.flaw(SystemClock.unix_millis()) {
+            tracing::warn!(cert = name, why, "clients may refuse the certificate");
+        }
+        Ok(Arc::new(Self { name, state: state.into() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Loaded> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what the files hold now, or why they cannot be read. After a wrong or expired one the old one stays, and attention says so.
+    /// Takes what the files hold now, or why they cannot be read. After one that clients would refuse the old one stays, and attention
+    /// says so.
     pub fn replace(&self, read: Result<Pem, String>) {
         if read.as_ref().is_ok_and(|pem| *pem == self.lock().pem) {
             self.lock().refused = None;
             return;
         }
         let now_ms = SystemClock.unix_millis();
-        let why = match read.and_then(load) {
-            Ok(new) if new.expires_ms > now_ms => {
+        let checked = |new: Loaded| match new.objection(&self.lock(), now_ms) {
+            Some(why) => Err(why.to_owned()),
+            None => Ok(new),
+        };
+        let why = match read.and_then(load).and_then(checked) {
+            Ok(new) => {
                 *self.lock() = new;
                 tracing::info!(cert = self.name, "a new certificate is in use");
                 return;
             }
-            Ok(_) => "it has expired".to_owned(),
             Err(why) => why,
         };
         let refused = &mut self.lock().refused;
@@ -159,7 +294,7 @@ impl Certificate {
     pub fn is_for(&self, host: &str) -> bool {
         let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };
         let state = self.lock();
-        let leaf = ParsedCertificate::try_from(&state.leaf);
+        let leaf = ParsedCertificate::try_from(&state.chain[0]);
         leaf.and_then(|leaf| rustls::client::verify_server_name(&leaf, &name)).is_ok()
     }
 
@@ -179,9 +314,12 @@ impl Certificate {
                 detail,
             }
         };
+        let now_ms = SystemClock.unix_millis();
+        let early = (now_ms < state.begins_ms)
+            .then(|| ("hard", state.loaded_ms, "is not valid yet".to_owned()));
         refused
             .into_iter()
-            .chain(ending(state.expires_ms, SystemClock.unix_millis()))
+            .chain(early.or_else(|| ending(state.expires_ms, now_ms)))
             .map(item)
             .collect()
     }

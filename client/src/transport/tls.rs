@@ -12,8 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore, SignatureScheme};
 use std::fmt::Debug;
-use std::io;
-use std::io::{BufRead, BufReader};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,14 +41,15 @@ pub(crate) struct TlsFiles {
 /// All items of a file; at least one.
 #[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
 fn read<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
-    /// Some editors write a byte-order mark.
-    const MARK: &[u8] = "\u{feff}".as_bytes();
-    let open = || -> std::io::Result<_> {
-        let mut file = BufReader::new(std::fs::File::open(path)?);
-        if file.fill_buf()?.starts_with(MARK) {
-            file.consume(MARK.len());
-        }
-        Ok(T::pem_reader_iter(file))
+    let open = || -> io::Result<_> {
+        let mut bytes = Vec::new();
+        // A device may have no end.
+        std::fs::File::open(path)?.take(16 << 20).read_to_end(&mut bytes)?;
+        // Where files were joined, a byte-order mark or a missing newline would hide the next item.
+        let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "\n");
+        Ok(T::pem_reader_iter(io::Cursor::new(
+            text.replace("----------BEGIN ", "-----\n-----BEGIN "),
+        )))
     };
     let why = match open().map_err(pem::Error::Io).and_then(Iterator::collect::<Result<Vec<_>, _>>)
     {
@@ -90,7 +90,18 @@ impl TlsFiles {
         let Some((cert, key)) = &self.identity else { return Ok(config.with_no_client_auth()) };
         let key: PrivateKeyDer<'_> = read(key, "unencrypted private key")?.swap_remove(0);
         let config = config.with_client_auth_cert(read(cert, "certificate")?, key);
-        config.map_err(|error| Error::invalid(&error).within(cert.display()))
+        let why = |error| {
+            match error {
+            rustls::Error::InconsistentKeys(_) => {
+                "the key does not belong to the first certificate in this file".to_owned()
+            }
+            rustls::Error::General(_) => {
+                "its key has an unsupported algorithm; expected RSA of 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519".to_owned()
+            }
+            other => other.to_string(),
+        }
+        };
+        config.map_err(|error| Error::invalid(&why(error)).within(cert.display()))
     }
 }
 
@@ -241,7 +252,10 @@ pub(super) fn remedy(error: &dyn std::error::Error) -> Option<&'static str> {
         InvalidCertificate(
             CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. },
         ) => return None,
-        InvalidCertificate(_) => "the certificate must name the host of the URL",
+        InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => "the certificate must name the host of the URL",
+        InvalidCertificate(_) => "the server needs another certificate",
         InvalidMessage(_) => "for a port without TLS use http://",
         AlertReceived(NoApplicationProtocol) => super::USE_HTTP1,
         AlertReceived(

@@ -37,10 +37,10 @@ export class Client {
   constructor(options: ClientOptions = {}) {
     if (typeof options !== 'object' || options instanceof URL) throw new TypeError('use new Client({ url })')
     const {
-      url = process.env.PLIMSOLL_URL || 'http://127.0.0.1:7272',
+      url = process.env.PLIMSOLL_URL?.trim() || 'http://127.0.0.1:7272',
       token = process.env.PLIMSOLL_TOKEN,
       tokenFile,
-      caFile = process.env.PLIMSOLL_CA_FILE,
+      caFile = process.env.PLIMSOLL_CA_FILE?.replace(/[\r\n]+$/, ''),
       certFile,
       keyFile,
       timeoutMs = 30_000,

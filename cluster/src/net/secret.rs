@@ -44,11 +44,14 @@ impl fmt::Debug for Secret {
 
 impl Secret {
     /// Takes at least 32 random bytes or characters. White space at both ends does not count, so a file may end with a newline.
+    /// It does count in bytes that are no text, and would be too few without it.
     ///
     /// # Errors
     /// A sentence: it is too short.
     pub fn new(secret: &[u8]) -> Result<Self, String> {
-        let secret = secret.trim_ascii();
+        let trimmed = secret.trim_ascii();
+        let is_cut = trimmed.len() < SECRET_MIN && std::str::from_utf8(trimmed).is_err();
+        let secret = if is_cut { secret } else { trimmed };
         if secret.len() < SECRET_MIN {
             let len = secret.len();
             return Err(format!(

@@ -63,11 +63,11 @@ class BaseClient:
         For a cluster, `url` holds up to 64 URLs with commas between them. The client uses one until it fails.
         """
         self._timeout_ms = time_limit(timeout_ms, "the timeout")
-        urls = parse_urls((os.environ.get("PLIMSOLL_URL") or "http://127.0.0.1:7272") if url is None else url)
+        urls = parse_urls((os.environ.get("PLIMSOLL_URL", "").strip() or "http://127.0.0.1:7272") if url is None else url)
         if token and token_file:
             raise ValueError("give either token or token_file")
         header = authorization(os.environ.get("PLIMSOLL_TOKEN") if token is None else token, token_file)
-        ca_file = os.environ.get("PLIMSOLL_CA_FILE") if ca_file is None else ca_file
+        ca_file = os.environ.get("PLIMSOLL_CA_FILE", "").rstrip("\r\n") if ca_file is None else ca_file
         tls = tls_context(ca_file, cert_file, key_file) if any(one.scheme == "https" for one in urls) else None
         self._shared = PerProcess(lambda: Shared(Transport(urls, header, tls)))
         # The I/O thread would keep the connections of a forgotten client.

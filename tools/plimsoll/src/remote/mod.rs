@@ -6,6 +6,7 @@ pub(crate) mod throttle;
 pub(crate) mod token;
 pub(crate) mod top;
 
+use crate::output;
 use crate::output::failure::Failure;
 use clap::{Args, Subcommand};
 use plimsoll_client::{Client, ClientBuilder};
@@ -46,10 +47,35 @@ pub(crate) struct Group<C: Subcommand> {
 impl Remote {
     /// The URL, if one is given.
     pub(crate) fn url(&self) -> Option<&str> {
-        self.url.as_deref().filter(|url| !url.is_empty())
+        self.url.as_deref().map(str::trim).filter(|url| !url.is_empty())
+    }
+
+    /// Names variables that were probably meant for an option which has no value, such as `PLIMSOLL_CAFILE`.
+    fn warn_of_variables(&self) {
+        let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+        let names =
+            names.filter(|of| of.to_uppercase().starts_with("PLIMSOLL") && !of.contains("__"));
+        for name in names {
+            for (right, word, is_given) in [
+                ("PLIMSOLL_URL", "URL", self.url.is_some()),
+                ("PLIMSOLL_TOKEN", "TOKEN", self.token.is_some()),
+                ("PLIMSOLL_CA_FILE", "_CA", self.ca_file.is_some()),
+            ] {
+                if name.to_uppercase().contains(word)
+                    && !is_given
+                    && std::env::var_os(right).is_none()
+                {
+                    let name = name.escape_debug();
+                    output::note(format_args!(
+                        "the variable {name} has no effect; did you mean {right}?"
+                    ));
+                }
+            }
+        }
     }
 
     pub(crate) fn client(&self) -> ClientBuilder {
+        self.warn_of_variables();
         let mut client = Client::builder(self.url().unwrap_or("http://127.0.0.1:7272")).env();
         if let Some(token) = &self.token {
             client = client.token(token);

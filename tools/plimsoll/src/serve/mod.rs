@@ -115,6 +115,7 @@ impl Serve {
         signals::on_hangup(move || told.notify_one())?;
         logging::start(self.log_level.as_ref())?;
         let mut settings = self.flags.read()?;
+        settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         check_each_once(&settings.broker.data)?;
         settings.broker.data.iter().try_for_each(|dir| store::check_usable(dir))?;
         share_descriptors(&mut settings.http, &mut settings.broker)?;

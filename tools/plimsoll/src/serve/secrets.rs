@@ -58,13 +58,27 @@ impl Reader {
         Ok(bytes)
     }
 
-    fn text(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+    /// Refuses UTF-16 and UTF-32. Random bytes may begin like their marks, but lack their many zeros.
+    fn narrow(&mut self, path: &Path) -> Result<Vec<u8>, String> {
         let name = path.display();
         let bytes = self.bytes(path).map_err(|error| format!("cannot read {name}: {error}"))?;
-        match encoding::marked(&bytes) {
+        let zeros = memchr::memchr_iter(0, &bytes).count();
+        match encoding::marked(&bytes).filter(|_| zeros >= bytes.len() / 4) {
             Some(other) => Err(format!("{name}: {}", encoding::way_out(other))),
-            None => Ok(encoding::without_mark(&bytes).to_vec()),
+            None => Ok(bytes),
         }
+    }
+
+    fn text(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+        Ok(encoding::without_mark(&self.narrow(path)?).to_vec())
+    }
+
+    /// Text, or random bytes. Those keep what looks like a byte-order mark if they would be too few without it.
+    fn secret(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+        let bytes = self.narrow(path)?;
+        let text = encoding::without_mark(&bytes);
+        let is_cut = text.trim_ascii().len() < 32 && std::str::from_utf8(text).is_err();
+        Ok(if is_cut { bytes } else { text.to_vec() })
     }
 
     fn pem(&mut self, files: &TlsFiles) -> Result<Pem, String> {
@@ -108,7 +122,7 @@ impl Secrets {
     }
 
     pub(super) fn read_cluster(&mut self, settings: &ClusterSettings) -> Result<(), Failure> {
-        let secret = self.reader.text(&settings.secret_file);
+        let secret = self.reader.secret(&settings.secret_file);
         self.cluster = Some(Hidden(secret.map_err(|why| wrong("cluster.secret_file", &why))?));
         Ok(())
     }
@@ -132,5 +146,28 @@ impl Secrets {
                 Err(why) => broker.keep_admin_token(&why),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_bytes_are_a_secret_however_they_begin_and_end() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |parts: &[&[u8]]| {
+            std::fs::write(&file, parts.concat()).unwrap();
+            let secret = Reader::default().secret(file.path())?;
+            plimsoll_cluster::net::Secret::new(&secret).map(|_| secret)
+        };
+        for begin in [b"\xff\xfe\x91", b"\xfe\xff\x91", b"\xef\xbb\xbf", b" \n\x91"] {
+            for end in [b"\x91", b"\x0c"] {
+                assert_eq!(read(&[begin, &[0x91; 28], end]).map(|of| of.len()), Ok(32));
+            }
+        }
+        assert_eq!(read(&[b"\xef\xbb\xbf", &[0x91; 32]]).unwrap(), [0x91; 32]);
+        assert!(read(&[b"\xef\xbb\xbf", &[b'a'; 31], b"\n"]).unwrap_err().contains("31 bytes"));
+        assert!(read(&[b"\xff\xfe", &b"a\0".repeat(32)]).unwrap_err().contains("UTF-16"));
     }
 }

@@ -19,12 +19,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 pub(crate) use show::ShowSettings;
 use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-
-/// No settings are longer; a file that is one is something else.
-const LEN_MAX: u64 = 1 << 20;
 
 const LIMITS: &str = "limits";
 const SECTIONS: [&str; 7] = [LIMITS, "broker", "listen", "access", "http", "rates", "cluster"];
@@ -95,25 +90,8 @@ impl Settings {
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
-    let fail = |error: &io::Error| Failure::io("read the settings in", path.display(), error);
-    let mut bytes = Vec::new();
-    // Not all of it: a device or a pipe may have no end.
-    let mut file = File::open(path).map_err(|error| fail(&error))?.take(LEN_MAX + 1);
-    file.read_to_end(&mut bytes).map_err(|error| fail(&error))?;
-    if bytes.len() as u64 > LEN_MAX {
-        return Err(wrong(path, "is longer than 1 MiB; expected a file of settings"));
-    }
-    decode(&bytes).map_err(|what| wrong(path, what))
-}
-
-/// UTF-8, with or without the byte-order mark that some editors write.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    if let Some(encoding) = encoding::marked(bytes) {
-        return Err(encoding::way_out(encoding));
-    }
-    let lines = encoding::without_mark(bytes).split_inclusive(|byte| *byte == b'\n');
-    let text = |(at, line)| encoding::text(line).map_err(|why| format!("line {}: {why}", at + 1));
-    lines.enumerate().map(text).collect()
+    // A mark within a line begins a file that was joined to one without a last newline.
+    Ok(encoding::read("settings", path, 1)?.replace("\u{feff}[", "\n[").replace("\u{feff}#", "\n#"))
 }
 
 fn wrong(path: &Path, what: impl Display) -> Failure {
@@ -232,17 +210,6 @@ mod tests {
             let found = read_text(name, text).unwrap();
             assert_eq!(found.limits, Limits::default(), "{text}");
         }
-    }
-
-    #[test]
-    fn text_may_begin_with_a_byte_order_mark_and_utf_16_is_named() {
-        assert_eq!(decode(b"\xef\xbb\xbf[limits]\r\n").as_deref(), Ok("[limits]\r\n"));
-        assert_eq!(decode(b"[limits]\n#").as_deref(), Ok("[limits]\n#"));
-        for bytes in [b"\xff\xfe[\0", b"\xfe\xff\0["] {
-            assert!(decode(bytes).unwrap_err().contains("UTF-16"));
-        }
-        let error = decode(b"[limits]\n# f\xfcr\n").unwrap_err();
-        assert!(error.starts_with("line 2: byte 4 (0xFC) is not UTF-8"), "{error}");
     }
 
     #[test]

@@ -1,5 +1,11 @@
 //! Text files from other systems: byte-order marks, and encodings other than UTF-8.
 
+use crate::output::failure::Failure;
+use serde::de::IgnoredAny;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
 /// The byte-order mark of UTF-8. It is not part of the text.
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -47,6 +53,42 @@ pub(crate) fn text(bytes: &[u8]) -> Result<&str, String> {
     })
 }
 
+/// Reads a file of at most `mib` MiB as [`decode`] does. `what` names its content in errors.
+pub(crate) fn read(what: &str, path: &Path, mib: u64) -> Result<String, Failure> {
+    let (name, mut bytes) = (path.display(), Vec::new());
+    // Not all of it: a device or a pipe may have no end.
+    let read = File::open(path).and_then(|file| file.take((mib << 20) + 1).read_to_end(&mut bytes));
+    read.map_err(|error| Failure::io(&format!("read the {what} in"), &name, &error))?;
+    let text = match bytes.len() as u64 > mib << 20 {
+        true => Err(format!("is longer than {mib} MiB; expected a file with the {what}")),
+        false => decode(&bytes),
+    };
+    text.map_err(|why| Failure::usage(format!("{name}: {why}")).with("file", name.to_string()))
+}
+
+/// UTF-8 without byte-order marks at the beginning of lines. Joined files have one for each part.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    if let Some(encoding) = marked(bytes) {
+        return Err(way_out(encoding));
+    }
+    let lines = bytes.split_inclusive(|byte| *byte == b'\n').map(without_mark);
+    let text = |(at, line)| text(line).map_err(|why| format!("line {}: {why}", at + 1));
+    lines.enumerate().map(text).collect()
+}
+
+/// The values in a line of NDJSON, if there are several. That is so where a file without a last newline was joined to the next.
+pub(crate) fn joined(mut line: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut all = Vec::new();
+    while !line.is_empty() {
+        let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let (value, rest) = line.split_at(values.byte_offset());
+        all.push(value);
+        line = without_mark(rest.trim_ascii_start()).trim_ascii_start();
+    }
+    (all.len() > 1).then_some(all)
+}
+
 /// The sentence about a text in this encoding.
 pub(crate) fn way_out(encoding: &str) -> String {
     format!(
@@ -78,6 +120,17 @@ mod tests {
             assert_eq!(marked(&begin), encoding, "{begin:?}");
             assert_eq!(of_json(&begin), encoding, "{begin:?}");
         }
+    }
+
+    #[test]
+    fn lines_may_begin_with_a_byte_order_mark_and_utf_16_is_named() {
+        let two = "\u{feff}a\r\n\u{feff}b = '\u{feff}'";
+        assert_eq!(decode(two.as_bytes()).as_deref(), Ok("a\r\nb = '\u{feff}'"));
+        for bytes in [b"\xff\xfe[\0", b"\xfe\xff\0["] {
+            assert!(decode(bytes).unwrap_err().contains("UTF-16"));
+        }
+        let error = decode(b"[limits]\n# f\xfcr\n").unwrap_err();
+        assert!(error.starts_with("line 2: byte 4 (0xFC) is not UTF-8"), "{error}");
     }
 
     #[test]

@@ -4,13 +4,12 @@ use super::list::{changed, merged};
 use crate::output;
 use crate::output::duration;
 use crate::output::failure::Failure;
+use crate::storage::encoding;
 use clap::Args;
 use plimsoll::Size;
 use plimsoll_broker::api::SCRIPT_MAX;
 use plimsoll_client::{Client, Error, QueueSettings};
 use serde_json::{Map, Value, json};
-use std::fs::File;
-use std::io::{self, Read};
 
 /// Declare a queue, or change the settings of one
 ///
@@ -126,11 +125,13 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
     Ok(named)
 }
 
-/// Reads no more of a file than shows that it is too long.
 fn script(path: &str) -> Result<String, Failure> {
-    let read =
-        File::open(path).and_then(|file| io::read_to_string(file.take(SCRIPT_MAX as u64 + 1)));
-    read.map_err(|error| Failure::io("read", path, &error))
+    let script = encoding::read("script", path.as_ref(), 1)?;
+    if script.len() > SCRIPT_MAX {
+        let why = format!("{path}: a script has at most {SCRIPT_MAX} bytes");
+        return Err(Failure::usage(why).with("field", "on_enqueue"));
+    }
+    Ok(script)
 }
 
 /// What to write in the place of a value that does not fit a setting.

@@ -38,6 +38,8 @@ pub(super) struct Batch {
 enum Found {
     /// A message, and how many bytes it took.
     Message(usize, Message),
+    /// The same where the line has several.
+    Joined(usize, Vec<Message>),
     /// An empty line, or only spaces.
     Blank,
     /// The end of the input.
@@ -103,6 +105,10 @@ impl<R: Read> Input<R> {
                     bytes += len;
                     messages.push((self.line, message));
                 }
+                Ok(Found::Joined(len, all)) => {
+                    bytes += len;
+                    messages.extend(all.into_iter().map(|message| (self.line, message)));
+                }
                 Ok(Found::Blank) => {}
                 Ok(Found::End) => end = Some(Ok(())),
                 Err(failure) => end = Some(Err(failure)),
@@ -141,10 +147,11 @@ impl<R: Read> Input<R> {
                 let sentence = format!("standard input: {}", encoding::way_out(encoding));
                 return Err(Failure::usage(sentence).with("encoding", encoding));
             }
-            text = encoding::without_mark(text);
-            if text.is_empty() {
-                return Ok(Found::End);
-            }
+        }
+        // Joined files have one for each part.
+        text = encoding::without_mark(text);
+        if text.is_empty() {
+            return Ok(Found::End);
         }
         if let Some(before) = text.strip_suffix(b"\n") {
             text = before.strip_suffix(b"\r").unwrap_or(before);
@@ -163,7 +170,14 @@ impl<R: Read> Input<R> {
                 message(text.to_vec())
             }
             Form::Json if text.iter().all(u8::is_ascii_whitespace) => return Ok(Found::Blank),
-            Form::Json => parse(text).map_err(wrong)?,
+            Form::Json => match parse(text) {
+                Ok(message) => message,
+                Err(why) => {
+                    let parts = encoding::joined(text).ok_or_else(|| wrong(why))?;
+                    let all: Result<_, _> = parts.into_iter().map(parse).collect();
+                    return Ok(Found::Joined(read, all.map_err(wrong)?));
+                }
+            },
         };
         Ok(Found::Message(read, message))
     }
@@ -282,7 +296,7 @@ mod tests {
 
     #[test]
     fn lines_from_windows_are_the_same_messages() {
-        let (all, end) = read(Form::Lines, "\u{feff}a\r\nb\r\n\r\nc\rd");
+        let (all, end) = read(Form::Lines, "\u{feff}a\r\n\u{feff}b\r\n\r\nc\rd");
         assert_eq!(all, [(1, "a".into()), (2, "b".into()), (3, "".into()), (4, "c\rd".into())]);
         assert_eq!(end, Ok(()));
         assert_eq!(read(Form::Lines, "\u{feff}"), (vec![], Ok(())));
@@ -360,7 +374,7 @@ mod tests {
             ("{}", "line 2: expected one of `payload` and `payload_base64`"),
             (r#"{"payload":"a","colour":1}"#, "line 2: unknown field `colour`"),
             (r#"{"payload":"a","headers":{"b":1}}"#, "line 2: headers: invalid type: integer"),
-            ("\u{feff}{}", "line 2: expected value; expected a JSON object on each line"),
+            ("a", "line 2: expected value; expected a JSON object on each line"),
             ("[", "line 2: EOF while parsing a list; expected a JSON object on each line"),
             (r#"{"payload":"a","priority":"3"}"#, "line 2: priority: invalid type: string \"3\""),
             (

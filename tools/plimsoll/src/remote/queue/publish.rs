@@ -209,7 +209,8 @@ fn told(published: &Published) -> serde_json::Value {
 }
 
 fn payload_max(text: &str) -> Result<usize, String> {
-    let bytes = text.parse::<Size>().map_err(|error| error.to_string())?.0;
+    let size = text.parse().map(Size).or_else(|_| text.parse::<Size>());
+    let bytes = size.map_err(|error| error.to_string())?.0;
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX).min(PAYLOAD_CEILING))
 }
 

@@ -3,7 +3,7 @@
 use super::ClusterSettings;
 use super::layers::Layers;
 use crate::output::failure::Failure;
-use plimsoll::Limits;
+use plimsoll::{Limits, Size};
 use plimsoll_broker::access::Proxies;
 use plimsoll_broker::api::{
     PAYLOAD_CEILING, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX, RECEIVE_CEILING, RECEIVE_MAX,
@@ -14,6 +14,7 @@ use plimsoll_broker::catalogue::QUEUES_MAX;
 use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
 use plimsoll_broker::json;
 use plimsoll_broker::logs::SHARDS;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,6 +34,8 @@ pub(crate) struct BrokerSettings {
     pub(crate) admin_token_file: Option<PathBuf>,
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) shown: Vec<Setting>,
+    /// About variables that have no effect.
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,12 +72,22 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     let cluster = super::cluster::take(&mut from)?;
     // Before anything is missed, as it may only be misspelt.
     from.check_all_taken()?;
-    from.check_other_variables()?;
+    let warnings = from.check_other_variables()?;
     has_addresses?;
     super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
     let (cluster, shown) = (cluster?, from.shown);
-    Ok(BrokerSettings { broker, threads, http, access, tls, admin_token_file, cluster, shown })
+    Ok(BrokerSettings {
+        broker,
+        threads,
+        http,
+        access,
+        tls,
+        admin_token_file,
+        cluster,
+        shown,
+        warnings,
+    })
 }
 
 fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
@@ -176,8 +189,13 @@ fn limits(from: &mut Layers) -> Result<Limits, Failure> {
     all["limits"]["memory"]["limit"] = Value::Null;
     for (path, default) in json::leaves("limits", &all["limits"].clone()) {
         let read = |value: &Value| {
-            let number = parse_number(value).filter(|_| default.is_number());
-            let value = number.unwrap_or_else(|| value.clone());
+            // Only the limit of memory has no default.
+            let is_size = default.is_null() || Size::deserialize(default).is_ok();
+            let value = match value.as_str().and_then(|text| text.trim().parse::<u64>().ok()) {
+                Some(number) if default.is_number() => number.into(),
+                Some(bytes) if is_size => json!(Size(bytes)),
+                _ => value.clone(),
+            };
             *path.split('.').fold(&mut all, |of, name| &mut of[name]) = value.clone();
             let why =
                 |error: serde_json::Error| error.to_string().replacen(&format!("{path}: "), "", 1);
@@ -194,10 +212,6 @@ fn limits(from: &mut Layers) -> Result<Limits, Failure> {
         Failure::usage(format!("{}: {error}", sources.join(", "))).with("field", error.field)
     })?;
     Ok(limits)
-}
-
-fn parse_number(value: &Value) -> Option<Value> {
-    value.as_str()?.parse::<u64>().ok().map(Value::from)
 }
 
 #[cfg(test)]
@@ -237,7 +251,7 @@ mod tests {
             ("BROKER__IN_FLIGHT_MAX", &*"ä".repeat(100), "äää…, expected"),
             ("BROKER__PAYLOAD_MAX", "1MiB", "a size from 32KiB to 1000KiB"),
             ("HTTP__IDLE_TIMEOUT", "5", "a time from 35s to 1h"),
-            ("LISTEN__PLAIN", "yes", "listen.0.plain: found \"yes\", expected true or false"),
+            ("LISTEN__PLAIN", "ja", "listen.0.plain: found \"ja\", expected true or false"),
             ("LISTEN__1__ADRESS", "", "did you mean listen.1.address?"),
             ("LISTEN__2__ADDRESS", "127.0.0.1:0", "listen.0.address: is missing"),
             ("LISTEN__1__PLAIN", "true", "listen.0.address: is missing"),
@@ -272,6 +286,38 @@ mod tests {
     }
 
     #[test]
+    fn variables_take_the_usual_spellings_and_a_line_end() {
+        for (name, usual, texts) in [
+            ("LISTEN__PLAIN", "true", &["True", "YES", "on", "1", "true\r"][..]),
+            ("LISTEN__PLAIN", "false", &["FALSE", "no", "Off", "0"]),
+            ("LIMITS__MEMORY__LIMIT", "2GiB", &["2Gi", "2147483648", "2147483648\n"]),
+            ("LIMITS__POOL__KEPT_BACK", "0B", &["0"]),
+            ("BROKER__PAYLOAD_MAX", "512KiB", &["512Ki", "524288\r\n", " 524288"]),
+            ("ACCESS__ADMIN_TOKEN_FILE", "/a b", &["/a b\r"]),
+            ("LISTEN__0", "127.0.0.1:80", &["localhost:80\n"]),
+        ] {
+            let taken = |text| {
+                format!("{:?}", BrokerSettings { shown: vec![], ..with(name, text).unwrap() })
+            };
+            for text in texts {
+                assert_eq!(taken(text), taken(usual), "{name}={text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_listener_may_be_just_its_address() {
+        for (listen, count) in
+            [(json!("127.0.0.1:80"), 1), (json!(["localhost:80", "[::1]:80"]), 2)]
+        {
+            let mut layers = Layers::default();
+            layers.set("listen", &listen, &super::super::layers::Source::Flag("--set"));
+            let all = take(layers).unwrap().access.listen;
+            assert_eq!(Vec::from_iter(all.iter().map(|of| of.address.port())), vec![80; count]);
+        }
+    }
+
+    #[test]
     fn a_tier_without_settings_exists_and_a_tenant_may_have_dots() {
         let mut layers = Layers::default();
         let rates = json!({ "tiers": { "open": {} }, "tenants": { "acme.example": "open" } });
@@ -295,12 +341,28 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_clients_kubernetes_and_scripts_are_left_alone() {
+    fn variables_without_an_effect_are_named_unless_they_are_for_clients_or_from_kubernetes() {
         let mut layers = Layers::default();
         layers.set_variable("PLIMSOLL_ACCESS__ADMIN_TOKEN_FILE", "none");
-        for name in ["TOKEN", "CA_FILE", "SERVICE_HOST", "BROKER_PORT", "DATA", "ADMIN_TOKEN"] {
+        layers.set_variable("PLIMSOLL_BROKER_PORT_7272_TCP", "tcp://10.0.0.1:7272");
+        for name in [
+            "TOKEN",
+            "CA_FILE",
+            "SERVICE_HOST",
+            "PORT_7272_TCP_ADDR",
+            "PORT",
+            "DATA",
+            "ADMIN_TOKEN",
+        ] {
             layers.set_variable(&format!("PLIMSOLL_{name}"), "a");
         }
-        assert_eq!(take(layers).unwrap().admin_token_file, None);
+        let settings = take(layers).unwrap();
+        assert_eq!(settings.admin_token_file, None);
+        let warnings = [
+            "the variable PLIMSOLL_PORT has no effect",
+            "the variable PLIMSOLL_DATA has no effect; did you mean PLIMSOLL_BROKER__DATA?",
+            "the variable PLIMSOLL_ADMIN_TOKEN has no effect",
+        ];
+        assert_eq!(settings.warnings, warnings);
     }
 }

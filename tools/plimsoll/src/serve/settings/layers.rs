@@ -58,7 +58,8 @@ fn listener(path: &str) -> Option<usize> {
 /// Variables and flags are always text, so each kind of value is also read from text.
 fn parse<T: FromStr>(value: &Value) -> Option<T> {
     // Some programs write whole numbers with a point.
-    value.as_str().map_or_else(|| value.to_string().trim_end_matches(".0").parse(), str::parse).ok()
+    let plain = || value.to_string().trim_end_matches(".0").parse();
+    value.as_str().map_or_else(plain, |text| text.trim().parse()).ok()
 }
 
 fn expected(found: &Value, what: impl Display) -> String {
@@ -71,19 +72,32 @@ fn expected(found: &Value, what: impl Display) -> String {
     format!("found {shown}, expected {what}")
 }
 
-/// Whether a variable has the words of a setting, or of its last parts. One word is too little: `PLIMSOLL_DATA` may be a script's.
-fn resembles(variable: &str, setting: &str) -> bool {
+/// Whether a variable is for another part of this program, or is one that Kubernetes sets for a service named `plimsoll…`.
+fn is_for_others(name: &str, text: &str) -> bool {
+    let of_links = ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_", "_UDP_"];
+    matches!(name, "PLIMSOLL_URL" | "PLIMSOLL_TOKEN" | "PLIMSOLL_CA_FILE" | "PLIMSOLL_LOG_FORMAT")
+        || of_links.iter().any(|part| name.contains(part))
+        || name.contains("_PORT") && (text.starts_with("tcp://") || text.starts_with("udp://"))
+}
+
+fn variable_of(setting: &str) -> String {
+    format!("PLIMSOLL_{}", setting.to_uppercase().replace('.', "__"))
+}
+
+/// Whether a variable has the words of a setting, or of its last parts, and at least so many.
+fn resembles(variable: &str, setting: &str, least: usize) -> bool {
     let is_word = |of: &&str| !of.bytes().all(|byte| byte.is_ascii_digit());
     let words: Vec<_> = variable.split(['_', '.']).skip(1).filter(is_word).collect();
     let parts: Vec<_> = setting.split('.').filter(is_word).collect();
     let meant = words.join("_").to_lowercase();
     let mut ends = (0..parts.len()).map(|from| parts[from..].join("_"));
-    words.len() > 1
+    words.len() >= least
         && ends.any(|end| end.trim_end_matches("_file") == meant.trim_end_matches("_file"))
 }
 
 impl Layers {
-    /// Sets a value, or all values of a section. `listen.x` is short for `listen.0.x`.
+    /// Sets a value, or all values of a section. `listen.x` is short for `listen.0.x`, and text in the place of a listener is its
+    /// address.
     pub(super) fn set(&mut self, path: &str, value: &Value, source: &Source) {
         if let ("listen", Value::Array(all)) = (path, value) {
             for (at, one) in all.iter().enumerate() {
@@ -99,6 +113,8 @@ impl Layers {
         for (path, value) in leaves(path, value) {
             let path = match (path.strip_prefix("listen."), listener(&path)) {
                 (Some(field), None) => format!("listen.0.{field}"),
+                (Some(field), Some(_)) if !field.contains('.') => format!("{path}.address"),
+                _ if path == "listen" => "listen.0.address".to_owned(),
                 _ => path,
             };
             self.given.insert(path, (value.clone(), source.clone()));
@@ -107,10 +123,12 @@ impl Layers {
 
     /// Only names with `__` are settings: Kubernetes sets `PLIMSOLL_PORT` and more for a service of that name.
     pub(super) fn set_variable(&mut self, name: &str, text: &str) {
+        // From a file of variables that Windows has saved, or from `echo`.
+        let text = text.trim_end_matches(['\r', '\n']);
         if let Some(path) = name.strip_prefix("PLIMSOLL_").filter(|path| path.contains("__")) {
             let path = path.to_lowercase().replace("__", ".");
             self.set(&path, &text.into(), &Source::Variable(name.to_owned()));
-        } else if name.to_uppercase().starts_with("PLIMSOLL_") {
+        } else if name.to_uppercase().starts_with("PLIMSOLL_") && !is_for_others(name, text) {
             self.other_variables.push(name.to_owned());
         }
     }
@@ -212,10 +230,11 @@ impl Layers {
     }
 
     pub(super) fn switch(&mut self, path: &str) -> Result<bool, Failure> {
-        let read = |value: &Value| {
-            parse::<bool>(value)
-                .map(|on| (on, on.into()))
-                .ok_or_else(|| expected(value, "true or false"))
+        let read = |value: &Value| match &*parse::<String>(value).unwrap_or_default().to_lowercase()
+        {
+            "true" | "yes" | "y" | "on" | "1" => Ok((true, true.into())),
+            "false" | "no" | "n" | "off" | "0" => Ok((false, false.into())),
+            _ => Err(expected(value, "true or false")),
         };
         Ok(self.take(path, false.into(), read)?.unwrap_or(false))
     }
@@ -284,18 +303,29 @@ impl Layers {
         Err(source.wrong(path, format_args!("unknown field `{field}`{near}")))
     }
 
-    /// Refuses a variable that was probably meant for a setting, unless something else has set that.
-    pub(super) fn check_other_variables(&self) -> Result<(), Failure> {
-        for variable in &self.other_variables {
-            let meant = || self.shown.iter().filter(|of| resembles(variable, &of.name));
-            if let Some(Setting { name, .. }) = meant().next()
-                && meant().all(|of| of.source == Setting::BUILT_IN)
-            {
-                let right = name.to_uppercase().replace('.', "__");
-                let why = format!("its variable is PLIMSOLL_{right}; use that, or unset this one");
+    /// Refuses a variable that was probably meant for a setting, unless something else has set that. One word is too little for this:
+    /// `PLIMSOLL_DATA` may be a script's. Returns a warning for each other one, without its value, which may be a secret.
+    pub(super) fn check_other_variables(&self) -> Result<Vec<String>, Failure> {
+        let check = |variable: &String| {
+            let meant =
+                |least| self.shown.iter().filter(move |of| resembles(variable, &of.name, least));
+            let unset = |least| {
+                meant(least)
+                    .next()
+                    .filter(|_| meant(least).all(|of| of.source == Setting::BUILT_IN))
+            };
+            if let Some(Setting { name, .. }) = unset(2) {
+                let why =
+                    format!("its variable is {}; use that, or unset this one", variable_of(name));
                 return Err(Source::Variable(variable.clone()).wrong(name, why));
             }
-        }
-        Ok(())
+            let hint = unset(1).map(|of| format!("; did you mean {}?", variable_of(&of.name)));
+            Ok(format!(
+                "the variable {} has no effect{}",
+                variable.escape_debug(),
+                hint.unwrap_or_default()
+            ))
+        };
+        self.other_variables.iter().map(check).collect()
     }
 }

@@ -34,7 +34,9 @@ impl ShowSettings {
                 .map(|of| Setting { name: of.name, value: of.value, source: of.source })
                 .collect()
         } else {
-            self.flags.read()?.shown
+            let settings = self.flags.read()?;
+            settings.warnings.iter().for_each(output::note);
+            settings.shown
         };
         if as_json {
             return output::line(json!({ "url": url, "settings": settings }));

@@ -28,20 +28,24 @@ impl Decoder for Ndjson {
 }
 
 /// Passes a line on, unless it is empty.
-fn push(number: u64, mut line: &[u8], sink: &mut Sink<'_>) -> Result<(), Wrong> {
-    if number == 1 {
-        if let Some(encoding) = encoding::of_json(line) {
-            let sentence = format!("standard input: {}", encoding::way_out(encoding));
-            return Err(Failure::usage(sentence).with("encoding", encoding).into());
-        }
-        line = encoding::without_mark(line);
+fn push(number: u64, line: &[u8], sink: &mut Sink<'_>) -> Result<(), Wrong> {
+    if number == 1
+        && let Some(encoding) = encoding::of_json(line)
+    {
+        let sentence = format!("standard input: {}", encoding::way_out(encoding));
+        return Err(Failure::usage(sentence).with("encoding", encoding).into());
     }
+    // Joined files have one for each part.
+    let line = encoding::without_mark(line);
     if line.iter().all(u8::is_ascii_whitespace) {
         return Ok(());
     }
     match record(line) {
         Ok((headers, payload)) => sink.push(number, &headers, &payload),
         Err(Refused { field, found }) => {
+            if let Some(parts) = encoding::joined(line) {
+                return parts.into_iter().try_for_each(|part| push(number, part, sink));
+            }
             let named = if field.is_empty() { String::new() } else { format!("{field}: ") };
             let failure = Failure::usage(format!("standard input, line {number}: {named}{found}"))
                 .with("line", number);
