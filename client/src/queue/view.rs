@@ -319,6 +319,9 @@ pub struct AuditEntry {
     pub queue: Option<String>,
     /// A sentence.
     pub detail: String,
+    /// The id of the token that did it, if the broker says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 /// A part of the audit log.

@@ -30,6 +30,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
                     } @else { (entry.text("action")) }
                 }
                 td.name { @if let Some(queue) = entry["queue"].as_str() { (queue_link(queue)) } }
+                td { (entry.text("token")) }
                 td.words {
                     @if short.len() < detail.len() {
                         details { summary { (line(short)) "…" } (line(detail)) }
@@ -44,7 +45,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             @if said.list("entries").is_empty() {
                 p.quiet { "There are no entries." }
             } @else {
-                (table("What was done, newest first", &["When", "Action", "Queue", "Detail"], &rows))
+                (table("What was done, newest first", &["When", "Action", "Queue", "Token", "Detail"], &rows))
             }
             nav.pager aria-label="More entries" {
                 @if !after.is_empty() { a href="/ui/audit" { "Newest" } }

@@ -66,7 +66,12 @@ impl Digest {
     /// Its first 16 hexadecimal digits. So whoever finds a token can tell which one to revoke.
     #[must_use]
     pub fn id(&self) -> String {
-        self.0[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+        format!("{:016x}", self.number())
+    }
+
+    /// The same as a number.
+    pub(crate) fn number(self) -> u64 {
+        self.0.first_chunk().copied().map_or(0, u64::from_be_bytes)
     }
 }
 

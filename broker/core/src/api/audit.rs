@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An entry of the audit log.
+/// What an entry of the audit log says was done. [`Audited`] also says by whom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AuditEntry {
@@ -19,4 +19,25 @@ pub struct AuditEntry {
     pub queue: Option<String>,
     /// What exactly: a few words, at most 1,000 bytes.
     pub detail: String,
+}
+
+/// An entry of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "AuditEntry"))]
+#[non_exhaustive]
+pub struct Audited {
+    /// What was done.
+    #[serde(flatten)]
+    pub entry: AuditEntry,
+    /// The id of the token that did it. Left out if it took none, and for a reader whose token has a prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+impl std::ops::Deref for Audited {
+    type Target = AuditEntry;
+
+    fn deref(&self) -> &AuditEntry {
+        &self.entry
+    }
 }

@@ -18,7 +18,7 @@ mod totals;
 
 pub use attention::AttentionItem;
 pub use attributes::Attributes;
-pub use audit::AuditEntry;
+pub use audit::{AuditEntry, Audited};
 pub use band::{Band, Turn};
 pub use dead::DeadFilter;
 pub use dead::{

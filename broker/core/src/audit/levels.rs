@@ -2,7 +2,7 @@
 //! why publishes were slowed or refused.
 
 use super::{Action, Notes};
-use crate::api::AuditEntry;
+use crate::api::Audited;
 use futures_util::future::join_all;
 use plimsoll::{Level, Node, Pressure};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ struct Told(BTreeMap<String, String>);
 
 impl Told {
     /// As the entries say. So a level that ended while no broker ran is told by the next one.
-    fn of(entries: &[AuditEntry]) -> Self {
+    fn of(entries: &[Audited]) -> Self {
         let levels = entries.iter().filter(|entry| entry.action == Action::Pressure.name());
         let levels = levels.filter_map(|entry| {
             let (gauge, said) = entry.detail.split_once(IS_AT)?;
@@ -74,12 +74,10 @@ mod tests {
         let hard = told.change(disk(), Level::Hard, "few, ends above 1").unwrap();
         assert_eq!(hard, "the disk of /data is at level hard, before at ok: few, ends above 1");
         assert_eq!(told.change(disk(), Level::Hard, "fewer"), None);
-        let entry = |detail: &str, action: Action| AuditEntry {
-            id: 1,
-            at_ms: 1,
-            action: action.name().into(),
-            queue: None,
-            detail: detail.into(),
+        let entry = |detail: &str, action: Action| {
+            let (action, detail) = (action.name().into(), detail.into());
+            let entry = crate::api::AuditEntry { id: 1, at_ms: 1, action, queue: None, detail };
+            Audited { entry, token: None }
         };
         let other = entry("the disk of /data is at level ok,", Action::Limits);
         let mut told = Told::of(&[entry(&hard, Action::Pressure), other]);

@@ -4,14 +4,17 @@
 //! While the disk takes no publishes it takes no entries either, as files that are kept back are for acknowledgements. They
 //! wait in memory, where they can be read, and are written when there is space; only a crash before that loses them.
 
+mod actor;
 mod levels;
 mod recent;
 mod record;
 mod trims;
 mod write;
 
-use crate::api::AuditEntry;
+use crate::api::{AuditEntry, Audited};
 use crate::boot::Time;
+pub(crate) use actor::Actor;
+use actor::{Asking, Waiting};
 use plimsoll::Node;
 use recent::Recent;
 pub(crate) use recent::Trimmed;
@@ -73,11 +76,12 @@ impl Action {
 /// The latest entries, and which of them are on the disk.
 #[derive(Debug, Default)]
 struct Entries {
-    entries: VecDeque<AuditEntry>,
+    entries: VecDeque<Audited>,
     last: u64,
     written: u64,
     trims: Trims,
     recent: Recent,
+    waiting: Waiting,
 }
 
 impl Entries {
@@ -85,13 +89,15 @@ impl Entries {
         // By the clock, so that numbers rise even if what was written before cannot be read.
         self.last = at_ms.max(self.last.saturating_add(1));
         let detail = &detail[..detail.floor_char_boundary(DETAIL_MAX)];
-        self.entries.push_back(AuditEntry {
+        let entry = AuditEntry {
             id: self.last,
             at_ms,
             action: action.name().into(),
             queue: queue.map(str::to_owned),
             detail: detail.to_owned(),
-        });
+        };
+        let token = self.waiting.actor(action, queue).0.map(|id| format!("{id:016x}"));
+        self.entries.push_back(Audited { entry, token });
         self.bound();
     }
 
@@ -107,7 +113,7 @@ impl Entries {
         self.entries.drain(..over);
     }
 
-    fn after(&self, id: u64, max: usize) -> Vec<AuditEntry> {
+    fn after(&self, id: u64, max: usize) -> Vec<Audited> {
         let from = self.entries.partition_point(|entry| entry.id <= id);
         self.entries.range(from..).take(max).cloned().collect()
     }
@@ -198,6 +204,11 @@ impl Audit {
         let _ = self.wake.try_send(());
     }
 
+    /// Says that this task's actor is about to ask a shard for an action, which the shard notes.
+    pub(crate) fn asking(&self, action: Action, queue: &str) -> Asking {
+        Asking::new(&self.shared, action, queue)
+    }
+
     /// Notes that so many dead messages of a queue went, as at most `max` are kept.
     pub(crate) fn note_trim(&self, queue: &str, count: u64, max: u64) {
         let (now, now_ms) = (self.time.elapsed(), self.time.wall_ms());
@@ -220,7 +231,7 @@ impl Audit {
     }
 
     /// At most `max` entries with higher ids than this, the oldest first.
-    pub(crate) fn after(&self, id: u64, max: usize) -> Vec<AuditEntry> {
+    pub(crate) fn after(&self, id: u64, max: usize) -> Vec<Audited> {
         self.shared.hold().after(id, max)
     }
 

@@ -1,6 +1,6 @@
 //! An entry as a record: one JSON object on one line, so that `plimsoll read` shows it as it is.
 
-use crate::api::AuditEntry;
+use crate::api::Audited;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u64 = 1;
@@ -9,16 +9,16 @@ const VERSION: u64 = 1;
 struct Line {
     v: u64,
     #[serde(flatten)]
-    entry: AuditEntry,
+    entry: Audited,
 }
 
-pub(super) fn encode(entry: &AuditEntry) -> Vec<u8> {
+pub(super) fn encode(entry: &Audited) -> Vec<u8> {
     // Numbers and strings: nothing of this can fail to be JSON.
     serde_json::to_vec(&Line { v: VERSION, entry: entry.clone() }).unwrap_or_default()
 }
 
 /// None for what is no entry that is known here. Nothing but the entry is lost by that.
-pub(super) fn decode(bytes: &[u8]) -> Option<AuditEntry> {
+pub(super) fn decode(bytes: &[u8]) -> Option<Audited> {
     let line: Line = serde_json::from_slice(bytes).ok()?;
     (line.v == VERSION).then_some(line.entry)
 }

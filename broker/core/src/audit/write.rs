@@ -1,7 +1,7 @@
 //! Entries to the disk and back.
 
 use super::{ENTRIES_MAX, Shared, record};
-use crate::api::AuditEntry;
+use crate::api::Audited;
 use crate::boot::Time;
 use crate::logs::{AUDIT, open_if_there, open_whole};
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
@@ -16,13 +16,13 @@ const BATCH: usize = 100;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// What the log holds; nothing if there is none yet. Blocks.
-pub(super) fn read(node: &Node) -> Result<Vec<AuditEntry>, String> {
+pub(super) fn read(node: &Node) -> Result<Vec<Audited>, String> {
     let said = |error: &dyn std::fmt::Display| error.to_string();
     let Some(log) = open_if_there(node, AUDIT).map_err(|error| said(&error))? else {
         return Ok(Vec::new());
     };
     let mut reader = log.read_from(first(&log)).map_err(|error| said(&error))?;
-    let mut entries: Vec<AuditEntry> = Vec::new();
+    let mut entries: Vec<Audited> = Vec::new();
     while let Some(found) = reader.next().map_err(|error| said(&error))? {
         let Some(entry) = record::decode(&found.payload) else { continue };
         // One whose outcome was not known was written again.
@@ -91,13 +91,13 @@ pub(super) async fn run(
     }
 }
 
-fn unwritten(shared: &Shared) -> Vec<AuditEntry> {
+fn unwritten(shared: &Shared) -> Vec<Audited> {
     let entries = shared.hold();
     entries.after(entries.written, BATCH)
 }
 
 /// Appends entries, and frees what is too old. A log that failed is opened again with the next try. Blocks.
-fn append(node: &Node, log: Option<Log>, entries: &[AuditEntry]) -> Result<Log, String> {
+fn append(node: &Node, log: Option<Log>, entries: &[Audited]) -> Result<Log, String> {
     let log = match log {
         Some(log) => log,
         None => open_whole(node, AUDIT, true).map_err(|error| error.to_string())?,

@@ -54,6 +54,7 @@ impl Redrive {
         let own = match own {
             true => {
                 let ids = ids.map(|ids| ids.into_iter().collect());
+                let _asking = audit.asking(Action::Redrive, back.name.as_str());
                 ask(&source.owner, |answer| Command::Redrive(source.id, ids, answer)).await
             }
             false => Ok(Redriven::default()),

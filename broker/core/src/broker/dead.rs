@@ -4,6 +4,7 @@ use super::back::Redrive;
 use super::transfer::Mover;
 use super::{Broker, detached, in_time};
 use crate::api::{DeadMessages, DeadPage, Fault, Moved, Purged, Redriven, Seq, bounds};
+use crate::audit::Action;
 use crate::event::ERROR_MAX;
 use crate::name::QueueName;
 use crate::owner::Command;
@@ -112,7 +113,10 @@ impl Broker {
     /// # Errors
     /// No such queue, or of storage.
     pub async fn purge_dead(&self, name: &QueueName) -> Result<Purged, Fault> {
-        self.ask(name, |queue, answer| Command::PurgeDead(queue, None, answer)).await
+        self.ask_audited(name, Action::Purge, |queue, answer| {
+            Command::PurgeDead(queue, None, answer)
+        })
+        .await
     }
 }
 

@@ -3,6 +3,7 @@
 use super::Broker;
 use super::dead::{PAGE_MAX, REDRIVE_MAX};
 use crate::api::{DeadFilter, DeadMessage, DeadPage, Fault, Moved, Purged, Seq};
+use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::Command;
 
@@ -93,6 +94,9 @@ impl Broker {
     ) -> Result<Purged, Fault> {
         let mut ids = Vec::new();
         self.each_dead(name, filter, |dead| ids.push(dead.seq)).await?;
-        self.ask(name, |queue, answer| Command::PurgeDead(queue, Some(ids), answer)).await
+        self.ask_audited(name, Action::Purge, |queue, answer| {
+            Command::PurgeDead(queue, Some(ids), answer)
+        })
+        .await
     }
 }

@@ -20,6 +20,7 @@ mod throttles;
 mod tokens;
 mod transfer;
 
+pub(crate) use crate::audit::Actor;
 pub(crate) use crate::owner::Credit;
 pub use crate::owner::{Handoff, Received, ShardLog};
 #[doc(hidden)]
@@ -40,7 +41,7 @@ use crate::api::{
     Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
     Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
-use crate::audit::Audit;
+use crate::audit::{Action, Audit};
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::feed::Feed;
@@ -591,7 +592,10 @@ impl Broker {
     /// # Errors
     /// No such queue, or of storage.
     pub async fn purge(&self, name: &QueueName, dead: bool) -> Result<Purged, Fault> {
-        self.ask(name, |queue, answer| Command::Purge(queue, dead, answer)).await
+        self.ask_audited(name, Action::Purge, move |queue, answer| {
+            Command::Purge(queue, dead, answer)
+        })
+        .await
     }
 
     /// Stops delivery, or lets it go on; publishes and acks go on in any case.
@@ -599,7 +603,9 @@ impl Broker {
     /// # Errors
     /// No such queue, or of storage.
     pub async fn pause(&self, name: &QueueName, paused: bool) -> Result<Paused, Fault> {
-        self.ask(name, |queue, answer| Command::Pause(queue, paused, answer)).await
+        let action = if paused { Action::Pause } else { Action::Resume };
+        self.ask_audited(name, action, move |queue, answer| Command::Pause(queue, paused, answer))
+            .await
     }
 
     /// Why publishers and receivers wait (Q7).
@@ -666,6 +672,6 @@ async fn in_time<T>(
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Fault>> + Send + 'static,
 ) -> Result<T, Fault> {
-    let done = tokio::spawn(work).await;
+    let done = tokio::spawn(Actor::current().does(work)).await;
     done.unwrap_or_else(|error| Err(Fault::Unknown(error.to_string().into())))
 }

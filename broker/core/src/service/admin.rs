@@ -81,14 +81,16 @@ impl Caller {
             let said = "If-Match does not name the current ETag of the limits";
             return Err(Error::new(ErrorKind::Fault(FaultKind::OtherRevision), said));
         }
+        let actor = self.actor();
         let limits = if persist {
-            broker.keep_limits(patch).await?
+            actor.does(broker.keep_limits(patch)).await?
         } else if broker.shares_live_changes().await {
-            broker.change_on_all_nodes(Section::Limits, patch).await?;
+            actor.does(broker.change_on_all_nodes(Section::Limits, patch)).await?;
             broker.limits()
         } else {
             // Locks of the pool, under which others call the disk: not on a thread of the runtime.
-            let changed = tokio::task::spawn_blocking(move || broker.change_limits(&patch)).await;
+            let change = move || actor.does_blocking(|| broker.change_limits(&patch));
+            let changed = tokio::task::spawn_blocking(change).await;
             let said = "internal error; the limits may have been changed";
             changed.map_err(|_| Error::new(ErrorKind::Internal, said))??
         };
@@ -106,14 +108,14 @@ impl Caller {
     /// Changes them by a JSON merge patch. With `persist` that outlasts restarts.
     pub async fn change_rates(&self, patch: Value, persist: bool) -> Result<Rates, Error> {
         self.check_serving(Operation::Administer).await?;
-        let broker = self.broker();
+        let (broker, actor) = (self.broker(), self.actor());
         let rates = if persist {
-            broker.keep_rates(patch).await?
+            actor.does(broker.keep_rates(patch)).await?
         } else if broker.shares_live_changes().await {
-            broker.change_on_all_nodes(Section::Rates, patch).await?;
+            actor.does(broker.change_on_all_nodes(Section::Rates, patch)).await?;
             broker.rates()
         } else {
-            broker.change_rates(&patch)?
+            actor.does_blocking(|| broker.change_rates(&patch))?
         };
         self.let_peers_catch_up().await;
         Ok(rates)
@@ -129,7 +131,7 @@ impl Caller {
     pub async fn create_token(&self, grant: Grant) -> Result<(Token, Secret, bool), Error> {
         self.check_serving(Operation::Administer).await?;
         let is_first = !self.service.needs_tokens();
-        let (token, secret) = self.broker().create_token(grant).await?;
+        let (token, secret) = self.actor().does(self.broker().create_token(grant)).await?;
         self.let_peers_catch_up().await;
         Ok((token, secret, is_first))
     }
@@ -137,7 +139,7 @@ impl Caller {
     /// Ends a token, with its sessions and open requests.
     pub async fn revoke_token(&self, id: &str) -> Result<Token, Error> {
         self.check_serving(Operation::Administer).await?;
-        let revoked = self.broker().revoke_token(id).await?;
+        let revoked = self.actor().does(self.broker().revoke_token(id)).await?;
         // Without the id: it may be the text of a token by mistake.
         let token =
             revoked.ok_or_else(|| Error::new(ErrorKind::NoToken, "no token has this id"))?;
@@ -157,7 +159,7 @@ impl Caller {
         if let ClusterChange::Leave(node) = change {
             self.cluster_view().await.check_leave(node)?;
         }
-        self.broker().change_cluster(change).await?;
+        self.actor().does(self.broker().change_cluster(change)).await?;
         Ok(self.cluster_view().await)
     }
 }

@@ -1,10 +1,10 @@
 //! A client that has logged in, and what it may see. What its prefix does not cover does not exist for it.
 
 use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
-use crate::access::{Grant, Principal};
+use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
 use crate::api::{Fault, FaultKind, QueueSummary};
-use crate::broker::Broker;
+use crate::broker::{Actor, Broker};
 use crate::json;
 use crate::name::QueueName;
 use serde_json::Value;
@@ -135,6 +135,11 @@ impl Caller {
 
     pub(super) fn broker(&self) -> &Broker {
         &self.service.broker
+    }
+
+    /// Who it is in the audit log.
+    pub(super) fn actor(&self) -> Actor {
+        Actor(self.principal.digest.map(Digest::number))
     }
 
     pub(super) fn local<'a>(&'a self, name: &'a QueueName) -> Local<'a> {

@@ -38,7 +38,7 @@ macro_rules! calls {
                     if planted!("calls_hang") {
                         std::future::pending::<()>().await;
                     }
-                    self.local(name).$method($($argument),*).await.map_err(|error| self.present(error))
+                    self.actor().does(self.local(name).$method($($argument),*)).await.map_err(|error| self.present(error))
                 })
             }
         )+}

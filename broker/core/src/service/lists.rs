@@ -3,7 +3,7 @@
 use super::caller::LETTERS_WAIT;
 use super::{Caller, Error, Operation, rights};
 use crate::activity::{Figures, Order};
-use crate::api::{AttentionItem, AuditEntry, QueueSummary, ThrottleView};
+use crate::api::{AttentionItem, Audited, QueueSummary, ThrottleView};
 use crate::name::QueueName;
 use crate::outcome::Outcome;
 use std::ptr;
@@ -127,15 +127,16 @@ impl Caller {
     ///
     /// # Errors
     /// As [`Caller::check`].
-    pub fn audit(&self, after: u64, max: usize) -> Result<Vec<AuditEntry>, Error> {
+    pub fn audit(&self, after: u64, max: usize) -> Result<Vec<Audited>, Error> {
         self.check(Operation::Monitor, None)?;
         if self.grant().covers_all() {
-            return Ok(self.broker().audit(after, max));
+            return Ok(self.broker().audited(after, max));
         }
-        let mut entries = self.broker().audit(after, usize::MAX);
+        let mut entries = self.broker().audited(after, usize::MAX);
         entries.retain(|entry| self.sees(entry.queue.as_deref()));
         entries.truncate(max);
-        for entry in &mut entries {
+        for Audited { entry, token } in &mut entries {
+            *token = None;
             // These may name a second queue.
             if matches!(&*entry.action, "declare" | "redrive") {
                 entry.detail.clear();

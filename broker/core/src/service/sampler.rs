@@ -40,11 +40,12 @@ async fn each_second(service: &Service, broker: &Broker) {
             free_bytes: tightest.map_or(0, |disk| disk.free),
         });
         open = attention(service, broker, open);
-        for entry in broker.audit(audited, usize::MAX) {
+        for entry in broker.audited(audited, usize::MAX) {
             audited = entry.id;
             broker.feed().send(Kind::Audit, entry.at_ms, entry.queue.as_deref(), |sees_all| {
                 let detail = sees_all.then_some(&entry.detail);
-                json!({ "id": entry.id, "action": entry.action, "detail": detail })
+                let token = entry.token.as_ref().filter(|_| sees_all);
+                json!({ "id": entry.id, "action": entry.action, "detail": detail, "token": token })
             });
         }
     }

@@ -3,7 +3,7 @@
 use super::MessageOut;
 use super::survey::FiguresResponse;
 use crate::api::{
-    ActiveThrottle, AttentionItem, AuditEntry, Consumer, Counts, Declared, Deleted, Explained,
+    ActiveThrottle, AttentionItem, Audited, Consumer, Counts, Declared, Deleted, Explained,
     NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
     Settled, Waits,
 };
@@ -418,7 +418,7 @@ pub(in crate::http) struct AttentionResponse {
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Audit"))]
 pub(in crate::http) struct AuditResponse {
-    pub(in crate::http) entries: Vec<AuditEntry>,
+    pub(in crate::http) entries: Vec<Audited>,
     /// Send this as `after` to get the next page. Null on the last page.
     pub(in crate::http) next: Option<u64>,
 }

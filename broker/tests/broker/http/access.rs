@@ -202,3 +202,46 @@ async fn connections_without_a_token_make_room_for_those_with_one() {
         conn.ask_with("POST", path, &admin, "b").await.is(201, "");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_log_says_which_token_acted_also_after_a_restart() {
+    let served = Served::new().await;
+    let admin = served.admin().await;
+    let (acting, id) = served.token(&admin, json!({ "rights": ["admin"] })).await;
+    let (tenant, _) = served.token(&admin, json!({ "rights": ["watch"], "prefix": "j" })).await;
+    let act = async |line: &str, body: &str| {
+        let reply = served.ask_as(&acting, line, body).await;
+        assert!(reply.status < 300, "{line}: {}", reply.text());
+        reply
+    };
+    act("PUT /queue/jobs", "").await;
+    act("POST /queue/jobs/messages", "a").await;
+    let receipt = &act("POST /queue/jobs/receive", r#"{"wait_ms":30000}"#).await.json()["messages"]
+        [0]["receipt"];
+    act("POST /queue/jobs/reject", &json!({ "receipt": receipt }).to_string()).await;
+    let steps = [
+        ("redrive", "POST /queue/jobs/redrive", r#"{"all":true}"#),
+        ("cancel", "DELETE /queue/jobs/messages/1", ""),
+        ("pause", "POST /queue/jobs/pause", ""),
+        ("resume", "POST /queue/jobs/resume", ""),
+        ("purge", "POST /queue/jobs/purge", ""),
+        ("purge", "POST /queue/jobs/purge", r#"{"only":"dead"}"#),
+        ("delete", "DELETE /queue/jobs", ""),
+        ("limits", "PATCH /limits", "{}"),
+        ("limits", "PATCH /limits?keep=true", "{}"),
+        ("rates", "PATCH /rates", "{}"),
+        ("rates", "PATCH /rates?keep=true", "{}"),
+        ("token", "POST /tokens", r#"{"rights":["watch"]}"#),
+        ("token", &format!("DELETE /tokens/{id}"), ""),
+    ];
+    for (_, line, body) in steps {
+        act(line, body).await;
+    }
+    let served = served.again(|_| {}).await;
+    let audit = served.ask_as(&admin, "GET /audit", "").await.json();
+    let own = audit["entries"].as_array().unwrap().iter().filter(|of| of["token"] == id);
+    let wanted = Vec::from_iter(["declare"].into_iter().chain(steps.map(|step| step.0)));
+    assert_eq!(Vec::from_iter(own.map(|of| of["action"].as_str().unwrap())), wanted);
+    let hidden = served.ask_as(&tenant, "GET /audit", "").await;
+    assert!(hidden.text().contains("purge") && !hidden.text().contains(&id));
+}

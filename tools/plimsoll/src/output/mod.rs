@@ -11,6 +11,7 @@ pub(crate) mod table;
 use crate::output::failure::Failure;
 use crate::storage::lines::{Lines, Stream};
 use anstyle::{AnsiColor, Style};
+use serde_json::{Map, Value, json};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -50,14 +51,35 @@ static ERRORS: OnceLock<Lines> = OnceLock::new();
 /// Once `serve` logs, lines follow each other by themselves. Before that each one is waited for, for a moment: what is written
 /// to a terminal past this, as a question is, must not overtake it.
 static LOGS: AtomicBool = AtomicBool::new(false);
+/// `serve` logs JSON, so notes and errors are objects too.
+static LOGS_JSON: AtomicBool = AtomicBool::new(false);
 const LINE_WAIT: Duration = Duration::from_millis(100);
 /// How long the end of the process waits for standard error.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
 /// From now on all lines for standard error go this way, in their order.
-pub(crate) fn send_errors_to(lines: Lines) {
+pub(crate) fn send_errors_to(lines: Lines, as_json: bool) {
     let _ = ERRORS.set(lines);
     LOGS.store(true, Ordering::Relaxed);
+    LOGS_JSON.store(as_json, Ordering::Relaxed);
+}
+
+/// A line of a log in JSON.
+pub(crate) fn logged(
+    level: &str,
+    target: &str,
+    message: &str,
+    fields: &Map<String, Value>,
+) -> Value {
+    let timestamp = format!("{:.6}", jiff::Timestamp::now());
+    json!({ "timestamp": timestamp, "level": level, "target": target, "message": message, "fields": fields })
+}
+
+fn tell(level: &str, before: &str, text: impl Display) {
+    match LOGS_JSON.load(Ordering::Relaxed) {
+        true => to_errors(logged(level, "plimsoll", &text.to_string(), &Map::new())),
+        false => to_errors(format_args!("{before} {text}")),
+    }
 }
 
 /// Waits a moment for lines that are on their way to standard error.
@@ -91,12 +113,12 @@ fn to_errors(text: impl Display) {
 
 /// A note on standard error.
 pub(crate) fn note(text: impl Display) {
-    to_errors(format_args!("plimsoll: {text}"));
+    tell("WARN", "plimsoll:", text);
 }
 
 /// The sentence of an error.
 pub(crate) fn error_line(text: &str) {
-    to_errors(format_args!("{} {text}", styled(BAD, "error:")));
+    tell("ERROR", &styled(BAD, "error:"), text);
 }
 
 /// A line on standard error as it is.

@@ -12,7 +12,7 @@ pub(crate) mod settings;
 
 use crate::output::failure::{Exit, Failure};
 use crate::serve::descriptors::Shares;
-use crate::serve::logging::LogLevel;
+use crate::serve::logging::{LogFormat, LogLevel};
 use crate::serve::settings::{BrokerFlags, BrokerSettings, ClusterSettings};
 use crate::storage::holder::Holder;
 use crate::storage::store;
@@ -63,6 +63,15 @@ pub(crate) struct Serve {
     /// the variable RUST_LOG, or info
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
+    /// How to log: text, or json for an object on each line. With json, standard output is JSON too
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        default_value = "text",
+        env = "PLIMSOLL_LOG_FORMAT",
+        hide_env_values = true
+    )]
+    log_format: LogFormat,
     /// Print the examples for a first try even if standard output is not a terminal
     #[arg(long)]
     examples: bool,
@@ -113,7 +122,8 @@ impl Serve {
         let hangup = Arc::new(Notify::new());
         let told = Arc::clone(&hangup);
         signals::on_hangup(move || told.notify_one())?;
-        logging::start(self.log_level.as_ref())?;
+        logging::start(self.log_level.as_ref(), self.log_format)?;
+        let as_json = as_json || self.log_format == LogFormat::Json;
         let mut settings = self.flags.read()?;
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         check_each_once(&settings.broker.data)?;

@@ -136,3 +136,29 @@ fn a_slip_does_not_drop_a_setting_that_protects_the_broker() {
         run("settings --settings {}", &file).exits(2).says(&["this belongs in ["]);
     }
 }
+
+#[test]
+fn on_request_each_line_of_the_log_is_json() {
+    let scratch = Dir::new();
+    let dir = &scratch.path("");
+    let objects = |log: String| {
+        Vec::from_iter(
+            log.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()),
+        )
+    };
+    scratch.file("s.toml", b"[broker]\n[other]");
+    let variables =
+        [("PLIMSOLL_LOG_FORMAT", "JSON\r"), ("PLIMSOLL_DATA", "a"), ("RUST_LOG", "info")];
+    let broker = Running::new("--listen 127.0.0.1:0 --settings {}/s.toml", dir, &variables);
+    ask(&broker, "PUT", "queue/jobs", "");
+    ask(&broker, "POST", "queue/jobs/purge", "");
+    let log = objects(broker.stop().stderr);
+    let line = |part| log.iter().find(|of| of["message"].as_str().unwrap().contains(part)).unwrap();
+    assert_eq!(line("no such section")["level"], "WARN");
+    assert_eq!(line("PLIMSOLL_DATA has no effect")["level"], "WARN");
+    assert_eq!(line("was purged")["fields"]["purged"], 0);
+    line("was purged")["timestamp"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    let refused =
+        run("serve --log-format json --data {}/data --set broker.threads=0", dir).exits(2);
+    assert_eq!(objects(refused.stderr).last().unwrap()["level"], "ERROR");
+}
