@@ -20,6 +20,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     def __init__(self, broker, faults):
         super().__init__(("127.0.0.1", 0), ProxyHandler)
         self.broker, self.faults, self.seen, self.peers = broker, faults, [], set()
+        self.rewrite = str
         self.url = f"http://127.0.0.1:{self.server_port}/mq/"
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
 
@@ -61,8 +62,9 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
     do_GET = do_POST = answer
 
     def forward(self, body):
-        line = f"{self.command} {self.path[len('/mq') :]}"
-        response = self.server.broker.send(line, body, f"Content-Type: {self.headers['Content-Type']}\r\n")
+        line = f"{self.command} {self.server.rewrite(self.path[len('/mq') :])}"
+        headers = "".join(f"{name}: {self.headers[name]}\r\n" for name in ("Content-Type", "Intended-Path") if name in self.headers)
+        response = self.server.broker.send(line, body, headers)
         return response.status, {}, response.body
 
 

@@ -1,8 +1,10 @@
 """Declaring and publishing."""
 
 import json
+import posixpath
 import re
 import socket
+from urllib.parse import unquote
 
 from case import Case, also_on_fake
 from testkit import until
@@ -208,3 +210,10 @@ class Publish(Case):
         until(lambda: relay.closed, 20)
         caller.release()
         self.assertHas(caller.event()["value"], id="2")
+
+    def test_a_proxy_that_decodes_paths_leads_to_no_other_queue(self):
+        self.broker.ask("PUT", "queue/other")
+        self.queue = "a/../other"
+        self.proxy().rewrite = lambda path: posixpath.normpath(unquote(path))
+        self.assertHas(self.publish(), status=400, outcome_unknown=False)
+        self.assertHas(self.broker.ask("GET", "queue/other"), depth=0)

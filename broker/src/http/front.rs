@@ -32,6 +32,8 @@ pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 const NODE: HeaderName = HeaderName::from_static("plimsoll-node");
 /// The node that the request was forwarded to.
 const OWNER: HeaderName = HeaderName::from_static("plimsoll-owner");
+/// The path as the client has sent it. Not `Plimsoll-…`: earlier versions refuse such a header if they do not know it.
+const INTENDED_PATH: HeaderName = HeaderName::from_static("intended-path");
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 /// Its value begins with spaces, which no HTTP proxy passes on. So a client can tell whether there is one.
 const DIRECT: HeaderName = HeaderName::from_static("plimsoll-direct");
@@ -184,6 +186,9 @@ impl Entry {
         let path = parts.uri.path();
         if link.is_legacy_node && path.starts_with(legacy::NODE_PATHS) {
             return Box::pin(legacy::answer(self.started().await?, path)).await;
+        }
+        if let Some(intended) = parts.headers.get(INTENDED_PATH) {
+            path::check_intended(path, intended.as_bytes())?;
         }
         let found = route::find(&parts.method, path);
         let asked = host::asked(parts)?;

@@ -4,7 +4,7 @@ use super::error::{Code, Problem};
 use super::front::Front;
 use super::link::Link;
 use super::pages::FromPage;
-use super::{legacy, websocket};
+use super::{host, legacy, websocket};
 use crate::service::{Address, Caller, Credentials};
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, COOKIE, ORIGIN};
@@ -18,22 +18,26 @@ fn bearer(parts: &Parts) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii())
 }
 
-/// Browsers take a cookie with `__Host-` only over TLS, and from no other host.
-const fn cookie_name(is_secure: bool) -> &'static str {
-    if is_secure { "__Host-plimsoll=" } else { "plimsoll=" }
+/// The usual name of the cookie, and the one with the port. Browsers take one with `__Host-` only over TLS, and from no other host. They do
+/// not tell ports apart (RFC 6265, 8.5), so the usual name may be taken by another broker.
+fn cookie_names(link: &Link, parts: &Parts, is_secure: bool) -> [String; 2] {
+    let name = if is_secure { "__Host-plimsoll" } else { "plimsoll" };
+    let port = host::asked(parts).ok().flatten().and_then(|host| host.port_u16());
+    [format!("{name}="), format!("{name}-{}=", port.unwrap_or(link.listen.address.port()))]
 }
 
 /// A browser sends several of one name if they were set for different paths (RFC 6265, 4.2.2).
-fn cookies(parts: &Parts, is_secure: bool) -> Vec<&[u8]> {
+fn cookies<'a>(parts: &'a Parts, names: &[String]) -> Vec<&'a [u8]> {
     let lines = parts.headers.get_all(COOKIE).iter();
     let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let name = cookie_name(is_secure).as_bytes();
-    pairs.filter_map(|pair| pair.trim_ascii().strip_prefix(name)).collect()
+    let value = |pair: &'a [u8]| {
+        names.iter().find_map(|name| pair.trim_ascii().strip_prefix(name.as_bytes()))
+    };
+    pairs.filter_map(value).collect()
 }
 
-fn set_cookie(value: &str, life: Duration, is_secure: bool) -> String {
-    let (name, seconds) = (cookie_name(is_secure), life.as_secs());
-    let secure = if is_secure { "; Secure" } else { "" };
+fn set_cookie(name: &str, value: &str, life: Duration, is_secure: bool) -> String {
+    let (seconds, secure) = (life.as_secs(), if is_secure { "; Secure" } else { "" });
     format!("{name}{value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }
 
@@ -66,12 +70,14 @@ impl Front {
     /// The cookies of a request, if it may use them.
     fn sessions<'a>(&self, link: &Link, parts: &'a Parts) -> Result<Vec<&'a [u8]>, Problem> {
         let is_secure = self.is_secure(link, parts);
-        let sessions = cookies(parts, is_secure);
+        let sessions = cookies(parts, &cookie_names(link, parts, is_secure));
         if sessions.is_empty() {
             return Err(no_token());
         }
-        // That an origin names this host was checked before.
-        let is_own = |origin: &HeaderValue| !is_secure || origin.as_bytes().starts_with(b"https:");
+        // That an origin names this host was checked before. So was that the browser vouches for `null`.
+        let is_own = |origin: &HeaderValue| {
+            !is_secure || origin.as_bytes().starts_with(b"https:") || origin == "null"
+        };
         let needs_origin = !parts.method.is_safe() || websocket::is_asked_for(&parts.headers);
         if needs_origin && !parts.headers.get(ORIGIN).is_some_and(is_own) {
             let why = "with a cookie, a change needs the header Origin with this server's origin";
@@ -94,7 +100,10 @@ impl Front {
         let line = parts.headers.get_all("x-forwarded-proto").iter().next_back();
         match line.and_then(|line| line.as_bytes().rsplit(|byte| *byte == b',').next()) {
             Some(scheme) if self.common.access.trusted_proxies.trusts(link.remote) => {
-                scheme.trim_ascii().eq_ignore_ascii_case(b"https")
+                // Traefik says `wss` in the handshake of a WebSocket.
+                ["https", "wss"]
+                    .iter()
+                    .any(|of| scheme.trim_ascii().eq_ignore_ascii_case(of.as_bytes()))
             }
             _ => link.listen.tls.is_some(),
         }
@@ -117,13 +126,17 @@ impl Front {
             return Err(Problem::new(Code::Forbidden, why));
         }
         let (secret, life) = caller.begin_session()?;
-        Ok(set_cookie(secret.reveal(), life, is_secure))
+        let names = cookie_names(link, parts, is_secure);
+        let is_taken = !cookies(parts, &names).is_empty();
+        Ok(set_cookie(&names[usize::from(is_taken)], secret.reveal(), life, is_secure))
     }
 
     /// Ends the request's session, and returns the value of `Set-Cookie`.
     pub(super) fn end_session(&self, link: &Link, parts: &Parts) -> String {
         let is_secure = self.is_secure(link, parts);
-        cookies(parts, is_secure).into_iter().for_each(|secret| self.service.end_session(secret));
-        set_cookie("", Duration::ZERO, is_secure)
+        let names = cookie_names(link, parts, is_secure);
+        cookies(parts, &names).into_iter().for_each(|secret| self.service.end_session(secret));
+        let has_port = !cookies(parts, &names[1..]).is_empty();
+        set_cookie(&names[usize::from(has_port)], "", Duration::ZERO, is_secure)
     }
 }

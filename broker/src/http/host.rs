@@ -115,10 +115,12 @@ pub(super) fn asked(parts: &Parts) -> Result<Option<Authority>, Problem> {
 }
 
 /// Whether a page of this origin came from this host. An origin leaves the usual port out, and forwarders add it to `Host`.
-fn is_same(origin: &str, host: &Authority) -> bool {
+///
+/// If the browser vouches for it, the origin may be hidden by a referrer policy, and `Host` may have lost its port, as in nginx's `$host`.
+fn is_same(origin: &str, host: &Authority, is_vouched: bool) -> bool {
     let split = origin.split_once("://");
     let Some((scheme, rest)) = split.filter(|(_, rest)| !rest.contains(['/', '@'])) else {
-        return false;
+        return is_vouched && origin == "null";
     };
     let usual = match scheme {
         "http" => 80,
@@ -127,7 +129,8 @@ fn is_same(origin: &str, host: &Authority) -> bool {
     };
     let Ok(origin) = rest.parse::<Authority>() else { return false };
     let port = |of: &Authority| of.port_u16().unwrap_or(usual);
-    origin.host().eq_ignore_ascii_case(host.host()) && port(&origin) == port(host)
+    origin.host().eq_ignore_ascii_case(host.host())
+        && (port(&origin) == port(host) || is_vouched && host.port().is_none())
 }
 
 /// Lets no other page's script change anything. `authority` is who was meant.
@@ -151,7 +154,9 @@ pub(super) fn check_origin(
     if headers.get_all("sec-fetch-site").iter().any(|site| site == "cross-site") {
         return foreign("a page of another site asks for a change");
     }
-    let own = |origin: &str| authority.is_some_and(|authority| is_same(origin, authority));
+    // No page can set this header.
+    let is_vouched = headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin");
+    let own = |origin: &str| authority.is_some_and(|host| is_same(origin, host, is_vouched));
     match one(headers, &ORIGIN) {
         Ok(None) => Ok(()),
         Ok(Some(origin)) if own(origin) => Ok(()),
@@ -247,7 +252,7 @@ mod tests {
 
     #[test]
     fn an_origin_leaves_the_usual_port_out() {
-        let same = |origin, host: &str| is_same(origin, &host.parse().unwrap());
+        let same = |origin, host: &str| is_same(origin, &host.parse().unwrap(), false);
         for (origin, host) in [
             ("http://q.example", "q.example"),
             ("http://q.example", "Q.example:80"),
@@ -268,6 +273,26 @@ mod tests {
             ("http://", "q.example"),
         ] {
             assert!(!same(origin, host), "{origin} {host}");
+        }
+    }
+
+    #[test]
+    fn a_browser_can_vouch_for_a_hidden_origin_or_a_lost_port() {
+        for (origin, host, site, passes) in [
+            ("https://q.example:8443", "q.example", "same-origin", true),
+            ("null", "q.example", "same-origin", true),
+            ("https://q.example:8443", "q.example", "same-site", false),
+            ("null", "q.example", "same-site", false),
+            ("https://q.example:8443", "q.example:7272", "same-origin", false),
+            ("https://other.example", "q.example", "same-origin", false),
+        ] {
+            let request = Request::builder().header(ORIGIN, origin).header("sec-fetch-site", site);
+            let checked = check_origin(
+                &Method::POST,
+                request.headers_ref().unwrap(),
+                Some(&host.parse().unwrap()),
+            );
+            assert_eq!(checked.is_ok(), passes, "{origin} {host} {site}");
         }
     }
 

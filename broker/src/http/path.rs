@@ -2,7 +2,7 @@
 
 use crate::api::{Fault, Seq};
 use crate::name::QueueName;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{percent_decode, percent_decode_str};
 
 /// The segments of a path as it was sent; `None` for one that no route has in any spelling: empty segments, `.` and `..`,
 /// and parameters (`;`).
@@ -14,6 +14,22 @@ pub(super) fn segments(path: &str) -> Option<Vec<&str>> {
     let segments: Vec<&str> = rest.split('/').collect();
     let odd = |segment: &&str| matches!(*segment, "" | "." | "..") || segment.contains(';');
     if segments.iter().any(odd) { None } else { Some(segments) }
+}
+
+/// Refuses a path that is not the one that its client has sent. A proxy that decodes `a%2F..%2Fjobs` makes `jobs` of it.
+pub(super) fn check_intended(path: &str, intended: &[u8]) -> Result<(), Fault> {
+    let decoded = |of: &[u8]| {
+        Vec::from_iter(
+            of.split(|byte| *byte == b'/').map(|part| Vec::from_iter(percent_decode(part))),
+        )
+    };
+    if decoded(path.as_bytes()) == decoded(intended) {
+        return Ok(());
+    }
+    let said = format!(
+        "a proxy has changed the path to {path}, so nothing was done; it must pass paths on as they are (nginx: no slash after the address in proxy_pass)"
+    );
+    Err(Fault::Invalid(said.into()))
 }
 
 /// Why a path may have found nothing.

@@ -79,7 +79,9 @@ pub(super) fn accept(
     let is_known = parts.headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
     let Some(key) = key.filter(|_| is_known) else {
         let said = "expected Sec-WebSocket-Version: 13, and a Sec-WebSocket-Key of 16 bytes";
-        return Err(Problem::invalid(said));
+        // RFC 6455, 4.2.2.
+        let known = HeaderMap::from_iter([(SEC_WEBSOCKET_VERSION, 13.into())]);
+        return Err(Problem { headers: Some(known.into()), ..Problem::invalid(said) });
     };
     let mut answer = Answer::text(101, "").with(CONNECTION, "Upgrade").with(UPGRADE, "websocket");
     answer.headers.remove(CONTENT_TYPE);

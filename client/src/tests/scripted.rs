@@ -33,6 +33,7 @@ pub(super) struct Asked {
     /// `POST /api/v1/queue/jobs/ack`.
     pub(super) what: String,
     pub(super) if_match: Option<String>,
+    pub(super) intended_path: Option<String>,
     pub(super) body: Bytes,
 }
 
@@ -218,10 +219,10 @@ impl Server {
         request: Request<Incoming>,
     ) -> Result<Response<Sent>, io::Error> {
         let (at, what) = (Instant::now(), format!("{} {}", request.method(), request.uri().path()));
-        let if_match = request.headers().get(header::IF_MATCH);
-        let if_match = if_match.map(|value| value.to_str().unwrap().to_owned());
+        let [if_match, intended_path] = ["if-match", "intended-path"]
+            .map(|name| Some(request.headers().get(name)?.to_str().unwrap().to_owned()));
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
-        let asked = Asked { at, connection, what, if_match, body };
+        let asked = Asked { at, connection, what, if_match, intended_path, body };
         self.requests.fetch_add(1, Ordering::Relaxed);
         let queues = asked.by_queue();
         let mut response = match &self.no_gathering {

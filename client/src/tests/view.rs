@@ -126,3 +126,13 @@ async fn the_audit_log_is_read_in_parts() {
     assert_eq!((page.entries[0].queue.as_deref(), page.next), (Some("jobs"), Some(5)));
     assert_eq!(server.asked()[0].what, "GET /api/v1/audit");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_path_that_a_proxy_could_decode_is_repeated_in_a_header() {
+    let server = Server::new(|_| Answer::Said(200, json!({ "messages": [] })));
+    for name in ["jobs", "a/../jobs"] {
+        server.client().queue(name).peek(1).await.unwrap();
+    }
+    let sent = Vec::from_iter(server.asked().into_iter().map(|asked| asked.intended_path));
+    assert_eq!(sent, [None, Some("/api/v1/queue/a%2F..%2Fjobs/messages".to_owned())]);
+}

@@ -227,6 +227,10 @@ impl Address {
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token);
         }
+        // A proxy that decodes a name could lead to another queue. With this the broker notices that.
+        if let Some(path) = ask.path.split('?').next().filter(|path| path.contains('%')) {
+            request = request.header("intended-path", path);
+        }
         if let Some(revision) = ask.if_match {
             request = request.header(header::IF_MATCH, format!("\"{revision}\""));
         }

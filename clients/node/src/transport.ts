@@ -149,7 +149,10 @@ export class Transport {
       })
       if (!bytes.includes(DIRECT) || poll?.stopped.aborted) return { fields: {} as Result, headers: {} }
     }
-    const headers = body === undefined ? common.headers : { ...common.headers, 'content-type': contentType }
+    const headers: Record<string, string> = token ? { authorization: token } : {}
+    if (body !== undefined) headers['content-type'] = contentType
+    // A proxy that decodes a name could lead to another queue. With this the broker notices that.
+    if (path.includes('%')) headers['intended-path'] = path.split('?')[0]
     const [response, content] = await pool.exchange({ ...common, method, path, headers, body, isStream })
     this.#silentSinceMs = undefined
     const [status, received] = [response.statusCode ?? 0, response.headers as Headers]

@@ -151,6 +151,9 @@ async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
                 if scheme == "http" { 404 } else { 403 },
             ),
             ("DELETE /queue/none", &own, 404),
+            ("DELETE /queue/none", "Origin: null\r\n", 403),
+            ("DELETE /queue/none", "Origin: null\r\nSec-Fetch-Site: same-origin\r\n", 404),
+            ("GET /queue", "X-Forwarded-Proto: wss\r\n", 200),
             ("POST /session", &own, 401),
             ("DELETE /session", &own, 200),
             ("GET /queue", "", 401),
@@ -165,6 +168,22 @@ async fn a_cookie_works_from_its_own_origin_until_its_session_or_token_ends() {
     }
     let without_tls = format!("{admin}X-Forwarded-For: 192.0.2.1\r\n");
     served.ask_as(&without_tls, "POST /session", "").await.is(403, "FORBIDDEN");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_and_a_logout_leave_the_cookie_of_another_broker_alone() {
+    let served = Served::new().await;
+    let (admin, other) =
+        (served.admin().await, "Origin: http://localhost\r\nCookie: plimsoll=other");
+    let cookie = async |headers: &str, line| {
+        let reply = served.ask_as(headers, line, "").await.is(200, "");
+        reply.header("set-cookie").unwrap().split(';').next().unwrap().to_owned()
+    };
+    let own = cookie(&format!("{admin}{other}\r\n"), "POST /session").await;
+    let both = format!("{other}; {own}\r\n");
+    let removed = cookie(&both, "DELETE /session").await;
+    assert!(removed.starts_with("plimsoll-") && own.starts_with(&removed), "{removed}");
+    served.ask_as(&both, "GET /session", "").await.is(401, "UNAUTHORIZED");
 }
 
 #[tokio::test(flavor = "multi_thread")]

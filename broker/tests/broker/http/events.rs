@@ -218,7 +218,8 @@ async fn a_wrong_handshake_and_a_page_of_another_site_are_refused() {
         served.connect().await.ask_with("GET", &format!("/ws/events?{query}"), headers, "").await
     };
     ask("", "").await.is(400, "INVALID_REQUEST");
-    ask("", &HANDSHAKE.replace(": 13", ": 8")).await.is(400, "INVALID_REQUEST");
+    let old = ask("", &HANDSHAKE.replace(": 13", ": 8")).await.is(400, "INVALID_REQUEST");
+    assert_eq!(old.header("sec-websocket-version"), Some("13"));
     let said = ask("kinds=acked,ded", HANDSHAKE).await.is(400, "INVALID_REQUEST").json();
     assert!(said["message"].as_str().unwrap().contains("dead"), "{said}");
     ask("", &format!("{HANDSHAKE}Origin: http://other.example\r\n"))

@@ -98,3 +98,26 @@ async fn a_list_goes_on_after_any_text() {
         assert_eq!(reply["queues"].as_array().unwrap().len(), left, "{after}: {reply}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_path_that_a_proxy_has_changed_leads_to_no_other_queue() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    served.declare("a%2F%C3%A4").await;
+    for (sent, arrived, status) in [
+        ("a%2F..%2Fjobs", "jobs", 400),
+        ("%2Fjobs", "jobs", 400),
+        ("%256Aobs", "%6Aobs", 400),
+        ("a%2F%C3%A4", "a/%C3%A4", 400),
+        ("%61%2F%C3%A4", "a%2f%c3%a4", 201),
+    ] {
+        let intended = format!("Intended-Path: /api/v1/queue/{sent}/messages\r\n");
+        let reply = served.ask_as(&intended, &format!("POST /queue/{arrived}/messages"), "a").await;
+        assert_eq!(
+            (reply.status, reply.text().contains("a proxy")),
+            (status, status == 400),
+            "{sent}"
+        );
+    }
+    assert_eq!(served.show("jobs").await["messages"]["ready"], 0);
+}

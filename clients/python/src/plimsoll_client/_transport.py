@@ -175,6 +175,9 @@ async def pause(path: str, error: PlimsollError, ms: float) -> None:
 
 def _encode(url: SplitResult, request: Request, authorization: str) -> bytes:
     head = f"{request.method} {url.path.rstrip('/')}{request.path} HTTP/1.1\r\nHost: {url.netloc}\r\n{authorization}"
+    # A proxy that decodes a name could lead to another queue. With this the broker notices that.
+    if "%" in (path := request.path.partition("?")[0]):
+        head += f"Intended-Path: {path}\r\n"
     if request.method != "GET":
         head += f"Content-Type: {request.content_type}\r\nContent-Length: {len(request.body)}\r\n"
     return f"{head}\r\n".encode() + request.body

@@ -23,11 +23,12 @@ use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, StartError}
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
 use plimsoll_dashboard::Dashboard;
-use sd_notify::NotifyState;
 use secrets::Secrets;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -332,7 +333,7 @@ async fn serve(
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
     }
     holders.clone().write(Holder::write).await;
-    tell_systemd(NotifyState::Ready);
+    tell_systemd("READY=1\n");
     greeting.print(&addresses, &broker).await;
     loop {
         let wanted;
@@ -373,7 +374,7 @@ async fn serve(
     }
     // Or new connections would wait, and not be refused.
     drop(listener);
-    tell_systemd(NotifyState::Stopping);
+    tell_systemd("STOPPING=1\n");
     broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");
     server.stop().await;
@@ -384,8 +385,14 @@ async fn serve(
 }
 
 /// Does nothing without the variable `NOTIFY_SOCKET`: sd_notify(3).
-fn tell_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
+fn tell_systemd(state: &str) {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    let address = match name.as_encoded_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&name),
+    };
+    let sent = address.and_then(|to| UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &to));
+    if let Err(error) = sent {
         tracing::warn!(%error, "cannot notify the service manager");
     }
 }

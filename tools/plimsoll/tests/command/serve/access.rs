@@ -7,7 +7,8 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use plimsoll_client::{Advice, Client, Grant};
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::process::Command;
 use std::time::UNIX_EPOCH;
@@ -56,7 +57,13 @@ fn beyond_loopback_it_starts_only_with_a_token_which_is_stored_and_logged_nowher
         assert!(memchr::memmem::find(&bytes, &token.as_bytes()[5..]).is_none(), "{path:?}");
     }
     run("verify {}/data", dir).exits(0);
-    let broker = Running::new(beyond, dir, &[]);
+    // The same name in the abstract namespace.
+    let name = notify.to_str().unwrap();
+    let systemd = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+    systemd.set_nonblocking(true).unwrap();
+    let broker = Running::new(beyond, dir, &[("NOTIFY_SOCKET", &format!("@{name}"))]);
+    systemd.recv(&mut state).unwrap();
+    assert_eq!(&state, b"READY=1");
     for url in [0, 1].map(|at| broker.urls[at].replace("0.0.0.0", "127.0.0.1")) {
         let listed = run(&format!("token list --token {token} --url {url}"), dir).exits(0);
         assert!(listed.text().contains("root  admin"), "{}", listed.text());
