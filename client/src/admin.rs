@@ -179,6 +179,35 @@ impl Client {
         self.get("/api/v1/limits").await?.read()
     }
 
+    /// The rates in force, as a settings file has them.
+    ///
+    /// # Errors
+    /// As [`Client::node`].
+    pub async fn rates(&self) -> Result<Value, Error> {
+        self.get("/api/v1/rates").await?.read()
+    }
+
+    /// Changes the limits by a JSON merge patch, now and for later starts. Returns those in force.
+    ///
+    /// # Errors
+    /// As [`Client::settings`], or a value is invalid.
+    pub async fn keep_limits(&self, patch: &Value) -> Result<Value, Error> {
+        self.keep("limits", patch).await
+    }
+
+    /// The same for the rates.
+    ///
+    /// # Errors
+    /// As [`Client::keep_limits`].
+    pub async fn keep_rates(&self, patch: &Value) -> Result<Value, Error> {
+        self.keep("rates", patch).await
+    }
+
+    async fn keep(&self, section: &str, patch: &Value) -> Result<Value, Error> {
+        let path = format!("/api/v1/{section}?keep=true");
+        self.ask(Ask::new(Lane::Other, Method::PATCH, path, patch.to_string())).await?.read()
+    }
+
     /// Each setting with its source.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::manual;
-use crate::remote::{cluster, queue, throttle, token, top};
+use crate::remote::{cluster, definitions, queue, throttle, token, top};
 use crate::serve;
 use crate::serve::{ready, settings};
 use crate::storage::{
@@ -16,7 +16,8 @@ use std::process::ExitCode;
 const EXIT_CODES: &str = "\
 Exit codes:
   0   fine
-  1   damage found: bytes that were known durable cannot be read
+  1   damage found: bytes that were known durable cannot be read;
+      `definitions apply --dry-run` found a difference
   2   wrong use of the command line, or input in another format than announced
   3   cannot read or write, or what you named is not there
   75  limited (ERR_LIMITED): refused by a limit (space, memory, a full queue, a rate), try again later;
@@ -52,6 +53,7 @@ enum Command {
     Token(token::Token),
     #[command(subcommand)]
     Cluster(cluster::Command),
+    Definitions(definitions::Definitions),
     Settings(settings::ShowSettings),
     Ready(ready::Ready),
     Append(append::Append),
@@ -79,6 +81,7 @@ impl Cli {
             Command::Throttle(throttle) => throttle.run(self.json),
             Command::Token(token) => token.run(self.json),
             Command::Cluster(cluster) => cluster.run(self.json),
+            Command::Definitions(definitions) => definitions.run(self.json),
             Command::Settings(settings) => settings.run(self.json),
             Command::Ready(ready) => ready.run(self.json),
             Command::Append(append) => append.run(self.json),

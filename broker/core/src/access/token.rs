@@ -78,6 +78,18 @@ impl Grant {
 
     /// Checks the grant of a new token.
     pub(crate) fn check(&self, now_ms: u64) -> Result<(), Fault> {
+        self.check_fields()?;
+        if self.expires_ms.is_some_and(|end| end <= now_ms) {
+            return Err(Fault::Invalid("expires_ms is in the past".into()));
+        }
+        Ok(())
+    }
+
+    /// Checks all but its end.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field.
+    pub fn check_fields(&self) -> Result<(), Fault> {
         let invalid = |why: &str| Err(Fault::Invalid(why.into()));
         if self.rights.is_empty() {
             return invalid("rights: at least one is needed");
@@ -85,9 +97,6 @@ impl Grant {
         // Its holder could create a token without the prefix.
         if self.has(Right::Admin) && !self.covers_all() {
             return invalid("prefix: admin covers the whole broker; name the other rights instead");
-        }
-        if self.expires_ms.is_some_and(|end| end <= now_ms) {
-            return invalid("expires_ms is in the past");
         }
         for (field, text, max) in [
             ("prefix", Some(&self.prefix).filter(|prefix| !prefix.is_empty()), 255),

@@ -20,6 +20,8 @@ use std::process::ExitCode;
 pub(crate) enum Exit {
     /// Bytes that were known durable are damaged.
     Damage,
+    /// A broker differs from a file of definitions.
+    Differs,
     /// The command line or the input is wrong.
     Usage,
     /// Something cannot be read or written.
@@ -34,7 +36,7 @@ impl Exit {
     /// The number for the shell.
     pub(crate) fn code(self) -> u8 {
         match self {
-            Self::Damage => 1,
+            Self::Damage | Self::Differs => 1,
             Self::Usage => 2,
             Self::Io => 3,
             Self::Limited => 75,
@@ -45,6 +47,7 @@ impl Exit {
     fn name(self) -> &'static str {
         match self {
             Self::Damage => "ERR_DAMAGED",
+            Self::Differs => "ERR_DIFFERS",
             Self::Usage => "ERR_USAGE",
             Self::Io => "ERR_IO",
             Self::Limited => "ERR_LIMITED",

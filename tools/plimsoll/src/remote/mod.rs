@@ -1,6 +1,7 @@
 //! The subcommands that speak to a running broker, and the options that they share.
 
 pub(crate) mod cluster;
+pub(crate) mod definitions;
 pub(crate) mod queue;
 pub(crate) mod throttle;
 pub(crate) mod token;

@@ -11,6 +11,7 @@
 mod append;
 mod bench;
 mod cluster;
+mod definitions;
 mod disk;
 mod inspect;
 mod kill;

@@ -3,7 +3,7 @@
 use crate::support::{Dir, command, run};
 use std::path::Path;
 
-const SUBCOMMANDS: [&str; 19] = [
+const SUBCOMMANDS: [&str; 20] = [
     "serve",
     "queue",
     "append",
@@ -19,6 +19,7 @@ const SUBCOMMANDS: [&str; 19] = [
     "bench",
     "throttle",
     "token",
+    "definitions",
     "settings",
     "ready",
     "completions",

@@ -1,0 +1,223 @@
+//! `plimsoll definitions`: a broker's queues, limits and rates as a file for version control.
+
+mod plan;
+
+use crate::output;
+use crate::output::failure::{Exit, Failure};
+use crate::output::numbers::count;
+use crate::remote::{self, Remote};
+use crate::storage::encoding;
+use clap::{Args, Subcommand};
+use plan::{Change, Existing, File, Step};
+use plimsoll::clock::{Clock, SystemClock};
+use plimsoll_client::{Client, Counts, Grant, QueueSummary};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Export the queues, limits and rates of a running broker as JSON, and apply such a file
+///
+/// The file has no messages. docs/operating/definitions.md describes it.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Examples:
+  plimsoll definitions export > definitions.json
+  plimsoll definitions apply definitions.json --dry-run
+  plimsoll definitions apply definitions.json")]
+pub(crate) enum Command {
+    /// Print the queues and the persisted limits and rates as sorted JSON
+    #[command(after_help = "Example:\n  plimsoll definitions export > definitions.json")]
+    Export {
+        /// Also print what each token allows, without its text
+        #[arg(long)]
+        tokens: bool,
+    },
+    Apply(Apply),
+}
+
+/// Change the broker so that it matches a file, and print the differences
+///
+/// It checks the whole file first. A setting that a queue leaves out gets its default. A second run changes nothing.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  plimsoll definitions apply definitions.json --dry-run")]
+pub(crate) struct Apply {
+    /// The file; /dev/stdin for a pipe
+    file: PathBuf,
+    /// Change nothing; the exit code is 1 if something differs
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete the queues that the file does not name. They must be empty
+    #[arg(long)]
+    prune: bool,
+    /// Create the file's tokens that the broker lacks, and print their texts
+    #[arg(long)]
+    tokens: bool,
+}
+
+pub(crate) type Definitions = remote::Group<Command>;
+
+impl Definitions {
+    pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
+        remote::run(self.remote.client(), async |client| match &self.command {
+            Command::Export { tokens } => export(client, *tokens).await,
+            Command::Apply(apply) => apply.run(client, &self.remote, as_json).await,
+        })
+    }
+}
+
+/// A queue that cannot be read has unknown counts.
+fn is_empty(queue: &QueueSummary) -> bool {
+    queue.trouble.is_none() && queue.messages == Counts::default()
+}
+
+async fn queues(client: &Client) -> Result<BTreeMap<String, Existing>, Failure> {
+    let mut all = BTreeMap::new();
+    for QueueSummary { name, .. } in client.queues().await? {
+        let view = match client.queue(&name).show().await {
+            Err(error) if error.code() == Some("QUEUE_NOT_FOUND") => continue,
+            view => {
+                view.map_err(|error| Failure::from(error).within(format_args!("queue {name:?}: ")))?
+            }
+        };
+        let mut settings = json!(view.settings);
+        view.other_settings.into_iter().for_each(|(name, value)| settings[name] = value);
+        let (revision, is_empty) = (view.summary.revision, is_empty(&view.summary));
+        all.insert(name, Existing { settings, revision, is_empty });
+    }
+    Ok(all)
+}
+
+fn is_valid(grant: &Grant) -> bool {
+    grant.expires_ms.is_none_or(|end| SystemClock.unix_millis() < end)
+}
+
+async fn grants(client: &Client) -> Result<Vec<Grant>, Failure> {
+    Ok(client.tokens().await?.into_iter().map(|token| token.grant).filter(is_valid).collect())
+}
+
+async fn export(client: &Client, with_tokens: bool) -> Result<(), Failure> {
+    let mut file = json!({ "limits": {}, "rates": {} });
+    for setting in client.settings().await? {
+        match &*setting.source {
+            "kept" => *plan::place(&mut file, &setting.name) = setting.value,
+            "live" => output::note(format_args!(
+                "{} is left out: its value in force is not persisted",
+                setting.name
+            )),
+            _ => {}
+        }
+    }
+    let all = queues(client).await?.into_iter();
+    file["queues"] =
+        all.map(|(name, queue)| (name, plan::without_defaults(queue.settings))).collect();
+    if with_tokens {
+        let mut tokens = Vec::from_iter(grants(client).await?.iter().map(plan::written));
+        tokens.iter_mut().for_each(Value::sort_all_objects);
+        tokens.sort_by_cached_key(Value::to_string);
+        file["tokens"] = tokens.into();
+    }
+    file.sort_all_objects();
+    output::line(format_args!("{file:#}"))
+}
+
+impl Apply {
+    async fn plan(&self, client: &Client) -> Result<Vec<Step>, Failure> {
+        let name = self.file.display();
+        let wrong = |why: String| {
+            Failure::usage(format!("{name}: {why}; nothing was changed"))
+                .with("file", name.to_string())
+        };
+        let file = File::parse(&encoding::read("definitions", &self.file, 256)?).map_err(wrong)?;
+        let mut steps = Vec::new();
+        // A token without the right admin can apply a file of queues.
+        if !file.limits.is_empty() || !file.rates.is_empty() {
+            let live = client.settings().await?.into_iter().filter(|of| of.source == "live");
+            let live = Vec::from_iter(live.map(|of| of.name));
+            let now = json!({ "limits": client.limits().await?, "rates": client.rates().await? });
+            steps = file.plan_settings(&now, &live).map_err(wrong)?;
+        }
+        steps.extend(file.plan_queues(&queues(client).await?, self.prune).map_err(wrong)?);
+        if self.tokens {
+            let mut tokens = file.tokens;
+            tokens.retain(is_valid);
+            steps.extend(plan::tokens(tokens, grants(client).await?));
+        } else if !file.tokens.is_empty() {
+            output::note("the file's tokens are passed over without --tokens");
+        }
+        Ok(steps)
+    }
+
+    async fn run(&self, client: &Client, remote: &Remote, as_json: bool) -> Result<(), Failure> {
+        let (steps, mut client) = (self.plan(client).await?, client.clone());
+        for (done, step) in steps.iter().enumerate() {
+            let mut token = None;
+            if !self.dry_run {
+                let before = format!("; {} made before it", count(done as u64, "change"));
+                let failed = |failure: Failure| {
+                    failure.within(format_args!("{step}: ")).and(before).with("changed", done)
+                };
+                token = take(step, &mut client, remote).await.map_err(failed)?;
+            }
+            print(step, token, as_json)?;
+        }
+        match steps.len() as u64 {
+            0 if !as_json => output::line("nothing differs"),
+            found @ 1.. if self.dry_run => Err(Failure::new(
+                Exit::Differs,
+                format!("{} would be made", count(found, "change")),
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the text of a new token.
+async fn take(
+    step: &Step,
+    client: &mut Client,
+    remote: &Remote,
+) -> Result<Option<String>, Failure> {
+    let queue = client.queue(&step.name);
+    match &step.change {
+        Change::Keep(patch) if step.name == "limits" => drop(client.keep_limits(patch).await?),
+        Change::Keep(patch) => drop(client.keep_rates(patch).await?),
+        Change::Declare(settings) => drop(queue.declare_json(settings).await?),
+        Change::Update(patch, revision) => drop(queue.update(patch, Some(*revision)).await?),
+        Change::Delete => {
+            if !is_empty(&queue.show().await?.summary) {
+                return Err(Failure::new(Exit::Io, "it is not empty any more"));
+            }
+            if queue.delete().await? != Counts::default() {
+                let said = "it is deleted, with messages that came at the last moment";
+                return Err(Failure::new(Exit::Io, said));
+            }
+        }
+        Change::Token(grant) => {
+            let made = client.create_token(grant).await?;
+            if made.first {
+                *client = remote.client().token(&made.token).build()?;
+            }
+            return Ok(Some(made.token));
+        }
+    }
+    Ok(None)
+}
+
+fn print(step: &Step, token: Option<String>, as_json: bool) -> Result<(), Failure> {
+    if as_json {
+        let differs = step
+            .differs
+            .iter()
+            .map(|(name, was, now)| (name.clone(), json!({ "from": was, "to": now })));
+        let (action, differs) = (step.change.action(), Map::from_iter(differs));
+        return output::line(
+            json!({ "action": action, "name": step.name, "differs": differs, "token": token }),
+        );
+    }
+    output::line(step)?;
+    for (name, was, now) in &step.differs {
+        let was = if was.is_null() { String::new() } else { format!("{was} -> ") };
+        output::line(format_args!("  {name}: {was}{now}"))?;
+    }
+    token.map_or(Ok(()), |token| output::line(format_args!("  text: {token}")))
+}

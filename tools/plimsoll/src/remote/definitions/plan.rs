@@ -1,0 +1,295 @@
+//! A file of definitions, and the steps that make a broker match it. No I/O.
+
+use crate::storage::bytes_json::Pairs;
+use plimsoll::Limits;
+use plimsoll_broker::access;
+use plimsoll_broker::api::{QueueSettings, Rates};
+use plimsoll_broker::json::{self, leaves};
+use plimsoll_broker::name::QueueName;
+use plimsoll_client::Grant;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A file whose queues and tokens are valid, each by itself.
+pub(super) struct File {
+    /// With all their settings.
+    queues: BTreeMap<String, Value>,
+    pub(super) limits: Map<String, Value>,
+    pub(super) rates: Map<String, Value>,
+    pub(super) tokens: Vec<Grant>,
+}
+
+/// A queue that the broker has.
+pub(super) struct Existing {
+    pub(super) settings: Value,
+    pub(super) revision: u64,
+    pub(super) is_empty: bool,
+}
+
+pub(super) enum Change {
+    /// A merge patch for the limits or the rates.
+    Keep(Value),
+    Declare(Value),
+    /// A merge patch for a queue at this revision.
+    Update(Value, u64),
+    Delete,
+    Token(Grant),
+}
+
+impl Change {
+    pub(super) const fn action(&self) -> &'static str {
+        match self {
+            Self::Keep(_) => "persist",
+            Self::Declare(_) => "declare",
+            Self::Update(..) => "change",
+            Self::Delete => "delete",
+            Self::Token(_) => "create",
+        }
+    }
+}
+
+/// One request.
+pub(super) struct Step {
+    pub(super) change: Change,
+    /// That of a queue, or `limits`, `rates` or `token`.
+    pub(super) name: String,
+    /// Settings, each with its value before and after.
+    pub(super) differs: Vec<(String, Value, Value)>,
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.change {
+            Change::Keep(_) | Change::Token(_) => {
+                write!(f, "{} {}", self.change.action(), self.name)
+            }
+            _ => write!(f, "{} queue {:?}", self.change.action(), self.name),
+        }
+    }
+}
+
+/// The place of a setting such as `limits.disk.clear`. Only the names of tenants may have dots.
+pub(super) fn place<'a>(all: &'a mut Value, name: &str) -> &'a mut Value {
+    let parts = if name.starts_with("rates.tenants.") { 3 } else { usize::MAX };
+    name.splitn(parts, '.').fold(all, |of, part| {
+        if !of.is_object() {
+            *of = json!({});
+        }
+        &mut of[part]
+    })
+}
+
+fn fields(of: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    of.as_object().into_iter().flatten()
+}
+
+/// The fields of `new` that `old` has otherwise.
+fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value)> {
+    let differing = fields(new).filter(|(name, value)| old[name] != **value);
+    differing.map(|(name, value)| (name.clone(), old[name].clone(), value.clone())).collect()
+}
+
+fn all_of(settings: &QueueSettings) -> Value {
+    let mut all = json!(settings);
+    // It is left out while it is empty.
+    all["throttles"] = json!(settings.throttles);
+    all
+}
+
+pub(super) fn without_defaults(mut settings: Value) -> Value {
+    let defaults = all_of(&QueueSettings::default());
+    settings
+        .as_object_mut()
+        .into_iter()
+        .for_each(|all| all.retain(|name, value| defaults[name] != *value));
+    settings
+}
+
+/// A token as a file has it.
+pub(super) fn written(grant: &Grant) -> Value {
+    let all = json!(grant);
+    fields(&all)
+        .filter(|(_, of)| !of.is_null() && *of != "")
+        .map(|(name, of)| (name, of.clone()))
+        .collect()
+}
+
+impl File {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Written<Q> {
+            queues: Option<Q>,
+            #[serde(default)]
+            limits: Map<String, Value>,
+            #[serde(default)]
+            rates: Map<String, Value>,
+            #[serde(default)]
+            tokens: Vec<access::Grant>,
+        }
+        // Serde would read an object from an array, by the order of its fields.
+        fn object<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
+            if !text.trim_start().starts_with('{') {
+                return Err("expected a JSON object".to_owned());
+            }
+            serde_json::from_str(text).map_err(|error| json::told(text.as_bytes(), &error))
+        }
+        let Written { queues: pairs, limits, rates, tokens } =
+            object::<Written<Pairs<'_, &RawValue>>>(text)?;
+        let mut queues = BTreeMap::new();
+        for (name, settings) in pairs.map(|of| of.0).unwrap_or_default() {
+            QueueName::new(&name).map_err(|error| error.to_string())?;
+            let wrong = |why: String| format!("queue {name:?}: {why}");
+            let settings: QueueSettings = object(settings.get()).map_err(wrong)?;
+            settings.check().map_err(|error| wrong(error.to_string()))?;
+            if queues.insert(name.to_string(), all_of(&settings)).is_some() {
+                return Err(wrong("it is in the file twice".to_owned()));
+            }
+        }
+        for (grant, number) in tokens.iter().zip(1..) {
+            grant.check_fields().map_err(|error| format!("token {number}: {error}"))?;
+        }
+        let tokens = serde_json::from_value(json!(tokens)).map_err(|error| error.to_string())?;
+        Ok(Self { queues, limits, rates, tokens })
+    }
+
+    /// `now` has the limits and rates in force. Those named in `live` would not outlast a restart.
+    pub(super) fn plan_settings(&self, now: &Value, live: &[String]) -> Result<Vec<Step>, String> {
+        let (file, mut new) = (json!({ "limits": self.limits, "rates": self.rates }), now.clone());
+        let named = [leaves("limits", &file["limits"]), leaves("rates", &file["rates"])].concat();
+        // A tier without settings has no leaves.
+        for (tier, _) in fields(&file["rates"]["tiers"])
+            .filter(|(tier, _)| now["rates"]["tiers"].get(tier).is_none())
+        {
+            new["rates"]["tiers"][tier] = json!({});
+        }
+        for (name, value) in &named {
+            if value.is_null() || value.is_array() {
+                return Err(format!("{name}: expected a number or text"));
+            } else if name == "limits.memory.limit" {
+                return Err(format!("{name} can only be set at the start"));
+            }
+            *place(&mut new, name) = (*value).clone();
+        }
+        // Read and written again, so that 1024MiB is 1GiB.
+        let limits: Limits =
+            serde_json::from_value(new["limits"].take()).map_err(|error| error.to_string())?;
+        limits.check().map_err(|error| error.to_string())?;
+        let text = new["rates"].to_string();
+        let rates: Rates = serde_json::from_str(&text)
+            .map_err(|error| format!("rates: {}", json::told(text.as_bytes(), &error)))?;
+        rates.check().map_err(|error| error.to_string())?;
+        let step = |(section, new): (&str, Value)| {
+            let old = BTreeMap::from_iter(leaves(section, &now[section]));
+            let (mut patch, mut differs) = (json!({}), Vec::new());
+            for (name, value) in leaves(section, &new) {
+                let was = old.get(&name).copied().unwrap_or(&Value::Null);
+                if was != value || live.contains(&name) && named.iter().any(|of| of.0 == name) {
+                    *place(&mut patch, &name) = value.clone();
+                    differs.push((name, was.clone(), value.clone()));
+                }
+            }
+            let change = Change::Keep(patch.get_mut(section)?.take());
+            Some(Step { change, name: section.to_owned(), differs })
+        };
+        Ok([("limits", json!(limits)), ("rates", json!(rates))]
+            .into_iter()
+            .filter_map(step)
+            .collect())
+    }
+
+    /// Declares dead-letter queues before the queues that name them, and deletes last.
+    pub(super) fn plan_queues(
+        &self,
+        now: &BTreeMap<String, Existing>,
+        prune: bool,
+    ) -> Result<Vec<Step>, String> {
+        let after = |name: &str| {
+            self.queues.get(name).or(now.get(name).filter(|_| !prune).map(|of| &of.settings))
+        };
+        let defaults = all_of(&QueueSettings::default());
+        let mut steps = Vec::new();
+        for (name, settings) in &self.queues {
+            let wrong = |why: &str| Err(format!("queue {name:?}: {why}"));
+            let old = now.get(name);
+            let before = old.map_or_else(
+                || defaults.clone(),
+                |old| {
+                    fields(&defaults)
+                        .chain(fields(&old.settings))
+                        .map(|(name, of)| (name, of.clone()))
+                        .collect()
+                },
+            );
+            let mut differs = differences(&before, settings);
+            let is_changed = |field: &str| differs.iter().any(|of| of.0 == field);
+            // One that was deleted earlier keeps no queue from staying as it is.
+            if let Some(letters) = settings[LETTERS].as_str()
+                && after(letters).is_none()
+                && (is_changed(LETTERS) || now.contains_key(letters))
+            {
+                return wrong(&format!("its dead-letter queue {letters:?} is not in the file"));
+            }
+            let way = std::iter::successors(Some(settings), |of| after(of[LETTERS].as_str()?));
+            let most = self.queues.len() + now.len();
+            let depth = way.take(most + 1).count();
+            if depth > most {
+                return wrong("its dead letters would go round in a circle");
+            }
+            let change = match old {
+                None => {
+                    differs.iter_mut().for_each(|of| of.1 = Value::Null);
+                    Change::Declare(settings.clone())
+                }
+                Some(_) if differs.is_empty() => continue,
+                Some(old) => {
+                    match ["data_dir", "ordering_key"].into_iter().find(|of| is_changed(of)) {
+                        Some(fixed) => return wrong(&format!("{fixed} cannot be changed")),
+                        None => Change::Update(differs.iter().map(patched).collect(), old.revision),
+                    }
+                }
+            };
+            steps.push((depth, Step { change, name: name.clone(), differs }));
+        }
+        for (name, queue) in now.iter().filter(|(name, _)| after(name).is_none()) {
+            if !queue.is_empty {
+                return Err(format!(
+                    "queue {name:?} is not in the file, and --prune deletes only empty queues"
+                ));
+            }
+            steps.push((
+                usize::MAX,
+                Step { change: Change::Delete, name: name.clone(), differs: Vec::new() },
+            ));
+        }
+        steps.sort_by_key(|(depth, _)| *depth);
+        Ok(steps.into_iter().map(|(_, step)| step).collect())
+    }
+}
+
+const LETTERS: &str = "dead_letter_queue";
+
+/// A difference as a field of a merge patch, which removes an object's entries only by null.
+fn patched((name, was, now): &(String, Value, Value)) -> (String, Value) {
+    let mut value = now.clone();
+    fields(was)
+        .filter(|(key, _)| now.get(key).is_none())
+        .for_each(|(key, _)| value[key] = Value::Null);
+    (name.clone(), value)
+}
+
+/// Creates the tokens that the broker lacks. Admins come first, because a broker's first token must be one.
+pub(super) fn tokens(mut wanted: Vec<Grant>, mut now: Vec<Grant>) -> Vec<Step> {
+    wanted.retain(|grant| {
+        now.iter().position(|of| of == grant).map(|at| now.swap_remove(at)).is_none()
+    });
+    wanted.sort_by_key(|grant| !grant.rights.iter().any(|right| right == "admin"));
+    let step = |grant: Grant| {
+        let differs = differences(&Value::Null, &written(&grant));
+        Step { change: Change::Token(grant), name: "token".to_owned(), differs }
+    };
+    wanted.into_iter().map(step).collect()
+}
