@@ -56,7 +56,7 @@ Examples:
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
   plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
   plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml
-  plimsoll serve --cluster 10.0.0.1:7273 --secret-file secret --admin-token-file token")]
+  plimsoll serve --cluster 10.0.0.1:7274 --secret-file secret --admin-token-file token")]
 pub(crate) struct Serve {
     #[command(flatten)]
     pub(crate) flags: BrokerFlags,

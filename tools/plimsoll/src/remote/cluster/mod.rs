@@ -42,7 +42,7 @@ pub(crate) enum Command {
     },
     /// Serve as a new node of a cluster: the same as `serve --join MEMBER`
     #[command(
-        after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7273 --cluster 10.0.0.2:7273 --secret-file secret --admin-token-file token"
+        after_help = "Example:\n  plimsoll cluster join 10.0.0.1:7274 --cluster 10.0.0.2:7274 --secret-file secret --admin-token-file token"
     )]
     Join(Box<Join>),
     /// Move a node's leaders and replicas to other nodes, as far as possible

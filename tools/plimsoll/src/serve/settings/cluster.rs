@@ -27,9 +27,9 @@ fn host_and_port(text: &str) -> Option<String> {
 
 /// The outer error is about one value. The inner one is told after misspelt names, which may be its cause.
 pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, Failure>, Failure> {
-    let what = "an address and a port, such as \"10.0.0.1:7273\"";
+    let what = "an address and a port, such as \"10.0.0.1:7274\"";
     let listen = from.text("cluster.listen", Value::Null, what, |text| address(text).ok())?;
-    let what = "the host and cluster port of a node, such as \"queue-1:7273\"";
+    let what = "the host and cluster port of a node, such as \"queue-1:7274\"";
     let address = from.text("cluster.address", Value::Null, what, host_and_port)?;
     let join = from.list("cluster.join", &[], what, host_and_port)?.unwrap_or_default();
     let secret_file = from.file("cluster.secret_file")?;
@@ -45,7 +45,7 @@ pub(super) fn take(from: &mut Layers) -> Result<Result<Option<ClusterSettings>, 
         (None, None) if join.is_empty() && address.is_none() => Ok(None),
         (None, _) => wrong(
             "cluster.listen",
-            "a node needs an address for the other nodes, such as --cluster 10.0.0.1:7273",
+            "a node needs an address for the other nodes, such as --cluster 10.0.0.1:7274",
         ),
         (Some(_), None) => wrong(
             "cluster.secret_file",
