@@ -7,6 +7,9 @@ const CHART_MS = 600_000;
 // A refresh has the points of the last 10 s. After a longer gap the page asks for all of them.
 const GAP_MS = 7_000;
 
+// The path below which a proxy serves the broker, or nothing.
+const BASE = new URL("../..", import.meta.url).pathname.slice(0, -1);
+
 const root = document.documentElement;
 const one = (selector, within = document) => within.querySelector(selector);
 const all = (selector, within = document) => [...within.querySelectorAll(selector)];
@@ -215,7 +218,7 @@ async function refresh() {
 function listen() {
   if (socket || !("events" in document.body.dataset) || performance.now() - socketAt < 10_000) return;
   socketAt = performance.now();
-  socket = new WebSocket(`${location.origin.replace("http", "ws")}/ws/events?kinds=level`);
+  socket = new WebSocket(`${location.origin.replace("http", "ws")}${BASE}/ws/events?kinds=level`);
   socket.onopen = () => (root.dataset.listening = "");
   socket.onclose = () => {
     // A hidden tab would go on showing the last level of a broker that is gone.
@@ -251,7 +254,7 @@ function onKey(event) {
     const filter = one("input[type=search]");
     filter?.focus();
     filter?.select();
-    if (location.pathname === "/ui/") location.assign("/ui/queues#filter");
+    if (location.pathname === `${BASE}/ui/`) location.assign(`${BASE}/ui/queues#filter`);
   }
 }
 
@@ -262,7 +265,7 @@ function switchTheme(event) {
   event.preventDefault();
   const theme = event.submitter.value;
   const isSystems = prefersDark.matches === (theme === "dark");
-  document.cookie = `plimsoll-theme=${theme}; Max-Age=${isSystems ? 0 : 31_536_000}; Path=/ui; SameSite=Lax`;
+  document.cookie = `plimsoll-theme=${theme}; Max-Age=${isSystems ? 0 : 31_536_000}; Path=${BASE}/ui; SameSite=Lax`;
   if (isSystems) delete root.dataset.theme;
   else root.dataset.theme = theme;
   all("#theme button").find((button) => button !== event.submitter).focus();

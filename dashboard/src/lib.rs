@@ -16,6 +16,7 @@ mod layout;
 mod notice;
 mod pages;
 mod params;
+mod prefix;
 mod response;
 mod route;
 #[cfg(test)]
@@ -49,6 +50,12 @@ impl Dashboard {
     /// needs a Tokio runtime with timers.
     pub fn respond(&self, request: http::Request<Bytes>, api: Api) -> Reply {
         let cache = Arc::clone(&self.cache);
-        Box::pin(async move { route::respond(&cache, &request, client::Client::new(api)).await })
+        Box::pin(async move {
+            let response = route::respond(&cache, &request, client::Client::new(api)).await;
+            match prefix::asked(request.headers()) {
+                Some(prefix) => prefix::add(prefix, response),
+                None => response,
+            }
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 mod cluster;
 
-use crate::{Api, Dashboard, format, params, time};
+use crate::{Api, Dashboard, format, params, prefix, time};
 use bytes::Bytes;
 use http::{Request, Response};
 use serde_json::{Value, json};
@@ -89,6 +89,36 @@ fn users_text_stays_text() {
         // The name four times, and the consumer, the header's name and value, payload and error.
         assert_eq!(page.matches(shown).count(), 9);
     });
+}
+
+#[test]
+fn a_prefix_moves_every_address_and_no_users_text() {
+    run(async {
+        let viewer = Viewer::admin();
+        for page in ["", "queues", "queue?name=+href%3D%22/ui/", "tokens", "cluster", "login"] {
+            let response = prefix::add("/a/b", viewer.ask("GET", &format!("/ui/{page}"), "").await);
+            let text = String::from_utf8_lossy(response.body());
+            assert!(text.contains("\"/a/b/ui/") && !text.contains("\"/ui"), "{text}");
+            assert!(!text.contains("&quot;/a/b"), "{text}");
+        }
+        let response = prefix::add("/a", viewer.ask("POST", "/ui/theme", "theme=dark").await);
+        assert_eq!(response.headers()["location"], "/a/ui/");
+        assert!(response.headers()["set-cookie"].to_str().unwrap().contains("; Path=/a/ui;"));
+    });
+}
+
+#[test]
+fn a_prefix_is_a_plain_path() {
+    let asked = |text: &str| {
+        let request = Request::builder().header("x-forwarded-prefix", text).body(()).unwrap();
+        prefix::asked(request.headers()).map(str::to_owned)
+    };
+    assert_eq!(asked("/a/b-1/").as_deref(), Some("/a/b-1"));
+    for wrong in
+        ["", "/", "a", "//a.example", "/\\a.example", "https://a", "/a\"", "/a;b", "/a, /b"]
+    {
+        assert_eq!(asked(wrong), None, "{wrong}");
+    }
 }
 
 #[test]

@@ -230,7 +230,7 @@ impl Entry {
                 && self.common.pages.is_some()
                 && pages::are_wanted(parts)
             {
-                return Ok(pages::redirect());
+                return Ok(pages::redirect(parts));
             }
             if let Some(front) = self.front.get().filter(|_| route.endpoint == Endpoint::Ready) {
                 front.service.check_ready()?;

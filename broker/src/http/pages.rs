@@ -53,8 +53,10 @@ pub(super) fn are_wanted(parts: &Parts) -> bool {
         && begins("user-agent", b"Mozilla/")
 }
 
-pub(super) fn redirect() -> Answer {
-    Answer::text(303, "The dashboard is at /ui/.\n").with(LOCATION, "/ui/")
+pub(super) fn redirect(parts: &Parts) -> Answer {
+    // A relative address stays below a proxy's path.
+    let to = if parts.headers.contains_key("x-forwarded-prefix") { "ui/" } else { "/ui/" };
+    Answer::text(303, "The dashboard is at /ui/.\n").with(LOCATION, to)
 }
 
 /// Marks the requests that a page makes.
