@@ -1,0 +1,6 @@
+// A static glibc still loads the modules that /etc/nsswitch.conf names, and they may belong to another glibc. These two are built in.
+#include <nss.h>
+
+__attribute__((constructor)) static void use_built_in_resolvers(void) {
+    __nss_configure_lookup("hosts", "files dns");
+}
