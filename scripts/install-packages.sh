@@ -22,6 +22,7 @@ readonly TOOLS=(
     npm:npm
     chromium:chromium      # the dashboard
     openssl:openssl        # certificates for the clients' tests
+    haproxy:haproxy        # the proxies of packaging/
     dpkg-shlibdeps:dpkg-dev
 )
 

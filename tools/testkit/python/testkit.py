@@ -181,13 +181,13 @@ def serve(command: Sequence[str], data: str | Path, *flags: str | Path, **option
     return Program([*command, "serve", "--json", "--data", data, *flags], **options)
 
 
-def make_certificate(directory: Path) -> None:
-    """Writes ca.pem, and cert.pem with key.pem for 127.0.0.1."""
+def make_certificate(directory: Path, name: str = "IP:127.0.0.1") -> None:
+    """Writes ca.pem, and cert.pem with key.pem for this name."""
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 "
     for arguments in (
         "-subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign",
         "-subj /CN=broker -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+        f" -addext subjectAltName={name} -addext basicConstraints=CA:FALSE",
     ):
         subprocess.run((request + arguments).split(), cwd=directory, check=True, capture_output=True)
 

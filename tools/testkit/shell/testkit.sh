@@ -96,7 +96,15 @@ debian_tool() {
     download() { for package in "${packages[@]}"; do apt-get download -qq "$package" 2>/dev/null && return; done; }
     unpack() {
         mkdir -p "$directory" && cd "$directory" && { download || { apt-get update -qq && download; }; } &&
-            dpkg-deb --fsys-tarfile ./*.deb | tar -x "./usr/bin/$name" && rm ./*.deb
+            dpkg-deb --fsys-tarfile ./*.deb | tar -x --wildcards "./usr/*bin/$name" && rm ./*.deb
     }
-    command -v "$name" >/dev/null || { install_once "$directory" "${packages[*]}" unpack && PATH=$directory/usr/bin:$PATH; }
+    command -v "$name" >/dev/null || { install_once "$directory" "${packages[*]}" unpack && PATH=$directory/usr/bin:$directory/usr/sbin:$PATH; }
+}
+
+# conda_tools NAME PACKAGE…: puts the programs of these packages of conda-forge on PATH. Fails without micromamba.
+conda_tools() {
+    local directory=$TOOLS/$1
+    command -v micromamba >/dev/null &&
+        install_once "$directory" "${*:2}" micromamba create --quiet --yes --prefix "$directory" --channel conda-forge "${@:2}" &&
+        PATH=$directory/bin:$PATH
 }
