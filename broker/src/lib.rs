@@ -12,4 +12,4 @@ pub use plimsoll_broker_core::{
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "a released name")]
-pub use plimsoll_broker_core::{catalogue, event, marks, state, young};
+pub use plimsoll_broker_core::{backup, catalogue, event, marks, state, young};

@@ -76,6 +76,7 @@
 //! only HTTP/1.1 there is [`ClientBuilder::http1`].
 
 mod admin;
+mod backup;
 mod client;
 mod error;
 mod gather;
@@ -91,6 +92,7 @@ mod throttle;
 mod transport;
 
 pub use admin::{ClusterChange, CreatedToken, Grant, Setting, Token};
+pub use backup::Backup;
 pub use client::{Client, ClientBuilder};
 pub use error::{Advice, Error, Refusal};
 pub use message::{HEADERS_MAX, Message, Origin, PAYLOAD_MAX, Stored};

@@ -63,8 +63,14 @@ impl Identity {
     /// # Errors
     /// Of the disk.
     pub fn is_seated(disk: &dyn Disk) -> Result<bool, DiskFault> {
-        let has_one = disk.list()?.iter().any(|log| log == LOG);
-        Ok(has_one && disk::read_last(disk, LOG)?.is_some_and(|of: Self| of.seat.is_some()))
+        Ok(Self::seat_of(disk)?.is_some())
+    }
+
+    pub(crate) fn seat_of(disk: &dyn Disk) -> Result<Option<Seat>, DiskFault> {
+        if !disk.list()?.iter().any(|log| log == LOG) {
+            return Ok(None);
+        }
+        Ok(disk::read_last(disk, LOG)?.and_then(|of: Self| of.seat))
     }
 
     fn write(self, disk: &dyn Disk) -> Result<Self, JoinError> {

@@ -306,6 +306,7 @@ fuzz_target!(|input: Input<'_>| match input {
             let lengths = [frame.json, frame.payload].map(|of| (of.len() as u32).to_le_bytes());
             assert_eq!([lengths.as_flattened(), frame.json, frame.payload, rest].concat(), bytes);
         }
+        plimsoll_broker::backup::parse(bytes);
         check_forwarded(bytes);
         check_entry(bytes);
         assert!(Record::decode(bytes).is_err() || std::str::from_utf8(bytes).is_ok());

@@ -11,6 +11,8 @@ pub mod access;
 mod activity;
 pub mod api;
 mod audit;
+#[doc(hidden)]
+pub mod backup;
 pub mod boot;
 pub mod broker;
 pub mod catalogue;

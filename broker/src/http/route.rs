@@ -2,6 +2,7 @@
 
 #[macro_use]
 mod parts;
+mod backup;
 mod cluster;
 mod table;
 
@@ -89,6 +90,11 @@ pub(super) enum Endpoint {
     Activate,
     Leave,
     MoveCopy,
+    Backup,
+    CheckRestore,
+    Restore,
+    FinishRestore,
+    AbortRestore,
     Limits,
     SetLimits,
     Rates,

@@ -9,6 +9,7 @@
 
 mod audit;
 mod back;
+mod backup;
 mod dead;
 mod failing;
 mod fairness;

@@ -1,6 +1,6 @@
 //! What a response means.
 
-use super::{LINES, frames};
+use super::{BACKUP, LINES, frames};
 use crate::error::{Error, Refusal};
 use bytes::Bytes;
 use http::StatusCode;
@@ -25,7 +25,8 @@ impl Head {
     #[allow(clippy::disallowed_methods, reason = "not the engine: no simulator replays a client")]
     pub(super) fn new<'a>(status: u16, header: impl Fn(&str) -> Option<&'a str>) -> Self {
         let kind = header("content-type").unwrap_or_default();
-        let kind = [LINES, frames::MEDIA_TYPE].into_iter().find(|known| kind.starts_with(known));
+        let kind =
+            [LINES, frames::MEDIA_TYPE, BACKUP].into_iter().find(|known| kind.starts_with(known));
         let after = header("retry-after");
         let retry_after =
             after.and_then(|after| retry_after(after, header("date"), SystemTime::now));

@@ -40,6 +40,8 @@ const USE_HTTP1: &str = "for a proxy that knows only HTTP/1.1 use the option htt
 const HUNG: &str = "it does not answer /healthz either";
 /// The media type of lines of JSON.
 pub(crate) const LINES: &str = "application/x-ndjson";
+/// The media type of backups.
+pub(crate) const BACKUP: &str = "application/vnd.plimsoll.backup";
 
 /// Which pool a request takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

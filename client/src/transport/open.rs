@@ -91,6 +91,12 @@ impl Open {
         Ok(Reply::new(&self.head, self.read.split().freeze()))
     }
 
+    /// The next bytes; none at the end.
+    pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
+        while self.read.len() < 256 << 10 && self.fill().await? {}
+        Ok(Some(self.read.split().freeze()).filter(|bytes| !bytes.is_empty()))
+    }
+
     /// The next line; none at the end.
     pub(crate) async fn line(&mut self) -> Result<Option<Bytes>, Error> {
         let mut searched = 0;

@@ -8,6 +8,7 @@ mod requests;
 mod steer;
 mod view;
 
+pub(crate) use requests::Agreed;
 pub use requests::{Request, RequestError};
 pub use view::{CopyView, GroupView, NodeView, View};
 
@@ -24,7 +25,7 @@ use crate::tuning::{TICK, Tuning};
 use crate::wire::{ENTRY_MAX, Frame};
 use bytes::Bytes;
 use peers::Peers;
-use requests::{Agreed, Requests};
+use requests::Requests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -47,15 +47,15 @@ struct Proposal {
 
 /// The meta group's machine.
 #[derive(Debug)]
-pub(super) struct Agreed {
-    pub(super) meta: Meta,
+pub(crate) struct Agreed {
+    pub(crate) meta: Meta,
     me: NodeId,
     /// The results of this node's requests.
     results: Vec<(u64, Result<u64, Refused>)>,
 }
 
 impl Agreed {
-    pub(super) fn new(me: NodeId) -> Self {
+    pub(crate) fn new(me: NodeId) -> Self {
         Self { meta: Meta::default(), me, results: Vec::new() }
     }
 }

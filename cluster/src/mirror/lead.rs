@@ -60,6 +60,8 @@ pub(super) struct Staged {
     blocked: usize,
     verdict: Verdict,
     pub(super) has_ended: bool,
+    /// It belongs to no group that runs, so nothing would be confirmed.
+    pub(super) is_read_only: bool,
 }
 
 #[derive(Debug)]
@@ -250,7 +252,7 @@ impl Lead {
         staged: &mut Staged,
         waker: Option<&Waker>,
     ) -> Result<(), AppendError> {
-        if staged.has_ended {
+        if staged.has_ended || staged.is_read_only {
             return Err(deposed().into());
         }
         if staged.bytes < WINDOW {

@@ -13,6 +13,7 @@ mod log;
 mod logs;
 mod op;
 mod repair;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ pub use lead::{Lead, Ticket};
 pub use log::{Log, Reader};
 #[doc(hidden)]
 pub use logs::parse;
+pub use salvage::{Salvaged, SalvagedCopy, salvage};
 
 use crate::group::Machine;
 use crate::id::{CopyId, Position, ShardId};

@@ -3,7 +3,7 @@
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::manual;
-use crate::remote::{cluster, definitions, queue, throttle, token, top};
+use crate::remote::{backup, cluster, definitions, queue, throttle, token, top};
 use crate::serve;
 use crate::serve::{ready, settings};
 use crate::storage::{
@@ -54,6 +54,7 @@ enum Command {
     #[command(subcommand)]
     Cluster(cluster::Command),
     Definitions(definitions::Definitions),
+    Backup(backup::Backup),
     Settings(settings::ShowSettings),
     Ready(ready::Ready),
     Append(append::Append),
@@ -82,6 +83,7 @@ impl Cli {
             Command::Token(token) => token.run(self.json),
             Command::Cluster(cluster) => cluster.run(self.json),
             Command::Definitions(definitions) => definitions.run(self.json),
+            Command::Backup(backup) => backup.run(self.json),
             Command::Settings(settings) => settings.run(self.json),
             Command::Ready(ready) => ready.run(self.json),
             Command::Append(append) => append.run(self.json),

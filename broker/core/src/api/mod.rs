@@ -30,9 +30,11 @@ pub(crate) use label::label;
 pub use message::{Cancelled, MessageState, MessageView};
 pub use queue::{
     Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, OrderingKeyMissing,
-    Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, SettingsError, Waits,
+    Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, Restoring, SettingsError,
+    Waits,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
+pub(crate) use serial::{is_default, read_payload, write_payload};
 pub use setting::Setting;
 pub use throttle::{
     ActiveThrottle, BucketView, CountedLimit, Declaration, HOLD_MAX, HeaderFilter, HoldScope,
@@ -47,7 +49,6 @@ pub use NoMessages as Why;
 use crate::name::ConsumerName;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use serial::is_default;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -89,6 +90,9 @@ pub const LEASE_MIN: Duration = Duration::from_millis(100);
 pub const LEASE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The longest delay of a message.
 pub const DELAY_MAX: Duration = Duration::from_secs(15 * 24 * 60 * 60);
+
+/// Why a queue is not served yet.
+pub(crate) const RESTORING: &str = "the queue is being restored from a backup";
 
 /// The longest time to live of a message, in milliseconds: 365 days.
 pub const TTL_MAX_MS: u64 = 365 * 24 * 60 * 60 * 1_000;

@@ -68,6 +68,21 @@ pub struct QueueSettings {
     /// At most 8 throttles that apply whatever its workers declare. Left out if there are none.
     #[serde(deserialize_with = "throttles", skip_serializing_if = "Vec::is_empty")]
     pub throttles: Vec<QueueThrottle>,
+    /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restoring: Option<Restoring>,
+}
+
+/// A restore that is not finished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Restoring {
+    /// Its name.
+    pub backup: String,
+    /// Whether all its queues are stored and verified.
+    pub verified: bool,
 }
 
 /// Checked as they are read, because only here can the error name the throttle and its limit.
@@ -103,6 +118,7 @@ impl Default for QueueSettings {
             tenant_fairness: true,
             adaptive_prefetch: false,
             throttles: Vec::new(),
+            restoring: None,
         }
     }
 }

@@ -63,14 +63,14 @@ impl<'de> Deserialize<'de> for Declaration {
 }
 
 /// Publishes and deliveries take their payloads out first, and send them as they are.
-pub(super) fn write_payload<S: Serializer>(payload: &Bytes, to: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn write_payload<S: Serializer>(payload: &Bytes, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(&STANDARD.encode(payload))
 }
 
-pub(super) fn read_payload<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+pub(crate) fn read_payload<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     STANDARD.decode(String::deserialize(from)?).map(Bytes::from).map_err(Error::custom)
 }
 
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -50,6 +50,8 @@ pub(crate) enum Action {
     Rates,
     Cluster,
     Demote,
+    Backup,
+    Restore,
 }
 
 impl Action {
@@ -69,6 +71,8 @@ impl Action {
             Self::Rates => "rates",
             Self::Cluster => "cluster",
             Self::Demote => "demote",
+            Self::Backup => "backup",
+            Self::Restore => "restore",
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::Inner;
 use super::cluster::{Agreed, shard_for};
-use crate::api::{Counts, Declared, Deleted, Fault, QueueId, QueueSettings, QueueThrottle};
+use crate::api::{
+    Counts, Declared, Deleted, Fault, QueueId, QueueSettings, QueueThrottle, RESTORING,
+};
 use crate::audit::{Action, counted};
 use crate::catalogue::{Catalogue, QueueMeta, Record};
 use crate::logs::{CATALOGUE, open_whole};
@@ -16,6 +18,14 @@ use tokio::sync::oneshot;
 /// Records of a compaction that are appended at once, and their bytes.
 const COMPACTION_PART: usize = 1_000;
 const COMPACTION_PART_BYTES: usize = 800_000;
+
+/// Who declares a queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Declarer {
+    Client,
+    /// With the shard for a new queue of a cluster, if one was named.
+    Restore(Option<u8>),
+}
 
 /// The catalogue with its log.
 #[derive(Debug)]
@@ -133,7 +143,11 @@ impl Keeper {
 
 impl Inner {
     /// Loads a new script once. The queue's present script passes, so that a program without scripts can change other settings.
-    async fn check_script(&self, name: &QueueName, settings: &QueueSettings) -> Result<(), Fault> {
+    pub(super) async fn check_script(
+        &self,
+        name: &QueueName,
+        settings: &QueueSettings,
+    ) -> Result<(), Fault> {
         let Some(source) = &settings.on_enqueue else { return Ok(()) };
         settings.check().map_err(|error| Fault::Invalid(error.to_string().into()))?;
         match self.registry.find(name).ok().and_then(|listed| listed.script()) {
@@ -181,14 +195,25 @@ impl Inner {
         name: QueueName,
         settings: QueueSettings,
         if_match: Option<u64>,
+        by: Declarer,
     ) -> Result<Declared, Fault> {
         self.check_script(&name, &settings).await?;
         let mut keeper = self.current().await?;
         let now = self.time.wall_ms();
         let catalogue = &keeper.catalogue;
+        let is_restoring = catalogue.get(&name).is_some_and(|of| of.settings.restoring.is_some());
+        let shard = match by {
+            Declarer::Restore(shard) => shard,
+            Declarer::Client if is_restoring => return Err(Fault::Unavailable(RESTORING.into())),
+            Declarer::Client if settings.restoring.is_some() => {
+                return Err(Fault::Invalid("restoring: only the broker sets this".into()));
+            }
+            Declarer::Client => None,
+        };
         let (declared, record) = match self.cluster() {
             Some(cluster) => {
-                let shard = shard_for(catalogue, &name, &settings, &cluster.choices());
+                let shard = shard
+                    .unwrap_or_else(|| shard_for(catalogue, &name, &settings, &cluster.choices()));
                 catalogue.plan_declare_in(|of| of == shard, &name, &settings, if_match, now)?
             }
             None => {

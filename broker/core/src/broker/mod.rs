@@ -3,6 +3,7 @@
 mod attention;
 mod audit;
 mod back;
+pub(crate) mod backup;
 mod cluster;
 mod dead;
 mod declare;
@@ -13,6 +14,8 @@ mod message;
 mod options;
 mod outcome;
 mod rates;
+pub(crate) mod restore;
+mod salvage;
 mod start;
 mod stuck;
 mod survey;
@@ -31,6 +34,8 @@ pub(crate) use cluster::{CatchingUp, Cluster, Route, Section};
 pub use cluster::{ClusterChange, ClusterView};
 pub use options::BrokerOptions;
 pub use outcome::Standing;
+pub use restore::{RestoreNeeds, RestorePart};
+pub use salvage::{Salvage, SalvagedShard};
 pub use survey::QueueHistory;
 
 use crate::access::Keyring;
@@ -153,6 +158,7 @@ struct Inner {
     audit_writer: Mutex<Option<JoinHandle<()>>>,
     transfers: transfer::Transfers,
     stuck: stuck::Stuck,
+    backups: backup::Backups,
     receipts: Receipts,
     feed: Arc<Feed>,
     outcomes: Arc<Outcomes>,
@@ -420,8 +426,9 @@ impl Broker {
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
         let name = name.clone();
-        let declare =
-            move |inner: Arc<Inner>| inner.declare(name.clone(), settings.clone(), if_match);
+        let declare = move |inner: Arc<Inner>| {
+            inner.declare(name.clone(), settings.clone(), if_match, declare::Declarer::Client)
+        };
         let work = Arc::clone(&self.inner).again(declare);
         in_time(self.inner.answer_max, detached(work)).await
     }

@@ -4,7 +4,7 @@ use super::Broker;
 use crate::api::{Fault, MessageState, MessageView, QueueId, RESULT_MAX, Seq, Settled};
 use crate::feed::Kind;
 use crate::name::QueueName;
-use crate::outcome::{Entry, Missing, Outcome};
+use crate::outcome::{Entry, Missing, Outcome, unread};
 use crate::owner::Command;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -136,10 +136,6 @@ impl Broker {
             _ => unkept().ok_or_else(|| Fault::NoMessage { queue: name.clone(), seq }),
         })
     }
-}
-
-fn unread() -> Fault {
-    Fault::Unavailable("the queue's new leader is still reading its results".into())
 }
 
 /// The outcome of a message that is still in its queue, if it is dead or has expired.

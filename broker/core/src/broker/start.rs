@@ -137,7 +137,7 @@ fn random(fs: &Arc<dyn FileSystem>) -> Result<[u8; 16], StartError> {
 }
 
 /// Where a node has its files.
-fn files(fs: &Arc<dyn FileSystem>, node: &Node) -> Files {
+pub(super) fn files(fs: &Arc<dyn FileSystem>, node: &Node) -> Files {
     let mut dirs = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs);
     let (store, dir) = (Store::Local(node.clone()), dirs.next().unwrap_or_default());
     Files { store, fs: Arc::clone(fs), dir, given_up: BTreeSet::new() }
@@ -570,6 +570,7 @@ pub(super) async fn start(
         audit_writer: Mutex::new(Some(tokio::spawn(audit_writer))),
         transfers,
         stuck: Stuck::default(),
+        backups: Default::default(),
         cluster,
     })
 }

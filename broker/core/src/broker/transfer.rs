@@ -16,6 +16,7 @@ use crate::state::Transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 /// How often queues with dead letters are looked for.
@@ -171,6 +172,15 @@ impl Mover {
             Taken::Dead(dead) if dead.is_empty() => Ok(false),
             Taken::Dead(dead) => self.send(dead, target).await,
         }
+    }
+
+    /// Ends the source's transfer, if it has one. No other begins until the guard is dropped.
+    pub(super) async fn hold(mut self) -> Result<OwnedMutexGuard<()>, Fault> {
+        let alone = Arc::clone(&self.source.letters.mover).lock_owned().await;
+        if self.source.letters.moving() && !self.source.is_troubled() {
+            self.settle_open().await?;
+        }
+        Ok(alone)
     }
 
     /// Finds out what became of what is on its way, and says how many have arrived; `None` if nothing is.

@@ -52,8 +52,19 @@ impl Admin {
         Ok(())
     }
 
+    /// Whether this change would change nothing.
+    pub(crate) fn has(&self, change: &AdminChange) -> bool {
+        match change {
+            AdminChange::Token(token) => self.tokens.contains_key(&token.sha256),
+            AdminChange::Revoke(digest) => !self.tokens.contains_key(digest),
+            AdminChange::NeedsTokens => self.needs_tokens,
+            AdminChange::Limits(limits) => self.limits == *limits,
+            AdminChange::Rates(rates) => self.rates == *rates,
+        }
+    }
+
     /// The changes that lead to this state.
-    pub(super) fn changes(&self) -> impl Iterator<Item = AdminChange> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = AdminChange> {
         let limits = (!self.limits.is_empty()).then(|| AdminChange::Limits(self.limits.clone()));
         let rates = (!self.rates.is_empty()).then(|| AdminChange::Rates(self.rates.clone()));
         let tokens = self.tokens.values().cloned().map(AdminChange::Token);

@@ -127,7 +127,8 @@ impl Catalogue {
                 )));
             }
             let queue = self.by_name.get::<str>(to);
-            if queue.is_none() && to == first {
+            // A backup may have it later, or not at all.
+            if queue.is_none() && to == first && settings.restoring.is_none() {
                 return Err(invalid(format!("dead_letter_queue: there is no queue {first:?}")));
             }
             next = queue.and_then(|queue| queue.settings.dead_letter_queue.as_deref());

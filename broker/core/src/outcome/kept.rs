@@ -145,6 +145,11 @@ impl Kept {
         (entry.life.left_ms(now) > 0).then_some(entry)
     }
 
+    pub(super) fn of_queue(&self, queue: QueueId, now: &Stamp) -> impl Iterator<Item = &Entry> {
+        let all = self.numbers.range((queue, Seq(0))..=(queue, Seq(u64::MAX)));
+        all.filter_map(move |((_, seq), _)| self.get(queue, *seq, now))
+    }
+
     /// The next entries to write, of about `bytes` together, and the number of the first one.
     pub(super) fn unwritten(&self, mut bytes: usize) -> (u64, Vec<Entry>) {
         let from = self.unwritten.max(self.first);

@@ -9,9 +9,9 @@ mod write;
 pub(crate) use kept::Entry;
 pub use notice::Outcome;
 pub(crate) use notice::{Notice, Role};
-pub(crate) use replicated::Replicated;
+pub(crate) use replicated::{Replicated, read_all};
 
-use crate::api::{QueueId, Seq};
+use crate::api::{Fault, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::Stamp;
 use crate::feed::Kind;
@@ -217,6 +217,26 @@ impl Outcomes {
         }
     }
 
+    /// All that a queue keeps, by id.
+    pub(crate) fn all_kept(&self, queue: QueueId) -> Result<Vec<Entry>, Fault> {
+        let (now, shard, state) = (self.time.stamp(), logs::shard(queue, SHARDS), self.hold());
+        if state.unread.contains(&shard) {
+            return Err(unread());
+        }
+        let logs = [&state.kept].into_iter().chain(state.shards.get(&shard));
+        let all = logs.flat_map(|kept| kept.of_queue(queue, &now));
+        Ok(BTreeMap::from_iter(all.map(|of| (of.outcome.seq, of))).into_values().cloned().collect())
+    }
+
+    /// Keeps outcomes of a backup: with those of a cluster's shard, or else in this node's own log.
+    pub(crate) fn restore(&self, shard: Option<u8>, entries: Vec<Entry>) {
+        let (now, state) = (self.time.stamp(), &mut *self.hold());
+        let kept = shard.and_then(|shard| state.shards.get_mut(&shard)).unwrap_or(&mut state.kept);
+        entries.into_iter().for_each(|entry| kept.push(entry, None, &now));
+        state.make_room(&now);
+        self.added.notify_one();
+    }
+
     /// A message's last outcome, while it is among the recent ones.
     pub(crate) fn listed(&self, queue: QueueId, seq: Seq) -> Option<Outcome> {
         self.hold().listed(queue, seq, RECENT_MAX).cloned()
@@ -246,6 +266,11 @@ impl Outcomes {
         self.hold().all_kept().for_each(|kept| kept.forget(queue));
         self.wake_all(queue);
     }
+}
+
+/// See [`Missing::Unread`].
+pub(crate) fn unread() -> Fault {
+    Fault::Unavailable("the queue's new leader is still reading its results".into())
 }
 
 /// Reads any bytes as a record, for fuzzing. A zero parts its headers from its payload.

@@ -1,11 +1,12 @@
 //! A kept outcome as a record: a JSON object as its headers, and the result as its payload.
 
 use super::{Entry, Outcome};
-use crate::api::{Band, DeadReason, QueueId, Seq};
-use crate::event::{Place, Stamp};
+use crate::api::{Band, DeadReason, QueueId, RESULT_MAX, Seq};
+use crate::backup;
+use crate::event::{ERROR_MAX, Place, Stamp};
 use crate::feed::Kind;
 use crate::message::Life;
-use crate::name::ConsumerName;
+use crate::name::{ConsumerName, QueueName};
 use plimsoll::{NewRecord, Offset};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -61,7 +62,10 @@ fn encode_head(Entry { outcome, life, place, .. }: &Entry) -> Vec<u8> {
 
 /// `None` for what this version does not understand.
 pub(super) fn decode(head: &[u8], payload: &[u8]) -> Option<Entry> {
-    let head = serde_json::from_slice::<Head>(head).ok().filter(|head| head.v == VERSION)?;
+    entry(serde_json::from_slice::<Head>(head).ok().filter(|head| head.v == VERSION)?, payload)
+}
+
+fn entry(head: Head, payload: &[u8]) -> Option<Entry> {
     let result = Some(std::str::from_utf8(payload).ok()?).filter(|text| !text.is_empty());
     result.map(serde_json::from_str::<IgnoredAny>).transpose().ok()?;
     let outcome = Outcome {
@@ -81,6 +85,44 @@ pub(super) fn decode(head: &[u8], payload: &[u8]) -> Option<Entry> {
         None => None,
     };
     Some(Entry { outcome, result: result.map(Into::into), life, place })
+}
+
+impl Entry {
+    /// As a backup has it, without its result.
+    pub(crate) fn saved(&self, queue: &QueueName) -> backup::Outcome {
+        let Outcome { seq, kind, at_ms, attempts, consumer, reason, error, .. } =
+            self.outcome.clone();
+        let (how, reason) = (kind.name().to_owned(), reason.map(|of| of.name().to_owned()));
+        let kept_until_ms = self.life.since.wall_ms.saturating_add(self.life.ttl_ms);
+        let (queue, id) = (queue.clone(), seq.0);
+        backup::Outcome { queue, id, how, at_ms, attempts, consumer, reason, error, kept_until_ms }
+    }
+
+    /// The way back, with all times `shift_ms` later. None for what this version does not understand.
+    pub(crate) fn restored(
+        queue: QueueId,
+        saved: backup::Outcome,
+        result: &[u8],
+        shift_ms: u64,
+        now: Stamp,
+    ) -> Option<Self> {
+        let head = Head {
+            v: VERSION,
+            queue: queue.0,
+            id: saved.id,
+            how: saved.how,
+            at_ms: saved.at_ms.saturating_add(shift_ms),
+            since: [now.boot, now.boot_ms, now.wall_ms],
+            retention_ms: saved.kept_until_ms.saturating_add(shift_ms).saturating_sub(now.wall_ms),
+            attempts: saved.attempts,
+            consumer: saved.consumer.map(|name| name.to_string()),
+            reason: saved.reason,
+            error: saved.error.as_deref().map(str::to_owned),
+            place: None,
+        };
+        let fits = result.len() <= RESULT_MAX && saved.error.is_none_or(|of| of.len() <= ERROR_MAX);
+        entry(head, result).filter(|_| fits)
+    }
 }
 
 #[cfg(test)]

@@ -7,10 +7,12 @@ use super::kept::Kept;
 use super::write::{BATCH, frees_a_file};
 use super::{Entry, Notice, Outcomes, record};
 use crate::api::QueueId;
+use crate::boot::Time;
 use crate::event::Place;
 use crate::logs::{self, Log, SHARDS, Store};
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, WriteClass};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -112,6 +114,12 @@ impl Replicated {
         }
     }
 
+    /// Keeps outcomes of a backup.
+    pub(crate) fn restore(&mut self, entries: Vec<Entry>) {
+        self.outcomes.restore(Some(self.shard), entries);
+        self.is_refused = self.write().is_none();
+    }
+
     /// Stages all entries that wait, which the budget bounds. None if they must wait on.
     fn write(&mut self) -> Option<()> {
         loop {
@@ -211,6 +219,16 @@ fn read(log: &Log, end: Offset, into: &mut Vec<(Entry, Offset)>) -> Result<(), S
     Ok(())
 }
 
+/// The last outcome of each message in a shard's log, as far as that can be read. Blocks.
+pub(crate) fn read_all(store: &Store, shard: u8, time: &Time) -> Vec<Entry> {
+    let (mut found, now) = (Vec::new(), time.stamp());
+    if let Ok(log) = store.open(&logs::results(shard), true) {
+        let _ = read(&log, log.durable(), &mut found);
+    }
+    let last = found.into_iter().map(|(of, _)| ((of.outcome.queue, of.outcome.seq), of));
+    BTreeMap::from_iter(last).into_values().filter(|of| of.life.left_ms(&now) > 0).collect()
+}
+
 impl Drop for Replicated {
     fn drop(&mut self) {
         let mut state = self.outcomes.hold();
@@ -223,7 +241,6 @@ impl Drop for Replicated {
 mod tests {
     use super::*;
     use crate::api::{Band, Seq};
-    use crate::boot::Time;
     use crate::message::Life;
     use crate::outcome::Missing;
     use crate::outcome::kept::tests::entry;

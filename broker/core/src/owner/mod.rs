@@ -7,6 +7,7 @@
 //! [`Owner`] has the loop, and calls the parts. Each part is a folder that keeps its state to itself, and is given the [`Shard`] and
 //! the lower parts that it needs. `docs/internals/modules.md` says which may use which.
 
+mod backup;
 mod change;
 mod command;
 mod dead;
@@ -21,9 +22,11 @@ mod shard;
 mod stop;
 mod tick;
 
+pub(crate) use backup::{lost, salvage};
 pub(crate) use command::{
-    Change, Command, Credit, Deed, Ends, Expected, Handle, Held, Inbox, Movable, ReplyTo, Select,
-    ShardCommand, Step, Taken, ThrottleCommand, Waiting, Which, elsewhere, stopping,
+    BackupStep, Batch, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held, Inbox,
+    Movable, Pin, ReplyTo, Select, ShardCommand, Step, Taken, ThrottleCommand, Waiting, Which,
+    elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
 pub(crate) use dead::{Arrivals, expect_again};

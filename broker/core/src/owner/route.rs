@@ -4,9 +4,9 @@ use super::command::{
     Command, Credit, HandoffOutcome, Received, ReplyTo, ShardCommand, ThrottleCommand,
 };
 use super::load::{self, Opened};
-use super::shard::JournalDone;
-use super::{Owner, dead, deliver, observe, publish, reclaim};
-use crate::api::{Declaration, Fault, QueueId, Receive, Verb};
+use super::shard::{JournalDone, Runtime};
+use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
+use crate::api::{Declaration, Fault, QueueId, RESTORING, Receive, Verb};
 use std::sync::Arc;
 
 /// What an owner's work gives when it is done.
@@ -18,6 +18,7 @@ pub(super) enum Done {
     Dead(dead::Done),
     Observe(observe::Done),
     Reclaim(reclaim::Done),
+    Backup(Box<backup::Done>),
     Nothing(()),
 }
 
@@ -33,7 +34,7 @@ macro_rules! done_from {
 
 done_from! {
     Journal(JournalDone), Load(load::Done), Deliver(deliver::Done), Publish(publish::Done), Dead(dead::Done),
-    Observe(observe::Done), Reclaim(reclaim::Done), Nothing(())
+    Observe(observe::Done), Reclaim(reclaim::Done), Backup(Box<backup::Done>), Nothing(())
 }
 
 impl Owner {
@@ -49,6 +50,8 @@ impl Owner {
         let runtime = command.works_on().and_then(|queue| self.shard.queues.get(&queue));
         if let Some(why) = runtime.and_then(|runtime| runtime.newer.as_deref()) {
             return command.refuse(&Fault::NotServed(why.into()));
+        } else if runtime.is_some_and(Runtime::is_restoring) {
+            return command.refuse(&Fault::Unavailable(RESTORING.into()));
         }
         let Self { shard, observer, dead_letters, publishes, deliveries, .. } = self;
         match command {
@@ -109,6 +112,7 @@ impl Owner {
             Command::Overdue(answer) => drop(answer.send(Ok(dead_letters.overdue_arrivals(shard)))),
             Command::Throttle(queue, command) => self.throttle(queue, command),
             Command::Shard(command) => self.shared_throttles(command),
+            Command::Backup(queue, step) => backup::step(shard, deliveries, queue, step),
             Command::Show(queue, answer) => observe::show(shard, deliveries, queue, answer),
             Command::Explain(queue, answer) => {
                 observe::explain(shard, publishes, deliveries, queue, answer)
@@ -216,6 +220,7 @@ impl Owner {
             Done::Dead(done) => dead_letters.done(shard, publishes, deliveries, done),
             Done::Observe(done) => observer.done(shard, publishes, deliveries, done),
             Done::Reclaim(done) => reclaimer.done(shard, publishes, deliveries, done),
+            Done::Backup(done) => backup::stored(shard, deliveries, *done),
             Done::Nothing(()) => {}
         }
     }

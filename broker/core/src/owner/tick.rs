@@ -1,6 +1,6 @@
 //! What time brings: leases, delays and waits that end, and space that can be freed.
 
-use super::shard::Mode;
+use super::shard::{Mode, Runtime};
 use super::{Owner, TICK, deliver};
 use std::time::Duration;
 
@@ -36,6 +36,12 @@ impl Owner {
             self.resting_at = now + RESTING_EVERY;
         }
         for queue in queues {
+            // Its messages may not have their states yet.
+            if shard.queues.get(&queue).is_some_and(Runtime::is_restoring) {
+                observer.report_trouble(shard, queue, now);
+                shard.watched.remove(&queue);
+                continue;
+            }
             let next = deliveries.expire(shard, queue, EXPIRE_A_TURN);
             publishes.follow_up(shard, deliveries, next);
             let next = deliver::wake(shard, queue, EXPIRE_A_TURN);

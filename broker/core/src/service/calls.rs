@@ -11,7 +11,7 @@ use crate::api::{
     Declaration, Declared, Deleted, Explained, HoldScope, MessageView, Moved, Paused, Purged,
     QueueSettings, Seq, Settled, StoredMessage, ThrottleView, Verb,
 };
-use crate::broker::{QueueHistory, Standing};
+use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::QueueName;
 use crate::rpc::Packet;
 use futures_util::future::BoxFuture;
@@ -95,6 +95,8 @@ calls! {
     Manage, Write, Queue: redrive(which: Redrive, to: Option<QueueName>) -> Moved;
     /// Deletes messages.
     Manage, Write, Queue: purge(which: Purge) -> Purged;
+    /// Stores records of a backup in a queue that [`Caller::restore`] has declared.
+    Administer, Write, Queue: restore_part(part: RestorePart) -> ();
 
     /// Settles deliveries by their receipts. `error` is kept for those who look at the messages later.
     Consume, Settle, Queue: settle(verb: Verb, receipts: Vec<String>, error: Option<String>) -> Vec<Settled>;

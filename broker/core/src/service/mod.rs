@@ -2,6 +2,7 @@
 //! leader, charges the rate and counts refusals. A protocol only parses, calls and encodes.
 
 mod admin;
+mod backup;
 mod budget;
 mod caller;
 mod calls;
@@ -35,11 +36,14 @@ mod throttles;
 pub use crate::activity::{Concern, Figures, Order, Series};
 pub use crate::api::DeadFilter;
 pub use crate::api::bounds::Bounds;
-pub use crate::broker::{ClusterChange, ClusterView, QueueHistory, Standing};
+pub use crate::broker::{
+    ClusterChange, ClusterView, QueueHistory, RestoreNeeds, RestorePart, Standing,
+};
 pub use crate::feed::Kind as EventKind;
 pub use crate::outcome::Outcome;
 pub use crate::rates::{Allowance, Budget as RateBudget};
 pub use admin::{NodeState, limits_tag};
+pub use backup::Backup;
 pub use budget::{Budget, BudgetPart, Hold};
 pub use caller::Caller;
 pub use connections::{Connections, Counted};

@@ -30,7 +30,7 @@ pub enum Operation {
     Declare,
     /// Change, pause, purge or delete a queue; cancel or redrive messages.
     Manage,
-    /// Change tokens, limits, rates and the cluster, and see the settings.
+    /// Change tokens, limits, rates and the cluster, see the settings, and save and restore backups.
     Administer,
 }
 

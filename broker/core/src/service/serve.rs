@@ -1,7 +1,7 @@
 //! Answers the calls that other nodes forward.
 
 use super::forward::{Identity, REPLACED};
-use super::{Error, ErrorKind, Service, calls, consume, peers, publish, subscribe};
+use super::{Error, ErrorKind, Service, backup, calls, consume, peers, publish, subscribe};
 use crate::name::QueueName;
 use crate::rpc::{Guard, Handler, Packet, Responder};
 use futures_util::future::BoxFuture;
@@ -44,6 +44,9 @@ impl Service {
         let caller = self.vouched(identity);
         // Boxed, or each call would carry the largest future of all.
         let packet = match (&method[..], &name) {
+            (method, None) if method == backup::METHOD.as_bytes() => {
+                Box::pin(backup::serve(&caller, call)).await?
+            }
             (method, None) => Box::pin(peers::serve(&caller, method)).await?,
             (b"publish", Some(queue)) => publish::serve(&caller, queue, call).await?,
             (b"receive", Some(queue)) => {

@@ -26,6 +26,7 @@ mod shard;
 mod snapshot;
 mod tracked;
 mod transfer;
+mod unfinished;
 mod unordered;
 mod withdraw;
 
@@ -45,6 +46,7 @@ pub use retry::delay_ms;
 pub use settle::{Batch, Standing, settled};
 pub use shard::{FINISHED_MAX, QueueMut, Shard};
 pub use transfer::Transfer;
+pub(crate) use unfinished::{Known, Unfinished, plan_restore};
 pub use unordered::Waiting;
 pub use withdraw::{Departure, Stands, Stays};
 

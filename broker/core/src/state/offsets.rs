@@ -11,7 +11,7 @@ const BLOCK: u64 = 512;
 pub(super) type Bits = [u64; 8];
 
 /// See the top of the file. No block is empty.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Offsets {
     blocks: BTreeMap<u64, Bits>,
     len: u64,

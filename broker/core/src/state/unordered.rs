@@ -137,7 +137,7 @@ impl Queue {
     }
 
     /// Messages were taken though it was not their turn.
-    pub(super) fn tidy_due(&mut self) {
+    pub(crate) fn tidy_due(&mut self) {
         for (band, unordered) in &mut self.unordered {
             let cursor = self.bands.get(band).map_or(Offset(0), |state| state.cursor);
             let taken = &unordered.taken;

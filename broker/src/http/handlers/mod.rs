@@ -1,6 +1,7 @@
 //! What answers each route. Each parses, calls the service, and encodes.
 
 mod access;
+mod backup;
 mod cluster;
 mod dead;
 mod events;
@@ -229,6 +230,9 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Cancel | E::Redrive => O::Manage,
         E::Drain | E::Activate | E::Leave | E::MoveCopy | E::Settings => O::Administer,
         E::SetLimits | E::SetRates | E::Tokens | E::CreateToken | E::RevokeToken => O::Administer,
+        E::Backup | E::CheckRestore | E::Restore | E::FinishRestore | E::AbortRestore => {
+            O::Administer
+        }
     }
 }
 
@@ -293,6 +297,11 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Drain | Endpoint::Activate | Endpoint::Leave | Endpoint::MoveCopy => {
             Box::pin(cluster::change(call)).await
         }
+        Endpoint::Backup => Box::pin(backup::save(&call, &fields)).await,
+        Endpoint::CheckRestore | Endpoint::Restore | Endpoint::FinishRestore => {
+            Box::pin(backup::restore(call, &fields)).await
+        }
+        Endpoint::AbortRestore => Box::pin(backup::abort(&call, &fields)).await,
         Endpoint::Limits => node::limits(&call),
         Endpoint::SetLimits => Box::pin(node::set_limits(call, &fields)).await,
         Endpoint::Rates => Box::pin(rates::show(&call)).await,

@@ -1,5 +1,6 @@
 //! See [`ROUTES`].
 
+use super::backup;
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
 use super::{Content, Endpoint, Route, RouteMethod, Success};
@@ -497,6 +498,11 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     change_node("/api/v1/cluster/activate", Endpoint::Activate, "Ends the draining of a node."),
     change_node("/api/v1/cluster/leave", Endpoint::Leave, LEAVE),
     MOVE_COPY,
+    backup::BACKUP,
+    backup::CHECK,
+    backup::RESTORE,
+    backup::FINISH,
+    backup::ABORT,
     get(
         "/api/v1/limits",
         Endpoint::Limits,

@@ -1,6 +1,7 @@
 //! What is read and written as JSON.
 
 mod access;
+mod backup;
 mod cluster;
 mod dead;
 mod gathered;
@@ -19,6 +20,7 @@ mod told_tests;
 pub(super) use access::{
     CreatedResponse, SessionResponse, SettingsResponse, TokenResponse, TokensResponse,
 };
+pub(super) use backup::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
 pub(super) use cluster::{MoveRequest, NodeRequest};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
 pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};

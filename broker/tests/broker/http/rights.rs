@@ -21,7 +21,8 @@ pub(crate) const ALLOWED: [(&str, &str); 13] = [
     ("d", "Change Delete Purge Pause Resume Cancel Redrive"),
     (
         "",
-        "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy",
+        "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy \
+         Backup CheckRestore Restore FinishRestore AbortRestore",
     ),
 ];
 

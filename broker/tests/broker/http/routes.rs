@@ -47,9 +47,14 @@ async fn every_route_answers_as_it_is_documented() {
     served.ask_as("", "PATCH /rates", rates).await.is(200, "");
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
-            // Tokens would lock this test out, and events never end. `access` and `events` have them, and the command's tests a cluster.
-            let is_elsewhere = path.contains("/tokens") || path.contains("/cluster");
-            if is_elsewhere && method != "GET" || path.ends_with("/events") {
+            // Tokens would lock this test out, and events never end. `access` and `events` have them, and the command's tests a cluster
+            // and backups.
+            let is_elsewhere =
+                path.contains("/tokens") || path.contains("/cluster") || path.contains("/restore");
+            if is_elsewhere && method != "GET"
+                || path.ends_with("/events")
+                || path.ends_with("/backup")
+            {
                 continue;
             }
             let mut path = path.replace("{queue}", queue).replace("{throttle}", "a.t");

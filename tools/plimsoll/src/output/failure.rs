@@ -91,6 +91,10 @@ impl Failure {
         Self::io("write to", "standard output", error)
     }
 
+    pub(crate) const fn exit(&self) -> Exit {
+        self.exit
+    }
+
     /// Adds a field for programs.
     pub(crate) fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(field.to_owned(), value.into());

@@ -9,6 +9,7 @@
 #![allow(non_snake_case, reason = "tests are named for the cases that they hold")]
 
 mod append;
+mod backup;
 mod bench;
 mod cluster;
 mod definitions;

@@ -62,7 +62,7 @@ impl Agreed {
 }
 
 /// It begins with a compaction, which no log has at offset 0.
-pub(super) fn load(journal: &Journal) -> Result<Catalogue, String> {
+pub(in crate::broker) fn load(journal: &Journal) -> Result<Catalogue, String> {
     let offsets = (journal.first + 1..).map(Offset);
     let catalogue =
         Catalogue::load(offsets.zip(&journal.records)).map_err(|why| why.to_string())?;
@@ -253,7 +253,7 @@ impl Inner {
         Ok(())
     }
 
-    fn follow_admin(&self, old: &Admin, new: &Admin) {
+    pub(in crate::broker) fn follow_admin(&self, old: &Admin, new: &Admin) {
         for (digest, _) in old.tokens.iter().filter(|(digest, _)| !new.tokens.contains_key(digest))
         {
             self.keyring.revoke(&digest.id());

@@ -143,6 +143,16 @@ fn check_disk(total: u64, payload_max: usize) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Which logs a cluster mirrors.
+pub(in crate::broker) fn layout(record_max: u64) -> Layout {
+    Layout {
+        shards: logs::SHARDS.into(),
+        shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
+        is_small: |name| !name.starts_with(logs::QUEUES) && !name.starts_with(logs::OUTCOMES),
+        record_max,
+    }
+}
+
 /// Gives this node's part, and makes the keeper that of the cluster's catalogue.
 pub(in crate::broker) async fn join(
     keeper: &mut Keeper,
@@ -155,12 +165,7 @@ pub(in crate::broker) async fn join(
     let (engine, own) = (keeper.node.clone(), keeper.catalogue.clone());
     let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
     check_disk(disk, *payload_max)?;
-    let layout = Layout {
-        shards: logs::SHARDS.into(),
-        shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
-        is_small: |name| !name.starts_with(logs::QUEUES) && !name.starts_with(logs::OUTCOMES),
-        record_max: engine_options.record_max,
-    };
+    let layout = layout(engine_options.record_max);
     let (founds, of) = (join.is_empty(), engine.clone());
     let mirrors = spawn_blocking(move || {
         let is_new = !Identity::is_seated(&of).map_err(said)?;

@@ -14,10 +14,10 @@ mod shards;
 mod status;
 mod tallies;
 
-pub(super) use catalogue::{Agreed, is_overtaken};
+pub(super) use catalogue::{Agreed, is_overtaken, load as load_catalogue};
 pub(super) use courier::Courier;
 pub use courier::parse_question;
-pub(super) use join::{MARK, join, not_alone};
+pub(super) use join::{MARK, join, layout, not_alone};
 pub(super) use place::shard_for;
 pub(crate) use routes::Route;
 pub(crate) use settings::Section;

@@ -223,6 +223,11 @@ impl Cluster {
         self.routes.borrow().served[usize::from(shard)]
     }
 
+    /// A copy of this shard is at soft or worse.
+    pub(in crate::broker) fn is_short(&self, shard: u8) -> bool {
+        self.routes.borrow().heard.shards[usize::from(shard)].is_short
+    }
+
     /// See [`Heard::choices`].
     pub(in crate::broker) fn choices(&self) -> Vec<(u8, u8)> {
         self.routes.borrow().heard.choices()

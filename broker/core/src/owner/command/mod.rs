@@ -1,11 +1,13 @@
 //! What an owner is asked, and what it answers.
 
+mod backup;
 mod credit;
 mod handoff;
 mod inbox;
 mod throttle;
 mod transfer;
 
+pub(crate) use backup::{BackupStep, Batch, Cut, Pin, Records};
 pub(crate) use credit::Credit;
 pub(super) use credit::TakenCredit;
 pub(super) use handoff::Deadline;
@@ -62,6 +64,7 @@ pub(crate) enum Command {
     Overdue(ReplyTo<Vec<(plimsoll::Offset, Expected)>>),
     Throttle(QueueId, ThrottleCommand),
     Shard(ShardCommand),
+    Backup(QueueId, BackupStep),
     Show(QueueId, ReplyTo<QueueView>),
     Explain(QueueId, ReplyTo<Explained>),
     Consumers(QueueId, ReplyTo<Vec<Consumer>>),
@@ -90,7 +93,7 @@ impl Command {
             | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
             Self::Show(..) | Self::Explain(..) | Self::Consumers(..) => None,
-            Self::Survey(_) | Self::Overdue(_) | Self::Shard(_) => None,
+            Self::Survey(_) | Self::Overdue(_) | Self::Shard(_) | Self::Backup(..) => None,
         }
     }
 
@@ -118,6 +121,7 @@ impl Command {
             Self::Overdue(answer) => no(answer, fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Shard(command) => command.refuse(fault.clone()),
+            Self::Backup(_, step) => step.refuse(fault.clone()),
             Self::Show(_, answer) => no(answer, fault),
             Self::Explain(_, answer) => no(answer, fault),
             Self::Consumers(_, answer) => no(answer, fault),

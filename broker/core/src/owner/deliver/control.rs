@@ -48,18 +48,23 @@ impl Deliveries {
         if let Some(last) = last {
             shard.event(last, Some(then));
         }
+        if let Some(runtime) = shard.queues.get_mut(&queue).filter(|of| !of.lacks_a_log()) {
+            // What could not be read may be gone.
+            runtime.unreadable = None;
+        }
+        self.forget_all_reads(shard, queue);
+        tracing::info!(%queue, purged = purged.purged, "a queue was purged");
+        shard.touch(queue);
+    }
+
+    /// Forgets all that was read ahead of a queue.
+    pub(crate) fn forget_all_reads(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
         if let (Some(runtime), Some(own)) =
             (shard.queues.get_mut(&queue), self.queues.get_mut(&queue))
         {
             own.forget_reads(runtime);
-            if !runtime.lacks_a_log() {
-                // What could not be read may be gone.
-                runtime.unreadable = None;
-            }
         }
         self.drop_scheduler(shard, queue);
-        tracing::info!(%queue, purged = purged.purged, "a queue was purged");
-        shard.touch(queue);
     }
 }
 

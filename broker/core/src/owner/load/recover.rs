@@ -68,6 +68,11 @@ impl LoadedShard {
         runtime.map(|runtime| runtime.expected.insert(from, ends.clone())).is_some()
     }
 
+    /// For a reader that needs no owner.
+    pub(in crate::owner) fn into_contents(self) -> (Contents, Store) {
+        (self.contents, self.high_water.files.store)
+    }
+
     pub(crate) fn why_not_served(&self, queue: QueueId) -> Option<&str> {
         Some(&self.contents.queues.get(&queue)?.unreadable.as_ref()?.0)
     }

@@ -265,6 +265,13 @@ impl Reclaimer {
                 let first =
                     shard.state.queues().filter_map(|(_, queue)| queue.kept_relocated().next());
                 let floor = first.map(|one| one.at).min().unwrap_or(log.durable());
+                let mut pins = shard.queues.values().filter_map(|runtime| runtime.pin.upgrade());
+                if floor >= second
+                    && let Some(pin) = pins.find(|pin| pin.side_floor < floor)
+                {
+                    pin.note_kept_space();
+                    return false;
+                }
                 self.side.floor = (floor >= second).then(|| (floor, shard.journal.pushed()));
                 false
             }

@@ -97,7 +97,8 @@ impl Reclaimer {
             let mut due = Vec::new();
             for (&band, lane) in &runtime.lanes {
                 let kept = runtime.expected_from(band).min(dead_letters.keep_from(queue, band));
-                let floor = state.floor(band).min(kept);
+                let (needed, pin) = (state.floor(band).min(kept), runtime.pin.upgrade());
+                let floor = pin.as_ref().map_or(needed, |pin| needed.min(pin.floor(band)));
                 let progress = self.truncation.logs.entry((queue, band)).or_default();
                 if progress.must_wait(now) {
                     again.insert(queue);
@@ -105,6 +106,12 @@ impl Reclaimer {
                 }
                 let Some(log) = lane.own() else { continue };
                 let (segments, end) = (log.segments(), log.durable());
+                if let Some(pin) = pin.filter(|_| floor < needed) {
+                    again.insert(queue);
+                    if segments.iter().any(|view| floor < view.base && view.base <= needed) {
+                        pin.note_kept_space();
+                    }
+                }
                 let large = segments.last().is_some_and(|view| view.class > SizeClass::Tiny);
                 if floor >= end && large {
                     let new = Emptied { end, since: now, at: pushed, done: false };

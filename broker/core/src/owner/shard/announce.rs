@@ -5,7 +5,7 @@ use crate::api::{DeadReason, QueueId, Seq};
 use crate::event::{DeliveryId, End, Event};
 use crate::feed::{Feed, Kind};
 use crate::name::QueueName;
-use crate::outcome::{Notice, Outcome, Replicated, Role};
+use crate::outcome::{Entry, Notice, Outcome, Replicated, Role};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::VecDeque;
@@ -87,6 +87,14 @@ impl<D: Sink> Shard<D> {
         self.announce_news(event, at_ms);
         if let Some(results) = &mut self.results {
             results.keep(self.announcer.pending.range_mut(before..).map(|(_, notice)| notice));
+        }
+    }
+
+    /// Keeps outcomes of a backup.
+    pub(crate) fn restore_results(&mut self, entries: Vec<Entry>) {
+        match &mut self.results {
+            Some(results) => results.restore(entries),
+            None => self.shared.outcomes.restore(None, entries),
         }
     }
 

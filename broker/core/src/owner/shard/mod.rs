@@ -164,7 +164,7 @@ impl<D: Sink> Shard<D> {
             found;
         for (id, old) in std::mem::take(&mut self.queues) {
             let Some(new) = queues.get_mut(&id) else { continue };
-            (new.totals, new.expected) = (old.totals, old.expected);
+            (new.totals, new.expected, new.pin) = (old.totals, old.expected, old.pin);
         }
         let old = std::mem::replace(&mut self.state, state);
         self.queues = queues;

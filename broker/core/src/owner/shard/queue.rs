@@ -2,14 +2,17 @@
 
 use super::amount::Freed;
 use super::lane_log::{LaneLog, SharedUnmoved};
-use crate::api::{Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, Seq, StoredMessage};
+use crate::api::{
+    Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
+};
 use crate::catalogue::QueueMeta;
 use crate::event::{Place, Stamp};
 use crate::logs::Log;
 use crate::message::Life;
-use crate::owner::command::Ends;
+use crate::owner::command::{Ends, Pin};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Weak;
 use std::time::Duration;
 
 /// The most messages and bytes read ahead for one queue.
@@ -197,6 +200,8 @@ pub(crate) struct Runtime {
     pub(crate) totals: QueueTotals,
     /// Of which queues dead letters are about to arrive, and where the logs ended before: they are looked for behind that.
     pub(crate) expected: BTreeMap<QueueId, Ends>,
+    /// What a backup has yet to read.
+    pub(crate) pin: Weak<Pin>,
 }
 
 impl Runtime {
@@ -211,6 +216,7 @@ impl Runtime {
             failed: None,
             totals: QueueTotals::default(),
             expected: BTreeMap::new(),
+            pin: Weak::new(),
         }
     }
 
@@ -226,6 +232,10 @@ impl Runtime {
 
     pub(crate) const fn is_ordered(&self) -> bool {
         !self.meta.settings.ordering_key.is_empty()
+    }
+
+    pub(crate) const fn is_restoring(&self) -> bool {
+        self.meta.settings.restoring.is_some()
     }
 
     /// Refuses it until the next start, as files of it are missing, or a later version wrote them. None of its logs is used, which
@@ -283,7 +293,8 @@ impl Runtime {
             logs.filter_map(Log::stopped).map(|why| why.to_string()).next()
         };
         let failed = || self.failed.as_ref().map(|failed| failed.why.clone());
-        closed.map(|(why, _)| why.clone()).or_else(stopped).or_else(failed)
+        let restoring = || self.is_restoring().then(|| RESTORING.to_owned());
+        closed.map(|(why, _)| why.clone()).or_else(stopped).or_else(failed).or_else(restoring)
     }
 
     /// Forgets that a log has failed when it has taken something since, or nobody has tried for long.

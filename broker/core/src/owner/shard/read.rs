@@ -1,7 +1,7 @@
 //! Reads messages from a queue's logs: on from an offset, or one by one wherever they are.
 
 use super::lane_log::{LaneLog, LaneReader};
-use super::queue::{AHEAD_BYTES, Loaded};
+use super::queue::{AHEAD_BYTES, Loaded, Runtime};
 use super::side_log::unwrap_relocated;
 use super::{Shard, Sink};
 use crate::api::{Band, QueueId, Seq};
@@ -50,6 +50,10 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
+    pub(crate) const fn new(seq: Seq, place: Place, relocated: Option<Offset>) -> Self {
+        Self { seq, place, relocated }
+    }
+
     /// It is still where it was to be read.
     pub(crate) fn stayed(&self, state: &Queue) -> bool {
         state.relocated_at(self.place) == self.relocated
@@ -65,6 +69,10 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
+    pub(crate) fn new(runtime: &Runtime, side: &Log) -> Self {
+        Self { queue: runtime.meta.id, bands: runtime.open_logs(), side: side.clone() }
+    }
+
     /// The log of a band, if it is open.
     pub(crate) fn log(&self, band: Band) -> Option<&LaneLog> {
         self.bands.iter().find(|(of, _)| *of == band).map(|(_, log)| log)
@@ -78,8 +86,7 @@ impl Sources {
 
 impl<D: Sink> Shard<D> {
     pub(crate) fn sources(&self, queue: QueueId) -> Option<Sources> {
-        let bands = self.queues.get(&queue)?.open_logs();
-        Some(Sources { queue, bands, side: self.side_log.clone() })
+        Some(Sources::new(self.queues.get(&queue)?, &self.side_log))
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct Letters {
     /// Some are on their way.
     moving: AtomicBool,
     /// Who moves messages from here to another queue is alone with that.
-    pub(crate) mover: tokio::sync::Mutex<()>,
+    pub(crate) mover: Arc<tokio::sync::Mutex<()>>,
     /// Why they wait, and since when, Unix milliseconds.
     waits: Mutex<Option<(u64, String)>>,
 }
@@ -72,7 +72,7 @@ impl Letters {
     }
 
     fn set(&self, settings: &QueueSettings) {
-        let name = settings.dead_letter_queue.as_deref();
+        let name = settings.dead_letter_queue.as_deref().filter(|_| settings.restoring.is_none());
         *hold(&self.to) = name.and_then(|name| QueueName::new(name).ok());
     }
 
@@ -289,10 +289,12 @@ impl Registry {
     /// All queues at a glance, by name.
     pub(crate) fn figures(&self, time: &Time) -> Vec<Figures> {
         let now = (time.elapsed().as_secs(), self.step(), time.wall_ms());
-        // Copied first: a declaration that waits for the lock would hold up every publish.
-        let all: Vec<_> =
-            self.read().by_name.iter().map(|(name, of)| (name.clone(), of.clone())).collect();
-        all.iter().map(|(name, listed)| listed.figures(name, now)).collect()
+        self.all().iter().map(|(name, listed)| listed.figures(name, now)).collect()
+    }
+
+    /// A copy, by name: a declaration that waits for the lock would hold up every publish.
+    pub(crate) fn all(&self) -> Vec<(QueueName, Arc<Listed>)> {
+        self.read().by_name.iter().map(|(name, of)| (name.clone(), of.clone())).collect()
     }
 
     /// What happened to the messages of each queue, by name.

@@ -100,4 +100,11 @@ pub(super) fn write(text: &mut Text, broker: &Broker) {
     );
     text.renamed("marks", "idempotency_keys", "gauge", "Idempotency keys remembered.", stats.marks);
     text.single("queues", "gauge", "Queues.", stats.queues);
+    let name = "backup_last_success_timestamp_seconds";
+    text.family(
+        name,
+        "gauge",
+        "When this node last sent a whole backup, if it has since its start.",
+    );
+    broker.last_backup_ms().into_iter().for_each(|at| text.sample(name, &[], at / 1_000));
 }

@@ -164,9 +164,12 @@ fn items_of(
     // Dead letters may have to be looked for, even if they were consumed.
     let whole_from = runtime.map_or(Offset(0), |runtime| runtime.expected_from(band));
     let state = shard.state.queue(queue);
+    let pin = runtime.and_then(|runtime| runtime.pin.upgrade());
     slots.map(move |(offset, slot)| {
         let is_finished =
             offset < whole_from && state.is_some_and(|of| of.is_finished(Place { band, offset }));
+        let pin = pin.as_deref().filter(|pin| is_finished && offset >= pin.floor(band));
+        let is_finished = pin.inspect(|pin| pin.note_kept_space()).is_none() && is_finished;
         Item { offset, slot, is_finished }
     })
 }

@@ -1,0 +1,302 @@
+//! The records of a backup. Their fields are a stored format, so they have types of their own.
+
+use crate::access::Token;
+use crate::api::{
+    Attributes, Band, DeadLetter, DeadReason, Fault, NewMessage, QueueId, QueueSettings, Seq,
+    StoredMessage, Turn, is_default,
+};
+use crate::event::ERROR_MAX;
+use crate::message;
+use crate::name::{ConsumerName, QueueName};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// No queue gets so far, and the ids after a restore do not overflow.
+pub(super) const ID_MAX: u64 = 1 << 62;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Record {
+    Head(Head),
+    Admin(Admin),
+    Queue(Box<Queue>),
+    Message(Box<Message>),
+    Result(Outcome),
+    Deleted(Deleted),
+    Failed(Failed),
+    End(End),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Head {
+    /// Of the program that wrote it.
+    pub version: String,
+    pub created_ms: u64,
+    /// The id of the broker or cluster.
+    pub source: String,
+}
+
+impl Head {
+    pub(crate) fn new(created_ms: u64, source: String) -> Self {
+        Self { version: env!("CARGO_PKG_VERSION").to_owned(), created_ms, source }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Admin {
+    pub tokens: Vec<Token>,
+    pub needs_tokens: bool,
+    pub limits: Map<String, Value>,
+    pub rates: Map<String, Value>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Queue {
+    pub name: QueueName,
+    pub settings: QueueSettings,
+    pub paused: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_until_ms: Option<u64>,
+    pub next_id: u64,
+    /// What it held when the backup began.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Message {
+    pub queue: QueueName,
+    pub id: u64,
+    pub published_ms: u64,
+    pub priority: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub headers: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub content_type: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub correlation_id: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub idempotency_key: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fairness_key: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tenant: Option<Arc<str>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub delay_ms: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ttl_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub attributes: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unclassified: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub dead_letter: Option<Origin>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: Progress,
+}
+
+/// Where a dead letter died.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Origin {
+    pub queue: QueueName,
+    pub id: u64,
+    #[serde(with = "Reason")]
+    pub reason: DeadReason,
+    pub attempts: u32,
+    pub error: Option<Box<str>>,
+}
+
+/// What has happened to a message since its publish.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Progress {
+    pub attempts: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    pub first_delivered_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub error: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub retry_at_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead: Option<Dead>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Dead {
+    #[serde(with = "Reason")]
+    pub reason: DeadReason,
+    pub at_ms: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "DeadReason", rename_all = "snake_case")]
+enum Reason {
+    Rejected,
+    Attempts,
+    Unreadable,
+    Expired,
+    Dropped,
+}
+
+/// The kept outcome of a finished message. The payload is its result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Outcome {
+    pub queue: QueueName,
+    pub id: u64,
+    pub how: String,
+    pub at_ms: u64,
+    pub attempts: u32,
+    pub consumer: Option<ConsumerName>,
+    pub reason: Option<String>,
+    pub error: Option<Arc<str>>,
+    pub kept_until_ms: u64,
+}
+
+/// A queue was deleted while it was saved.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deleted {
+    pub queue: QueueName,
+}
+
+/// Ends a backup that could not be completed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Failed {
+    /// `disk` or `storage`.
+    pub reason: String,
+    pub message: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct End {
+    /// Of the queues that have any.
+    pub counts: BTreeMap<QueueName, Count>,
+    /// The queues that lack messages, and why.
+    pub damaged: BTreeMap<QueueName, String>,
+    pub sha256: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Count {
+    pub messages: u64,
+    pub results: u64,
+}
+
+impl Message {
+    pub(crate) fn new(queue: QueueName, stored: StoredMessage, state: Progress) -> Self {
+        let StoredMessage { seq, published_ms, content } = stored;
+        // No `..`: a new field of messages must get its place in a backup.
+        let NewMessage {
+            payload: _,
+            headers,
+            content_type,
+            correlation_id,
+            key,
+            priority,
+            dead_letter,
+            ttl_ms,
+            fairness_key,
+            delay_ms,
+            moved_from: _,
+            attributes,
+            tenant,
+        } = content;
+        let origin = |letter: Box<DeadLetter>| {
+            let DeadLetter { queue: _, name, seq, reason, attempts, error } = *letter;
+            Origin { queue: name, id: seq.0, reason, attempts, error }
+        };
+        Self {
+            queue,
+            id: seq.0,
+            published_ms,
+            priority: priority.priority(),
+            headers,
+            content_type,
+            correlation_id,
+            idempotency_key: key,
+            fairness_key,
+            tenant,
+            delay_ms,
+            ttl_ms,
+            attributes: attributes.pairs().to_vec(),
+            unclassified: attributes.is_unclassified(),
+            dead_letter: dead_letter.map(origin),
+            state,
+        }
+    }
+
+    /// The lane that it goes to. None for a priority that does not exist.
+    #[must_use]
+    pub fn lane(&self) -> Option<Band> {
+        let has_key = self.fairness_key.is_some() || self.tenant.is_some();
+        let turn = if has_key { Turn::Key } else { Turn::Arrival };
+        Some(Band::new(self.priority)?.by(if self.delay_ms > 0 { Turn::Due } else { turn }))
+    }
+
+    /// Whether its time to live is over by then. A dead message stays.
+    #[must_use]
+    pub fn has_expired(&self, now_ms: u64) -> bool {
+        let end = |ttl| self.published_ms.saturating_add(self.delay_ms).saturating_add(ttl);
+        self.state.dead.is_none() && self.ttl_ms.is_some_and(|ttl| end(ttl) <= now_ms)
+    }
+
+    /// What a broker stores of it, with all times `shift_ms` later.
+    pub(crate) fn stored(
+        self,
+        payload: Bytes,
+        shift_ms: u64,
+        payload_max: usize,
+    ) -> Result<(StoredMessage, Progress), Fault> {
+        let (id, mut state) = (self.id, self.state);
+        let invalid = |why: &dyn std::fmt::Display| {
+            Fault::Invalid(format!("message {id} of {:?}: {why}", self.queue.as_str()).into())
+        };
+        let errors = [&state.error].into_iter().chain(self.dead_letter.iter().map(|of| &of.error));
+        if errors.flatten().any(|error| !(1..=ERROR_MAX).contains(&error.len())) {
+            return Err(invalid(&format_args!("an error has 1 to {ERROR_MAX} bytes")));
+        }
+        let priority = Band::new(self.priority).filter(|_| (1..ID_MAX).contains(&id));
+        let letter = |Origin { queue, id, reason, attempts, error }| {
+            // No queue has this number. The old one may be another queue's here.
+            DeadLetter { queue: QueueId(0), name: queue, seq: Seq(id), reason, attempts, error }
+        };
+        let content = NewMessage {
+            payload,
+            headers: self.headers,
+            content_type: self.content_type,
+            correlation_id: self.correlation_id,
+            key: self.idempotency_key,
+            priority: priority.ok_or_else(|| invalid(&"its id or priority is out of range"))?,
+            dead_letter: self.dead_letter.map(letter).map(Box::new),
+            ttl_ms: self.ttl_ms,
+            fairness_key: self.fairness_key,
+            delay_ms: self.delay_ms,
+            moved_from: None,
+            attributes: match self.unclassified {
+                true => Attributes::Unclassified,
+                false => Attributes::Computed(self.attributes),
+            },
+            tenant: self.tenant,
+        };
+        message::check_within(&content, payload_max).map_err(|why| invalid(&why))?;
+        let Progress { first_delivered_ms, retry_at_ms, dead, .. } = &mut state;
+        let times = first_delivered_ms.iter_mut().chain(retry_at_ms);
+        for time in times.chain(dead.iter_mut().map(|dead| &mut dead.at_ms)) {
+            *time = time.saturating_add(shift_ms);
+        }
+        let published_ms = self.published_ms.saturating_add(shift_ms);
+        Ok((StoredMessage { seq: Seq(id), published_ms, content }, state))
+    }
+}

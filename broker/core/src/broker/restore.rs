@@ -1,0 +1,276 @@
+//! Restores a backup. Its queues have the setting `restoring`, and are not served, until all of it is stored and verified.
+
+use super::declare::Declarer;
+use super::{Broker, Inner, detached, in_time};
+use crate::api::{Fault, QueueSettings, Restoring};
+use crate::audit::{Action, counted};
+use crate::backup::{self, Record};
+use crate::catalogue::{self, Admin, QueueMeta};
+use crate::logs::SHARDS;
+use crate::name::QueueName;
+use crate::outcome::Entry;
+use crate::owner::{BackupStep, Batch};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Some records of one queue, as they stand in the file.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RestorePart {
+    /// Names the restore. All its steps have the same name.
+    pub backup: String,
+    /// How many messages of their lane come before these.
+    pub first: u64,
+    /// What is added to all times.
+    pub shift_ms: u64,
+    /// A queue that was not paused delivers as soon as the restore is over.
+    pub resume: bool,
+    /// The records.
+    #[serde(
+        serialize_with = "crate::api::write_payload",
+        deserialize_with = "crate::api::read_payload"
+    )]
+    pub records: Bytes,
+}
+
+/// What a whole backup needs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreNeeds {
+    /// How many queues it has.
+    pub queues: u64,
+    /// The bytes of its messages.
+    pub bytes: u64,
+    /// Those of its largest payload.
+    pub largest: u64,
+}
+
+fn invalid(why: impl ToString) -> Fault {
+    Fault::Invalid(why.to_string().into())
+}
+
+/// The records of some bytes of a file, each with its payload.
+pub(crate) fn records(bytes: &Bytes) -> Result<Vec<(Record, Bytes)>, Fault> {
+    let (mut rest, mut all) = (&bytes[..], Vec::new());
+    while !rest.is_empty() {
+        let frame = backup::split(rest).map_err(invalid)?;
+        let frame = frame.ok_or_else(|| invalid("the last record is cut off"))?;
+        all.extend(frame.record.map(|record| (record, bytes.slice_ref(frame.payload))));
+        rest = &rest[frame.bytes.len()..];
+    }
+    Ok(all)
+}
+
+fn restoring<'a>(queue: &'a QueueMeta, backup: &str) -> Option<&'a Restoring> {
+    queue.settings.restoring.as_ref().filter(|of| of.backup == backup)
+}
+
+impl Broker {
+    /// Checks that these queues of a backup can be restored. Says whether only the last step is left of an earlier try.
+    pub(crate) async fn check_restore(
+        &self,
+        backup: &str,
+        needs: RestoreNeeds,
+        records: &Bytes,
+    ) -> Result<bool, Fault> {
+        let (inner, keeper) = (&self.inner, self.inner.current().await?);
+        let catalogue = &keeper.catalogue;
+        let begun = Vec::from_iter(catalogue.iter().filter_map(|queue| restoring(queue, backup)));
+        if begun.iter().any(|of| of.verified) {
+            return Ok(true);
+        }
+        let (others, max) = (catalogue.len() - begun.len(), inner.queues_max);
+        if needs.queues > max.saturating_sub(others) as u64 {
+            let queues = counted(needs.queues, "more queue");
+            return Err(invalid(format_args!("broker.queues_max is {max}: too few for {queues}")));
+        }
+        if needs.largest > inner.bounds.payload_max as u64 {
+            let (len, max) = (needs.largest, inner.bounds.payload_max);
+            return Err(invalid(format_args!(
+                "a payload has {len} bytes, and broker.payload_max is {max}"
+            )));
+        }
+        // Each message has three copies. A node with a smaller disk than this one makes the restore wait.
+        let nodes = self.cluster().map_or(1, |cluster| cluster.peers().len() as u64 + 1).max(3);
+        let disks = self.nodes().iter().flat_map(|node| node.pressure().disks);
+        let room: u64 = disks.map(|disk| disk.free.saturating_sub(disk.thresholds.hard)).sum();
+        if begun.is_empty() && needs.bytes / nodes * 3 > room {
+            let (needs, room) = ((needs.bytes / nodes * 3) >> 20, room >> 20);
+            return Err(invalid(format_args!(
+                "the messages need {needs} MiB, and the disk has room for {room} MiB"
+            )));
+        }
+        let mut queues = Vec::new();
+        for (record, _) in self::records(records)? {
+            let Record::Queue(queue) = record else { continue };
+            let name = queue.name.as_str();
+            match catalogue.get(&queue.name).filter(|there| restoring(there, backup).is_none()) {
+                Some(there) if there.settings.restoring.is_some() => {
+                    return Err(invalid(format_args!(
+                        "queue {name:?} is left of another restore: abort that first"
+                    )));
+                }
+                Some(_) => return Err(invalid(format_args!("queue {name:?} exists already"))),
+                None => queues.push(queue),
+            }
+        }
+        drop(keeper);
+        for queue in queues {
+            let named = |why: &dyn std::fmt::Display| {
+                invalid(format_args!("queue {:?}: {why}", queue.name.as_str()))
+            };
+            queue.settings.check().map_err(|why| named(&why))?;
+            inner.check_script(&queue.name, &queue.settings).await.map_err(|why| named(&why))?;
+        }
+        Ok(false)
+    }
+
+    async fn declare_restored(
+        &self,
+        name: &QueueName,
+        settings: QueueSettings,
+        (if_match, shard): (Option<u64>, Option<u8>),
+    ) -> Result<(), Fault> {
+        let (name, by) = (name.clone(), Declarer::Restore(shard));
+        let declare =
+            move |inner: Arc<Inner>| inner.declare(name.clone(), settings.clone(), if_match, by);
+        let work = Arc::clone(&self.inner).again(declare);
+        in_time(self.inner.answer_max, detached(work)).await.map(drop)
+    }
+
+    /// Declares a queue of a backup, unless an earlier try has.
+    pub(crate) async fn begin_restore(
+        &self,
+        backup: &str,
+        queue: &backup::Queue,
+        shard: Option<u8>,
+    ) -> Result<(), Fault> {
+        if shard.is_some_and(|shard| shard >= SHARDS || self.cluster().is_none()) {
+            return Err(invalid(format_args!(
+                "only a cluster has shards to choose: 0 to {}",
+                SHARDS - 1
+            )));
+        }
+        let restoring = Some(Restoring { backup: backup.to_owned(), verified: false });
+        let mut settings = QueueSettings { restoring, ..queue.settings.clone() };
+        if usize::from(settings.data_dir) >= self.nodes().len() {
+            settings.data_dir = 0;
+        }
+        self.declare_restored(&queue.name, settings, (None, shard)).await
+    }
+
+    /// Stores records of a queue that this node leads.
+    pub(crate) async fn restore_part(
+        &self,
+        name: &QueueName,
+        part: RestorePart,
+    ) -> Result<(), Fault> {
+        let RestorePart { backup, first, shift_ms, resume, records } = part;
+        let (listed, now) = (self.inner.registry.find(name)?, self.inner.time.stamp());
+        let mut batch = Batch { first, ..Batch::default() };
+        for (record, payload) in self::records(&records)? {
+            match record {
+                Record::Queue(mut queue) if queue.name == *name => {
+                    queue.paused |= !resume;
+                    queue.held_until_ms = queue.held_until_ms.map(|at| at.saturating_add(shift_ms));
+                    batch.queue = Some(*queue);
+                }
+                Record::Message(message) if message.queue == *name => batch
+                    .messages
+                    .push(message.stored(payload, shift_ms, self.bounds().payload_max)?),
+                Record::Result(saved) if saved.queue == *name => {
+                    let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
+                    batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
+                }
+                _ => return Err(invalid("all records must be of one queue")),
+            }
+        }
+        if !batch.messages.is_sorted_by(|(one, _), (next, _)| {
+            one.content.band() == next.content.band() && one.seq < next.seq
+        }) {
+            return Err(invalid("all messages must be of one lane, and in order"));
+        }
+        let store = |answer| BackupStep::Restore(backup.clone(), Box::new(batch.clone()), answer);
+        let stored = async {
+            while !super::backup::step(self, &listed, store).await? {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+            Ok(())
+        };
+        in_time(self.inner.answer_max, stored).await
+    }
+
+    /// Lets the queues of a backup be served. Says whether the broker has taken its tokens, limits and rates. Goes on when the caller
+    /// leaves.
+    pub(crate) async fn finish_restore(
+        &self,
+        backup: String,
+        admin: Option<backup::Admin>,
+    ) -> Result<bool, Fault> {
+        let broker = self.clone();
+        detached(async move {
+            let keeper = broker.inner.current().await?;
+            let queues =
+                keeper.catalogue.iter().filter(|queue| restoring(queue, &backup).is_some());
+            let mut queues = Vec::from_iter(queues.cloned());
+            let is_alone = queues.len() == keeper.catalogue.len();
+            drop(keeper);
+            let has_admin = match admin {
+                Some(admin) => broker.restore_admin(admin, is_alone).await?,
+                None => false,
+            };
+            // The last queue says that all are whole. So a try after a crash knows that the others are not somebody else's.
+            queues.sort_by_key(|queue| restoring(queue, &backup).map(|of| of.verified));
+            if let Some(last) = queues.last_mut() {
+                let restoring = Some(Restoring { backup: backup.clone(), verified: true });
+                let settings = QueueSettings { restoring, ..last.settings.clone() };
+                let at = (Some(last.revision), None);
+                last.revision += u64::from(settings != last.settings);
+                broker.declare_restored(&last.name, settings, at).await?;
+            }
+            for QueueMeta { name, settings, revision, .. } in &queues {
+                let settings = QueueSettings { restoring: None, ..settings.clone() };
+                broker.declare_restored(name, settings, (Some(*revision), None)).await?;
+            }
+            let said = format!("{} of {backup}", counted(queues.len() as u64, "queue"));
+            broker.inner.audit.note(Action::Restore, None, &said);
+            Ok(has_admin)
+        })
+        .await
+    }
+
+    /// Only a broker that has nothing of its own takes them. Says whether it has them now.
+    async fn restore_admin(&self, saved: backup::Admin, is_alone: bool) -> Result<bool, Fault> {
+        let backup::Admin { tokens, needs_tokens, limits, rates } = saved;
+        let tokens = tokens.into_iter().map(|token| (token.sha256, token)).collect();
+        let saved = Arc::new(Admin { tokens, needs_tokens, limits, rates });
+        let restore = move |inner: Arc<Inner>| {
+            let saved = Arc::clone(&saved);
+            async move {
+                let mut keeper = inner.current().await?;
+                let own = keeper.catalogue.admin().clone();
+                // An earlier try may have stored some of them.
+                if !own.changes().all(|change| saved.has(&change)) || !is_alone {
+                    return Ok(own == *saved);
+                }
+                for change in saved.changes() {
+                    let old = keeper.catalogue.admin().clone();
+                    if !old.has(&change) {
+                        let record = catalogue::Record::Admin(change);
+                        inner.stuck.write(&inner.time, &mut keeper, &record).await?;
+                        inner.follow_admin(&old, keeper.catalogue.admin());
+                    }
+                }
+                Ok(true)
+            }
+        };
+        Arc::clone(&self.inner).again(restore).await
+    }
+
+    /// The queues that restores have left unfinished.
+    pub(crate) async fn unrestored(&self) -> Result<Vec<(QueueName, u64)>, Fault> {
+        let keeper = self.inner.current().await?;
+        let queues = keeper.catalogue.iter().filter(|queue| queue.settings.restoring.is_some());
+        Ok(queues.map(|queue| (queue.name.clone(), queue.revision)).collect())
+    }
+}

@@ -1,0 +1,196 @@
+//! Stores the records of a backup in a queue that is not served yet.
+//!
+//! Nothing else writes to such a queue, so the nth message of a band has offset n. That makes every batch safe to repeat.
+
+use super::Sink;
+use crate::api::{Band, Fault, QueueId, Seq, Turn};
+use crate::dedup::DedupEntry;
+use crate::event::{DeliveredItem, DeliveryId, Event, Hold, Place, ThrottleEvent};
+use crate::logs::Log;
+use crate::message::{self, MessageHead};
+use crate::owner::command::{Batch, ReplyTo};
+use crate::owner::deliver::Deliveries;
+use crate::owner::shard::{Mode, Shard, append_fault};
+use crate::state::plan_restore;
+use plimsoll::permit::Decision;
+use plimsoll::{Offset, Record, WriteClass};
+
+/// New ids begin so much later than the saved ones end: the source has given out more ids since the backup.
+const ID_GAP: u64 = 1 << 32;
+
+/// A batch whose messages are in their log, or not.
+#[derive(Debug)]
+pub(crate) struct Done {
+    queue: QueueId,
+    band: Band,
+    batch: Batch,
+    /// Where the log ended before, and all its bytes now.
+    result: Result<(Offset, u64), Fault>,
+    answer: ReplyTo<bool>,
+}
+
+pub(super) fn store(
+    shard: &mut Shard<impl Sink>,
+    deliveries: &mut Deliveries,
+    queue: QueueId,
+    backup: &str,
+    batch: Batch,
+    answer: ReplyTo<bool>,
+) {
+    let restoring = shard.queues.get(&queue).and_then(|of| of.meta.settings.restoring.as_ref());
+    if restoring.is_none_or(|of| of.backup != backup || of.verified) {
+        let why = "the queue is not being restored from this backup";
+        return drop(answer.send(Err(Fault::Invalid(why.into()))));
+    }
+    let Some(band) = batch.messages.first().map(|(first, _)| first.content.band()) else {
+        return finish(shard, deliveries, queue, batch, answer);
+    };
+    let (log, mut total) = match open_log(shard, queue, band) {
+        Ok(Some(open)) => open,
+        other => return drop(answer.send(other.map(|_| false))),
+    };
+    let end = log.durable();
+    if batch.first > end.0 {
+        let why = format!("the lane has {end} messages, and these follow {}", batch.first);
+        return drop(answer.send(Err(Fault::Invalid(why.into()))));
+    }
+    let new = (batch.first..).zip(&batch.messages).filter(|(offset, _)| *offset >= end.0);
+    let records = Vec::from_iter(new.map(|(offset, (stored, _))| {
+        let (content, mut headers) = (&stored.content, Vec::new());
+        total += content.size();
+        // Without a stamp, delays and times to live go by the record's time.
+        message::encode_headers(
+            &MessageHead { seq: stored.seq, band, total },
+            content,
+            &mut headers,
+        );
+        message::put_attributes(&content.attributes, &mut headers);
+        message::put_tenant(content.tenant.as_deref(), &mut headers);
+        let (millis, payload) = (stored.published_ms, content.payload.to_vec());
+        Record { offset: Offset(offset), millis, headers, payload }
+    }));
+    let bytes = records.iter().map(|of| (of.headers.len() + of.payload.len()) as u64).sum();
+    let (wait, permit) = match (bytes > 0).then(|| log.admit(WriteClass::Publish, bytes)) {
+        None => Default::default(),
+        Some(Decision::Admit(permit)) => (None, Some(permit)),
+        Some(Decision::Delay { wait, permit }) => (Some(wait), Some(permit)),
+        Some(Decision::Refuse(limited)) => return drop(answer.send(Err(limited.into()))),
+    };
+    let work = shard.block(move || {
+        let Some(permit) = permit else { return Ok(()) };
+        let ticket = log.append_copies(permit, &records).map_err(append_fault)?;
+        ticket.wait().map(drop).map_err(|why| Fault::Unknown(why.to_string().into()))
+    });
+    shard.lane(queue, band).into_iter().for_each(|lane| lane.busy = true);
+    shard.spawn(async move {
+        if let Some(wait) = wait {
+            tokio::time::sleep(wait).await;
+        }
+        let result = work.await.unwrap_or_else(|| Err(Fault::Unknown("no thread".into())));
+        Box::new(Done { queue, band, batch, result: result.map(|()| (end, total)), answer })
+    });
+}
+
+/// A band's log and all its bytes. None while it is being opened, or takes another batch.
+fn open_log(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    band: Band,
+) -> Result<Option<(Log, u64)>, Fault> {
+    if let Some(fault) = shard.queues.get(&queue).and_then(|runtime| runtime.unknown()) {
+        return Err(fault);
+    }
+    let Some(lane) = shard.lane(queue, band) else {
+        if let Decision::Refuse(limited) = shard.journal.log().admit(WriteClass::Publish, 1) {
+            return Err(limited.into());
+        }
+        shard.create_log(queue, band);
+        return Ok(None);
+    };
+    let Some(log) = lane.own().filter(|_| !lane.busy).cloned() else { return Ok(None) };
+    let total = lane.total;
+    let Some(why) = log.stopped() else { return Ok(Some((log, total))) };
+    shard.reopen(queue, band, &why);
+    Err(Fault::Unavailable(why.to_string().into()))
+}
+
+/// Counts the messages of a batch, and gives them their states.
+pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, done: Done) {
+    let Done { queue, band, mut batch, result, answer } = done;
+    let (is_running, now) = (shard.mode == Mode::Running, shard.time.stamp());
+    let Some(lane) = shard.lane(queue, band) else {
+        return drop(answer.send(Err(shard.no_queue(queue))));
+    };
+    lane.busy = false;
+    let (old_end, total) = match result {
+        Ok(appended) if is_running => appended,
+        other => return drop(answer.send(other.map(|_| false))),
+    };
+    lane.total = total;
+    let end = Offset(batch.first + batch.messages.len() as u64).max(old_end);
+    if let Some(mut state) = shard.state.queue_mut(queue) {
+        state.confirmed(band, end, total, Seq(1));
+    }
+    let (mut events, mut waits) = (Vec::new(), Vec::new());
+    for (offset, (stored, progress)) in (batch.first..).zip(std::mem::take(&mut batch.messages)) {
+        let place = Place { band, offset: Offset(offset) };
+        let bytes = u32::try_from(stored.content.size()).unwrap_or(u32::MAX);
+        let item = DeliveredItem { id: DeliveryId { seq: stored.seq, place, attempt: 0 }, bytes };
+        events.extend(plan_restore(queue, item, progress, now));
+        if place.offset < old_end {
+            continue;
+        }
+        if let Some(key) = &stored.content.key {
+            let entry = DedupEntry::of(shard.dedup.digests(), &stored, place);
+            shard.dedup.restore_message(queue, key, entry, stored.published_ms, &now);
+        }
+        let age_ms = now.wall_ms.saturating_sub(stored.published_ms);
+        let due_ms = now.boot_ms + stored.content.delay_ms.saturating_sub(age_ms);
+        waits.extend((band.turn() == Turn::Due).then_some((place, due_ms, bytes)));
+    }
+    let has_events = !events.is_empty();
+    if has_events {
+        let order = |is| Event::Throttle { queue, change: ThrottleEvent::OutOfOrder(is) };
+        for event in [order(true)].into_iter().chain(events).chain([order(false)]) {
+            shard.write_event(event, now.into(), None);
+        }
+    }
+    if let Some(mut state) = shard.state.queue_mut(queue) {
+        if has_events && band.turn() == Turn::Due {
+            state.tidy_due();
+        }
+        waits.into_iter().for_each(|(place, due_ms, bytes)| state.wait(place, due_ms, bytes));
+    }
+    finish(shard, deliveries, queue, batch, answer);
+}
+
+/// Stores what a batch has beside messages, and answers when all is durable.
+fn finish(
+    shard: &mut Shard<impl Sink>,
+    deliveries: &mut Deliveries,
+    queue: QueueId,
+    batch: Batch,
+    answer: ReplyTo<bool>,
+) {
+    let (now, mut events) = (shard.time.stamp(), Vec::new());
+    if let Some(saved) = &batch.queue {
+        let next = shard.next_seq(queue).max(Seq(saved.next_id.saturating_add(ID_GAP)));
+        shard.next_seq.insert(queue, next);
+        events.push(Event::Paused { queue, paused: saved.paused });
+        let for_ms = saved.held_until_ms.unwrap_or(0).saturating_sub(now.wall_ms);
+        if let Ok(for_ms @ 1..) = u32::try_from(for_ms) {
+            let change = ThrottleEvent::QueueHeld(Hold { at: now, for_ms });
+            events.push(Event::Throttle { queue, change });
+        }
+    }
+    if batch.queue.is_some() || !batch.results.is_empty() {
+        shard.restore_results(batch.results);
+        // It purges nothing. It stores the next id, and in a cluster it is durable only after the results.
+        let next_seq = shard.next_seq(queue);
+        events.push(Event::Purged { queue, ends: Vec::new(), next_seq, dead: false });
+    }
+    events.into_iter().for_each(|event| shard.write_event(event, now.into(), None));
+    deliveries.forget_all_reads(shard, queue);
+    shard.touch(queue);
+    shard.answer_when_durable(answer, Ok(true));
+}

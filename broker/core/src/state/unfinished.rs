@@ -1,0 +1,108 @@
+//! A queue's state as a backup has it, and the events that give it to restored messages.
+
+use super::offsets::Offsets;
+use super::tracked::{State, Tracked};
+use super::{Queue, Shard};
+use crate::api::{Band, DELAY_MAX, LEASE_MAX, QueueId, Seq};
+use crate::backup::{Dead, Progress};
+use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
+use plimsoll::Offset;
+use std::collections::BTreeMap;
+
+/// A copy that tells which messages were unfinished. A backlog takes no memory in it.
+#[derive(Debug, Default)]
+pub(crate) struct Unfinished {
+    cursors: BTreeMap<Band, Offset>,
+    taken: BTreeMap<Band, Offsets>,
+    pub(crate) known: BTreeMap<Place, Known>,
+}
+
+/// A message that has an entry.
+#[derive(Debug)]
+pub(crate) struct Known {
+    pub(crate) seq: Seq,
+    pub(crate) bytes: u32,
+    /// Where it is in the side log.
+    pub(crate) relocated: Option<Offset>,
+    /// Its time to live counts no more.
+    pub(crate) is_redriven: bool,
+    pub(crate) progress: Progress,
+}
+
+impl Unfinished {
+    /// All unfinished messages before this are [`known`](Self::known).
+    pub(crate) fn cursor(&self, band: Band) -> Offset {
+        self.cursors.get(&band).copied().unwrap_or_default()
+    }
+
+    /// Of a message from the cursor on.
+    pub(crate) fn is_finished(&self, place: Place) -> bool {
+        self.taken.get(&place.band).is_some_and(|taken| taken.contains(place.offset))
+            && !self.known.contains_key(&place)
+    }
+}
+
+impl Shard {
+    pub(crate) fn unfinished(&self, queue: &Queue) -> Unfinished {
+        let known = |(place, of): (&Place, &Tracked)| {
+            let (relocated, progress) = (queue.relocated_at(*place), self.progress(of));
+            let (seq, bytes, is_redriven) = (of.seq, of.bytes, of.redriven);
+            (*place, Known { seq, bytes, relocated, is_redriven, progress })
+        };
+        Unfinished {
+            cursors: queue.bands().map(|(band, state)| (band, state.cursor)).collect(),
+            taken: queue.unordered.iter().map(|(band, of)| (*band, of.taken.clone())).collect(),
+            known: queue.tracked.iter().map(known).collect(),
+        }
+    }
+
+    fn progress(&self, of: &Tracked) -> Progress {
+        let dead = match of.state {
+            State::Dead(reason) => Some(Dead { reason, at_ms: of.at_ms }),
+            _ => None,
+        };
+        // A delivery that is under way can never be acknowledged after a restore, so it does not count.
+        let attempts = of.counted().saturating_sub(of.state.in_flight().into());
+        if attempts == 0 {
+            return Progress { dead, ..Progress::default() };
+        }
+        let error = self.errors.get(of.error).map(Into::into);
+        let retry_at_ms = (of.state == State::Delayed).then(|| of.at_ms + u64::from(of.lease_ms));
+        Progress { attempts, first_delivered_ms: of.first(), error, retry_at_ms, dead }
+    }
+}
+
+/// The events that give a message its saved state. Its queue must be out of order. Applied twice they change nothing.
+pub(crate) fn plan_restore(
+    queue: QueueId,
+    DeliveredItem { id, bytes }: DeliveredItem,
+    Progress { attempts, first_delivered_ms, error, retry_at_ms, dead }: Progress,
+    now: Stamp,
+) -> Vec<Event> {
+    let (last, next_seq) = (DeliveryId { attempt: attempts.max(1), ..id }, Seq(id.seq.0 + 1));
+    let ended = |end, at_ms, error| Event::Ended {
+        queue,
+        end,
+        note: Note { at_ms, error },
+        items: vec![last],
+    };
+    let longest = u32::try_from(DELAY_MAX.as_millis()).unwrap_or(u32::MAX);
+    let delay_ms = retry_at_ms.unwrap_or(0).saturating_sub(now.wall_ms);
+    let delay_ms = u32::try_from(delay_ms).map_or(longest, |delay| delay.min(longest));
+    let mut events = match (attempts, dead) {
+        (0, None) => return Vec::new(),
+        // The delivery that is undone gives it an entry, so that its removal need not search the delayed messages.
+        (0, Some(Dead { reason, at_ms })) => {
+            let items = vec![DeliveredItem { id: DeliveryId { attempt: 0, ..id }, bytes }];
+            let removed = Event::Removed { queue, at_ms, reason, keep: true, next_seq, items };
+            vec![ended(End::Undone, 0, None), removed]
+        }
+        (_, Some(Dead { reason, at_ms })) => vec![ended(End::Dead(reason), at_ms, error)],
+        (_, None) if delay_ms == 0 => vec![ended(End::Nacked, 0, error)],
+        (_, None) => vec![Event::Returned { queue, at: now, error, items: vec![(last, delay_ms)] }],
+    };
+    let at = Stamp { wall_ms: first_delivered_ms.unwrap_or(now.wall_ms), ..now };
+    let (lease_ms, items) = (LEASE_MAX.as_secs() * 1_000, vec![DeliveredItem { id: last, bytes }]);
+    events.insert(0, Event::Delivered { queue, at, lease_ms, consumer: None, next_seq, items });
+    events
+}

@@ -1,0 +1,72 @@
+//! Backups, and the steps of a restore.
+
+use super::{Call, Given, field, number, whole};
+use crate::http::answer::Answer;
+use crate::http::body::Takes;
+use crate::http::error::Problem;
+use crate::http::route::Endpoint;
+use crate::http::wire::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
+use crate::service::{RestoreNeeds, RestorePart};
+use plimsoll_broker_core::backup::MEDIA_TYPE;
+use serde_json::json;
+
+type Fields = [(&'static str, String)];
+
+fn flag(fields: &Fields, name: &str) -> Result<bool, Problem> {
+    let wrong = |_| Problem::invalid(format!("{name} must be true or false"));
+    field(fields, name).map_or(Ok(false), |text| text.parse().map_err(wrong))
+}
+
+pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
+    let (prefix, skips) =
+        (field(fields, "queue").unwrap_or_default(), flag(fields, "skip_damaged")?);
+    let answer = Answer::typed(MEDIA_TYPE, Vec::new());
+    if call.parts.method == http::Method::HEAD {
+        return Ok(answer);
+    }
+    let mut backup = call.caller.backup(prefix, skips).await?;
+    let (answer, sequel) = answer.continued(call.peer);
+    tokio::spawn(async move {
+        while sequel.taken().await
+            && let Some(bytes) = backup.next().await
+        {
+            sequel.send(bytes.into()).await;
+        }
+    });
+    Ok(answer)
+}
+
+pub(super) async fn restore(mut call: Call<'_>, fields: &Fields) -> Given {
+    let backup = field(fields, "backup").filter(|name| (1..=512).contains(&name.len()));
+    let backup = backup.ok_or_else(|| Problem::invalid("backup must have 1 to 512 bytes"))?;
+    let count = |name| whole(fields, name).map(Option::unwrap_or_default);
+    let (first, shift_ms, resume) = (count("first")?, count("shift_ms")?, flag(fields, "resume")?);
+    call.check_body()?;
+    let (records, _hold) = call.read(Takes::Lines).await?;
+    let part = RestorePart { backup: backup.to_owned(), first, shift_ms, resume, records };
+    Ok(match call.route.endpoint {
+        Endpoint::CheckRestore => {
+            let (queues, bytes, largest) = (count("queues")?, count("bytes")?, count("largest")?);
+            let needs = RestoreNeeds { queues, bytes, largest };
+            Answer::json(
+                200,
+                &CheckedResponse { stored: call.caller.check_restore(part, needs).await? },
+            )
+        }
+        Endpoint::FinishRestore => Answer::json(
+            200,
+            &FinishedRestoreResponse { admin: call.caller.finish_restore(part).await? },
+        ),
+        _ => {
+            let shard =
+                field(fields, "shard").map(|text| number("shard", text, 0, 255)).transpose()?;
+            call.caller.restore(part, shard.and_then(|shard| shard.try_into().ok())).await?;
+            Answer::json(200, &json!({}))
+        }
+    })
+}
+
+pub(super) async fn abort(call: &Call<'_>, fields: &Fields) -> Given {
+    let deleted = call.caller.abort_restore(field(fields, "queue").unwrap_or_default()).await?;
+    Ok(Answer::json(200, &AbortedResponse { deleted }))
+}

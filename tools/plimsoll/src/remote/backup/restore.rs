@@ -1,0 +1,342 @@
+//! `plimsoll backup restore`: sends a backup to a broker, a batch at a time.
+
+use super::file::Input;
+use crate::output;
+use crate::output::failure::{Exit, Failure};
+use crate::output::numbers::count;
+use clap::Args;
+use plimsoll::clock::{Clock, SystemClock};
+use plimsoll_broker::api::Band;
+use plimsoll_broker::backup::{CHUNK, Frame, Record, Summary};
+use plimsoll_broker::name::QueueName;
+use plimsoll_client::{Advice, Client};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// For so long a step is repeated while the broker fails over or restarts.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+
+/// Restore a backup into a running broker or cluster that has none of its queues
+///
+/// The queues are not served until the whole file is stored and verified. After an interruption, run the same command again. They
+/// come back paused, because work that was done since the backup will be done again. A broker without queues, tokens, limits and rates
+/// of its own also gets those of the backup.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  plimsoll backup restore monday.backup --dry-run
+  zstd -dc monday.backup.zst | plimsoll backup restore - --resume")]
+pub(crate) struct Restore {
+    /// The file, or - for standard input
+    #[arg(required_unless_present = "abort")]
+    file: Option<PathBuf>,
+    /// Only the queues whose names begin like this, and no tokens, limits or rates
+    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    queue: String,
+    /// Check the file and the broker, count the messages that have expired, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Let the queues deliver at once, but for those that were paused
+    #[arg(long)]
+    resume: bool,
+    /// Add the age of the backup to all times, so that delays and times to live go on where they were
+    #[arg(long)]
+    shift_times: bool,
+    /// Put a queue into this shard of a cluster
+    #[arg(long, value_name = "QUEUE=N", value_parser = placement)]
+    shard: Vec<(String, u8)>,
+    /// Delete the queues that a restore has left unfinished
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "resume", "shift_times", "shard"])]
+    abort: bool,
+}
+
+fn placement(text: &str) -> Result<(String, u8), &'static str> {
+    let parsed = text
+        .rsplit_once('=')
+        .and_then(|(queue, shard)| Some((queue.to_owned(), shard.parse().ok()?)));
+    parsed
+        .filter(|(_, shard)| *shard < plimsoll_broker::logs::SHARDS)
+        .ok_or("expected a queue and a shard from 0 to 7, such as jobs=3")
+}
+
+/// What is to be restored, as far as the file was read.
+#[derive(Default)]
+struct Plan {
+    name: String,
+    shift_ms: u64,
+    /// The records of these, as they stand in the file.
+    admin: Vec<u8>,
+    queues: Vec<(QueueName, Vec<u8>)>,
+    bytes: u64,
+    largest: usize,
+    messages: u64,
+    expired: u64,
+}
+
+impl Plan {
+    fn note(&mut self, options: &Restore, frame: &Frame<'_>, now_ms: u64) {
+        let is_wanted = |queue: &QueueName| queue.as_str().starts_with(&options.queue);
+        match &frame.record {
+            Some(Record::Head(head)) => {
+                self.name = format!("{}-{}{}", head.source, head.created_ms, options.queue);
+                self.shift_ms =
+                    if options.shift_times { now_ms.saturating_sub(head.created_ms) } else { 0 };
+            }
+            Some(Record::Admin(_)) if options.queue.is_empty() => self.admin = frame.bytes.to_vec(),
+            Some(Record::Queue(queue)) if is_wanted(&queue.name) => {
+                self.bytes = self.bytes.saturating_add(queue.bytes);
+                self.queues.push((queue.name.clone(), frame.bytes.to_vec()));
+            }
+            Some(Record::Message(message)) if is_wanted(&message.queue) => {
+                (self.messages, self.largest) =
+                    (self.messages + 1, self.largest.max(frame.payload.len()));
+                self.expired += u64::from(message.has_expired(now_ms - self.shift_ms));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Records of one queue that go in one request: messages of one lane, or results.
+#[derive(Default)]
+struct Batch {
+    of: Option<(QueueName, Option<Band>)>,
+    first: u64,
+    records: Vec<u8>,
+}
+
+struct Sender<'a> {
+    options: &'a Restore,
+    client: &'a Client,
+    plan: Plan,
+    /// None before the check. Then it says whether an earlier try has stored everything.
+    is_stored: Option<bool>,
+    batch: Batch,
+    /// How many records of each lane are in batches so far.
+    sent: BTreeMap<(QueueName, Option<Band>), u64>,
+    deleted: Vec<QueueName>,
+}
+
+impl Sender<'_> {
+    /// Repeats a step for as long as the broker has no room, and for a while after other trouble that may pass.
+    async fn step(
+        &self,
+        step: &str,
+        query: &[(&str, String)],
+        records: &[u8],
+    ) -> Result<Value, Failure> {
+        let query = [query, &[("backup", self.plan.name.clone())]].concat();
+        let (mut until, mut has_told) = (Instant::now() + RETRY_FOR, false);
+        loop {
+            let error =
+                match self.client.restore_step(step, &query, Some(records.to_vec().into())).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => error,
+                };
+            match error.advice() {
+                Advice::Wait => until = Instant::now() + RETRY_FOR,
+                // Before the check, a wrong address is more likely than a restart.
+                Advice::Retry | Advice::Unknown
+                    if Instant::now() < until && self.is_stored.is_some() => {}
+                _ => return Err(error.into()),
+            }
+            if !std::mem::replace(&mut has_told, true) {
+                output::note(format_args!("the restore waits: {error}"));
+            }
+            sleep(error.refusal().map_or(Duration::from_millis(250), |of| of.retry_after)).await;
+        }
+    }
+
+    /// Says whether an earlier try has stored everything.
+    async fn check(&self) -> Result<bool, Failure> {
+        let Plan { admin, queues, bytes, largest, .. } = &self.plan;
+        let is_there = |name: &str| queues.iter().any(|(queue, _)| queue.as_str() == name);
+        if let Some((name, _)) = self.options.shard.iter().find(|(name, _)| !is_there(name)) {
+            return Err(Failure::usage(format!(
+                "--shard names {name:?}, which is not among the queues to restore"
+            )));
+        } else if queues.is_empty() && !self.options.queue.is_empty() {
+            return Err(Failure::usage(format!(
+                "no queue of the backup begins with {:?}",
+                self.options.queue
+            )));
+        }
+        let query =
+            [("queues", queues.len() as u64), ("bytes", *bytes), ("largest", *largest as u64)];
+        let query = query.map(|(name, number)| (name, number.to_string()));
+        let mut is_stored = self.step("/check", &query, admin).await?["stored"] == true;
+        for some in queues.chunks(50) {
+            let records = Vec::from_iter(some.iter().flat_map(|(_, record)| record).copied());
+            is_stored |= self.step("/check", &query, &records).await?["stored"] == true;
+        }
+        Ok(is_stored)
+    }
+
+    /// Checks and declares the queues, unless that was done. Says whether messages are to be sent.
+    async fn begin(&mut self) -> Result<bool, Failure> {
+        if let Some(is_stored) = self.is_stored {
+            return Ok(!is_stored);
+        }
+        let is_stored =
+            self.check().await.map_err(|failure| failure.and("; nothing was changed"))?;
+        self.is_stored = Some(is_stored);
+        for (name, record) in self.plan.queues.iter().filter(|_| !is_stored) {
+            let shard = self.options.shard.iter().find(|(queue, _)| queue == name.as_str());
+            let mut query = Vec::from_iter(shard.map(|(_, shard)| ("shard", shard.to_string())));
+            query.push(("resume", self.options.resume.to_string()));
+            query.push(("shift_ms", self.plan.shift_ms.to_string()));
+            self.step("", &query, record).await?;
+        }
+        Ok(!is_stored)
+    }
+
+    async fn flush(&mut self) -> Result<(), Failure> {
+        let Batch { first, records, .. } = std::mem::take(&mut self.batch);
+        if self.begin().await? && !records.is_empty() {
+            let query =
+                [("first", first.to_string()), ("shift_ms", self.plan.shift_ms.to_string())];
+            self.step("", &query, &records).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, frame: Frame<'_>) -> Result<(), Failure> {
+        let of = match frame.record {
+            Some(Record::Message(message)) => (message.queue.clone(), message.lane()),
+            Some(Record::Result(outcome)) => (outcome.queue, None),
+            Some(Record::Deleted(deleted))
+                if deleted.queue.as_str().starts_with(&self.options.queue) =>
+            {
+                self.deleted.push(deleted.queue);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        if !of.0.as_str().starts_with(&self.options.queue) {
+            return Ok(());
+        }
+        if self.batch.of.as_ref() != Some(&of) || self.batch.records.len() >= CHUNK {
+            self.flush().await?;
+            (self.batch.first, self.batch.of) =
+                (self.sent.get(&of).copied().unwrap_or(0), Some(of.clone()));
+        }
+        *self.sent.entry(of).or_default() += 1;
+        self.batch.records.extend_from_slice(frame.bytes);
+        Ok(())
+    }
+
+    /// Stores all of a file. With `is_planned` it was read before.
+    async fn store(
+        &mut self,
+        mut input: Input,
+        is_planned: bool,
+        now_ms: u64,
+    ) -> Result<Summary, Failure> {
+        while input.fill()? {
+            while let Some(frame) = input.frame()? {
+                if !is_planned {
+                    self.plan.note(self.options, &frame, now_ms);
+                }
+                self.send(frame).await?;
+            }
+        }
+        let summary = input.finish()?;
+        self.flush().await?;
+        for queue in self.deleted.iter().filter(|_| self.is_stored == Some(false)) {
+            self.client.queue(queue.as_str()).delete().await?;
+        }
+        Ok(summary)
+    }
+}
+
+impl Restore {
+    async fn abort(&self, client: &Client) -> Result<u64, Failure> {
+        let answer = client.restore_step("", &[("queue", self.queue.clone())], None).await?;
+        Ok(answer["deleted"].as_u64().unwrap_or(0))
+    }
+
+    pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
+        let Some(path) = &self.file else {
+            let deleted = self.abort(client).await?;
+            let text = format!("deleted {}", count(deleted, "unfinished queue"));
+            return output::line(if as_json {
+                json!({ "deleted": deleted }).to_string()
+            } else {
+                text
+            });
+        };
+        let (plan, is_stored, batch, sent, deleted) = Default::default();
+        let mut sender = Sender { options: self, client, plan, is_stored, batch, sent, deleted };
+        let (mut input, now_ms) = (Input::open(path, as_json)?, SystemClock.unix_millis());
+        let is_planned = input.is_file || self.dry_run;
+        if is_planned {
+            let summary = input.verify(|frame| sender.plan.note(self, frame, now_ms))?;
+            if self.dry_run {
+                sender.check().await?;
+                return self.report(&sender, &summary, None, as_json);
+            }
+            input = Input::open(path, as_json)?;
+        }
+        let summary = match sender.store(input, is_planned, now_ms).await {
+            Ok(summary) => summary,
+            Err(failure) if sender.is_stored != Some(false) => return Err(failure),
+            // A stream shows its damage only when it gets there.
+            Err(failure) if failure.exit() == Exit::Damage => {
+                for (queue, _) in &sender.plan.queues {
+                    client.queue(queue.as_str()).delete().await?;
+                }
+                return Err(failure.and("; nothing was restored"));
+            }
+            Err(failure) => {
+                return Err(failure
+                    .and("; run the same command again to go on, or with --abort to give up"));
+            }
+        };
+        let answer = sender.step("/finish", &[], &sender.plan.admin).await?;
+        self.report(&sender, &summary, Some(answer["admin"] == true), as_json)
+    }
+
+    /// `has_admin` is none after a dry run.
+    fn report(
+        &self,
+        sender: &Sender<'_>,
+        summary: &Summary,
+        has_admin: Option<bool>,
+        as_json: bool,
+    ) -> Result<(), Failure> {
+        super::warn_of_damage(summary);
+        let Plan { admin, messages, expired, .. } = &sender.plan;
+        let queues = (sender.plan.queues.len() - sender.deleted.len()) as u64;
+        if as_json {
+            return output::line(
+                json!({ "queues": queues, "messages": messages, "expired": expired, "admin": has_admin }),
+            );
+        }
+        if *expired > 0 {
+            let hint = if self.shift_times {
+                ""
+            } else {
+                "; --shift-times keeps those that lived at the time of the backup"
+            };
+            output::note(format_args!(
+                "{} of the backup expired{hint}",
+                count(*expired, "message")
+            ));
+        }
+        if has_admin == Some(false) && !admin.is_empty() {
+            output::note("the broker was not empty, so it keeps its own tokens, limits and rates");
+        }
+        if has_admin.is_some() && !self.resume && queues > 0 {
+            output::note("the queues are paused; `plimsoll queue resume NAME` lets one deliver");
+        }
+        let done = if has_admin.is_some() { "restored" } else { "would restore" };
+        let (queues, messages) = (count(queues, "queue"), count(*messages, "message"));
+        output::line(format_args!(
+            "{done} {queues} and {messages} as of {}",
+            super::moment(summary.head.created_ms)
+        ))
+    }
+}
