@@ -7,6 +7,7 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::fmt;
 
 const TOKENS: &str = "/api/v1/tokens";
@@ -169,6 +170,26 @@ impl Client {
     ) -> Result<Value, Error> {
         let [sort, part] = [sort, part].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         self.get(&format!("/api/v1/queue?sort={sort}&q={part}&limit={limit}")).await?.read()
+    }
+
+    /// The problems of each queue, the worst first.
+    ///
+    /// # Errors
+    /// The broker does not answer, or is too old to know them.
+    pub async fn concerns(&self) -> Result<BTreeMap<String, Vec<String>>, Error> {
+        let (mut all, mut offset) = (BTreeMap::new(), 0);
+        loop {
+            let path = format!("/api/v1/queue?sort=name&limit=1000&offset={offset}");
+            let page: Value = self.get(&path).await?.read()?;
+            for queue in page["queues"].as_array().into_iter().flatten() {
+                let concerns = Vec::deserialize(&queue["figures"]["concerns"]).unwrap_or_default();
+                all.insert(queue["name"].as_str().unwrap_or_default().to_owned(), concerns);
+            }
+            offset += 1_000;
+            if page["total"].as_u64().is_none_or(|total| offset >= total) {
+                return Ok(all);
+            }
+        }
     }
 
     /// The limits in force, as a settings file has them.

@@ -20,6 +20,9 @@ const LEVELS: [(&str, &str, &str); 4] = [
 /// What it means that this node has no majority, or that shards have no owner.
 const OUTAGE: &str = "Some or all queues cannot be reached";
 
+/// What it means that disks and memory are fine, and something else refuses publishes.
+const REFUSING: &str = "Some publishes are refused";
+
 /// How many of the largest queues a device names.
 const LARGEST_SHOWN: usize = 3;
 
@@ -65,6 +68,23 @@ impl Health {
         self.outages().next().is_some()
     }
 
+    fn is_refusing(&self) -> bool {
+        let refuses = |item: &Value| {
+            let reason = item.text("reason");
+            matches!(reason, "queue_full" | "rate_limited" | "connections")
+                || reason == "storage" && item["queue"].is_string()
+        };
+        self.attention.iter().any(refuses)
+    }
+
+    /// A word for its badge, the level of its colour, and what it means.
+    fn headline(&self) -> (&'static str, &'static str, &'static str) {
+        match LEVELS[self.rank()] {
+            ("ok", ..) if self.is_refusing() => ("refusing", "soft", REFUSING),
+            (level, meaning, _) => (level, level, meaning),
+        }
+    }
+
     /// The shortages that the node's own figures do not show.
     fn other_shortages(&self) -> Vec<&Value> {
         let own = self.node["level"].as_str().map(rank);
@@ -89,13 +109,13 @@ impl Health {
             "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 32 32' \
              fill='none' stroke='%23{}' stroke-width='5'%3E%3Ccircle cx='16' cy='16' r='11'/%3E\
              %3Cpath d='M0 16h32'/%3E%3C/svg%3E",
-            LEVELS[self.rank().max(if self.has_outage() { rank("hard") } else { 0 })].2
+            LEVELS[rank(self.headline().1).max(if self.has_outage() { rank("hard") } else { 0 })].2
         )
     }
 
     /// What a screen reader is told when it changes.
     pub(crate) fn summary(&self) -> String {
-        let (level, meaning, _) = LEVELS[self.rank()];
+        let (level, _, meaning) = self.headline();
         let items = counted(self.attention.len() as u64, "item");
         let meaning = if self.has_outage() { OUTAGE } else { meaning };
         format!("Level {level}. {meaning}. {items} for attention.")
@@ -132,7 +152,7 @@ impl Health {
 
     /// The overview always has a banner. Other pages have one above the level ok, and in an outage.
     pub(crate) fn banner(&self, view: &View) -> Markup {
-        let (level, meaning, _) = LEVELS[self.rank()];
+        let (level, (word, colour, meaning)) = (self.level(), self.headline());
         let says_ok = view.path == "/ui/" && !self.node.is_null() && !self.has_outage();
         let is_shown = level != "ok" || says_ok;
         let is_short = |of: &Value| of.text("level") != "ok";
@@ -145,8 +165,8 @@ impl Health {
                     }
                 }
                 @if is_shown {
-                    section class={ "banner " (level) } aria-label="Level of the broker" {
-                        p.headline { span class={ "badge " (level) } { (level) } " " strong { (meaning) "." } }
+                    section class={ "banner " (colour) } aria-label="Level of the broker" {
+                        p.headline { span class={ "badge " (colour) } { (word) } " " strong { (meaning) "." } }
                         @if self.node.flag("stopping") { p { "The broker is stopping." } }
                         @for (dir, disk) in self.disks() {
                             @if is_short(disk) { (short_disk(disk)) (self.largest_in(dir)) }

@@ -92,6 +92,17 @@ fn users_text_stays_text() {
 }
 
 #[test]
+fn a_token_shows_its_tenant_and_tier() {
+    run(async {
+        let tokens = json!({ "tokens": [{ "tenant": "globex", "tier": "platinum" }] });
+        let mut viewer = Viewer { answers: json!({ "tokens": tokens }), ..Viewer::admin() };
+        viewer.grant["needs_token"] = true.into();
+        let page = viewer.get("/ui/tokens").await;
+        assert!(page.contains("globex") && page.contains("platinum"), "{page}");
+    });
+}
+
+#[test]
 fn a_prefix_moves_every_address_and_no_users_text() {
     run(async {
         let viewer = Viewer::admin();

@@ -190,6 +190,14 @@ impl Queue {
         self.ask(Method::GET, &format!("/messages/{id}"), None).await?.read()
     }
 
+    /// What became of a message, with the result of its ack: the JSON of `GET …/messages/{id}/result`.
+    ///
+    /// # Errors
+    /// `MESSAGE_NOT_FOUND` if nothing is known of it; `NOT_FOUND` if the broker is too old for this.
+    pub async fn outcome(&self, id: u64) -> Result<serde_json::Value, Error> {
+        self.ask(Method::GET, &format!("/messages/{id}/result"), None).await?.read()
+    }
+
     /// Cancels a message that is ready, delayed or dead: it is deleted. Returns the state that it had.
     ///
     /// Its idempotency key counts until five minutes after its publish. Who publishes it again within this time needs another key:

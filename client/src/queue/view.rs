@@ -142,6 +142,9 @@ pub struct Declared {
     pub revision: u64,
     /// What it has now.
     pub settings: QueueSettings,
+    /// A sentence for each setting that others keep from working as it says.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Its settings that [`QueueSettings`] has no field for, as the broker wrote them. They are not serialized.
     #[serde(skip)]
     pub other_settings: Map<String, Value>,
@@ -180,6 +183,12 @@ pub struct Explained {
     /// What keeps dead messages from their dead-letter queue.
     #[serde(default)]
     pub dead_letters: Vec<Waits>,
+    /// Problems that hold nothing up.
+    #[serde(default)]
+    pub also: Vec<Waits>,
+    /// The problems among all these, the worst first; none from an older broker.
+    #[serde(default)]
+    pub concerns: Vec<String>,
     /// What a receive would be told now; none if it would get a message.
     pub would: Option<String>,
 }

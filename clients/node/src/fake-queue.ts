@@ -123,8 +123,9 @@ export class FakeQueue {
       this.#requeue(stored, 0)
     } else {
       const { retry_delay_ms: firstMs, retry_delay_max_ms: maxMs } = this.settings
+      const longestMs = maxMs === SETTINGS.retry_delay_max_ms ? Math.max(firstMs, maxMs) : maxMs
       this.#totals.nacked++
-      this.#requeue(stored, body.delay_ms ?? Math.min(firstMs * 2 ** (stored.attempts - 1), maxMs))
+      this.#requeue(stored, body.delay_ms ?? Math.min(firstMs * 2 ** (stored.attempts - 1), longestMs))
     }
     return 'done'
   }

@@ -97,6 +97,6 @@ function isUndone(value: unknown): boolean {
 /** Gives a failure the delay that a queue with this `retry_delay_ms` would give it. */
 export function withBackoff(settlement: Settlement, firstMs: number, attempts: number): Settlement {
   if (settlement.verb !== 'nack' || settlement.fields?.hold_ms) return settlement
-  const delayMs = Math.min(firstMs * 2 ** (attempts - 1), RETRY_DELAY_MAX_MS) * (0.5 + Math.random() / 2)
+  const delayMs = Math.min(firstMs * 2 ** (attempts - 1), Math.max(firstMs, RETRY_DELAY_MAX_MS)) * (0.5 + Math.random() / 2)
   return { verb: 'nack', fields: { delay_ms: Math.floor(delayMs), ...settlement.fields } }
 }

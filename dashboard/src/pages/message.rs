@@ -10,6 +10,7 @@ use crate::params::{queue_api, segment, url};
 use crate::text::{block, line, start};
 use crate::time::moment;
 use crate::view::View;
+use http::StatusCode;
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -36,6 +37,13 @@ pub(super) fn next(view: &View, name: &str, said: &Value) -> Markup {
                         "Message " (link(name, &bare(&message["id"]))) " · " (moment(message.number("published_ms")))
                         " · priority " (message.number("priority"))
                         @for (name, value) in pairs(&message["headers"]) { " · " (line(name)) ": " (line(start(&value, 80))) }
+                    }
+                    @let death = &message["dead_letter"];
+                    @if death.is_object() {
+                        p {
+                            span.badge.soft { (death.text("reason")) } " Died in " (queue_link(death.text("queue")))
+                            @if let Some(error) = death["error"].as_str() { ": " (line(error)) }
+                        }
                     }
                     (payload(message, IN_LIST))
                 }
@@ -71,7 +79,14 @@ fn payload(message: &Value, max: usize) -> Markup {
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let (name, id) = (view.query.get("name"), view.query.get("id"));
-    let message = view.client.get(&queue_api(name, &format!("/messages/{}", segment(id)))).await?;
+    let path = queue_api(name, &format!("/messages/{}", segment(id)));
+    let message = match view.client.get(&path).await {
+        Err(problem) if problem.status == StatusCode::NOT_FOUND => {
+            let outcome = view.client.get(&format!("{path}/result")).await?;
+            return outcome["how"].is_string().then(|| finished(name, id, &outcome)).ok_or(problem);
+        }
+        message => message?,
+    };
     let state = message.text("state");
     let to = |what| url(&action(name, what), &[("id", id)]);
     let content = html! {
@@ -91,9 +106,21 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     Ok(Page::new(TITLE, content))
 }
 
+fn finished(name: &str, id: &str, outcome: &Value) -> Page {
+    let content = html! {
+        h1 { "Message " (line(id)) " of " (queue_link(name)) }
+        section.card { dl.pairs { (facts(outcome)) } }
+        @if let Some(result) = outcome.get("result") {
+            section.card { h2 { "Result" } (block(&format!("{result:#}"))) }
+        }
+    };
+    Page::new(TITLE, content)
+}
+
 fn facts(message: &Value) -> Markup {
     let texts = [
         ("state", "State"),
+        ("how", "Outcome"),
         ("attempts", "Attempts"),
         ("consumer", "Consumer"),
         ("reason", "Reason of death"),
@@ -109,6 +136,7 @@ fn facts(message: &Value) -> Markup {
         ("until_ms", "In this state until"),
         ("expires_ms", "Expires"),
         ("died_ms", "Died"),
+        ("at_ms", "Finished"),
     ];
     let objects =
         [("headers", "Headers"), ("attributes", "Attributes"), ("dead_letter", "Died in")];

@@ -1,7 +1,7 @@
 //! Pieces that several pages have.
 
 use crate::client::Answer;
-use crate::format::{count, counted, maybe_duration, rate};
+use crate::format::{count, maybe_duration, rate};
 use crate::json::Fields;
 use crate::params::{queue_page, url};
 use crate::text::{line, sentence};
@@ -71,26 +71,26 @@ pub(super) fn pager(address: &str, page: u64, size: u64, total: u64) -> Markup {
     }
 }
 
-/// What is wrong with a queue, worst first: the level of its colour, a label, and why.
-pub(super) fn concerns(row: &Value) -> Vec<(&'static str, &str, String)> {
-    let figures = &row["figures"];
+/// One reason as the broker gives it, under this name.
+pub(super) fn reason(name: &str, item: &Value) -> Markup {
+    let level = match item.text("level") {
+        level @ ("hard" | "soft") if name != "paused" => level,
+        _ => "idle",
+    };
+    html! { span class={ "badge " (level) } { (name.replace('_', " ")) } " " (sentence(item.text("detail"))) }
+}
+
+/// What is wrong with a queue, worst first.
+fn concerns(figures: &Value) -> Markup {
     let names = figures.list("concerns").iter().filter_map(Value::as_str);
-    let concerns = names.map(|name| match name {
-        "storage" => {
-            let why = row["trouble"].as_str().unwrap_or("It cannot be read or written.");
-            ("hard", "storage", why.to_owned())
+    html! {
+        @for name in names {
+            // A leader of an earlier version gives no reasons.
+            @let item = figures.list("reasons").iter().find(|item| item["concern"] == name);
+            div { (reason(name, item.unwrap_or(&Value::Null))) }
         }
-        "full" => ("hard", "full", "It refuses publishes.".to_owned()),
-        "dying" => ("soft", "dying", "A message died in the last hour.".to_owned()),
-        "no_consumer" => {
-            let ready = counted(row["messages"].number("ready"), "ready message");
-            ("soft", "no consumer", format!("Nobody receives its {ready}."))
-        }
-        "falling_behind" => ("soft", "falling behind", "The backlog does not shrink.".to_owned()),
-        "paused" => ("idle", "paused", "It delivers nothing until it is resumed.".to_owned()),
-        other => ("idle", other, String::new()),
-    });
-    concerns.collect()
+        @if figures.list("concerns").is_empty() { span.quiet { "fine" } }
+    }
 }
 
 /// The cells that every table of queues has.
@@ -107,17 +107,12 @@ pub(super) const QUEUE_HEADS: [&str; 9] = [
 ];
 
 pub(super) fn queue_cells(row: &Value) -> Markup {
-    let (figures, concerns) = (&row["figures"], concerns(row));
+    let figures = &row["figures"];
     // What a queue in trouble holds is unknown, which is not the same as nothing.
     let held = |state: &str| row["messages"][state].as_u64().map_or_else(|| "?".to_owned(), count);
     html! {
         th.name scope="row" { (queue_link(row.text("name"))) }
-        td.state {
-            @for (level, label, why) in &concerns {
-                div { span class={ "badge " (level) } { (label) } " " (sentence(why)) }
-            }
-            @if concerns.is_empty() { span.quiet { "fine" } }
-        }
+        td.state { (concerns(figures)) }
         td.number { (held("ready")) }
         td.number { (maybe_duration(&figures["oldest_ready_ms"])) }
         td.number { (held("in_flight")) }

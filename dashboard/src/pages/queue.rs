@@ -1,6 +1,6 @@
 //! One queue. Why it waits comes first.
 
-use super::parts::{concerns, shown, tile};
+use super::parts::{reason, shown, tile};
 use super::{controls, dead, message, queue_tables};
 use crate::chart::{self, Series};
 use crate::client::Problem;
@@ -8,7 +8,7 @@ use crate::format::{bytes, count, duration, maybe_duration};
 use crate::json::Fields;
 use crate::layout::Page;
 use crate::params::{queue_api, url};
-use crate::text::{line, sentence};
+use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
 use serde_json::Value;
@@ -68,62 +68,36 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
 }
 
 fn explain(said: &Value, row: &Value) -> Markup {
-    let concerns = concerns(row);
     let has_ready = row["messages"].number("ready") > 0;
-    let is_unattended = concerns.iter().any(|(_, label, _)| *label == "no consumer");
-    let is_told = said.list("receive").iter().any(|item| item.text("reason") == "no_consumer");
-    let reasons = |list: &str, level: &str| {
+    let reasons = |list: &str| {
         html! {
             @for item in said.list(list) {
-                @let reason = item.text("reason");
-                // A consumer that is between two receives is no trouble.
-                @let is_between = reason == "no_consumer" && !is_unattended;
                 div {
-                    span class={ "badge " (if reason == "empty" || is_between { "idle" } else { level }) } {
-                        @if is_between { "none waiting" } @else { (reason.replace('_', " ")) }
-                    }
-                    " " (sentence(item.text("detail")))
+                    (reason(item["concern"].as_str().unwrap_or(item.text("reason")), item))
                     @if let Some(ms) = item["ends_in_ms"].as_u64() { " " span.quiet { "It may end in " (duration(ms)) "." } }
                 }
+                @if item["reason"] == "no_consumer" { div.quiet { "Start a worker for this queue." } }
             }
         }
     };
-    // The broker's own reasons cover a queue that is full or paused.
-    let others: Vec<_> = concerns
-        .iter()
-        .filter(|(_, label, _)| matches!(*label, "storage" | "dying" | "falling behind"))
-        .collect();
     html! {
         section.card {
             h2 { "Why it waits" }
             dl.pairs {
                 dt { "Publishers" }
                 dd {
-                    (reasons("publish", "hard"))
+                    (reasons("publish"))
                     @if said.list("publish").is_empty() { "Nothing holds them up." }
                 }
                 dt { "Consumers" }
                 dd {
-                    (reasons("receive", "soft"))
-                    @if is_unattended && !is_told {
-                        div { span.badge.soft { "no consumer" } " Messages are ready, but nobody receives them." }
-                    }
-                    @if is_unattended { div.quiet { "Start a worker for this queue." } }
-                    @if said.list("receive").is_empty() && !is_unattended {
+                    (reasons("receive"))
+                    @if said.list("receive").is_empty() {
                         "Nothing holds them up." @if has_ready { " A receive gets a message at once." }
                     }
                 }
-                @if !said.list("dead_letters").is_empty() {
-                    dt { "Dead letters" }
-                    dd { (reasons("dead_letters", "soft")) }
-                }
-                @if !others.is_empty() {
-                    dt { "Also" }
-                    dd {
-                        @for (level, label, why) in others {
-                            div { span class={ "badge " (level) } { (label) } " " (sentence(why)) }
-                        }
-                    }
+                @for (list, label) in [("dead_letters", "Dead letters"), ("also", "Also")] {
+                    @if !said.list(list).is_empty() { dt { (label) } dd { (reasons(list)) } }
                 }
             }
         }

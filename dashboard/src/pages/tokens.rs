@@ -36,7 +36,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             } @else if all.is_empty() {
                 p.quiet { "No token is stored." }
             } @else {
-                (table("Tokens", &["Name", "Id", "Rights", "Prefix", "Created", "Expires", "Action"], &rows))
+                (table("Tokens", &["Name", "Id", "Rights", "Prefix", "Tenant", "Tier", "Created", "Expires", "Action"], &rows))
                 (pager("/ui/tokens", page, PAGE as u64, all.len() as u64))
             }
         }
@@ -51,7 +51,7 @@ fn row(view: &View, token: &Value) -> Markup {
             th.name scope="row" { (line(token["name"].as_str().unwrap_or("–"))) }
             td { code { (token.text("id")) } }
             td { (joined(token.list("rights"))) }
-            td.name { (line(token.text("prefix"))) }
+            @for field in ["prefix", "tenant", "tier"] { td.name { (line(token.text(field))) } }
             td { (moment(token.number("created_ms"))) }
             td {
                 @if let Some(ms) = token["expires_ms"].as_u64() {

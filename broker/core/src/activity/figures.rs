@@ -1,7 +1,8 @@
 //! One queue at a glance, and the orders of lists.
 
-use super::Trail;
-use crate::api::{QueueSummary, QueueTotals};
+use super::concern::in_order;
+use super::{Concern, Trail};
+use crate::api::{Explained, QueueSummary, QueueTotals, Waits};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -10,28 +11,12 @@ const DYING_FOR: u64 = 3_600;
 /// How old a backlog must be, and how long it must not have shrunk, to be [`Concern::FallingBehind`], in seconds.
 const BEHIND_AFTER: u64 = 60;
 
-/// A queue's problem. The worst are listed first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-pub enum Concern {
-    /// It cannot be read or written.
-    Storage,
-    /// It refuses publishes.
-    Full,
-    /// A message died in the last hour.
-    Dying,
-    /// Messages are ready, and nobody receives.
-    NoConsumer,
-    /// The oldest ready message is over a minute old, and the backlog has not shrunk in that minute.
-    FallingBehind,
-    /// It is paused.
-    Paused,
-}
-
 /// What an owner finds out only when somebody asks.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Surveyed {
+    pub(crate) explained: Explained,
+    /// Since when surveys have found one of these concerns, Unix milliseconds.
+    pub(crate) concerned_since_ms: u64,
     /// Since when the oldest ready message could have been delivered, Unix milliseconds.
     pub(crate) ready_since_ms: Option<u64>,
     pub(crate) consumers: u64,
@@ -48,8 +33,14 @@ pub struct Figures {
     pub summary: QueueSummary,
     /// What happened to its messages.
     pub totals: QueueTotals,
-    /// Its problems, the worst first.
-    pub concerns: Vec<Concern>,
+    /// Its problems, with their reasons. A node of an earlier version tells none.
+    #[serde(default)]
+    pub explained: Explained,
+    /// All that nodes of earlier versions read and tell of its problems.
+    #[serde(rename = "concerns")]
+    pub(crate) known_to_all: Vec<Concern>,
+    #[serde(skip)]
+    pub(crate) concerned_since_ms: u64,
     /// The age of the oldest ready message.
     pub oldest_ready_ms: Option<u64>,
     /// How many wait, hold messages, or have asked lately.
@@ -64,43 +55,78 @@ pub struct Figures {
     pub rates: [f64; 4],
 }
 
+/// What only a queue's trail shows. `now` is as for [`Figures::new`].
+pub(crate) fn trends(
+    summary: &QueueSummary,
+    trail: &Trail,
+    surveyed: &Surveyed,
+    (second, _, wall_ms): (u64, u64, u64),
+) -> impl Iterator<Item = Waits> + use<> {
+    let is_dying = trail.last_death().is_some_and(|at| second < at + DYING_FOR);
+    let was = trail.ready_at(second.saturating_sub(BEHIND_AFTER));
+    let is_behind = !summary.paused
+        && surveyed.consumers > 0
+        && oldest_ready_ms(summary, surveyed, wall_ms) > Some(BEHIND_AFTER * 1_000)
+        && was.is_some_and(|was| was <= summary.counts.ready);
+    let all = [
+        (is_dying, "dying", "a message died in the last hour"),
+        (is_behind, "falling_behind", "the backlog does not shrink"),
+    ];
+    all.into_iter().filter(|of| of.0).map(|(_, reason, said)| Waits::new(reason, said.to_owned()))
+}
+
+fn oldest_ready_ms(summary: &QueueSummary, surveyed: &Surveyed, wall_ms: u64) -> Option<u64> {
+    let has_ready = summary.trouble.is_none() && summary.counts.ready > 0;
+    surveyed.ready_since_ms.filter(|_| has_ready).map(|since| wall_ms.saturating_sub(since))
+}
+
 impl Figures {
     /// `now` is the second of the trail's clock, its step, and Unix milliseconds.
     pub(crate) fn new(
-        (summary, is_full): (QueueSummary, bool),
+        summary: QueueSummary,
         (totals, trail): (QueueTotals, &Trail),
-        surveyed: Option<Surveyed>,
+        surveyed: Surveyed,
         (second, step, wall_ms): (u64, u64, u64),
     ) -> Self {
-        let ready = if summary.trouble.is_some() { 0 } else { summary.counts.ready };
-        let Surveyed { ready_since_ms, consumers, bytes_on_disk, data_dir, is_held } =
-            surveyed.unwrap_or_default();
-        let oldest_ready_ms =
-            ready_since_ms.filter(|_| ready > 0).map(|since| wall_ms.saturating_sub(since));
-        let waits = ready > 0 && !summary.paused && surveyed.is_some();
-        let is_behind = oldest_ready_ms > Some(BEHIND_AFTER * 1_000)
-            && trail.ready_at(second.saturating_sub(BEHIND_AFTER)).is_some_and(|was| was <= ready);
-        let concerns = [
-            (Concern::Storage, summary.trouble.is_some()),
-            (Concern::Full, is_full),
-            (Concern::Dying, trail.last_death().is_some_and(|at| second < at + DYING_FOR)),
-            (Concern::NoConsumer, waits && consumers == 0),
-            (Concern::FallingBehind, waits && consumers > 0 && is_behind),
-            (Concern::Paused, summary.paused),
-        ];
-        let concerns = concerns.iter().filter(|(_, holds)| *holds).map(|(of, _)| *of).collect();
-        let rates = trail.rates(second, step);
+        let oldest_ready_ms = oldest_ready_ms(&summary, &surveyed, wall_ms);
+        let mut explained = surveyed.explained;
+        // An owner in trouble may answer no survey.
+        if let Some(why) = summary.trouble.as_ref().filter(|_| !explained.has(Concern::Storage)) {
+            explained.publish.push(Waits::new("storage", why.clone()));
+        }
+        let mut known_to_all = explained.concerns();
+        known_to_all.retain(|concern| concern.is_known_to_all());
         Self {
             summary,
             totals,
-            concerns,
+            explained,
+            known_to_all,
+            concerned_since_ms: surveyed.concerned_since_ms,
             oldest_ready_ms,
-            consumers,
-            bytes_on_disk,
-            data_dir,
-            is_held,
-            rates,
+            consumers: surveyed.consumers,
+            bytes_on_disk: surveyed.bytes_on_disk,
+            data_dir: surveyed.data_dir,
+            is_held: surveyed.is_held,
+            rates: trail.rates(second, step),
         }
+    }
+
+    /// Its problems, the worst first.
+    #[must_use]
+    pub fn concerns(&self) -> Vec<Concern> {
+        in_order(self.each_concern())
+    }
+
+    fn each_concern(&self) -> impl Iterator<Item = Concern> {
+        self.explained.problems().map(|of| of.0).chain(self.known_to_all.iter().copied())
+    }
+
+    /// A queue of which only this is known.
+    pub(crate) fn in_trouble(mut self, why: &str) -> Self {
+        let publish = vec![Waits::new("storage", why.to_owned())];
+        self.summary.trouble = Some(why.to_owned());
+        let explained = Explained { publish, ..Explained::default() };
+        Self { explained, known_to_all: vec![Concern::Storage], ..self }
     }
 }
 
@@ -135,7 +161,8 @@ impl Order {
     /// Equal ones keep their order in the survey, which is by name.
     pub(crate) fn compare(self, one: &Figures, other: &Figures) -> Ordering {
         // Any concern outweighs all milder ones together.
-        let trouble = |of: &Figures| of.concerns.iter().map(|it| 64 >> *it as u8).sum::<u8>();
+        let trouble =
+            |of: &Figures| of.each_concern().fold(0_u32, |all, it| all | 1 << (31 - it as u8));
         let rate = |of: &Figures| of.rates[0] + of.rates[1];
         let by_ready = || other.summary.counts.ready.cmp(&one.summary.counts.ready);
         match self {
@@ -163,18 +190,38 @@ mod tests {
         trail.note(900, 2, &totals, was);
         trail.note(990, 2, &totals, ready);
         let ready_since_ms = Some((1_000 - age) * 1_000);
-        let surveyed = Surveyed { ready_since_ms, consumers, ..Surveyed::default() };
-        Figures::new((summary, false), (totals, &trail), Some(surveyed), (1_000, 2, 1_000_000))
+        let mut surveyed = Surveyed { ready_since_ms, consumers, ..Surveyed::default() };
+        let now = (1_000, 2, 1_000_000);
+        surveyed.explained.also = trends(&summary, &trail, &surveyed, now).collect();
+        if ready > 0 && consumers == 0 {
+            surveyed.explained.receive.push(Waits::new("no_consumer", String::new()));
+        }
+        Figures::new(summary, (totals, &trail), surveyed, now)
     }
 
     #[test]
     fn an_old_backlog_is_a_concern_only_while_it_does_not_shrink() {
-        let concerns = |ready, age, consumers| queue("a", ready, age, consumers).concerns;
+        let concerns = |ready, age, consumers| queue("a", ready, age, consumers).concerns();
         assert_eq!(concerns((5, 9), 61, 1), [Concern::FallingBehind]);
         assert_eq!(concerns((5, 9), 59, 1), []);
         assert_eq!(concerns((9, 5), 500, 1), []);
         assert_eq!(concerns((9, 5), 1, 0), [Concern::NoConsumer]);
         assert_eq!(concerns((9, 0), 500, 0), []);
+    }
+
+    #[test]
+    fn nodes_of_two_versions_read_each_others_concerns() {
+        let summary = queue("a", (0, 0), 0, 0).summary;
+        let mut surveyed = Surveyed::default();
+        surveyed.explained.receive =
+            ["paused", "retrying"].map(|reason| Waits::new(reason, String::new())).into();
+        let trail = (QueueTotals::default(), &Trail::default());
+        let mut sent = serde_json::json!(Figures::new(summary, trail, surveyed, (0, 2, 0)));
+        let read = |sent| serde_json::from_value::<Figures>(sent).unwrap().concerns();
+        assert_eq!(sent["concerns"], serde_json::json!(["paused"]));
+        assert_eq!(read(sent.clone()), [Concern::Retrying, Concern::Paused]);
+        sent.as_object_mut().unwrap().remove("explained");
+        assert_eq!(read(sent), [Concern::Paused]);
     }
 
     #[test]

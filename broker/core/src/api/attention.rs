@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct AttentionItem {
-    /// `disk`, `memory`, `queue_full`, `storage`, `dead_letter_queue`, `dead_trimmed`, `script`, `throttle`, `certificate`,
-    /// `admin_token`, `settings`, `demoted` or `cluster`.
+    /// `disk`, `memory`, `storage`, `dead_trimmed`, `script`, `throttle`, `certificate`, `admin_token`, `settings`, `demoted`,
+    /// `cluster`, or a reason that `explain` gives for a queue.
     #[serde(deserialize_with = "super::label")]
     pub reason: super::Label,
-    /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for a queue that refuses publishes, because it is full or cannot be
-    /// read or written, a catalogue that cannot be written, and an expired certificate. `soft` for other trouble with a certificate, the
-    /// admin token or settings. `ok` for everything else.
+    /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for whatever else refuses publishes, a catalogue that cannot be
+    /// written, and an expired certificate. `soft` for what holds messages up, and for other trouble with a certificate, the admin token
+    /// or settings. `ok` for everything else.
     #[serde(deserialize_with = "super::label")]
     pub level: super::Label,
     /// The data directory on that disk, or that of the catalogue. Null for memory, queues and the disks of other nodes.

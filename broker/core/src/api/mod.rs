@@ -5,6 +5,7 @@ mod attributes;
 mod audit;
 mod band;
 pub(crate) mod bounds;
+mod contradictions;
 mod dead;
 mod fault;
 mod label;

@@ -34,7 +34,7 @@ pub struct QueueSettings {
     /// How long a message waits after it was given back for the first time, in milliseconds, at most 1,296,000,000 (15 days). It
     /// doubles with each delivery. The wait is a random time between half of that and all of it. 0 for no delay.
     pub retry_delay_ms: u64,
-    /// The longest such wait, in milliseconds, 1 to 1,296,000,000.
+    /// The longest such wait, in milliseconds, 1 to 1,296,000,000. At its default it does not shorten `retry_delay_ms`.
     pub retry_delay_max_ms: u64,
     /// How long a message lives after its publish, in milliseconds, at most 31,536,000,000 (365 days). 0 for ever. A change counts
     /// for new messages only.
@@ -103,7 +103,7 @@ impl Default for QueueSettings {
             max_bytes: 0,
             overflow: Overflow::Reject,
             retry_delay_ms: 0,
-            retry_delay_max_ms: 3_600_000,
+            retry_delay_max_ms: super::contradictions::RETRY_DELAY_MAX_MS,
             message_ttl_ms: 0,
             dead_letter_expired: false,
             on_enqueue: None,
@@ -360,13 +360,19 @@ pub struct Consumer {
 /// One reason for waiting, and when it may end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waits {
-    /// The reason: `disk`, `memory`, `queue_full`, `delayed`, or a [`NoMessages`].
+    /// The reason, such as `disk`, `queue_full`, `rate_limited`, `busy`, `retrying` or a [`NoMessages`].
     #[serde(deserialize_with = "super::label")]
     pub reason: super::Label,
     /// A sentence.
     pub detail: String,
     /// When it may end, where that is known.
     pub ends_in: Option<Duration>,
+}
+
+impl Waits {
+    pub(crate) const fn new(reason: super::Label, detail: String) -> Self {
+        Self { reason, detail, ends_in: None }
+    }
 }
 
 /// Why publishers and receivers of a queue wait (Q7); nothing if they do not.
@@ -378,6 +384,9 @@ pub struct Explained {
     pub receive: Vec<Waits>,
     /// What holds dead letters on their way to another queue.
     pub dead_letters: Vec<Waits>,
+    /// Problems that hold nothing up.
+    #[serde(default)]
+    pub also: Vec<Waits>,
     /// What a receive would be told now.
     pub would: Option<NoMessages>,
 }

@@ -102,7 +102,7 @@ fn of_full(FullQueue { name, since_ms, limit, max }: FullQueue) -> AttentionItem
 
 fn of_letters((queue, why, since_ms): (QueueName, String, u64)) -> AttentionItem {
     let detail = format!("dead letters of queue {:?} wait: {why}", queue.as_str());
-    of_queue("dead_letter_queue", "ok", &queue, since_ms, detail)
+    of_queue("dead_letter_queue", Level::Soft.name(), &queue, since_ms, detail)
 }
 
 fn of_script((queue, failing): (QueueName, Failing)) -> AttentionItem {

@@ -622,7 +622,10 @@ impl Broker {
     pub async fn explain(&self, name: &QueueName) -> Result<Explained, Fault> {
         let mut explained = self.look(name, Command::Explain).await?;
         explained.receive.extend(self.explain_throttles(name).await?);
-        explained.dead_letters = self.inner.registry.find(name)?.letters_wait();
+        let (registry, time) = (&self.inner.registry, &self.inner.time);
+        let (listed, now) =
+            (registry.find(name)?, (time.elapsed().as_secs(), registry.step(), time.wall_ms()));
+        listed.complete(&listed.summary(name), &mut explained, now);
         Ok(explained)
     }
 

@@ -345,7 +345,7 @@ impl Broker {
                         "the memory for buckets is used up: new keys of throttle {name:?} share buckets, and get less than their limits"
                     )
                 };
-                items.extend(since_us.map(|since_us| item(Level::Ok, None, since_us, detail())));
+                items.extend(since_us.map(|since_us| item(Level::Soft, None, since_us, detail())));
             }
             let Some(lender) = counter.as_ref().map(|lending| lending.lender()) else { continue };
             let all = lender.gathering.iter();

@@ -88,18 +88,6 @@ async fn transfer(mut way: Mover) {
     way.source.letters.wait(None, 0);
 }
 
-impl Listed {
-    /// What holds its dead letters.
-    pub(super) fn letters_wait(&self) -> Vec<Waits> {
-        let waits = self.letters.waits().map(|(_, detail)| Waits {
-            reason: "dead_letter_queue",
-            detail,
-            ends_in: None,
-        });
-        waits.into_iter().collect()
-    }
-}
-
 /// One queue's way to another.
 pub(super) struct Mover {
     pub(super) registry: Arc<Registry>,

@@ -37,6 +37,8 @@ pub(crate) const TALLY_EVERY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Limiter {
     is_on: AtomicBool,
+    /// How often the rates have changed, and how the present ones contradict each other.
+    changed: Mutex<(u64, Vec<AttentionItem>)>,
     ledger: Mutex<Ledger>,
     /// The rates as they were set, and the nodes that are alive and that there are. Without tallies the ledger has this node's share.
     whole: Mutex<(Rates, (u64, u64))>,
@@ -57,7 +59,16 @@ impl Limiter {
         let start = (now, time.boot_us());
         let whole = Mutex::new((Rates::default(), (1, 1)));
         let (is_on, urgent) = Default::default();
-        Arc::new(Self { is_on, ledger: ledger.into(), whole, urgent, time, start, audit })
+        Arc::new(Self {
+            is_on,
+            changed: Mutex::default(),
+            ledger: ledger.into(),
+            whole,
+            urgent,
+            time,
+            start,
+            audit,
+        })
     }
 
     /// The time is read under the lock, so that the ledger never sees it go back.
@@ -80,7 +91,24 @@ impl Limiter {
         let (mut ledger, _) = self.ledger();
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
         ledger.change(rates.share(whole.1));
+        if whole.0 != rates {
+            let mut changed = self.changed();
+            let contradictions = rates.contradictions();
+            contradictions.iter().for_each(|sentence| tracing::warn!("{sentence}"));
+            let items = contradictions.into_iter();
+            let items = items.map(|of| AttentionItem::of_settings(self.time.wall_ms(), of));
+            *changed = (changed.0 + 1, items.collect());
+        }
         whole.0 = rates;
+    }
+
+    fn changed(&self) -> MutexGuard<'_, (u64, Vec<AttentionItem>)> {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Rises with each change of the rates.
+    pub(crate) fn revision(&self) -> u64 {
+        self.changed().0
     }
 
     /// This node is one of so many that are alive, and of so many in all. That matters only until there are tallies.
@@ -130,7 +158,7 @@ impl Limiter {
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
         let (ledger, now) = self.ledger();
-        ledger.attention(now, self.time.wall_ms())
+        [ledger.attention(now, self.time.wall_ms()), self.changed().1.clone()].concat()
     }
 }
 

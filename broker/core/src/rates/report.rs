@@ -111,7 +111,7 @@ impl Ledger {
     pub(super) fn attention(&self, now: u64, wall_ms: u64) -> Vec<AttentionItem> {
         let item = |reason, since: u64, detail| AttentionItem {
             reason,
-            level: "ok",
+            level: "soft",
             device: None,
             queue: None,
             since_ms: wall_ms.saturating_sub(now.saturating_sub(since) / 1_000),

@@ -3,7 +3,7 @@
 use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
 use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
-use crate::api::{Fault, FaultKind, QueueSummary};
+use crate::api::{Explained, Fault, FaultKind, QueueSummary};
 use crate::broker::{Actor, Broker};
 use crate::json;
 use crate::name::QueueName;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use tokio::time::timeout;
 
 /// In place of a sentence that may name another queue.
-pub(super) const LETTERS_WAIT: &str = "the dead-letter queue does not take the dead letters";
+const LETTERS_WAIT: &str = "the dead-letter queue does not take the dead letters";
 /// In place of a sentence that may name a path, or say how much space there is.
 const STORAGE: &str = "the broker's storage cannot do this now; a token without a prefix sees why";
 /// A similar name is looked for among twice so many queues.
@@ -207,7 +207,32 @@ impl Caller {
         queue.trouble.iter_mut().for_each(|sentence| self.conceal_storage(sentence));
     }
 
+    /// Takes out of a reason's sentence what the token could not read elsewhere.
+    pub(super) fn conceal_reason(&self, reason: &str, sentence: &mut String) {
+        let needs = match reason {
+            "disk" | "memory" | "storage" | "unreadable" => return self.conceal_storage(sentence),
+            "dead_letter_queue" if !self.grant().covers_all() => {
+                return LETTERS_WAIT.clone_into(sentence);
+            }
+            // Another tenant's name, and the node's figures.
+            "rate_limited" | "connections" => Operation::ShowNode,
+            // A consumer's error.
+            "retrying" => Operation::ListDead,
+            _ => return,
+        };
+        if rights::check_operation(self.grant(), needs).is_err() {
+            sentence.truncate(sentence.find(':').unwrap_or(sentence.len()));
+        }
+    }
+
+    pub(super) fn conceal_reasons(&self, explained: &mut Explained) {
+        let Explained { publish, receive, dead_letters, .. } = explained;
+        let all = publish.iter_mut().chain(receive).chain(dead_letters);
+        all.for_each(|waits| self.conceal_reason(waits.reason, &mut waits.detail));
+    }
+
     pub(super) fn conceal_figures(&self, mut of: Figures) -> Figures {
+        self.conceal_reasons(&mut of.explained);
         self.conceal_trouble(&mut of.summary);
         of
     }

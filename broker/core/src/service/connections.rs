@@ -49,6 +49,11 @@ impl Connections {
         self.open() > self.publishers_max
     }
 
+    /// So many more connections would take publishes.
+    pub(super) fn left_for_publishers(&self) -> usize {
+        self.publishers_max.saturating_sub(self.open())
+    }
+
     /// One more connection, with how many there are now.
     pub fn count(self: &Arc<Self>) -> (Counted, usize) {
         (Counted(Arc::clone(self)), self.open.fetch_add(1, Relaxed) + 1)

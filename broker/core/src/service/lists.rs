@@ -1,12 +1,12 @@
 //! Lists over many queues.
 
-use super::caller::LETTERS_WAIT;
-use super::{Caller, Error, Operation, rights};
+use super::{Caller, Error, Operation, lately, rights};
 use crate::activity::{Figures, Order};
 use crate::api::{AttentionItem, Audited, QueueSummary, ThrottleView};
 use crate::name::QueueName;
 use crate::outcome::Outcome;
 use std::ptr;
+use std::sync::Arc;
 
 /// Chooses a page of queues with their figures.
 #[derive(Clone, Debug)]
@@ -53,8 +53,12 @@ impl Caller {
     /// As [`Caller::check_serving`].
     pub async fn survey(&self, wanted: Selection) -> Result<(Vec<Figures>, usize), Error> {
         self.check_serving(Operation::ShowQueues).await?;
-        let (all, covered) = (self.survey_all().await, self.grant().prefix.clone());
+        let (mut all, refusals) = tokio::join!(self.survey_all(), self.refusals());
+        let covered = self.grant().prefix.clone();
         let choose = move || {
+            if !refusals.is_empty() {
+                lately::add_to_all(&refusals, Arc::make_mut(&mut all));
+            }
             let part = wanted.part.to_uppercase();
             let is_wanted = |of: &&Figures| {
                 let name = of.summary.name.as_str();
@@ -110,16 +114,10 @@ impl Caller {
     /// As [`Caller::check`].
     pub async fn attention(&self) -> Result<Vec<AttentionItem>, Error> {
         self.check(Operation::Monitor, None)?;
-        let mut items = self.service.attention();
+        let (mut items, others) = tokio::join!(self.service.attention(), self.peers_attention());
         items.retain(|item| self.sees(item.queue.as_deref()));
-        for item in &mut items {
-            if item.reason == "dead_letter_queue" && !self.grant().covers_all() {
-                LETTERS_WAIT.clone_into(&mut item.detail);
-            } else if item.reason == "storage" {
-                self.conceal_storage(&mut item.detail);
-            }
-        }
-        items.extend(self.peers_attention().await);
+        items.iter_mut().for_each(|item| self.conceal_reason(item.reason, &mut item.detail));
+        items.extend(others);
         Ok(items)
     }
 

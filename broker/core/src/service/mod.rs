@@ -2,6 +2,7 @@
 //! leader, charges the rate and counts refusals. A protocol only parses, calls and encodes.
 
 mod admin;
+mod alerts;
 mod backup;
 mod budget;
 mod caller;
@@ -12,6 +13,7 @@ mod error;
 mod forward;
 mod history;
 mod intake;
+mod lately;
 #[doc(hidden)]
 pub mod legacy;
 mod listen;
@@ -61,7 +63,7 @@ pub use rights::Operation;
 pub use subscribe::{End, Sink, Subscribe, Subscription};
 
 use crate::access::Keyring;
-use crate::api::{AttentionItem, Setting};
+use crate::api::Setting;
 use crate::broker::Broker;
 use crate::machine::{Meter, Usage};
 use crate::tls::Certificate;
@@ -103,6 +105,7 @@ pub struct Service {
     budget: Budget,
     intake: Arc<intake::Intake>,
     refused: refused::Refused,
+    lately: lately::Lately,
     subscriptions: subscriptions::Subscriptions,
     history: history::History,
     meter: Arc<Meter>,
@@ -135,6 +138,7 @@ impl Service {
             broker,
             options,
             refused: Default::default(),
+            lately: Default::default(),
             subscriptions: Default::default(),
             history: Default::default(),
             meter: Arc::new(meter),
@@ -194,13 +198,6 @@ impl Service {
 
     async fn stopped(&self) {
         let _ = self.options.stopping.clone().wait_for(|is_stopping| *is_stopping).await;
-    }
-
-    /// Of the broker and of the certificates.
-    fn attention(&self) -> Vec<AttentionItem> {
-        let mut items = self.broker.attention();
-        items.extend(self.options.certificates.iter().flat_map(|of| of.attention()));
-        items
     }
 
     async fn usage(&self) -> Usage {

@@ -1,9 +1,10 @@
 //! What only all nodes together know. Each is asked, and none is waited for long.
 
+use super::lately::{CONNECTIONS, RATE_LIMITED, Refusing};
 use super::{Caller, Service};
-use crate::activity::{Concern, Figures};
+use crate::activity::Figures;
 use crate::api::{AttentionItem, ThrottleView};
-use crate::broker::{CatchingUp, ClusterView};
+use crate::broker::{Broker, CatchingUp, ClusterView};
 use crate::rpc::{Lane, Packet, Peer};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -26,6 +27,7 @@ pub(super) const FIGURES: &str = "figures";
 pub(super) const CATCHING_UP: &str = "catching-up";
 pub(super) const CATCH_UP: &str = "catch-up";
 pub(super) const ATTENTION: &str = "attention";
+const REFUSALS: &str = "refusals";
 pub(super) const THROTTLES: &str = "throttles";
 
 /// The last survey of all nodes, and until when it is used.
@@ -64,10 +66,12 @@ impl Service {
         match (method, self.broker.cluster()) {
             (FIGURES, _) => {
                 let (all, service) = (self.broker.survey().await, Arc::clone(self));
-                let own =
-                    move || Packet::of(&Vec::from_iter(all.iter().filter(|of| service.leads(of))));
+                let own = move || {
+                    Packet::of(&Vec::from_iter(all.iter().filter(|of| leads(&service.broker, of))))
+                };
                 Ok(spawn_blocking(own).await?)
             }
+            (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
             (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
             (CATCH_UP, _) => {
                 self.broker.catch_up().await.map_err(io::Error::other)?;
@@ -77,11 +81,11 @@ impl Service {
             _ => Err(io::Error::other("this node knows no such question")),
         }
     }
+}
 
-    fn leads(&self, queue: &Figures) -> bool {
-        let found = self.broker.cluster().zip(self.broker.known_shard(&queue.summary.name));
-        found.is_some_and(|(cluster, shard)| cluster.serves(shard))
-    }
+pub(super) fn leads(broker: &Broker, queue: &Figures) -> bool {
+    let found = broker.cluster().zip(broker.known_shard(&queue.summary.name));
+    found.is_some_and(|(cluster, shard)| cluster.serves(shard))
 }
 
 impl Caller {
@@ -114,10 +118,20 @@ impl Caller {
         }
     }
 
-    /// Only what is about their queues.
+    /// Only what is about their queues and their publishers.
     pub(super) async fn peers_attention(&self) -> Vec<AttentionItem> {
         let all = self.peers_lists(ATTENTION).await.into_iter().flat_map(|of| of.items);
-        all.filter(|item| item.queue.is_some()).collect()
+        all.filter(|item| {
+            item.queue.is_some() || [CONNECTIONS, RATE_LIMITED].contains(&item.reason)
+        })
+        .collect()
+    }
+
+    /// Those of all nodes: any of them may refuse a publish before the queue's leader hears of it.
+    pub(super) async fn refusals(&self) -> Vec<Refusing> {
+        let (others, mut all) = (self.ask_peers(REFUSALS).await, self.service.refusals());
+        all.extend(others.iter().flat_map(read::<Vec<Refusing>>));
+        all
     }
 
     pub(super) async fn peers_throttles(&self) -> Vec<ThrottleView> {
@@ -139,13 +153,9 @@ impl Caller {
             let told = others.iter().flat_map(read::<Vec<Figures>>);
             let mut told: BTreeMap<_, _> = told.map(|of| (of.summary.name.clone(), of)).collect();
             let best = |own: &Figures| match told.remove(&own.summary.name) {
-                _ if service.leads(own) => own.clone(),
+                _ if leads(&service.broker, own) => own.clone(),
                 Some(told) => told,
-                None => {
-                    let mut unknown = Figures { concerns: vec![Concern::Storage], ..own.clone() };
-                    unknown.summary.trouble = Some("its owner does not answer".to_owned());
-                    unknown
-                }
+                None => own.clone().in_trouble("its owner does not answer"),
             };
             own.iter().map(best).collect()
         };

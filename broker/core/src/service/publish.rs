@@ -3,7 +3,7 @@
 use super::forward::{Effect, Target};
 use super::intake::{SMALL, Ticket};
 use super::serve::reply;
-use super::{BudgetPart, Caller, Error, ErrorKind, Hold, Operation, RateBudget};
+use super::{BudgetPart, Caller, Error, ErrorKind, Hold, Operation, RateBudget, Refusal};
 use crate::access::network_of;
 use crate::api::{Fault, NewMessage, PublishAnswer, Published};
 use crate::name::QueueName;
@@ -68,6 +68,12 @@ pub struct Admitted<'a> {
 }
 
 impl Admitted<'_> {
+    /// There was no memory for the body. The budget has counted that.
+    pub fn refused(&self, refusal: Refusal, message: &str) {
+        let error = Error { refusal: Some(refusal), ..Error::invalid(message) };
+        self.caller.service.note_refusal(self.queue, &error);
+    }
+
     /// The body was read. Its bytes count for its queue as long as they are held.
     pub fn finish(self, hold: &mut Hold, len: usize) {
         let intake = &self.caller.service.intake;
@@ -127,20 +133,25 @@ impl Caller {
             };
             payer.reserve(Surface::Body, estimate)
         });
-        let reserved = reserved.transpose().map_err(|fault| self.refuse(fault))?;
+        let reserved = reserved.transpose().map_err(|fault| self.refuse(queue, fault))?;
         let (service, mut ticket) = (&self.service, None);
         if let Some(queue) = queue.filter(|_| may_wait)
             && let Some(turn) = service.intake.line_up(queue.as_str(), len.unwrap_or(UNKNOWN_LEN))
         {
             let turn = timeout(service.options.memory_wait, turn).await.ok().and_then(Result::ok);
-            ticket = Some(turn.ok_or_else(|| self.refuse(Error::queue_behind()))?);
+            ticket = Some(turn.ok_or_else(|| {
+                let error = Error::queue_behind();
+                service.note_refusal(Some(queue), &error);
+                self.refuse(Some(queue), error)
+            })?);
         }
         Ok(Admitted { caller: self, queue, _reserved: reserved, _turn: ticket })
     }
 
     /// Counts an error if it is a refusal.
-    fn refuse(&self, error: impl Into<Error>) -> Error {
+    fn refuse(&self, queue: Option<&QueueName>, error: impl Into<Error>) -> Error {
         let error = error.into();
+        self.service.note_error(queue, &error);
         self.service.refused.count(&error);
         self.present(error)
     }
@@ -166,7 +177,7 @@ impl Caller {
             }
             let count = messages.len();
             let answers = self.submit(bill.payer.as_ref(), queue, messages, hold).await;
-            let answers = answers.map_err(|fault| self.refuse(fault))?;
+            let answers = answers.map_err(|fault| self.refuse(Some(queue), fault))?;
             if answers.len() != count {
                 let said = "the broker did not respond; the message may have been stored";
                 return Err(Error::new(ErrorKind::Internal, said));
@@ -175,6 +186,7 @@ impl Caller {
                 answer.map_err(|fault| {
                     let error = fault.into();
                     self.service.refused.count(&error);
+                    self.service.note_error(Some(queue), &error);
                     self.conceal(error)
                 })
             };
@@ -261,6 +273,7 @@ pub(super) async fn serve(
     }
     let mut hold = Hold::default();
     if let Err(error) = service.budget.cover(BudgetPart::Publish, &mut hold, size).await {
+        service.note_refusal(Some(queue), &error);
         return reply::<Reply>(Err(caller.conceal(error)));
     }
     hold.attach(service.intake.count(queue.as_str(), size));

@@ -1,7 +1,7 @@
 //! Queues: declared, shown, paused, deleted.
 
-use super::caller::{LETTERS_WAIT, Local};
-use super::{Error, rights, settings};
+use super::caller::Local;
+use super::{Error, lately, rights, settings};
 use crate::access::Right;
 use crate::api::{
     Consumer, Declared, Deleted, Explained, Fault, Paused, QueueSettings, QueueThrottles,
@@ -228,15 +228,11 @@ impl Local<'_> {
     }
 
     pub(super) async fn explain(&self) -> Result<Explained, Error> {
+        // Only a survey finds out whether the queue falls behind.
+        let (_, refusals) = tokio::join!(self.broker.survey(), self.caller.refusals());
         let mut explained = self.broker.explain(self.name).await?;
-        for waits in explained.dead_letters.iter_mut().filter(|_| !self.grant.covers_all()) {
-            LETTERS_WAIT.clone_into(&mut waits.detail);
-        }
-        for waits in explained.publish.iter_mut().chain(&mut explained.receive) {
-            if matches!(waits.reason, "disk" | "memory" | "storage" | "unreadable") {
-                self.caller.conceal_storage(&mut waits.detail);
-            }
-        }
+        lately::add(&refusals, self.name, &mut explained);
+        self.caller.conceal_reasons(&mut explained);
         Ok(explained)
     }
 
@@ -245,7 +241,10 @@ impl Local<'_> {
     }
 
     pub(super) async fn queue_history(&self) -> Result<QueueHistory, Error> {
-        let history = self.broker.history(self.name).await?;
+        let (history, refusals) =
+            tokio::join!(self.broker.history(self.name), self.caller.refusals());
+        let mut history = history?;
+        lately::add(&refusals, self.name, &mut history.figures.explained);
         Ok(QueueHistory { figures: self.caller.conceal_figures(history.figures), ..history })
     }
 }

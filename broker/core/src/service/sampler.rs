@@ -39,7 +39,8 @@ async fn each_second(service: &Service, broker: &Broker) {
             ],
             free_bytes: tightest.map_or(0, |disk| disk.free),
         });
-        open = attention(service, broker, open);
+        service.forget_refusals();
+        open = attention(service, broker, open).await;
         for entry in broker.audited(audited, usize::MAX) {
             audited = entry.id;
             broker.feed().send(Kind::Audit, entry.at_ms, entry.queue.as_deref(), |sees_all| {
@@ -55,7 +56,7 @@ async fn each_second(service: &Service, broker: &Broker) {
 type Open = BTreeMap<(&'static str, Option<String>, Option<String>), AttentionItem>;
 
 /// Tells of the items that have begun, changed their level, or ended.
-fn attention(service: &Service, broker: &Broker, mut before: Open) -> Open {
+async fn attention(service: &Service, broker: &Broker, mut before: Open) -> Open {
     // The list looks at every queue.
     if !broker.feed().wants(Kind::Attention) {
         return Open::new();
@@ -67,7 +68,7 @@ fn attention(service: &Service, broker: &Broker, mut before: Open) -> Open {
             json!({ "open": is_open, "reason": reason, "level": level, "device": device, "detail": detail })
         });
     };
-    let items = service.attention().into_iter();
+    let items = service.attention().await.into_iter();
     let open: Open =
         items.map(|of| ((of.reason, of.device.clone(), of.queue.clone()), of)).collect();
     for (key, item) in &open {

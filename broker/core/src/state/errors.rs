@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 /// said again at once counts once.
 pub const ERRORS_MAX: usize = 16_384;
 
+const LOOKED_AT: usize = 16;
+
 /// The latest texts, numbered from 1.
 #[derive(Debug, Default)]
 pub(super) struct Errors {
@@ -54,6 +56,13 @@ impl Shard {
     #[must_use]
     pub fn error_of(&self, stands: &Stands) -> Option<&str> {
         self.errors.get(stands.error)
+    }
+
+    /// The latest error of a queue's messages that wait for another delivery. It looks only at a few of them.
+    pub(crate) fn error_of_retries(&self, queue: &Queue) -> Option<&str> {
+        let delayed = queue.index.delayed.iter().rev().map(|(_, place)| place).take(LOOKED_AT);
+        let places = delayed.chain(queue.index.redeliveries.iter().take(LOOKED_AT));
+        self.errors.get(places.filter_map(|place| Some(queue.tracked.get(place)?.error)).max()?)
     }
 
     /// Keeps what an event says went wrong, after it was applied.

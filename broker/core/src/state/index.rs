@@ -31,6 +31,8 @@ pub(super) struct Index {
     pub(super) held_bytes: u64,
     /// Of what is ready again, what was delivered before.
     pub(super) redelivered: u64,
+    /// Of what is delayed, what was delivered before.
+    pub(super) retries: u64,
     /// Bytes of all entries, and of the dead ones.
     pub(super) bytes: u64,
     pub(super) dead_bytes: u64,
@@ -77,6 +79,7 @@ impl Index {
             State::Leased | State::Exhausted | State::Leaving => {}
             State::Delayed => {
                 self.held_bytes += u64::from(tracked.bytes);
+                self.retries += u64::from(tracked.attempts > 0);
                 self.delayed.insert((tracked.until_ms, place));
                 self.link_mortal(place, tracked);
             }
@@ -119,6 +122,7 @@ impl Index {
             State::Exhausted | State::Leaving => {}
             State::Delayed => {
                 self.held_bytes -= u64::from(tracked.bytes);
+                self.retries -= u64::from(tracked.attempts > 0);
                 self.delayed.remove(&(tracked.until_ms, place));
                 self.mortal.remove(&(tracked.expires_ms, place));
             }

@@ -17,7 +17,7 @@ const WAITS_TIMES: usize = 16;
 #[must_use]
 pub fn delay_ms(settings: &QueueSettings, attempt: u32, chance: u64) -> u32 {
     let doubled = 1u64.checked_shl(attempt.saturating_sub(1)).unwrap_or(u64::MAX);
-    let full = settings.retry_delay_ms.saturating_mul(doubled).min(settings.retry_delay_max_ms);
+    let full = settings.retry_delay_ms.saturating_mul(doubled).min(settings.longest_retry_ms());
     u32::try_from(full - chance % (full / 2 + 1)).unwrap_or(u32::MAX)
 }
 
@@ -33,6 +33,11 @@ impl Queue {
     #[must_use]
     pub fn next_change(&self) -> Option<u64> {
         self.next_deadline().into_iter().chain(self.next_due()).min()
+    }
+
+    /// How many messages were given back or lost their lease, and wait for another delivery.
+    pub(crate) fn retrying(&self) -> u64 {
+        self.index.retries + self.index.redelivered
     }
 
     /// So many messages wait for their retry that no others may be delivered: each has an entry in memory.

@@ -77,7 +77,11 @@ pub(super) async fn read(
     // On HTTP/2 an unread body would hold up the acks on its connection.
     let body = service::Body { len, message, may_wait: call.parts.version < Version::HTTP_2 };
     let admitted = call.caller.admit(bill, queue, body).await?;
-    let (body, mut hold) = call.read(takes).await?;
+    let (body, mut hold) = call.read(takes).await.inspect_err(|problem| {
+        if let Some(refusal) = problem.refusal {
+            admitted.refused(refusal, &problem.message);
+        }
+    })?;
     admitted.finish(&mut hold, body.len());
     Ok((body, hold))
 }

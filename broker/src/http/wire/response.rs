@@ -8,6 +8,7 @@ use crate::api::{
     Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
+use crate::service::Concern;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -29,6 +30,9 @@ pub(in crate::http) struct DeclaredResponse {
     /// Changes with the settings; the same as `ETag`.
     pub(in crate::http) revision: u64,
     settings: QueueSettings,
+    /// A sentence for each setting that others keep from working as it says. Left out if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl DeclaredResponse {
@@ -38,7 +42,13 @@ impl DeclaredResponse {
             Declared::Same(revision) => ("same", revision),
             Declared::Changed(revision) => ("changed", revision),
         };
-        Self { name: name.to_owned(), result, revision, settings }
+        Self {
+            name: name.to_owned(),
+            result,
+            revision,
+            warnings: settings.contradictions(),
+            settings,
+        }
     }
 }
 
@@ -337,12 +347,18 @@ pub(in crate::http) struct WaitsResponse {
     detail: String,
     /// When it may end, if that is known.
     ends_in_ms: Option<u64>,
+    /// The problem that it is. Left out if it is none, as for an empty queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    concern: Option<Concern>,
+    /// Beside `concern`: `hard` for what refuses publishes, else `soft`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    level: Option<&'static str>,
 }
 
-impl From<&Waits> for WaitsResponse {
-    fn from(of: &Waits) -> Self {
-        let ends_in_ms = of.ends_in.map(millis);
-        Self { reason: of.reason, detail: of.detail.clone(), ends_in_ms }
+impl From<(Option<Concern>, &Waits)> for WaitsResponse {
+    fn from((concern, of): (Option<Concern>, &Waits)) -> Self {
+        let (ends_in_ms, level) = (of.ends_in.map(millis), concern.map(Concern::level));
+        Self { reason: of.reason, detail: of.detail.clone(), ends_in_ms, concern, level }
     }
 }
 
@@ -355,19 +371,19 @@ pub(in crate::http) struct ExplainedResponse {
     receive: Vec<WaitsResponse>,
     /// Why dead letters are not moved to their queue.
     dead_letters: Vec<WaitsResponse>,
+    /// Problems that hold nothing up.
+    also: Vec<WaitsResponse>,
+    /// The problems among all these, the worst first.
+    concerns: Vec<Concern>,
     /// The reason that a receive would get now. Null if it would get a message.
     would: Option<NoMessages>,
 }
 
 impl From<&Explained> for ExplainedResponse {
     fn from(of: &Explained) -> Self {
-        let all = |waits: &[Waits]| waits.iter().map(WaitsResponse::from).collect();
-        Self {
-            publish: all(&of.publish),
-            receive: all(&of.receive),
-            dead_letters: all(&of.dead_letters),
-            would: of.would,
-        }
+        let [publish, receive, dead_letters, also] =
+            of.rated().map(|list| list.map(Into::into).collect());
+        Self { publish, receive, dead_letters, also, concerns: of.concerns(), would: of.would }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Queues at a glance, and over time.
 
 use super::SummaryResponse;
+use super::response::WaitsResponse;
 use crate::api::QueueTotals;
 use crate::service::{Concern, Figures, QueueHistory, Series};
 #[cfg(feature = "schema")]
@@ -14,6 +15,8 @@ use serde::Serialize;
 pub(super) struct FiguresResponse {
     /// Its problems, the worst first.
     concerns: Vec<Concern>,
+    /// The reasons for these, as `explain` gives them.
+    reasons: Vec<WaitsResponse>,
     /// The age of the oldest ready message, from its publish or the end of its delay. Null if there is none, or it is not known.
     oldest_ready_ms: Option<u64>,
     /// Consumers that wait, hold messages, or have asked in the last 30 s.
@@ -34,7 +37,12 @@ impl From<Figures> for SummaryResponse {
         let [published_per_second, delivered_per_second, acked_per_second, _] = of.rates;
         let mut summary = Self::from(&of.summary);
         summary.figures = Some(FiguresResponse {
-            concerns: of.concerns,
+            concerns: of.concerns(),
+            reasons: of
+                .explained
+                .problems()
+                .map(|(concern, waits)| (Some(concern), waits).into())
+                .collect(),
             oldest_ready_ms: of.oldest_ready_ms,
             consumers: of.consumers,
             bytes_on_disk: of.bytes_on_disk,

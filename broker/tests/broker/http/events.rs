@@ -137,7 +137,8 @@ async fn levels_attention_and_audit_are_told_and_a_prefix_sees_only_its_queues()
     let level = levels.said().await;
     assert_eq!(json!([level["level"], level["reason"]]), json!(["hard", "disk"]));
     served.ask_as(&admin, "POST /queue/a.jobs/purge", "").await;
-    assert_eq!(own.said().await["open"], false);
+    // On a slow machine the message has waited long enough for an item of its own.
+    while own.said().await["open"] != false {}
     served.ask_as(&admin, "POST /queue/b.jobs/pause", "").await;
     while audit.said().await["action"] != "pause" {}
     served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await;

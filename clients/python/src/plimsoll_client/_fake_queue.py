@@ -111,7 +111,9 @@ class FakeQueue:
             self._requeue(stored, 0)
         else:
             self._totals["nacked"] += 1
-            backoff_ms = min(self.settings["retry_delay_ms"] << stored.attempts - 1, self.settings["retry_delay_max_ms"])
+            first_ms, max_ms = self.settings["retry_delay_ms"], self.settings["retry_delay_max_ms"]
+            longest_ms = max(first_ms, max_ms) if max_ms == SETTINGS["retry_delay_max_ms"] else max_ms
+            backoff_ms = min(first_ms << stored.attempts - 1, longest_ms)
             self._requeue(stored, body.get("delay_ms", backoff_ms))
         return "done"
 

@@ -179,5 +179,5 @@ def with_backoff(settlement: Settlement, first_ms: int, attempts: int) -> Settle
     """Gives a failure the delay that a queue with this `retry_delay_ms` would give it."""
     if settlement.verb != "nack" or settlement.fields.keys() & {"delay_ms", "hold_ms"}:
         return settlement
-    delay_ms = min(first_ms << min(attempts - 1, 32), RETRY_DELAY_MAX_MS) * random.uniform(0.5, 1)
+    delay_ms = min(first_ms << min(attempts - 1, 32), max(first_ms, RETRY_DELAY_MAX_MS)) * random.uniform(0.5, 1)
     return Settlement("nack", {**settlement.fields, "delay_ms": int(delay_ms)})

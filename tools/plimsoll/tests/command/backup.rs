@@ -99,7 +99,9 @@ fn furnish(url: &str) {
         "/queue/mail/reject",
         json!({ "receipt": receive(url, "mail")["receipt"], "error": "no" }),
     );
-    until("the dead letter", || ask(url, "GET /queue/z%2Fletters", "").json()["messages"]["ready"] == 1);
+    until("the dead letter", || {
+        ask(url, "GET /queue/z%2Fletters", "").json()["messages"]["ready"] == 1
+    });
     // More than one batch.
     publish(url, "mail", &vec![json!({ "payload": "x".repeat(200_000) }); 7]);
     ask(url, "POST /queue/mail/pause", "").has(200);

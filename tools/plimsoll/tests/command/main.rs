@@ -23,6 +23,7 @@ mod pool;
 mod pressure;
 mod queue;
 mod read;
+mod reasons;
 mod repair;
 #[cfg(feature = "scripts")]
 mod scripts;

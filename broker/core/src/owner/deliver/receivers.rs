@@ -144,6 +144,10 @@ impl Receivers {
         self.waiting.iter().filter_map(|waiter| Some(&*waiter.declaration.as_ref()?.session))
     }
 
+    pub(super) fn asks(&self) -> impl Iterator<Item = &Receive> {
+        self.waiting.iter().map(|waiter| &waiter.ask)
+    }
+
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -222,6 +226,12 @@ impl Deliveries {
         let mut consumers: Vec<Consumer> = asked.collect();
         consumers.sort_by_key(|consumer| consumer.idle);
         let _ = answer.send(Ok(consumers));
+    }
+
+    /// Whether a receive waits that may have a message. One whose consumer holds all that it asked for may not.
+    pub(crate) fn is_asked_for(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+        let mut waiting = self.queues.get(&queue).into_iter().flat_map(|own| own.receivers.asks());
+        waiting.any(|ask| self.allowed(shard, queue, ask).is_ok())
     }
 
     /// How many receives wait.

@@ -1,7 +1,11 @@
 //! What can be seen of a queue, and why its users wait.
 
 use super::Sink;
-use crate::api::{Explained, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn, Waits};
+use crate::api::{
+    Counts, Explained, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn, Waits,
+};
+use crate::audit::counted;
+use crate::logs::Log;
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::{self, Deliveries};
 use crate::owner::publish::{Publishes, Stop};
@@ -51,9 +55,51 @@ pub(crate) fn explain(
 ) {
     deliveries.pace(shard, queue);
     let held_back = deliveries.held_back(shard, queue).map(|(why, _)| why);
-    let explained = explained(shard, publishes, deliveries, queue, held_back)
-        .ok_or_else(|| shard.no_queue(queue));
+    let own = shard.queues.get(&queue).and_then(|of| of.lanes.values().find_map(|lane| lane.own()));
+    let pressure = pressure(own.unwrap_or(shard.journal.log()));
+    // The broker adds an item for each throttle.
+    let found = Found { pressure, held_back, throttled: 0 };
+    let explained =
+        explained(shard, publishes, deliveries, queue, found).ok_or_else(|| shard.no_queue(queue));
     let _ = answer.send(explained);
+}
+
+/// The same for a survey, which asks for the `pressure` once for all queues.
+pub(super) fn problems(
+    shard: &mut Shard<impl Sink>,
+    publishes: &Publishes,
+    deliveries: &mut Deliveries,
+    queue: QueueId,
+    pressure: Option<Waits>,
+) -> Option<Explained> {
+    let (held_back, throttled) = deliveries.held_back_at_a_glance(shard, queue);
+    let found = Found { pressure, held_back, throttled };
+    explained(shard, publishes, deliveries, queue, found).map(Explained::only_problems)
+}
+
+/// What disks and memory do to a publish. Counts as one decision of admission's.
+pub(super) fn pressure(log: &Log) -> Option<Waits> {
+    match log.admit(WriteClass::Publish, 1) {
+        Decision::Admit(_) => None,
+        Decision::Delay { wait, .. } => Some(Waits {
+            reason: "delayed",
+            detail: "space or memory runs short: publishes are slowed".to_owned(),
+            ends_in: Some(wait),
+        }),
+        Decision::Refuse(limited) => Some(Waits {
+            reason: limited.reason.name(),
+            detail: limited.to_string(),
+            ends_in: Some(limited.retry_after),
+        }),
+    }
+}
+
+/// What cannot be read from a queue's state.
+struct Found {
+    pressure: Option<Waits>,
+    held_back: Option<NoMessages>,
+    /// So many messages wait for throttles, and get one item together.
+    throttled: u64,
 }
 
 fn explained(
@@ -61,24 +107,10 @@ fn explained(
     publishes: &Publishes,
     deliveries: &Deliveries,
     queue: QueueId,
-    held_back: Option<NoMessages>,
+    Found { pressure, held_back, throttled }: Found,
 ) -> Option<Explained> {
     let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
-    let mut explained = Explained::default();
-    let lane = runtime.lanes.values().find_map(|lane| lane.own());
-    match lane.unwrap_or(shard.journal.log()).admit(WriteClass::Publish, 1) {
-        Decision::Admit(_) => {}
-        Decision::Delay { wait, .. } => explained.publish.push(Waits {
-            reason: "delayed",
-            detail: "space or memory runs short: publishes are slowed".to_owned(),
-            ends_in: Some(wait),
-        }),
-        Decision::Refuse(limited) => explained.publish.push(Waits {
-            reason: limited.reason.name(),
-            detail: limited.to_string(),
-            ends_in: Some(limited.retry_after),
-        }),
-    }
+    let mut explained = Explained { publish: Vec::from_iter(pressure), ..Explained::default() };
     let (counts, settings) = (state.counts(), &runtime.meta.settings);
     if let Some(Stop::Full { limit, there, max }) =
         publishes.capacity(shard, queue)?.fits(Turn::Arrival, [1]).1
@@ -113,36 +145,56 @@ fn explained(
     }
     match explained.would {
         Some(_) if unknown => {}
-        // The broker adds an item for each throttle.
         Some(NoMessages::Throttled) if state.held_ms(|| shard.time.stamp()) == 0 => {}
         Some(why) => explained.receive.push(Waits {
             reason: why.name(),
             detail: sentence(why, &counts, settings.max_in_flight),
             ends_in: deliver::ends_in(shard, queue, why),
         }),
-        None if deliveries.waiting_receivers(queue) == 0
-            && counts.ready > 0
-            && runtime.unreadable.is_none() =>
-        {
-            explained.receive.push(Waits {
-                reason: "no_consumer",
-                detail: no_consumer(counts.ready),
-                ends_in: None,
-            })
+        None if runtime.unreadable.is_none() && !deliveries.is_asked_for(shard, queue) => {
+            let has_asked = deliveries.at_work(queue, shard.time.elapsed()) > 0;
+            explained.receive.push(not_taken(&counts, has_asked));
         }
         None => {}
+    }
+    if throttled > 0 {
+        let detail = format!("throttles hold {}", counted(throttled, "message"));
+        explained.receive.push(Waits::new(NoMessages::Throttled.name(), detail));
+    }
+    if state.retrying() > 0 && !unknown {
+        explained.receive.push(retrying(state.retrying(), shard.state.error_of_retries(state)));
+    }
+    let contradictions = settings.contradictions();
+    if !contradictions.is_empty() {
+        explained.also.push(Waits::new("settings", contradictions.join("; ")));
     }
     Some(explained)
 }
 
-fn no_consumer(ready: u64) -> String {
-    match ready {
-        1 => "1 message is ready, but no consumer is waiting".to_owned(),
-        _ => format!("{ready} messages are ready, but no consumer is waiting"),
-    }
+/// Why ready messages stay, although a receive would get one.
+fn not_taken(counts: &Counts, has_asked: bool) -> Waits {
+    let (reason, why) = match counts.in_flight {
+        0 if has_asked => {
+            ("none_waiting", "no consumer is waiting; one has asked in the last 30 s".to_owned())
+        }
+        0 => ("no_consumer", "no consumer is waiting".to_owned()),
+        held => ("busy", format!("the consumers are busy with {held} in flight")),
+    };
+    let are = if counts.ready == 1 { "is" } else { "are" };
+    Waits::new(reason, format!("{} {are} ready, but {why}", counted(counts.ready, "message")))
 }
 
-fn sentence(why: NoMessages, counts: &crate::api::Counts, max_in_flight: u32) -> String {
+/// What follows the colon is not for every token.
+fn retrying(count: u64, error: Option<&str>) -> Waits {
+    let (messages, wait) = (counted(count, "message"), if count == 1 { "waits" } else { "wait" });
+    let error = error.map(|error| format!(": a recent error is {error:?}")).unwrap_or_default();
+    Waits::new(
+        "retrying",
+        format!("{messages} came back unfinished, and {wait} for a retry{error}"),
+    )
+}
+
+fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
     match why {
         NoMessages::Empty if counts.in_flight > 0 => {
             format!(

@@ -12,7 +12,7 @@ use super::command::{ReplyTo, Tally};
 use super::deliver::Deliveries;
 use super::publish::{self, Publishes};
 use super::shard::Shard;
-use crate::api::QueueId;
+use crate::api::{QueueId, Waits};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use survey::{Oldest, SurveyTurn};
@@ -32,6 +32,8 @@ pub(super) struct Observer {
     tally: Arc<Mutex<Tally>>,
     /// Who waits for the survey that is under way.
     surveying: Option<ReplyTo<()>>,
+    /// What disks and memory did to publishes when that began.
+    pressure: Option<Waits>,
     /// As the last survey found them.
     oldest: BTreeMap<QueueId, Oldest>,
     /// What was last reported: the trouble of each queue that has one, whether the event log takes nothing, and the bytes of
@@ -48,8 +50,15 @@ impl Observer {
 
     /// After the shard was loaded again. What was reported still stands.
     pub(super) fn reset(&mut self) {
-        let Self { oldest, tally: _, surveying: _, troubles: _, events_fail: _, dedup_bytes: _ } =
-            self;
+        let Self {
+            oldest,
+            tally: _,
+            surveying: _,
+            pressure: _,
+            troubles: _,
+            events_fail: _,
+            dedup_bytes: _,
+        } = self;
         oldest.clear();
     }
 
@@ -62,7 +71,7 @@ impl Observer {
         &mut self,
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
-        deliveries: &Deliveries,
+        deliveries: &mut Deliveries,
         done: Done,
     ) {
         match done {

@@ -1,8 +1,8 @@
-//! Finds out what costs too much to keep up to date: each queue's oldest ready message, its consumers and its files.
+//! Finds out what costs too much to keep up to date: each queue's oldest ready message, its consumers, its files and why it waits.
 //!
 //! This runs only when somebody asks, and for a few queues at a time, so that commands do not wait for it.
 
-use super::{Done, Observer, Sink};
+use super::{Done, Observer, Sink, explain};
 use crate::activity::Surveyed;
 use crate::api::{QueueId, Seq};
 use crate::event::Place;
@@ -36,7 +36,7 @@ impl Observer {
         &mut self,
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
-        deliveries: &Deliveries,
+        deliveries: &mut Deliveries,
         answer: ReplyTo<()>,
     ) {
         if self.surveying.is_some() || answer.is_closed() {
@@ -44,6 +44,7 @@ impl Observer {
             return;
         }
         self.surveying = Some(answer);
+        self.pressure = explain::pressure(shard.journal.log());
         self.survey_after(shard, publishes, deliveries, Bound::Unbounded);
     }
 
@@ -51,7 +52,7 @@ impl Observer {
         &mut self,
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
-        deliveries: &Deliveries,
+        deliveries: &mut Deliveries,
         after: Bound<QueueId>,
     ) {
         let queues = shard.queues.range((after, Bound::Unbounded)).map(|(queue, _)| *queue);
@@ -59,7 +60,7 @@ impl Observer {
         let last = queues.last().copied().filter(|_| queues.len() == CHUNK);
         let unread: Vec<_> = queues
             .into_iter()
-            .filter_map(|queue| self.survey_one(shard, deliveries, queue))
+            .filter_map(|queue| self.survey_one(shard, publishes, deliveries, queue))
             .collect();
         if unread.is_empty() && last.is_none() {
             return self.end_survey(shard, publishes);
@@ -81,8 +82,9 @@ impl Observer {
     /// Tells what is known of a queue. Gives what must be read, if its oldest message has changed.
     fn survey_one(
         &mut self,
-        shard: &Shard<impl Sink>,
-        deliveries: &Deliveries,
+        shard: &mut Shard<impl Sink>,
+        publishes: &Publishes,
+        deliveries: &mut Deliveries,
         queue: QueueId,
     ) -> Option<(Sources, Vec<Wanted>)> {
         let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
@@ -92,22 +94,33 @@ impl Observer {
             self.oldest.remove(&queue);
         }
         let is_known = self.oldest.get(&queue).map_or(places.is_empty(), |of| of.places == places);
-        self.report_surveyed(shard, deliveries, queue);
+        self.report_surveyed(shard, publishes, deliveries, queue);
         if is_known {
             return None;
         }
+        let state = shard.state.queue(queue)?;
         // Their numbers are in their records.
         let unread = places.into_iter().map(|place| wanted(state, Seq(0), place));
         Some((shard.sources(queue)?, unread.collect()))
     }
 
-    fn report_surveyed(&self, shard: &Shard<impl Sink>, deliveries: &Deliveries, queue: QueueId) {
+    fn report_surveyed(
+        &self,
+        shard: &mut Shard<impl Sink>,
+        publishes: &Publishes,
+        deliveries: &mut Deliveries,
+        queue: QueueId,
+    ) {
+        let explained =
+            explain::problems(shard, publishes, deliveries, queue, self.pressure.clone());
         let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
         else {
             return;
         };
         let consumers = deliveries.at_work(queue, shard.time.elapsed()).max(state.holders());
         let surveyed = Surveyed {
+            explained: explained.unwrap_or_default(),
+            concerned_since_ms: shard.time.wall_ms(),
             ready_since_ms: self.oldest.get(&queue).and_then(|of| of.since_ms),
             consumers: consumers as u64,
             bytes_on_disk: runtime.bytes_on_disk(),
@@ -121,14 +134,14 @@ impl Observer {
         &mut self,
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
-        deliveries: &Deliveries,
+        deliveries: &mut Deliveries,
         SurveyTurn { last, read }: SurveyTurn,
     ) {
         for (queue, oldest) in read {
             if shard.queues.contains_key(&queue) {
                 self.oldest.insert(queue, oldest);
             }
-            self.report_surveyed(shard, deliveries, queue);
+            self.report_surveyed(shard, publishes, deliveries, queue);
         }
         match last.filter(|_| shard.mode == Mode::Running && shard.stopping.is_none()) {
             Some(last) => self.survey_after(shard, publishes, deliveries, Bound::Excluded(last)),

@@ -1,8 +1,9 @@
 //! Which queues there are, and their counts as their owners last told them: for lists and metrics, which wait for nobody.
 
-use crate::activity::{self, Figures, Series, Surveyed, Trail};
+use crate::activity::{self, Concern, Figures, Series, Surveyed, Trail};
 use crate::api::{
-    Counts, Fault, FullQueue, NewMessage, QueueId, QueueSettings, QueueSummary, QueueTotals,
+    Counts, Explained, Fault, FullQueue, NewMessage, QueueId, QueueSettings, QueueSummary,
+    QueueTotals, Waits,
 };
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
@@ -41,7 +42,7 @@ pub(crate) struct Listed {
 struct Activity {
     totals: QueueTotals,
     trail: Trail,
-    surveyed: Option<Surveyed>,
+    surveyed: Surveyed,
 }
 
 /// A queue's dead letters, as far as they go to another queue.
@@ -110,7 +111,7 @@ impl Listed {
         })
     }
 
-    fn summary(&self, name: &QueueName) -> QueueSummary {
+    pub(crate) fn summary(&self, name: &QueueName) -> QueueSummary {
         QueueSummary {
             name: name.clone(),
             revision: self.revision.load(Ordering::Relaxed),
@@ -132,9 +133,27 @@ impl Listed {
 
     /// `now` is as for [`Figures::new`].
     pub(crate) fn figures(&self, name: &QueueName, now: (u64, u64, u64)) -> Figures {
-        let summary = (self.summary(name), hold(&self.full).is_some());
+        let (summary, mut surveyed) = (self.summary(name), hold(&self.activity).surveyed.clone());
+        self.complete(&summary, &mut surveyed.explained, now);
         let activity = hold(&self.activity);
-        Figures::new(summary, (activity.totals, &activity.trail), activity.surveyed, now)
+        Figures::new(summary, (activity.totals, &activity.trail), surveyed, now)
+    }
+
+    /// Adds what is known only here to the reasons that its owner has given.
+    pub(crate) fn complete(
+        &self,
+        summary: &QueueSummary,
+        explained: &mut Explained,
+        now: (u64, u64, u64),
+    ) {
+        if let Some((_, limit, max)) = hold(&self.full).filter(|_| !explained.has(Concern::Full)) {
+            let detail = format!("it has refused publishes, and is still near {max} ({limit})");
+            explained.publish.push(Waits::new("queue_full", detail));
+        }
+        let letters = self.letters.waits();
+        explained.dead_letters.extend(letters.map(|(_, why)| Waits::new("dead_letter_queue", why)));
+        let activity = hold(&self.activity);
+        explained.also.extend(activity::trends(summary, &activity.trail, &activity.surveyed, now));
     }
 
     pub(crate) fn series(&self, second: u64, step: u64) -> Series {
@@ -275,9 +294,13 @@ impl Registry {
         queues.insert(&meta.name, listed);
     }
 
-    pub(crate) fn report_surveyed(&self, id: QueueId, surveyed: Surveyed) {
+    pub(crate) fn report_surveyed(&self, id: QueueId, mut surveyed: Surveyed) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            hold(&listed.activity).surveyed = Some(surveyed);
+            let last = &mut hold(&listed.activity).surveyed;
+            if surveyed.explained.problems().any(|(concern, _)| last.explained.has(concern)) {
+                surveyed.concerned_since_ms = last.concerned_since_ms;
+            }
+            *last = surveyed;
         }
     }
 

@@ -5,6 +5,7 @@ mod plan;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
+use crate::remote::queue::warn;
 use crate::remote::{self, Remote};
 use crate::storage::encoding;
 use clap::{Args, Subcommand};
@@ -181,8 +182,8 @@ async fn take(
     match &step.change {
         Change::Keep(patch) if step.name == "limits" => drop(client.keep_limits(patch).await?),
         Change::Keep(patch) => drop(client.keep_rates(patch).await?),
-        Change::Declare(settings) => drop(queue.declare_json(settings).await?),
-        Change::Update(patch, revision) => drop(queue.update(patch, Some(*revision)).await?),
+        Change::Declare(settings) => warn(&queue.declare_json(settings).await?),
+        Change::Update(patch, revision) => warn(&queue.update(patch, Some(*revision)).await?),
         Change::Delete => {
             if !is_empty(&queue.show().await?.summary) {
                 return Err(Failure::new(Exit::Io, "it is not empty any more"));

@@ -1,6 +1,6 @@
 //! `plimsoll queue declare`.
 
-use super::list::{changed, merged};
+use super::list::{changed, merged, printable};
 use crate::output;
 use crate::output::duration;
 use crate::output::failure::Failure;
@@ -8,7 +8,7 @@ use crate::storage::encoding;
 use clap::Args;
 use plimsoll::Size;
 use plimsoll_broker::api::SCRIPT_MAX;
-use plimsoll_client::{Client, Error, QueueSettings};
+use plimsoll_client::{Client, Declared, Error, QueueSettings};
 use serde_json::{Map, Value, json};
 
 /// Declare a queue, or change the settings of one
@@ -51,6 +51,7 @@ impl Declare {
             all["settings"] = merged(&declared.settings, &declared.other_settings);
             return output::line(all);
         }
+        warn(&declared);
         // Their defaults are unknown here, so only those that were asked for are worth repeating.
         declared.other_settings.retain(|name, _| named.contains_key(name));
         let settings = changed(&merged(&declared.settings, &declared.other_settings));
@@ -60,6 +61,13 @@ impl Declare {
             _ => "is declared",
         };
         output::line(format_args!("{} {did}, with {settings}", self.queue))
+    }
+}
+
+/// Tells of settings that contradict each other.
+pub(crate) fn warn(declared: &Declared) {
+    for warning in &declared.warnings {
+        output::note(printable(&format!("{}: {warning}", declared.name)));
     }
 }
 

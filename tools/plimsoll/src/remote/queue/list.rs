@@ -1,4 +1,4 @@
-//! `plimsoll queue list` and `show`.
+//! `plimsoll queue list`, `show` and `explain`.
 
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, size, thousands};
@@ -6,7 +6,8 @@ use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BAD, BOLD, GOOD, ODD, styled};
 use crate::remote::throttle;
 use clap::Args;
-use plimsoll_client::{Client, QueueSettings, QueueSummary, QueueView, Totals, Waits};
+use plimsoll_broker::service::Concern;
+use plimsoll_client::{Client, Explained, QueueSettings, QueueSummary, QueueView, Totals, Waits};
 use serde_json::{Map, Value, json};
 
 /// List all queues and how many messages they hold
@@ -33,6 +34,12 @@ impl List {
             ("DEAD", Lean::Right),
             ("STATE", Lean::Left),
         ];
+        let concerns = match client.concerns().await {
+            // A broker of version 0.1.0.
+            Err(error) if error.status() == Some(400) => Default::default(),
+            concerns => concerns?,
+        };
+        let row = |of: &QueueSummary| row(of, concerns.get(&of.name).map_or(&[], Vec::as_slice));
         let rows: Vec<Vec<Cell>> = queues.iter().map(row).collect();
         table::lines(&columns, &rows).iter().try_for_each(output::line)?;
         // Too long for a cell: it names files and what is wrong with them.
@@ -57,11 +64,11 @@ fn known(mut queue: Value) -> Value {
     queue
 }
 
-fn row(queue: &QueueSummary) -> Vec<Cell> {
+fn row(queue: &QueueSummary, concerns: &[String]) -> Vec<Cell> {
     let is_known = queue.trouble.is_none();
     let number = |number| Cell::new(if is_known { thousands(number) } else { "?".to_owned() });
     let messages = &queue.messages;
-    let (style, state) = state(queue);
+    let (style, state) = state(queue, concerns);
     vec![
         Cell::new(printable(&queue.name)),
         number(messages.ready),
@@ -72,12 +79,21 @@ fn row(queue: &QueueSummary) -> Vec<Cell> {
     ]
 }
 
-fn state(queue: &QueueSummary) -> (anstyle::Style, &'static str) {
-    match (&queue.trouble, queue.paused) {
-        (Some(_), _) => (BAD, "trouble"),
-        (None, true) => (ODD, "paused"),
-        (None, false) => (GOOD, "ok"),
+fn state(queue: &QueueSummary, concerns: &[String]) -> (anstyle::Style, String) {
+    match (&queue.trouble, concerns) {
+        (Some(_), _) => (BAD, "trouble".to_owned()),
+        // An older broker names no concerns.
+        (None, []) if queue.paused => (ODD, "paused".to_owned()),
+        (None, _) => in_words(concerns),
     }
+}
+
+/// A queue's concerns, in the colour of the worst.
+pub(crate) fn in_words(concerns: &[String]) -> (anstyle::Style, String) {
+    let Some(worst) = concerns.first() else { return (GOOD, "ok".to_owned()) };
+    let is_hard =
+        serde_json::from_value(json!(worst)).is_ok_and(|of: Concern| of.level() == "hard");
+    (if is_hard { BAD } else { ODD }, printable(&concerns.join(", ").replace('_', " ")))
 }
 
 /// Text in one line without control characters, which could do anything to a terminal.
@@ -114,7 +130,8 @@ impl Show {
             view["explain"] = json!(explained);
             return output::line(view);
         }
-        let (style, state) = state(&view.summary);
+        let (style, state) =
+            state(&view.summary, explained.as_ref().map_or(&[], |of| &of.concerns));
         let name = styled(BOLD, printable(&view.summary.name));
         output::line(format_args!("{name}  {}", styled(style, state)))?;
         if let Some(trouble) = &view.summary.trouble {
@@ -125,10 +142,27 @@ impl Show {
             let (name, rule) = (printable(&active.throttle.name), throttle::rule(&active.throttle));
             output::line(format_args!("  throttle    {name}: {rule}"))?;
         }
-        let Some(explained) = explained else { return Ok(()) };
-        waits("publishers", &explained.publish)?;
-        waits("receivers", &explained.receive)?;
-        waits("dead letters", &explained.dead_letters)
+        explained.iter().flat_map(reasons).try_for_each(output::line)
+    }
+}
+
+/// Say what refuses a queue's publishers, and what holds its messages up
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  plimsoll queue explain jobs")]
+pub(crate) struct Explain {
+    /// The queue
+    queue: String,
+}
+
+impl Explain {
+    pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
+        let explained = client.queue(&self.queue).explain().await?;
+        if as_json {
+            return output::line(json!(explained));
+        }
+        let (name, (style, state)) = (printable(&self.queue), in_words(&explained.concerns));
+        output::line(format_args!("{}  {}", styled(BOLD, name), styled(style, state)))?;
+        reasons(&explained).try_for_each(output::line)
     }
 }
 
@@ -208,12 +242,23 @@ pub(super) fn changed(all: &Value) -> String {
     if written.is_empty() { "the defaults".to_owned() } else { printable(&written.join(" ")) }
 }
 
-fn waits(who: &str, why: &[Waits]) -> Result<(), Failure> {
-    why.iter().try_for_each(|waits| {
-        let ends = waits.ends_in_ms.map(|ms| format!("; may end in {:.1} s", ms as f64 / 1000.0));
+fn reasons(of: &Explained) -> impl Iterator<Item = String> {
+    let lists = [
+        ("publishers wait", &of.publish),
+        ("receivers wait", &of.receive),
+        ("dead letters wait", &of.dead_letters),
+        ("also", &of.also),
+    ];
+    lists.into_iter().flat_map(|(who, all)| all.iter().map(move |waits| reason(who, waits)))
+}
+
+fn reason(who: &str, waits: &Waits) -> String {
+    let ends = waits.ends_in_ms.map(|ms| format!("; may end in {:.1} s", ms as f64 / 1000.0));
+    let who = match waits.reason.as_str() {
         // Here it is the other way round.
-        let who = if waits.reason == "no_consumer" { "messages" } else { who };
-        let (reason, detail) = (styled(ODD, &waits.reason), printable(&waits.detail));
-        output::line(format_args!("  {who} wait: {reason}: {detail}{}", ends.unwrap_or_default()))
-    })
+        "no_consumer" | "none_waiting" | "busy" | "retrying" => "messages wait",
+        _ => who,
+    };
+    let (reason, detail) = (styled(ODD, printable(&waits.reason)), printable(&waits.detail));
+    format!("  {who}: {reason}: {detail}{}", ends.unwrap_or_default())
 }

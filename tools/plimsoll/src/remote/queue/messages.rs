@@ -40,6 +40,8 @@ pub(super) fn id(text: &str) -> Result<u64, String> {
 }
 
 /// Show one message by its id, wherever it stands, without receiving it
+///
+/// Of a finished message it shows the outcome and the result, as long as the broker knows them.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll queue message jobs 17")]
 pub(crate) struct Message {
@@ -52,7 +54,18 @@ pub(crate) struct Message {
 
 impl Message {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
-        let found = client.queue(&self.queue).message(self.id).await.map_err(without)?;
+        let queue = client.queue(&self.queue);
+        let found = match queue.message(self.id).await {
+            Err(error) if error.code() == Some("MESSAGE_NOT_FOUND") => {
+                return match queue.outcome(self.id).await {
+                    Ok(outcome) if outcome["how"].is_string() => finished(&outcome, as_json),
+                    // Nothing is known of it, or the broker is too old to keep outcomes.
+                    Err(other) if other.status() != Some(404) => Err(other.into()),
+                    _ => Err(error.into()),
+                };
+            }
+            found => found.map_err(without)?,
+        };
         if as_json {
             return output::line(json!(found));
         }
@@ -64,6 +77,24 @@ impl Message {
             Err(_) => output::line("(bytes; --json shows them as base64)"),
         }
     }
+}
+
+fn finished(outcome: &Value, as_json: bool) -> Result<(), Failure> {
+    if as_json {
+        return output::line(outcome);
+    }
+    let text = |name: &str| outcome[name].as_str().map(printable);
+    let [id, how] = ["id", "how"].map(|name| text(name).unwrap_or_default());
+    output::line(format_args!("{}  {how}", styled(BOLD, id)))?;
+    let lines = labelled([
+        ("finished", outcome["at_ms"].as_u64().map(stamp)),
+        ("consumer", text("consumer")),
+        ("reason", text("reason")),
+        ("attempts", Some(outcome["attempts"].to_string())),
+        ("error", text("error")),
+        ("result", outcome.get("result").map(|result| printable(&result.to_string()))),
+    ]);
+    lines.iter().try_for_each(output::line)
 }
 
 /// Cancel a message that is not in flight: it is deleted
@@ -109,7 +140,7 @@ fn about(found: &Found) -> Vec<String> {
     let origin = message.dead_letter.as_ref().map(|from| {
         format!("in {}, as message {}: {}", printable(&from.queue), from.id, died(from))
     });
-    let lines = [
+    labelled([
         ("published", Some(stamp(message.published_ms))),
         (until, time(found.until_ms)),
         ("consumer", text(&found.consumer)),
@@ -126,7 +157,10 @@ fn about(found: &Found) -> Vec<String> {
         ("correlation", text(&message.correlation_id)),
         ("headers", Some(headers).filter(|headers| !headers.is_empty())),
         ("size", Some(size(message.payload.len() as u64))),
-    ];
+    ])
+}
+
+fn labelled<const N: usize>(lines: [(&str, Option<String>); N]) -> Vec<String> {
     let known = lines.into_iter().filter_map(|(name, value)| value.map(|value| (name, value)));
     known.map(|(name, value)| format!("  {name:<11} {value}")).collect()
 }

@@ -11,7 +11,8 @@ mod messages;
 mod publish;
 mod receive;
 
-pub(crate) use list::printable;
+pub(crate) use declare::warn;
+pub(crate) use list::{in_words, printable};
 
 use crate::output::failure::Failure;
 use crate::remote;
@@ -33,6 +34,7 @@ pub(crate) enum Command {
     List(list::List),
     Declare(declare::Declare),
     Show(list::Show),
+    Explain(list::Explain),
     Consumers(consumers::Consumers),
     Publish(publish::Publish),
     Receive(receive::Receive),
@@ -67,6 +69,7 @@ impl Command {
             Self::List(list) => list.run(client, as_json).await,
             Self::Declare(declare) => declare.run(client, as_json).await,
             Self::Show(show) => show.run(client, as_json).await,
+            Self::Explain(explain) => explain.run(client, as_json).await,
             Self::Consumers(consumers) => consumers.run(client, as_json).await,
             Self::Publish(publish) => publish.run(client, as_json).await,
             Self::Receive(receive) => receive.run(client, as_json).await,

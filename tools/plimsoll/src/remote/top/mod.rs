@@ -68,7 +68,9 @@ impl Top {
             let first = self.look(client, &self.sort).await?;
             match (self.once, as_json) {
                 (true, true) => output::line(first),
-                (true, false) => show::lines(&first, usize::MAX).iter().try_for_each(output::line),
+                (true, false) => {
+                    show::lines(&first, usize::MAX, usize::MAX).iter().try_for_each(output::line)
+                }
                 (false, _) => self.watch(client, first, as_json).await,
             }
         })

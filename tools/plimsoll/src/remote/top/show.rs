@@ -3,8 +3,7 @@
 use crate::output::numbers::{count, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{BAD, BOLD, GOOD, ODD, styled};
-use crate::remote::queue::printable;
-use anstyle::Style;
+use crate::remote::queue::{in_words, printable};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use std::time::Duration;
 const ATTENTION_MAX: usize = 5;
 /// The most columns of a name on a terminal, so that its numbers stay in sight. Elsewhere it has twice as many.
 const NAME_MAX: usize = 32;
+const NAME_MIN: usize = 12;
 
 fn all(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
@@ -76,14 +76,8 @@ fn attention(items: &[Value]) -> Vec<String> {
 }
 
 fn state(concerns: &[Value]) -> Cell {
-    let style = match concerns.first().and_then(Value::as_str) {
-        None => return Cell::styled(GOOD, "ok"),
-        Some("storage" | "full") => BAD,
-        Some("paused") => Style::new(),
-        Some(_) => ODD,
-    };
-    let words: Vec<_> = concerns.iter().map(|of| text(of).replace('_', " ")).collect();
-    Cell::styled(style, words.join(", "))
+    let (style, words) = in_words(&Vec::from_iter(concerns.iter().map(text)));
+    Cell::styled(style, words)
 }
 
 fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
@@ -106,20 +100,36 @@ fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
     ]
 }
 
+/// The table of queues in at most `width` columns. Numbers give way to the state, and then names do.
+fn table(queues: &[Value], width: usize) -> Vec<String> {
+    let numbers = ["READY", "OLDEST", "IN FLIGHT", "DEAD", "CONSUMERS", "IN/S", "ACK/S"];
+    let mut name_max = if width == usize::MAX { 2 * NAME_MAX } else { NAME_MAX };
+    let mut shown = numbers.len();
+    loop {
+        let mut columns = vec![("NAME", Lean::Left)];
+        columns.extend(numbers[..shown].iter().map(|of| (*of, Lean::Right)));
+        columns.push(("STATE", Lean::Left));
+        let mut rows: Vec<_> = queues.iter().map(|queue| row(queue, name_max)).collect();
+        rows.iter_mut().for_each(|row| drop(row.drain(1 + shown..=numbers.len())));
+        let lines = table::lines(&columns, &rows);
+        match lines.iter().any(|line| console::measure_text_width(line) > width) {
+            true if shown > 1 => shown -= 1,
+            true if name_max > NAME_MIN => name_max -= 1,
+            _ => return lines,
+        }
+    }
+}
+
 /// The view in at most `height` lines, as far as leaving out queues can do that.
-pub(super) fn lines(look: &Value, height: usize) -> Vec<String> {
+pub(super) fn lines(look: &Value, height: usize, width: usize) -> Vec<String> {
     let mut lines = gauges(&look["node"]);
     lines.extend(attention(all(&look["attention"])));
     lines.extend((!lines.is_empty()).then(String::new));
-    let columns = ["READY", "OLDEST", "IN FLIGHT", "DEAD", "CONSUMERS", "IN/S", "ACK/S"];
-    let columns = [("NAME", Lean::Left)].into_iter().chain(columns.map(|of| (of, Lean::Right)));
-    let columns: Vec<_> = columns.chain([("STATE", Lean::Left)]).collect();
-    let name_max = if height == usize::MAX { 2 * NAME_MAX } else { NAME_MAX };
-    let queues = all(&look["queues"]).iter().take(height.saturating_sub(lines.len() + 2));
-    let rows: Vec<_> = queues.map(|queue| row(queue, name_max)).collect();
-    lines.extend(table::lines(&columns, &rows));
+    let queues = all(&look["queues"]);
+    let queues = &queues[..queues.len().min(height.saturating_sub(lines.len() + 2))];
+    lines.extend(table(queues, width));
     let total = count(look["total"].as_u64().unwrap_or(0), "queue");
-    lines.push(format!("{} of {total}, by {}", rows.len(), text(&look["sort"])));
+    lines.push(format!("{} of {total}, by {}", queues.len(), text(&look["sort"])));
     lines
 }
 
@@ -136,22 +146,32 @@ pub(super) fn frame(
         )
     });
     let Some((height, width)) = size else {
-        return stale.into_iter().chain(lines(look, usize::MAX)).collect();
+        return stale.into_iter().chain(lines(look, usize::MAX, usize::MAX)).collect();
     };
     let title =
         stale.unwrap_or_else(|| format!("{}   s: order   q: quit", styled(BOLD, "Plimsoll")));
     // The last row stays empty, or the terminal would scroll.
     let height = usize::from(height).saturating_sub(1);
-    let all = [title].into_iter().chain(lines(look, height.saturating_sub(1))).take(height);
     // The last column too: erasing the rest of a full line would erase it.
-    all.map(|line| console::truncate_str(&line, usize::from(width).saturating_sub(1), "").into())
-        .collect()
+    let width = usize::from(width).saturating_sub(1);
+    let all = [title].into_iter().chain(lines(look, height.saturating_sub(1), width)).take(height);
+    all.map(|line| console::truncate_str(&line, width, "").into()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_state_stays_in_sight_in_a_narrow_terminal() {
+        let figures = json!({ "concerns": ["retrying", "no_consumer"] });
+        let look = json!({ "queues": [{ "name": "n".repeat(29), "figures": figures }] });
+        for width in [50, 80, 120] {
+            let frame = frame(&look, Some((24, width)), None);
+            assert!(frame[2].contains("retrying, no consumer"), "{frame:?}");
+        }
+    }
 
     #[test]
     fn a_frame_fits_its_terminal_and_text_moves_no_cursor() {
@@ -166,7 +186,7 @@ mod tests {
         assert_eq!(small.len(), 9);
         assert!(small.iter().all(|line| console::measure_text_width(line) < 60));
         assert!(small[8].starts_with("4 of 50 queues, by rate"), "{small:?}");
-        let whole = plain(lines(&look, usize::MAX));
+        let whole = plain(lines(&look, usize::MAX, usize::MAX));
         assert!(whole.contains("2 min") && whole.contains("no consumer"), "{whole}");
         assert!(
             !whole.contains("\u{1b}[2J") && !whole.contains(['\u{9b}', '\r', '\u{202e}']),

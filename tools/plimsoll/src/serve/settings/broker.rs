@@ -72,7 +72,8 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     let cluster = super::cluster::take(&mut from)?;
     // Before anything is missed, as it may only be misspelt.
     from.check_all_taken()?;
-    let warnings = from.check_other_variables()?;
+    let mut warnings = from.check_other_variables()?;
+    warnings.extend(idle_timeouts_without_effect(&http));
     has_addresses?;
     super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
@@ -145,6 +146,19 @@ fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
         from.time(&format!("http.{name}_timeout"), [least, "1h"], timer)?;
     }
     Ok(http)
+}
+
+/// A default that is cut short by a chosen timeout surprises nobody.
+fn idle_timeouts_without_effect(http: &HttpOptions) -> impl Iterator<Item = String> {
+    let (now, default) = (&http.timers, HttpOptions::new(http.listen).timers);
+    let pairs = [
+        ("body", now.body, now.body_idle, default.body_idle),
+        ("response", now.answer, now.answer_idle, default.answer_idle),
+    ];
+    let in_vain = pairs.into_iter().filter(|(_, all, idle, default)| idle > all && idle != default);
+    in_vain.map(|(name, ..)| {
+        format!("http.{name}_idle_timeout has no effect, because http.{name}_timeout is shorter")
+    })
 }
 
 fn access(from: &mut Layers) -> Result<AccessOptions, Failure> {

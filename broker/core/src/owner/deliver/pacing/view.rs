@@ -82,6 +82,22 @@ impl Deliveries {
         ))
     }
 
+    /// The same without the time, and how many messages wait for throttles. Starts no scheduler that only receivers need.
+    pub(crate) fn held_back_at_a_glance(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+    ) -> (Option<NoMessages>, u64) {
+        let Some(state) = shard.state.queue(queue).filter(|of| of.counts().ready > 0) else {
+            return (None, 0);
+        };
+        if state.has_throttles() && self.waiting_receivers(queue) == 0 {
+            self.pace(shard, queue);
+        }
+        let Survey { why, throttled, .. } = self.survey(shard, queue);
+        (why, throttled)
+    }
+
     pub(crate) fn throttles_view(
         &mut self,
         shard: &mut Shard<impl Sink>,
