@@ -5,7 +5,6 @@
 use super::{Error, Service, lock};
 use crate::activity::Figures;
 use crate::api::{AttentionItem, Explained, Label, Waits};
-use crate::audit::counted;
 use crate::name::QueueName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -142,9 +141,10 @@ impl Service {
         let now = self.broker.time().elapsed();
         let node = self.node_number().map_or("the broker".to_owned(), |of| format!("node {of}"));
         let told = |((queue, reason), entry): (&(Option<QueueName>, Label), &Entry)| {
-            let (messages, why) = (counted(entry.count, "message"), &entry.why);
+            let Entry { count, why, .. } = entry;
+            let messages = if *count == 1 { "message" } else { "messages" };
             let cause = if *reason == RATE_LIMITED { " for a rate or quota" } else { "" };
-            let detail = format!("{node} has lately refused {messages}{cause}: {why}");
+            let detail = format!("{node} has lately refused {count} {messages}{cause}: {why}");
             let waits = Waits { reason, detail, ends_in: entry.retry_at.checked_sub(now) };
             Refusing { queue: queue.clone(), since_ms: entry.since_ms, waits }
         };

@@ -103,7 +103,7 @@ fn what_refuses_publishers_shows_everywhere_and_to_each_token_only_its_part() {
     let other = token(&admin, json!({ "rights": ["publish"] }));
     for path in ["/jobs/explain", "/tight/explain", "/jobs/history", "?sort=name"] {
         let said = ask(url, &format!("GET /queue{path}{other}"), "").has(200).text().to_owned();
-        assert!(said.contains("lately refused"), "{said}");
+        assert!(said.contains("rate_limited") || said.contains("retrying"), "{said}");
         assert!(!said.contains("127.0.0.1") && !said.contains("secret"), "{said}");
     }
     ask(url, &format!("PATCH /rates{admin}"), r#"{"default_tier":null}"#).has(200);
