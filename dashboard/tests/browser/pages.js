@@ -8,7 +8,7 @@ const MARKUP = `<img src=x onerror="alert(1)"><b id=planted>'&amp;`;
 const ODD = `${MARKUP}/+%\u202e${"long".repeat(30)}`;
 
 const PAGES = [
-  ["/ui/", "#trouble", "Nobody receives"],
+  ["/ui/", "#trouble", "no consumer is waiting"],
   ["/ui/?kiosk", "#banner", "Publishes are"],
   ["/ui/queues", "#queues", "3 queues"],
   [queuePage("idle"), "#explain", "Start a worker"],
