@@ -107,6 +107,9 @@ pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe,
 pub use throttle::{
     ActiveThrottle, Bucket, Counted, Key, Limit, Missing, Throttle, ThrottleStats, TopBuckets,
 };
+// For `plimsoll forward`.
+#[doc(hidden)]
+pub use transport::Target;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

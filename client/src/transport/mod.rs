@@ -14,11 +14,13 @@ mod http1;
 mod open;
 mod routes;
 mod spread;
+mod target;
 mod tls;
 mod url;
 
 pub(crate) use answer::{Problem, Reply};
 pub(crate) use open::Open;
+pub use target::Target;
 pub(crate) use tls::TlsFiles;
 pub(crate) use url::{bases, check_name, queue_path, segment};
 

@@ -16,22 +16,31 @@ fn wrong(url: &str, why: &str) -> Error {
     Error::new(Advice::Fix, format!("{url:?} is not the URL of a broker: {why}"))
 }
 
+/// A URL of HTTP, with a host. The error does not repeat it.
+pub(super) fn parse(url: &str) -> Result<Uri, String> {
+    let uri: Uri = url.parse().map_err(|error| format!("{error}"))?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) {
+        return Err("expected one such as http://127.0.0.1:7272".into());
+    }
+    let authority = uri.authority().filter(|authority| !authority.host().is_empty());
+    let authority = authority.ok_or("it has no host")?;
+    // A port that cannot be read would silently be 80.
+    let has_port = authority.as_str().rsplit('@').next() != Some(authority.host());
+    if has_port && authority.port_u16().is_none() {
+        return Err("its port is not a number from 1 to 65535".into());
+    }
+    Ok(uri)
+}
+
 /// What stands before `/api`, without a slash at the end.
 fn base(url: &str) -> Result<String, Error> {
-    let uri: Uri = url.parse().map_err(|error| wrong(url, &format!("{error}")))?;
-    let Some(scheme @ ("http" | "https")) = uri.scheme_str() else {
-        return Err(wrong(url, "expected one such as http://127.0.0.1:7272"));
-    };
-    let authority = uri.authority().filter(|authority| !authority.host().is_empty());
-    let authority = authority.ok_or_else(|| wrong(url, "it has no host"))?;
-    if authority.as_str().contains('@') || uri.query().is_some() {
-        return Err(wrong(url, "it has more than host, port and path"));
+    let uri = parse(url).map_err(|why| wrong(url, &why))?;
+    match (uri.scheme_str(), uri.authority(), uri.query()) {
+        (Some(scheme), Some(authority), None) if !authority.as_str().contains('@') => {
+            Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
+        }
+        _ => Err(wrong(url, "it has more than host, port and path")),
     }
-    // A port that cannot be read would silently be 80.
-    if authority.as_str() != authority.host() && authority.port_u16().is_none() {
-        return Err(wrong(url, "its port is not a number from 1 to 65535"));
-    }
-    Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
 }
 
 /// The entries of a list. A lone URL may have commas in its path.

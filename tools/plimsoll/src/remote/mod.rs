@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod definitions;
+pub(crate) mod forward;
 pub(crate) mod queue;
 pub(crate) mod throttle;
 pub(crate) mod token;

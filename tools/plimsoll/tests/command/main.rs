@@ -14,6 +14,7 @@ mod bench;
 mod cluster;
 mod definitions;
 mod disk;
+mod forward;
 mod inspect;
 mod kill;
 mod limited;

@@ -3,9 +3,10 @@
 use crate::support::{Dir, command, run};
 use std::path::Path;
 
-const SUBCOMMANDS: [&str; 20] = [
+const SUBCOMMANDS: [&str; 21] = [
     "serve",
     "queue",
+    "forward",
     "append",
     "read",
     "logs",

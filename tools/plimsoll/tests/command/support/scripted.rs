@@ -8,6 +8,25 @@ use std::net::{TcpListener, TcpStream};
 pub(crate) fn scripted(
     mut script: impl FnMut(&str, &[u8]) -> (u16, String) + Send + 'static,
 ) -> String {
+    verbatim(move |head, body| {
+        let (status, body) = match head.lines().next().and_then(|of| of.strip_suffix(" HTTP/1.1")) {
+            Some(what) => script(what, body),
+            None => (400, "<html>400 Bad Request</html>".to_owned()),
+        };
+        if status == 0 { String::new() } else { response(status, "", &body) }
+    })
+}
+
+/// Each of the `headers` ends with CRLF.
+pub(crate) fn response(status: u16, headers: &str, body: &str) -> String {
+    let len = body.len();
+    format!(
+        "HTTP/1.1 {status} It\r\nConnection: close\r\nContent-Length: {len}\r\n{headers}\r\n{body}"
+    )
+}
+
+/// The same server with a script that gets the whole head, and says the whole response.
+pub(crate) fn verbatim(mut script: impl FnMut(&str, &[u8]) -> String + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -21,14 +40,15 @@ pub(crate) fn scripted(
 
 fn answer(
     mut stream: TcpStream,
-    script: &mut impl FnMut(&str, &[u8]) -> (u16, String),
+    script: &mut impl FnMut(&str, &[u8]) -> String,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
-    let (mut first, mut len) = (String::new(), 0);
-    reader.read_line(&mut first)?;
+    let (mut head, mut len) = (String::new(), 0);
+    reader.read_line(&mut head)?;
     loop {
         let mut line = String::new();
         reader.read_line(&mut line)?;
+        head += &line;
         match line.to_lowercase().trim().split_once(": ") {
             Some(("content-length", value)) => len = value.parse().unwrap(),
             Some(_) => {}
@@ -37,16 +57,5 @@ fn answer(
     }
     let mut body = vec![0; len];
     reader.read_exact(&mut body)?;
-    let (status, body) = match first.trim().strip_suffix(" HTTP/1.1") {
-        Some(what) => script(what, &body),
-        None => (400, "<html>400 Bad Request</html>".to_owned()),
-    };
-    if status == 0 {
-        return Ok(());
-    }
-    let len = body.len();
-    write!(
-        stream,
-        "HTTP/1.1 {status} It\r\nConnection: close\r\nContent-Length: {len}\r\n\r\n{body}"
-    )
+    stream.write_all(script(&head, &body).as_bytes())
 }
