@@ -19,6 +19,7 @@ TYPES: dict[str, Json] = API["components"]["schemas"]
 MARK = "<!-- generated -->\n"
 # A route goes to the first page whose pattern is found in its `METHOD path`.
 PAGES = {
+    "webhooks": r"/webhook/",
     "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",
     "publish": r"^POST .*/messages$",
@@ -32,7 +33,7 @@ PAGES = {
 }
 # Types that belong on another page than the first that uses them.
 HOMES = {"Error": "errors", "Throttle": "throttles", "ActiveThrottle": "throttles", "KnownCounts": "queue-status"}
-HOMES |= {"QueueThrottle": "throttles", "HeaderFilter": "throttles"}
+HOMES |= {"QueueThrottle": "throttles", "HeaderFilter": "throttles", "Webhook": "webhooks", "WebhookSender": "webhooks"}
 # Types that include all fields of another type, which are then not repeated.
 BASES = ["Error", "Message", "QueueSummary", "Token", "Throttle", "Grant"]
 

@@ -145,6 +145,7 @@ async function serveFake() {
 function call(target, [name, ...rest]) {
   const [method] = Object.keys(camelCase({ [name]: 0 }))
   const named = camelCase(rest.pop())
+  if (named.webhook) named.webhook = camelCase(named.webhook)
   return outcome(target[method](...rest, ...(Object.keys(named).length > 0 ? [named] : [])))
 }
 

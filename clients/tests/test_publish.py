@@ -20,6 +20,12 @@ class Publish(Case):
         self.assertIn("max_attempts", conflict["details"]["differs"])
         self.assertTrue(conflict["request_id"])
 
+    def test_a_webhook_is_set_and_changed(self):
+        hook = {"sender": "github", "secret": "s", "per_second": 7}
+        steps = [["update", {"webhook": hook}], ["update", {"webhook": {"tolerance_ms": 2_000}}]]
+        self.assertEqual(self.calls(*steps), [{"value": None}] * 2)
+        self.assertHas(self.ask("GET")["settings"]["webhook"], secret="(hidden)", per_second=7, tolerance_ms=2_000)
+
     def test_a_key_stores_once(self):
         publisher = self.start("publish", "a", "a", "b", key="ключ", delay_ms=600_000, ttl_ms=1_000)
         self.assertEqual(publisher.event(), {"id": "1", "duplicate": False})

@@ -8,7 +8,7 @@ use arbitrary::Arbitrary;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use plimsoll::Offset;
-use plimsoll_broker::access::Proxies;
+use plimsoll_broker::access::{Proxies, webhook};
 use plimsoll_broker::api::{Band, NewMessage, QueueId, QueueSettings, Seq, Turn};
 use plimsoll_broker::catalogue::{BadCatalogue, Catalogue, Format, Id, Loader, QueueMeta, Record};
 use plimsoll_broker::event::{DeliveryId, Entry, Place};
@@ -155,6 +155,16 @@ fn check_message(input: Message, change: Change) {
     assert_eq!(read, Ok((head, content)), "not read back");
     change.apply(&mut bytes);
     check_headers(&bytes);
+}
+
+/// The lines of a text as the headers of a webhook. Nothing passes without the secret.
+fn check_webhook(text: &str) {
+    let header = |name: &str| text.lines().cycle().nth(name.len());
+    for sender in ["github", "stripe", "slack", "standard"] {
+        let hook = format!(r#"{{"sender":"{sender}","secret":"AAAA"}}"#);
+        let hook = serde_json::from_str(&hook).unwrap();
+        assert!(webhook::verify(&hook, &header, text.as_bytes(), 0).is_err());
+    }
 }
 
 fn check_text(text: &str) {
@@ -318,7 +328,10 @@ fuzz_target!(|input: Input<'_>| match input {
         check_headers(&bytes);
     }
     Input::Message(message, change) => check_message(message, change),
-    Input::Text(text) => check_text(text),
+    Input::Text(text) => {
+        check_text(text);
+        check_webhook(text);
+    }
     Input::Receipt { key, queue, id: (seq, number, offset, attempt), change } => {
         let place = Place { band: band(number), offset: Offset(offset) };
         check_receipt(key, QueueId(queue), DeliveryId { seq: Seq(seq), place, attempt }, change);

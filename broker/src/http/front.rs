@@ -53,6 +53,8 @@ pub(super) struct Front {
     pub(super) service: Arc<Service>,
     /// For the forms of pages. These are read before anybody is authenticated, and must not take the memory of acks.
     pub(super) forms: Budget,
+    /// The same for webhooks, whose signatures can be checked only when they are read.
+    pub(super) webhooks: Budget,
     pub(super) common: Arc<Common>,
     /// This node's number, if it is in a cluster.
     node: Option<HeaderValue>,
@@ -79,6 +81,7 @@ impl Entry {
         let service = Service::new(broker, self.common.service.clone());
         let front = Front {
             node: service.node_number().map(Into::into),
+            webhooks: Budget::new(Some(service.budget().max()), 0),
             service,
             forms: Budget::new(Some(8 << 20), 0),
             common: Arc::clone(&self.common),
@@ -241,6 +244,10 @@ impl Entry {
             Some(front) => front,
             None => Box::pin(self.started()).await?,
         };
+        if let Some(queue) = queue.as_ref().filter(|_| route.endpoint == Endpoint::Webhook) {
+            return Box::pin(handlers::webhook::take((front, peer, link), queue, parts, body))
+                .await;
+        }
         let caller = &front.login(link, parts)?;
         link.seat.leave();
         // Before a body is read.

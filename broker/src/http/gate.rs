@@ -86,7 +86,7 @@ impl Front {
         Ok(sessions)
     }
 
-    fn client(&self, link: &Link, parts: &Parts) -> IpAddr {
+    pub(super) fn client(&self, link: &Link, parts: &Parts) -> IpAddr {
         let proxies = &self.common.access.trusted_proxies;
         if !proxies.trusts(link.remote) {
             return link.remote.to_canonical();

@@ -87,7 +87,8 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         .chain(token)
         .map(|field| parameter(field, "path"));
     let query = route.query.iter().map(|field| parameter(field, "query"));
-    let condition = route.changes().then_some(&IF_MATCH);
+    let is_webhook = route.endpoint == super::route::Endpoint::Webhook;
+    let condition = (route.changes() && !is_webhook).then_some(&IF_MATCH);
     let sent = route.headers.iter().chain(condition).map(|field| parameter(field, "header"));
     let parameters: Vec<Value> = path.chain(query).chain(sent).collect();
     let mut answers: BTreeMap<u16, Value> = errors(route, schemas);
@@ -117,7 +118,7 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
             "cost": cost, "algorithm": "token bucket", "key": "tenant", "settings": "/api/v1/rates",
         });
     }
-    if !route.endpoint.is_probed() {
+    if !route.endpoint.is_probed() && !is_webhook {
         // The empty one stands for a broker without tokens.
         operation["security"] = json!([{ "token": [] }, {}]);
     }

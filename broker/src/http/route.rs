@@ -5,6 +5,7 @@ mod parts;
 mod backup;
 mod cluster;
 mod table;
+mod webhook;
 
 use super::error::Code;
 use super::path;
@@ -54,6 +55,7 @@ pub(super) enum Endpoint {
     Delete,
     Publish,
     PublishToQueues,
+    Webhook,
     Peek,
     Message,
     Cancel,

@@ -79,7 +79,10 @@ export class Operations {
     const current = await this.declare({})
     for (const [name, value] of Object.entries(this.settings)) {
       const [is, wanted] = [JSON.stringify(current[name]), JSON.stringify(value)]
-      if (is !== wanted) this.transport.log(`queue ${JSON.stringify(this.name)} has ${name} ${is}, not ${wanted}; update() changes that`)
+      // The broker hides its secret, and no log may have this one.
+      if (name === 'webhook') {
+        if (!is) this.transport.log(`queue ${JSON.stringify(this.name)} has no webhook; update() changes that`)
+      } else if (is !== wanted) this.transport.log(`queue ${JSON.stringify(this.name)} has ${name} ${is}, not ${wanted}; update() changes that`)
     }
     return current
   }

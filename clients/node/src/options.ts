@@ -31,6 +31,14 @@ export interface QueueSettings {
   resultRetentionMs?: number
   tenantFairness?: boolean
   adaptivePrefetch?: boolean
+  webhook?: {
+    sender?: 'github' | 'stripe' | 'slack' | 'standard'
+    secret?: string
+    previousSecret?: string | null
+    headers?: string[]
+    perSecond?: number
+    toleranceMs?: number
+  }
 }
 
 export interface PublishOptions {

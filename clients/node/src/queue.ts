@@ -88,6 +88,7 @@ export class Queue {
 
   async status(): Promise<QueueStatus> {
     const { messages, totals, settings, ...rest } = await this.#operations.ask<Record<string, Fields>>('GET', '', undefined, 'settings')
+    if (settings?.webhook) settings.webhook = camelCase(settings.webhook)
     return camelCase({ ...rest, messages: camelCase(messages), totals: camelCase(totals), settings: camelCase(settings) })
   }
 

@@ -7,7 +7,7 @@ export function requestFields(options: object): Fields {
   const fields: Fields = {}
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
-    const plain = value instanceof Map ? Object.fromEntries(value) : value
+    const plain = value instanceof Map ? Object.fromEntries(value) : name === 'webhook' && value ? requestFields(value) : value
     if (typeof plain === 'object') toJson(plain, name)
     else checkValue(plain, name)
     fields[name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)] =

@@ -4,7 +4,7 @@ use super::parts::table;
 use super::throttles::{key, limits};
 use crate::format::{count, duration};
 use crate::json::{Fields, bare};
-use crate::params::url;
+use crate::params::{segment, url};
 use crate::text::{block, line};
 use crate::time::moment;
 use crate::view::View;
@@ -112,6 +112,10 @@ pub(super) fn settings(queue: &Value) -> Markup {
                     @match value.as_u64() {
                         Some(ms @ 1000..) if name.ends_with("_ms") => { (ms) " " span.quiet { "(" (duration(ms)) ")" } },
                         _ if value.is_null() => span.quiet { "none" },
+                        _ if name == "webhook" => {
+                            "Senders post to " code { "/api/v1/webhook/" (segment(queue.text("name"))) }
+                            (block(&format!("{value:#}")))
+                        },
                         _ if name == "on_enqueue" => (block(&bare(value))),
                         _ => (line(&bare(value))),
                     }

@@ -7,6 +7,8 @@ mod secret;
 mod sessions;
 mod strangers;
 mod token;
+#[doc(hidden)]
+pub mod webhook;
 
 pub use address::{Network, Proxies};
 pub(crate) use keyring::{Keyring, Principal};

@@ -16,6 +16,7 @@ mod serial;
 mod setting;
 mod throttle;
 mod totals;
+mod webhook;
 
 pub use attention::AttentionItem;
 pub use attributes::Attributes;
@@ -43,6 +44,7 @@ pub use throttle::{
     ThrottleConflict, ThrottleView,
 };
 pub use totals::QueueTotals;
+pub use webhook::{Webhook, WebhookSecret, WebhookSender};
 // An import, not a type: programs that import its variants need that.
 #[doc(hidden)]
 pub use NoMessages as Why;

@@ -1,10 +1,11 @@
 //! Queues: their settings, and what can be seen of them.
 
-use super::{KeyPart, NoMessages, QueueThrottle};
+use super::{KeyPart, NoMessages, QueueThrottle, Webhook};
 use crate::name::QueueName;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -68,6 +69,9 @@ pub struct QueueSettings {
     /// At most 8 throttles that apply whatever its workers declare. Left out if there are none.
     #[serde(deserialize_with = "throttles", skip_serializing_if = "Vec::is_empty")]
     pub throttles: Vec<QueueThrottle>,
+    /// Lets signed webhooks in without a token. Left out if it takes none.
+    #[serde(deserialize_with = "webhook", skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<Box<Webhook>>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Restoring>,
@@ -89,6 +93,12 @@ pub struct Restoring {
 fn throttles<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<QueueThrottle>, D::Error> {
     let all = Vec::deserialize(from)?;
     QueueThrottle::check_all(&all).map(|()| all).map_err(de::Error::custom)
+}
+
+/// Only from an object, and with the name of the field in an error.
+fn webhook<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<Webhook>>, D::Error> {
+    let fields = Option::<Map<String, Value>>::deserialize(from)?;
+    serde_path_to_error::deserialize(Value::from(fields)).map_err(de::Error::custom)
 }
 
 impl Default for QueueSettings {
@@ -118,6 +128,7 @@ impl Default for QueueSettings {
             tenant_fairness: true,
             adaptive_prefetch: false,
             throttles: Vec::new(),
+            webhook: None,
             restoring: None,
         }
     }
@@ -170,6 +181,13 @@ pub struct SettingsError {
 }
 
 impl QueueSettings {
+    /// These settings as they may be shown or logged.
+    #[must_use]
+    pub fn without_secrets(mut self) -> Self {
+        self.webhook.iter_mut().for_each(|hook| hook.hide());
+        self
+    }
+
     /// Checks the bounds.
     ///
     /// # Errors
@@ -196,6 +214,7 @@ impl QueueSettings {
         if QueueThrottle::check_all(&self.throttles).is_err() {
             return refuse("throttles", "they must be within the bounds of a declaration");
         }
+        self.webhook.iter().try_for_each(|of| of.check()).or_else(|why| refuse("webhook", why))?;
         if !(1..=100_000).contains(&self.max_in_flight) {
             return refuse("max_in_flight", "1 to 100000 are allowed");
         }

@@ -226,6 +226,9 @@ impl Inner {
                 format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
             return Err(Fault::Invalid(why.into()));
         }
+        if let Some(cluster) = self.cluster().filter(|_| settings.webhook.is_some()) {
+            cluster.check_upgraded("a queue can have the setting webhook").await?;
+        }
         if let Record::Declare { id, .. } = &record {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;
         }
@@ -235,7 +238,8 @@ impl Inner {
         // Its owner's answer is not waited for with the catalogue in hand: a shard whose disk fails would keep all others from being
         // declared.
         let told = self.enlist(&meta);
-        let settings = serde_json::to_string(&meta.settings).unwrap_or_default();
+        let settings = meta.settings.clone().without_secrets();
+        let settings = serde_json::to_string(&settings).unwrap_or_default();
         let said = format!("revision {}: {settings}", meta.revision);
         self.audit.note(Action::Declare, Some(name.as_str()), &said);
         drop(keeper);

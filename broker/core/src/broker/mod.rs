@@ -22,6 +22,7 @@ mod survey;
 mod throttles;
 mod tokens;
 mod transfer;
+mod webhook;
 
 pub(crate) use crate::audit::Actor;
 pub(crate) use crate::owner::Credit;

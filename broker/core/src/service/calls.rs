@@ -78,6 +78,8 @@ calls! {
     Monitor, Read, Queue: consumers() -> Vec<Consumer>;
     /// The last ten minutes of a queue.
     ShowQueues, Read, Queue: queue_history() -> QueueHistory;
+    /// Counts a webhook against its rate. The leader does, so that the rate holds over all nodes.
+    Publish, Write, Queue: take_webhook_turn() -> ();
 
     /// Ready messages in the order of delivery, without leasing them.
     Consume, Read, Queue: peek(max: usize) -> Charged<Vec<StoredMessage>>;

@@ -34,6 +34,7 @@ mod settings;
 mod subscribe;
 mod subscriptions;
 mod throttles;
+mod webhook;
 
 pub use crate::activity::{Concern, Figures, Order, Series};
 pub use crate::api::DeadFilter;
@@ -61,6 +62,7 @@ pub use publish::{Admitted, Bill, Body, PublishResult};
 pub use queue::{IfMatch, QueueDetails};
 pub use rights::Operation;
 pub use subscribe::{End, Sink, Subscribe, Subscription};
+pub use webhook::Unverified;
 
 use crate::access::Keyring;
 use crate::api::Setting;

@@ -65,6 +65,7 @@ fn keeps_changing() -> Error {
 impl Local<'_> {
     async fn view(&self) -> Result<QueueView, Fault> {
         let mut view = self.broker.show(self.name).await?;
+        view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
         Ok(view)
@@ -99,7 +100,7 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// A dead-letter queue that the caller does not see stays, unless the settings name another one.
+    /// What the caller does not see stays, unless the settings name something else: a dead-letter queue, and secrets.
     async fn store(&self, mut settings: QueueSettings, at: Option<u64>) -> Result<Declared, Fault> {
         if !self.grant.covers_all() && settings.dead_letter_queue.is_none() {
             settings.dead_letter_queue = match self.broker.show(self.name).await {
@@ -108,9 +109,16 @@ impl Local<'_> {
                 Err(fault) => return Err(fault),
             };
         }
+        let old_hook = self.broker.webhook(self.name);
+        if let Some(hook) = &mut settings.webhook {
+            let unhidden = hook.unhide(old_hook.as_deref());
+            unhidden.map_err(|why| Fault::Invalid(format!("webhook: {why}").into()))?;
+        }
+        // Each node checks signatures itself.
+        let concerns_peers = settings.webhook.as_deref() != old_hook.as_deref();
         let declared = self.broker.declare(self.name, settings, at).await;
         let declared = declared.map_err(|fault| self.conceal_queues(fault))?;
-        if declared == Declared::Created {
+        if declared == Declared::Created || concerns_peers {
             self.caller.let_peers_catch_up().await;
         }
         Ok(declared)
@@ -127,7 +135,8 @@ impl Local<'_> {
         let (kept, wanted) = (settings::left_out(&named), wanted.as_ref());
         if !self.grant.has(Right::Declare) {
             if let Some(view) = self.view_if_any().await?
-                && settings::keeping(&asked, &view.settings, &kept)? == view.settings
+                && settings::keeping(&asked, &view.settings, &kept)?.without_secrets()
+                    == view.settings
             {
                 let revision = self.revision(wanted, Some(&view))?;
                 return Ok((view.settings, Declared::Same(revision)));
@@ -152,11 +161,11 @@ impl Local<'_> {
                 None => asked.clone(),
             };
             match self.store(settings.clone(), at).await {
-                Ok(declared) => return Ok((settings, declared)),
+                Ok(declared) => return Ok((settings.without_secrets(), declared)),
                 Err(Fault::OtherRevision { .. }) if single.is_none() => {}
                 Err(fault @ Fault::OtherSettings { revision, .. }) => {
                     if view.is_none_or(|view| view.summary.revision == revision) {
-                        return Err(self.conflict(&settings, fault.into()).await);
+                        return Err(self.conflict(&settings.without_secrets(), fault.into()).await);
                     }
                 }
                 Err(fault) => return Err(fault.into()),
@@ -184,7 +193,7 @@ impl Local<'_> {
             self.check_names(&settings).await?;
             match self.store(settings.clone(), Some(at)).await {
                 Err(Fault::OtherRevision { .. }) => {}
-                declared => return Ok((settings, declared?)),
+                declared => return Ok((settings.without_secrets(), declared?)),
             }
         }
         Err(keeps_changing())

@@ -37,8 +37,9 @@ pub(super) struct Difference {
 fn fields(settings: &QueueSettings) -> Map<String, Value> {
     match serde_json::to_value(settings) {
         Ok(Value::Object(mut fields)) => {
-            // It is left out while it is empty.
+            // These are left out while they are empty.
             fields.entry("throttles").or_insert_with(|| json!([]));
+            fields.entry("webhook").or_insert(Value::Null);
             fields
         }
         // They are an object, always.
@@ -54,7 +55,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
         return Err(Error::invalid(format!("there is no setting {name:?}; {hint}")));
     }
     // The merge drops each null, also one that removes an entry of an object.
-    let mut alone = Value::Null;
+    let mut alone = json!({ name: now[name] });
     json::merge(&mut alone, &json!({ name: value }));
     let read = serde_json::from_value::<QueueSettings>(alone);
     read.map(drop)

@@ -16,6 +16,7 @@ mod rates;
 mod stream;
 mod survey;
 mod throttle;
+pub(super) mod webhook;
 
 use super::answer::Answer;
 use super::body::{self, RequestBody, Takes};
@@ -220,7 +221,7 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Dead => O::ListDead,
         E::Throttles | E::Throttle | E::Bucket => O::ShowThrottles,
         E::Hold => O::HoldBucket,
-        E::Publish | E::PublishToQueues => O::Publish,
+        E::Publish | E::PublishToQueues | E::Webhook => O::Publish,
         E::Outcome => O::Outcome,
         E::Peek | E::PeekDead | E::Message | E::Receive | E::Stream | E::EndStream => O::Consume,
         E::Ack | E::AckInQueues | E::Nack | E::Reject | E::Extend => O::Consume,
@@ -268,6 +269,7 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Show => Box::pin(queue::show(&call)).await,
         Endpoint::Delete => Box::pin(queue::delete(&call)).await,
         Endpoint::Publish | Endpoint::PublishToQueues => Box::pin(publish::publish(call)).await,
+        Endpoint::Webhook => Err(Problem::new(Code::Internal, "a webhook has no login")),
         Endpoint::Peek => Box::pin(messages::peek(&call, &fields)).await,
         Endpoint::Message => Box::pin(messages::show(&call)).await,
         Endpoint::Cancel => Box::pin(messages::cancel(&call)).await,

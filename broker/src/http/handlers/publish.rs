@@ -7,7 +7,7 @@ use crate::api::{
 use crate::http::answer::Answer;
 use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
-use crate::http::front::with_hints;
+use crate::http::front::{Front, with_hints};
 use crate::http::rates::tell;
 use crate::http::watch::Peer;
 use crate::http::wire::{LinesResponse, StoredResponse, headers_from_json, lines, message, millis};
@@ -54,14 +54,19 @@ pub(super) async fn pause(peer: &Peer, hint: Duration) {
 
 /// Whether this connection takes a publish with such a body now.
 pub(in crate::http) fn check_taken(call: &Call<'_>) -> Result<(), Problem> {
-    if call.peer.kept && call.front.common.connections.are_many() {
+    check_connection(call.front, call.peer)?;
+    call.check_body()
+}
+
+pub(super) fn check_connection(front: &Front, peer: &Peer) -> Result<(), Problem> {
+    if peer.kept && front.common.connections.are_many() {
         let message = "too many connections are open: this one takes everything except publishes";
         return Err(Problem::new(Code::Connections, message));
     }
-    if call.front.common.is_stopping() {
+    if front.common.is_stopping() {
         return Err(Error::stopping().into());
     }
-    call.check_body()
+    Ok(())
 }
 
 /// Reads the body of a publish, unless it is refused by its length. With `message` the body is that one's payload, and else lines.

@@ -1,9 +1,8 @@
 //! See [`ROUTES`].
 
-use super::backup;
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
-use super::{Content, Endpoint, Route, RouteMethod, Success};
+use super::{Content, Endpoint, Route, RouteMethod, Success, backup, webhook};
 use crate::access::Grant;
 use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
 use crate::frames;
@@ -389,6 +388,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         )],
         errors: &[Code::Fault(FaultKind::Unknown)],
     },
+    webhook::TAKE,
     Route {
         method: RouteMethod::Post,
         path: "/api/v1/queue/{queue}/pause",

@@ -44,7 +44,9 @@ async fn every_change_is_held_to_if_match() {
     assert_eq!(served.publish("jobs", "a").await.status, 201);
     let document = conn.ask("GET", "/openapi.json", "").await.json();
     let mut changes = 0;
-    for (path, methods) in document["paths"].as_object().unwrap() {
+    // The sender of a webhook must not learn a revision.
+    let paths = document["paths"].as_object().unwrap().iter();
+    for (path, methods) in paths.filter(|(path, _)| !path.contains("/webhook/")) {
         for method in methods.as_object().unwrap().keys().filter(|method| *method != "get") {
             let at = path.replace("{queue}", "jobs").replace("{id}", "1");
             let body = if path.ends_with("limits") || path.ends_with("rates") { "{}" } else { "" };

@@ -7,7 +7,7 @@ use testkit::asynchronous::until;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
 pub(crate) const ALLOWED: [(&str, &str); 13] = [
-    ("anybody", "Index Health Ready"),
+    ("anybody", "Index Health Ready Webhook"),
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),

@@ -48,12 +48,13 @@ async fn every_route_answers_as_it_is_documented() {
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
             // Tokens would lock this test out, and events never end. `access` and `events` have them, and the command's tests a cluster
-            // and backups.
+            // and backups and webhooks.
             let is_elsewhere =
                 path.contains("/tokens") || path.contains("/cluster") || path.contains("/restore");
             if is_elsewhere && method != "GET"
                 || path.ends_with("/events")
                 || path.ends_with("/backup")
+                || path.contains("/webhook/")
             {
                 continue;
             }
@@ -279,8 +280,10 @@ async fn no_route_passes_over_a_field_that_it_does_not_know() {
             .replace("{id}", "1")
             .replace("{token_id}", "1")
             .replace("{throttle}", "a.t");
-        // A publish takes any bytes, and health checks look at nothing.
+        // A publish and a webhook take any bytes, a restore takes records, and health checks look at nothing.
         if path.ends_with("/messages") && method == "POST"
+            || path.contains("/restore")
+            || path.contains("/webhook/")
             || matches!(path.as_str(), "/" | "/healthz" | "/readyz")
         {
             continue;

@@ -122,7 +122,11 @@ class Operations:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
         current: dict[str, Any] = (await self.declare({}))["settings"]
         for name, value in self.settings.items():
-            if name not in current or encode_request({name: current[name]}) != encode_request({name: value}):
+            # The broker hides its secret, and no log may have this one.
+            if name == "webhook":
+                if name not in current:
+                    warn(f"queue {self.name!r} has no webhook; update() changes that")
+            elif name not in current or encode_request({name: current[name]}) != encode_request({name: value}):
                 warn(f"queue {self.name!r} has {name} {current.get(name)!r}, not {value!r}; update() changes that")
         return current
 

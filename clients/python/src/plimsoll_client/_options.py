@@ -13,6 +13,15 @@ from ._values import Duration, delay_until, encode_request, request_fields, to_j
 Payload = str | bytes
 
 
+class Webhook(TypedDict, total=False):
+    sender: Literal["github", "stripe", "slack", "standard"]
+    secret: str
+    previous_secret: str | None
+    headers: Sequence[str]
+    per_second: int
+    tolerance_ms: int
+
+
 class QueueSettings(TypedDict, total=False):
     max_attempts: int
     lease_ms: Duration
@@ -37,6 +46,7 @@ class QueueSettings(TypedDict, total=False):
     fairness_weights: dict[str, int]
     ordering_key: Sequence[KeyPart]
     when_ordering_key_missing: Literal["reject", "unordered"]
+    webhook: Webhook | None
 
 
 class PublishOptions(TypedDict, total=False):

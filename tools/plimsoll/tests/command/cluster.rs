@@ -374,6 +374,7 @@ fn any_node_takes_any_request() {
     {
         assert!(metrics.contains(&format!("\n{name}")), "{name}");
     }
+    crate::webhooks::every_node_takes_them_at_one_rate_and_with_a_new_secret(&nodes);
 }
 
 #[test]

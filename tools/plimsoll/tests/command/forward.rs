@@ -12,17 +12,17 @@ use std::sync::mpsc::channel;
 use testkit::http::ask;
 
 /// The command, which ends with its test.
-struct Forwarding(Option<Child>, BufReader<ChildStdout>);
+pub(crate) struct Forwarding(Option<Child>, BufReader<ChildStdout>);
 
 impl Forwarding {
-    fn start(broker: &Running, rest: &str, dir: &Dir) -> Self {
+    pub(crate) fn start(broker: &Running, rest: &str, dir: &Dir) -> Self {
         let line = format!("forward --json --url {} jobs {rest}", broker.url());
         let mut child = spawn(&line, &dir.path(""));
         let told = BufReader::new(child.stdout.take().unwrap());
         Self(Some(child), told)
     }
 
-    fn next(&mut self) -> Value {
+    pub(crate) fn next(&mut self) -> Value {
         let line = line(&mut self.1);
         serde_json::from_str(&line).unwrap_or_else(|_| panic!("{}", self.finish().stderr))
     }
@@ -54,7 +54,7 @@ fn broker(dir: &Dir, settings: &str, messages: &[Value]) -> Running {
     broker
 }
 
-fn counts(broker: &Running) -> [u64; 4] {
+pub(crate) fn counts(broker: &Running) -> [u64; 4] {
     let shown = ask(broker.url(), "GET", "/api/v1/queue/jobs", "").json();
     ["ready", "in_flight", "delayed", "dead"].map(|of| shown["messages"][of].as_u64().unwrap())
 }

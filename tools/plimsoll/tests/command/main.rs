@@ -34,4 +34,5 @@ mod support;
 mod terminal;
 mod usage;
 mod verify;
+mod webhooks;
 mod workers;

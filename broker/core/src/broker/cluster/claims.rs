@@ -207,6 +207,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Refuses a setting while a node may run that would not serve a queue with it.
+    pub(in crate::broker) async fn check_upgraded(&self, what: &str) -> Result<(), Fault> {
+        if self.format().await < SHARING { Err(needs_upgrade(what)) } else { Ok(()) }
+    }
+
     /// Claims and checks the new throttles of a queue's settings, before those are written.
     pub(in crate::broker) async fn claim_settings(
         self: &Arc<Self>,
@@ -215,9 +220,7 @@ impl Cluster {
         queue: (QueueId, &QueueName),
         throttles: &[Throttle],
     ) -> Result<(), Fault> {
-        if self.format().await < SHARING {
-            return Err(needs_upgrade("a queue can have the setting throttles"));
-        }
+        self.check_upgraded("a queue can have the setting throttles").await?;
         for throttle in throttles {
             self.claim(inner, Some(catalogue), queue.0, &throttle.name).await?;
             self.check(inner, queue, throttle).await?;

@@ -3,7 +3,7 @@
 use crate::activity::{self, Concern, Figures, Series, Surveyed, Trail};
 use crate::api::{
     Counts, Explained, Fault, FullQueue, NewMessage, QueueId, QueueSettings, QueueSummary,
-    QueueTotals, Waits,
+    QueueTotals, Waits, Webhook,
 };
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
@@ -36,7 +36,11 @@ pub(crate) struct Listed {
     trouble: Mutex<Option<(u64, String)>>,
     pub(crate) letters: Letters,
     script: Mutex<Option<Arc<QueueScript>>>,
+    webhook: Mutex<WebhookState>,
 }
+
+/// The setting, and the state of its rate.
+type WebhookState = (Option<Arc<Webhook>>, u64);
 
 #[derive(Debug, Default)]
 struct Activity {
@@ -108,7 +112,12 @@ impl Listed {
             trouble: Mutex::new(None),
             letters: Letters::default(),
             script: Mutex::new(None),
+            webhook: Mutex::default(),
         })
+    }
+
+    pub(crate) fn webhook(&self) -> MutexGuard<'_, WebhookState> {
+        hold(&self.webhook)
     }
 
     pub(crate) fn summary(&self, name: &QueueName) -> QueueSummary {
@@ -231,11 +240,13 @@ impl Registry {
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
             listed.revision.store(meta.revision, Ordering::Relaxed);
             listed.letters.set(&meta.settings);
+            listed.webhook().0 = meta.settings.webhook.clone().map(Arc::from);
             listed.set_script(&self.scripts, &meta.settings);
             return;
         }
         let listed = Listed::new(meta.id, owner, meta.revision);
         listed.letters.set(&meta.settings);
+        listed.webhook().0 = meta.settings.webhook.clone().map(Arc::from);
         listed.set_script(&self.scripts, &meta.settings);
         queues.insert(&meta.name, listed);
     }

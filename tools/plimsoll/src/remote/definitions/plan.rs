@@ -3,7 +3,7 @@
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
 use plimsoll_broker::access;
-use plimsoll_broker::api::{QueueSettings, Rates};
+use plimsoll_broker::api::{QueueSettings, Rates, Webhook};
 use plimsoll_broker::json::{self, leaves};
 use plimsoll_broker::name::QueueName;
 use plimsoll_client::Grant;
@@ -92,10 +92,13 @@ fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value)> {
     differing.map(|(name, value)| (name.clone(), old[name].clone(), value.clone())).collect()
 }
 
+const WEBHOOK: &str = "webhook";
+
 fn all_of(settings: &QueueSettings) -> Value {
     let mut all = json!(settings);
-    // It is left out while it is empty.
+    // These are left out while they are empty.
     all["throttles"] = json!(settings.throttles);
+    all[WEBHOOK] = json!(settings.webhook);
     all
 }
 
@@ -242,7 +245,9 @@ impl File {
             let change = match old {
                 None => {
                     differs.iter_mut().for_each(|of| of.1 = Value::Null);
-                    Change::Declare(settings.clone())
+                    // An older broker would refuse the name.
+                    let named = fields(settings).filter(|of| of.0 != WEBHOOK || !of.1.is_null());
+                    Change::Declare(named.map(|(name, of)| (name, of.clone())).collect())
                 }
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {
@@ -252,6 +257,12 @@ impl File {
                     }
                 }
             };
+            // From here on they are only shown.
+            for (_, _, hook) in differs.iter_mut().filter(|of| of.0 == WEBHOOK) {
+                let mut read = serde_json::from_value::<Webhook>(hook.take()).ok();
+                read.iter_mut().for_each(Webhook::hide);
+                *hook = json!(read);
+            }
             steps.push((depth, Step { change, name: name.clone(), differs }));
         }
         for (name, queue) in now.iter().filter(|(name, _)| after(name).is_none()) {

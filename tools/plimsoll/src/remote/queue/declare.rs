@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 ///
 /// docs/reference/http/queues.md lists all settings; durations are in milliseconds. Settings that you leave out have their defaults; with
 /// --change they stay as they are. Declaring a queue again with the same settings changes nothing. Lists and objects are
-/// JSON, and on_enqueue=@FILE reads a script from a file.
+/// JSON. on_enqueue=@FILE reads a script from a file, and webhook=@FILE keeps a secret off the command line.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -24,6 +24,7 @@ Examples:
   plimsoll queue declare jobs --change max_queue_depth=50000
   plimsoll queue declare jobs --change on_enqueue=@classify.lua
   plimsoll queue declare jobs --change 'fairness_weights={\"acme\":3}'
+  plimsoll queue declare pushes webhook=@github.json
   plimsoll queue declare bookings 'ordering_key=[{\"header\":\"account\"}]'")]
 pub(crate) struct Declare {
     /// The queue
@@ -109,6 +110,10 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
             named.insert(name.to_owned(), script(path)?.into());
             continue;
         }
+        if name == "webhook" {
+            named.insert(name.to_owned(), webhook(value)?);
+            continue;
+        }
         let text = Value::String(value.to_owned());
         let read = serde_json::from_str(value).unwrap_or_else(|_| text.clone());
         let Some(default) = defaults.get(name) else {
@@ -131,6 +136,14 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
         named.insert(name.to_owned(), read);
     }
     Ok(named)
+}
+
+/// JSON, or `@FILE`. An error does not repeat it, because it has a secret.
+fn webhook(value: &str) -> Result<Value, Failure> {
+    let file = value.strip_prefix('@').map(|path| encoding::read("webhook", path.as_ref(), 1));
+    serde_json::from_str(file.transpose()?.as_deref().unwrap_or(value)).map_err(|error| {
+        Failure::usage(format!("webhook: this is not JSON: {error}")).with("field", "webhook")
+    })
 }
 
 fn script(path: &str) -> Result<String, Failure> {

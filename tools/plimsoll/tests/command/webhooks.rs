@@ -1,0 +1,172 @@
+//! Signed webhooks: into one broker and a cluster, and out again through `plimsoll forward`.
+
+use crate::cluster::nodes::{Nodes, ask};
+use crate::forward::{Forwarding, counts};
+use crate::support::scripted::{response, verbatim};
+use crate::support::served::Running;
+use crate::support::{Dir, run, until};
+use ring::hmac;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::mpsc::channel;
+use std::time::{Instant, UNIX_EPOCH};
+
+const SECRET: &str = "s3cret-of-the-sender";
+
+fn sign(secret: &str, text: &str) -> String {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), text.as_bytes());
+    tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The head of a request from GitHub. The body is its id too.
+fn github(secret: &str, body: &str) -> String {
+    let signature = sign(secret, body);
+    format!(
+        "POST /webhook/jobs\nX-GitHub-Delivery: {body}\r\nX-Hub-Signature-256: sha256={signature}"
+    )
+}
+
+fn settings(sender: &str, per_second: u32) -> Value {
+    let hook = json!({ "sender": sender, "secret": SECRET, "per_second": per_second, "headers": ["x-event"] });
+    json!({ "lease_ms": 1000, "webhook": hook })
+}
+
+#[test]
+fn a_signature_stands_for_a_token_and_nothing_shows_the_secret() {
+    const ADMIN: &str = "an-admin-token-for-tests-0123456789";
+    let dir = Dir::new();
+    let broker = Running::new("--listen 127.0.0.1:0 --log-level trace", &dir.path(""), &[]);
+    let (url, mut shown) = (broker.url().to_owned(), String::new());
+    let mut command = |line: &str| {
+        let done = run(&format!("{line} --url {url}"), &dir.path("")).exits(0);
+        shown += &format!("{}{}", done.text(), done.stderr);
+        done
+    };
+    dir.file("hook", settings("github", 1000)["webhook"].to_string().as_bytes());
+    command("queue declare jobs webhook=@{}/hook");
+    command(r#"queue declare jobs --change webhook={"per_second":999} max_attempts=3"#);
+    dir.file("exported.json", &command("definitions export --json").stdout);
+    command("definitions apply --dry-run {}/exported.json");
+    dir.file(
+        "new.json",
+        json!({ "queues": { "new": settings("github", 5) } }).to_string().as_bytes(),
+    );
+    command("definitions apply {}/new.json");
+    command("backup save {}/backup");
+    let other = settings("stripe", 1).to_string();
+    shown += ask(&url, "PUT /queue/jobs", &other).has(409).text();
+    let hidden = other.replace(SECRET, "(hidden)");
+    assert!(ask(&url, "PUT /queue/x", &hidden).has(400).text().contains("none to keep"));
+    for line in ["GET /queue/jobs", "GET /queue", "GET /audit"] {
+        shown += ask(&url, line, "").has(200).text();
+    }
+    let page = testkit::http::ask(&url, "GET", "/ui/queue?name=jobs", "").has(200);
+    assert!(page.text().contains("/api/v1/webhook/jobs"), "{}", page.text());
+    shown += page.text();
+    shown += &broker.stop().stderr;
+    assert!(shown.contains("(hidden)") && !shown.contains(SECRET), "{shown}");
+
+    let other = Dir::new();
+    other.file("token", ADMIN.as_bytes());
+    let broker =
+        Running::new("--listen 127.0.0.1:0 --admin-token-file {}/token", &other.path(""), &[]);
+    let url = broker.url();
+    run(&format!("backup restore {{}} --resume --url {url} --token {ADMIN}"), &dir.path("backup"))
+        .exits(0);
+    ask(url, "POST /queue/jobs/messages", "a").has(401);
+    ask(url, "POST /webhook/jobs", "a").has(403);
+    ask(url, &github("(hidden)", "a"), "a").has(403);
+    ask(url, &github(SECRET, "a"), "b").has(403);
+    ask(url, "POST /webhook/job", "a").has(404);
+    for (more, said) in [("push", "stored\n"), ("push", "repeated\n"), ("retry", "repeated\n")] {
+        let line = format!("{}\r\nX-Event: {more}\r\nX-Other: 1", github(SECRET, "a"));
+        assert_eq!(ask(url, &line, "a").has(200).text(), said);
+    }
+    let admin =
+        |line: &str, body| ask(url, &format!("{line}\nAuthorization: Bearer {ADMIN}"), body);
+    let stored = admin("GET /queue/jobs/messages?max=9", "").json()["messages"].take();
+    assert_eq!(stored.as_array().unwrap().len(), 1);
+    assert_eq!(
+        (&stored[0]["headers"], &stored[0]["correlation_id"]),
+        (&json!({ "x-event": "push" }), &json!("a"))
+    );
+
+    admin("PATCH /queue/jobs", r#"{"webhook":{"sender":"slack"}}"#).has(200);
+    let slack = |age: u64, body: &str| {
+        let time = UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
+        let signature = sign(SECRET, &format!("v0:{time}:{body}"));
+        let head =
+            format!("X-Slack-Request-Timestamp: {time}\r\nX-Slack-Signature: v0={signature}");
+        ask(url, &format!("POST /webhook/jobs\n{head}"), body)
+    };
+    assert_eq!(slack(0, r#"{"type":"url_verification","challenge":"c1"}"#).has(200).text(), "c1");
+    assert!(slack(400, "{}").has(403).text().contains("tolerance_ms"));
+    for age in [0, 9] {
+        assert_eq!(slack(age, r#"{"event_id":"Ev1"}"#).has(200).text(), "");
+    }
+    assert_eq!(admin("GET /queue/jobs", "").json()["messages"]["ready"], 2);
+    admin("PATCH /queue/jobs", r#"{"webhook":null}"#).has(200);
+    slack(0, "{}").has(404);
+}
+
+/// Part of another test, because a cluster takes seconds to form.
+pub(crate) fn every_node_takes_them_at_one_rate_and_with_a_new_secret(nodes: &Nodes) {
+    nodes.ask(1, "PUT /queue/hooks", &settings("github", 1000).to_string()).has(201);
+    let post =
+        |node, secret| ask(nodes.url(node), &github(secret, "a").replace("jobs", "hooks"), "a");
+    for node in nodes.alive() {
+        until("the node knows the queue", || post(node, SECRET).status == 200);
+    }
+    let change = json!({ "webhook": { "secret": "new", "per_second": 1 } });
+    nodes.ask(2, "PATCH /queue/hooks", &change.to_string()).has(200);
+    for node in nodes.alive() {
+        until("the old secret is refused", || post(node, SECRET).status == 403);
+        let refused =
+            until("the rate is used up", || Some(post(node, "new")).filter(|of| of.status == 429));
+        assert_eq!(refused.header("retry-after"), Some("1"));
+    }
+    assert_eq!(nodes.drain(1, "hooks"), ["a"]);
+}
+
+#[test]
+fn webhooks_reach_an_api_with_a_rate_limit_through_two_kills() {
+    const COUNT: usize = 150;
+    let (dir, network) = (Dir::new(), testkit::Network::claim());
+    let serve = || Running::new(&format!("--listen {}:7272", network.host(1)), &dir.path(""), &[]);
+    let (arrived, arrivals) = channel();
+    // 100 calls a second, as 10 in each 100 ms. It refuses the first call too, so that a slow machine sees a 429.
+    let (mut window, mut calls) = (None::<Instant>, 10);
+    let api = verbatim(move |_, body| {
+        if window.get_or_insert_with(Instant::now).elapsed().as_millis() >= 100 {
+            (window, calls) = (Some(Instant::now()), 0);
+        }
+        calls += 1;
+        if calls > 10 {
+            return response(429, "Retry-After: 0.1\r\n", "");
+        }
+        let _ = arrived.send(body.to_vec());
+        response(200, "", "")
+    });
+    let post = |broker: &Running, ids: std::ops::Range<usize>| {
+        for body in ids.map(|id| id.to_string()) {
+            ask(broker.url(), &github(SECRET, &body), &body).has(200);
+        }
+    };
+    let broker = serve();
+    ask(broker.url(), "PUT /queue/jobs", &settings("github", 1000).to_string()).has(201);
+    post(&broker, 0..100);
+    let options = format!("{api} --throttle api=12/100ms");
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    let results = Vec::from_iter((0..40).map(|_| forward.next()["result"].take()));
+    assert!(results.contains(&json!("held")), "{results:?}");
+    drop(broker);
+    let broker = serve();
+    // The sender repeats some.
+    post(&broker, 90..COUNT);
+    // It finds the broker again, and is then killed too.
+    (0..40).for_each(|_| drop(forward.next()));
+    drop(forward);
+    let _forward = Forwarding::start(&broker, &options, &dir);
+    testkit::until_long("all are done, and none is dead", || counts(&broker) == [0; 4]);
+    assert_eq!(BTreeSet::from_iter(arrivals.try_iter()).len(), COUNT);
+}
