@@ -103,6 +103,11 @@ groups:
         expr: plimsoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "The certificate {{ $labels.cert }} expires within 14 days"}
+      # Any node may have sent it, and a restart forgets it.
+      - alert: PlimsollBackupIsOld
+        expr: time() - max without (instance) (max_over_time(plimsoll_backup_last_success_timestamp_seconds[14d])) > 26 * 3600
+        labels: {severity: warning}
+        annotations: {summary: "The last backup is older than 26 hours"}
       # Only nodes of a cluster have these metrics. What all nodes see is one alert for all targets that differ only in `instance`.
       # A node without a majority cannot tell how the others are, so its view does not count.
       - alert: PlimsollNodeDoesNotServe

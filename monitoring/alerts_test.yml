@@ -330,3 +330,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b, queue: unread}
             exp_annotations: {summary: "Nobody receives from queue unread"}
+  # Node a has sent the newest backup, and was restarted.
+  - interval: 1h
+    input_series:
+      - {series: 'plimsoll_backup_last_success_timestamp_seconds{instance="a"}', values: '_ 3600 stale'}
+      - {series: 'plimsoll_backup_last_success_timestamp_seconds{instance="b"}', values: '1x30'}
+    alert_rule_test:
+      - {alertname: PlimsollBackupIsOld, eval_time: 26h30m, exp_alerts: []}
+      - alertname: PlimsollBackupIsOld
+        eval_time: 28h
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The last backup is older than 26 hours"}

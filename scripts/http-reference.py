@@ -29,6 +29,7 @@ PAGES = {
     "throttles": r"/throttle",
     "cluster": r"/cluster",
     "access": r"/tokens|/session$|/rates$|/budget$",
+    "backup": r"/backup$|/restore",
     "node": r"",
 }
 # Types that belong on another page than the first that uses them.

@@ -21,11 +21,15 @@ def start(program: str, data: str) -> tuple[subprocess.Popen[str], str]:
     return broker, broker.stdout.readline().split()[-1]
 
 
-def post(connection: http.client.HTTPConnection, queue: str, body: bytes, media: str) -> None:
-    connection.request("POST", f"/api/v1/queue/{queue}/messages", body, {"Content-Type": media})
+def check(connection: http.client.HTTPConnection) -> None:
     response = connection.getresponse()
     said = response.read()
-    assert response.status < 300, said
+    assert response.status < 300, said[:300]
+
+
+def post(connection: http.client.HTTPConnection, queue: str, body: bytes, media: str) -> None:
+    connection.request("POST", f"/api/v1/queue/{queue}/messages", body, {"Content-Type": media})
+    check(connection)
 
 
 def p99_ms(url: str, goes_on: Callable[[], bool]) -> float:
@@ -53,9 +57,10 @@ def main(program: str, where: str, gib: float) -> None:
     data, file = f"{where}/data", f"{where}/backup"
     broker, url = start(program, data)
     try:
-        for queue in ("backlog", "live"):
-            subprocess.run([program, "queue", "declare", queue, "--url", url], check=True)
         connection = http.client.HTTPConnection(url.removeprefix("http://"))
+        for queue in ("backlog", "live"):
+            connection.request("PUT", f"/api/v1/queue/{queue}", '{"max_queue_depth":0,"max_bytes":0}')
+            check(connection)
         batch = (b'{"payload":"' + b"x" * 1024 + b'"}\n') * 1000
         for _ in range(int(gib * 1049)):
             post(connection, "backlog", batch, "application/x-ndjson")

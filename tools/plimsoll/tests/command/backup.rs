@@ -128,8 +128,7 @@ fn a_backup_goes_from_one_broker_to_three_and_back() {
     );
 
     backup("restore {} --resume --shard jobs=7", nodes.url(2), &one).exits(0);
-    let shards = nodes.view(2)["shards"].clone();
-    assert!(shards[7]["queues"] == 1, "{shards}");
+    assert_eq!(nodes.ask(1, "GET /queue/jobs", "").header("plimsoll-shard"), Some("7"));
     assert_eq!(save(nodes.url(3), &three), saved);
     let stream = std::fs::read(&three).unwrap();
     feed(&format!("backup restore - --resume --url {}", last.url()), &three, &stream).exits(0);
