@@ -106,7 +106,10 @@ impl Webhook {
     }
 
     /// Takes each secret that is hidden here from the setting that the queue has `now`.
-    pub(crate) fn unhide(&mut self, now: Option<&Self>) -> Result<(), &'static str> {
+    ///
+    /// # Errors
+    /// A sentence: that has no such secret.
+    pub fn unhide(&mut self, now: Option<&Self>) -> Result<(), &'static str> {
         let previous = now.and_then(|now| now.previous_secret.as_ref());
         let previous = self.previous_secret.as_mut().map(|secret| (secret, previous));
         let all = [(&mut self.secret, now.map(|now| &now.secret))].into_iter().chain(previous);

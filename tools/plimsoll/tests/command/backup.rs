@@ -164,6 +164,8 @@ fn a_restore_that_cannot_be_whole_changes_nothing() {
     furnish(source.url());
     save(source.url(), &file);
     let names = || ask(target.url(), "GET /queue", "").json()["queues"].as_array().unwrap().len();
+    backup("save {} --queue jbos", source.url(), &file).exits(2).says(&["no queue begins"]);
+    backup("restore {} --shard ordered=3", target.url(), &file).exits(2).says(&["needs a cluster"]);
     let whole = std::fs::read(&file).unwrap();
     let cut = dir.file("cut", &whole[..whole.len() - 1]);
     run("backup verify {}", &cut).exits(1).says(&["at byte", "cut off"]);
@@ -192,6 +194,8 @@ fn a_restore_that_cannot_be_whole_changes_nothing() {
     for line in ["POST /queue/jobs/messages", "POST /queue/jobs/receive", "PUT /queue/jobs"] {
         assert!(ask_once(target.url(), line, "").has(503).text().contains("being restored"));
     }
+    let exported = run(&format!("definitions export --url {}", target.url()), &file).exits(0);
+    assert!(exported.json()["queues"]["jobs"]["restoring"].is_null());
     backup("save {}", target.url(), &cut).exits(3).says(&["\"jobs\"", "being restored"]);
     assert_eq!(std::fs::read(&cut).unwrap().len(), whole.len() - 1, "the old file stays");
     assert_eq!(backup("restore --abort --json", target.url(), &file).exits(0).json()["deleted"], 1);

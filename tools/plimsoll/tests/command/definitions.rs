@@ -96,6 +96,8 @@ fn a_wrong_file_changes_nothing_and_only_prune_deletes() {
         (r#","z":{"max_attempts":0}}"#, "", "1 to 1000"),
         (r#","z":[]}"#, "", "expected a JSON object"),
         (r#","a":{}}"#, "", "twice"),
+        (r#","z":{"restoring":{"backup":"b","verified":false}}}"#, "", "only the broker sets"),
+        (r#","z":{"webhook":{"sender":"github","secret":"(hidden)"}}}"#, "", "none to keep"),
         (r#","..":{}}"#, "", "cannot be a queue's name"),
         (r#","z":{"dead_letter_queue":"none"}}"#, "", "is not in the file"),
         (r#","full":{},"z":{"dead_letter_queue":"empty"}}"#, "--prune", "is not in the file"),

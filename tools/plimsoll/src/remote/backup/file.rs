@@ -175,9 +175,12 @@ impl Output {
         Ok(())
     }
 
-    /// Gives the file its name, if it is whole.
-    pub(super) fn finish(self) -> Result<Summary, Failure> {
+    /// Gives the file its name, if it is whole. A mistyped `prefix` must not replace a good backup with an empty one.
+    pub(super) fn finish(self, prefix: &str) -> Result<Summary, Failure> {
         let summary = self.verifier.finish().map_err(|bad| refusal("the new backup", bad))?;
+        if summary.queues == 0 && !prefix.is_empty() {
+            return Err(Failure::usage(format!("no queue begins with {prefix:?}")));
+        }
         if let Some((temporary, path)) = self.rename {
             let keep = || {
                 self.file.sync_all()?;

@@ -61,7 +61,7 @@ impl Backup {
                     }
                     Ok(())
                 })?;
-                let (text, json) = report("saved", &output.finish()?);
+                let (text, json) = report("saved", &output.finish(queue)?);
                 tell(file, if as_json { json.to_string() } else { text })
             }
             Command::Verify { file } => {

@@ -163,6 +163,8 @@ impl Sender<'_> {
                 "no queue of the backup begins with {:?}",
                 self.options.queue
             )));
+        } else if !self.options.shard.is_empty() && self.client.cluster().await?["node"].is_null() {
+            return Err(Failure::usage("--shard needs a cluster, and this broker is in none"));
         }
         let query =
             [("queues", queues.len() as u64), ("bytes", *bytes), ("largest", *largest as u64)];

@@ -103,7 +103,7 @@ impl Salvage {
         while let Some(bytes) = salvage.read().map_err(failed)? {
             output.write(&bytes)?;
         }
-        let (text, mut json) = report("salvaged", &output.finish()?);
+        let (text, mut json) = report("salvaged", &output.finish("")?);
         salvage.shards.iter().for_each(|shard| output::note(self.line(shard)));
         output::note(WARNING);
         json["shards"] = json!(salvage.shards);

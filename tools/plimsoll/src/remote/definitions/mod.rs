@@ -81,7 +81,9 @@ async fn queues(client: &Client) -> Result<BTreeMap<String, Existing>, Failure> 
             }
         };
         let mut settings = json!(view.settings);
-        view.other_settings.into_iter().for_each(|(name, value)| settings[name] = value);
+        // That is a state of the queue, which nobody can declare.
+        let others = view.other_settings.into_iter().filter(|(name, _)| name != "restoring");
+        others.for_each(|(name, value)| settings[name] = value);
         let (revision, is_empty) = (view.summary.revision, is_empty(&view.summary));
         all.insert(name, Existing { settings, revision, is_empty });
     }

@@ -148,7 +148,9 @@ impl File {
             let wrong = |why: String| format!("queue {name:?}: {why}");
             let settings: QueueSettings = object(settings.get()).map_err(wrong)?;
             settings.check().map_err(|error| wrong(error.to_string()))?;
-            if queues.insert(name.to_string(), all_of(&settings)).is_some() {
+            if settings.restoring.is_some() {
+                return Err(wrong("only the broker sets restoring".to_owned()));
+            } else if queues.insert(name.to_string(), all_of(&settings)).is_some() {
                 return Err(wrong("it is in the file twice".to_owned()));
             }
         }
@@ -227,6 +229,10 @@ impl File {
                         .collect()
                 },
             );
+            let hook = |of: &Value| Webhook::deserialize(&of[WEBHOOK]).ok();
+            if let Some(Err(why)) = hook(settings).map(|mut of| of.unhide(hook(&before).as_ref())) {
+                return wrong(&format!("{WEBHOOK}: {why}"));
+            }
             let mut differs = differences(&before, settings);
             let is_changed = |field: &str| differs.iter().any(|of| of.0 == field);
             // One that was deleted earlier keeps no queue from staying as it is.
