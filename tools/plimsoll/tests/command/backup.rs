@@ -295,7 +295,7 @@ fn the_first_recorded_backup_is_restored() {
     const TOKEN: &str = "plim_EKEe-Vj-dph0JV9Nri0FFSwWaR2QxuUlE7CuziCXxAU";
     let dir = Dir::new();
     let recorded =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/stored/format-1.backup");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/backups/format-1.backup");
     let broker = Running::over(&dir.data());
     let restored =
         backup("restore {} --resume --shift-times --json", broker.url(), &recorded).exits(0);
