@@ -47,7 +47,10 @@ fn answer(
     reader.read_line(&mut head)?;
     loop {
         let mut line = String::new();
-        reader.read_line(&mut line)?;
+        // A client that was killed has made no request.
+        if reader.read_line(&mut line)? == 0 {
+            return Ok(());
+        }
         head += &line;
         match line.to_lowercase().trim().split_once(": ") {
             Some(("content-length", value)) => len = value.parse().unwrap(),
