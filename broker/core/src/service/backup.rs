@@ -149,7 +149,7 @@ impl Backup {
             backup::put(&mut last, &Record::Failed(failed), &[]);
         } else {
             let messages = self.end.counts.values().map(|count| count.messages).sum();
-            self.caller.broker().note_backup(messages);
+            self.caller.actor().does(async { self.caller.broker().note_backup(messages) }).await;
             last = hash.seal(std::mem::take(&mut self.end));
         }
         Some(last.into())
@@ -221,7 +221,7 @@ impl Caller {
         let first = backup::split(&part.records).map_err(Error::invalid)?;
         let name = match first.and_then(|frame| frame.record) {
             Some(Record::Queue(queue)) => {
-                self.broker().begin_restore(&part.backup, &queue, shard).await?;
+                self.actor().does(self.broker().begin_restore(&part.backup, &queue, shard)).await?;
                 queue.name
             }
             Some(Record::Message(message)) => message.queue,
@@ -239,7 +239,7 @@ impl Caller {
                 Record::Admin(admin) => Some(admin),
                 _ => None,
             });
-        let has_admin = self.broker().finish_restore(part.backup, admin).await?;
+        let has_admin = self.actor().does(self.broker().finish_restore(part.backup, admin)).await?;
         self.let_peers_catch_up().await;
         Ok(has_admin)
     }

@@ -312,4 +312,15 @@ fn the_first_recorded_backup_is_restored() {
     assert_eq!(get("/queue/jobs/dead")["dead"][0]["error"], "it said reject");
     assert_eq!(get("/queue/jobs/messages/2/result")["result"]["total"], 7);
     assert_eq!(get("/rates")["tiers"]["free"]["per_second"], 5.0);
+
+    let (words, file) = (format!("--token {TOKEN} --queue jobs"), dir.path("file"));
+    backup(&format!("save {{}} {words}"), broker.url(), &file).exits(0);
+    ask(broker.url(), &format!("DELETE /queue/jobs\nAuthorization: Bearer {TOKEN}"), "").has(200);
+    backup(&format!("restore {{}} {words}"), broker.url(), &file).exits(0);
+    let entries = until("the audit log", || {
+        let all = get("/audit")["entries"].as_array()?.clone();
+        (all.iter().filter(|of| of["action"] == "restore").count() == 2).then_some(all)
+    });
+    let since = Vec::from_iter(entries.iter().skip_while(|of| of["action"] != "backup"));
+    assert!(since.len() > 3 && since.iter().all(|of| !of["token"].is_null()), "{since:?}");
 }
