@@ -26,6 +26,18 @@ class Publish(Case):
         self.assertEqual(self.calls(*steps), [{"value": None}] * 2)
         self.assertHas(self.ask("GET")["settings"]["webhook"], secret="(hidden)", per_second=7, tolerance_ms=2_000)
 
+    @also_on_fake
+    def test_a_unique_key_keeps_the_first_message_or_replaces_it(self):
+        for mode, second in (("keep", {"id": "1", "duplicate": True}), ("replace", {"id": "2", "duplicate": False})):
+            self.queue += mode
+            settings = {"unique_key": [{"header": "order"}], "when_duplicate": mode, "max_in_flight_per_key": 2}
+            self.assertEqual(self.start("declare", **settings).event(), {})
+            self.assertHas(self.ask("GET")["settings"], max_in_flight_per_key=2)
+            publisher = self.start("publish", "a", "b", headers={"order": "4711"})
+            self.assertEqual([publisher.event(), publisher.event()], [{"id": "1", "duplicate": False}, second])
+            self.assertEqual(self.start("publish", "c", "d").exit_code(), 0)
+            self.assertHas(self.ask("GET"), depth=3)
+
     def test_a_key_stores_once(self):
         publisher = self.start("publish", "a", "a", "b", key="ключ", delay_ms=600_000, ttl_ms=1_000)
         self.assertEqual(publisher.event(), {"id": "1", "duplicate": False})

@@ -29,3 +29,4 @@ mod start;
 mod steps;
 mod time;
 mod transfer;
+mod unique;

@@ -90,6 +90,11 @@ export class FakeQueue {
       if (before === again) return { status: 200, id: earlier.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the idempotency key was used for other content').fields
     }
+    const holder = this.#holder(fields)
+    if (holder) {
+      if (holder.state === 'in_flight' || this.settings.when_duplicate !== 'replace') return { status: 200, id: holder.id, duplicate: true }
+      this.#finish(holder, 'cancelled')
+    }
     const id = String(++this.#totals.published)
     const stored: Stored = { id, fields, untilMs: this.#nowMs + (line.delay_ms ?? 0), state: 'waiting', attempts: 0 }
     this.#all.set(id, stored)
@@ -160,8 +165,10 @@ export class FakeQueue {
 
   redrive(ids?: string[]): number {
     const chosen = this.#inState('dead').filter(({ id }) => ids?.includes(id) ?? true)
-    for (const stored of chosen) this.#requeue(Object.assign(stored, { attempts: 0, receipt: undefined, reason: undefined }), 0)
-    return chosen.length
+    for (const stored of chosen) {
+      if (!this.#holder(stored.fields)) this.#requeue(Object.assign(stored, { attempts: 0, receipt: undefined, reason: undefined }), 0)
+    }
+    return chosen.filter(({ state }) => state !== 'dead').length
   }
 
   status(): object {
@@ -181,6 +188,15 @@ export class FakeQueue {
     return this.#inState('ready')
       .sort((one, other) => rank(other) - rank(one))
       .slice(0, most)
+  }
+
+  /** The unfinished message with the same unique key. */
+  #holder(fields: Stored['fields']): Stored | undefined {
+    const parts = (this.settings.unique_key ?? []) as ('fairness_key' | { header?: string })[]
+    const key = (of: Stored['fields']) => parts.map((part) => (part === 'fairness_key' ? of.fairness_key : of.headers[part.header ?? '']))
+    const wanted = key(fields)
+    if (wanted.length === 0 || wanted.includes(undefined)) return undefined
+    return [...this.#open.values()].find((one) => one.state !== 'dead' && key(one.fields).every((value, at) => value === wanted[at]))
   }
 
   #find(among: Map<string, Stored>, id: string): Stored {

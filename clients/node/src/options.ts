@@ -28,6 +28,10 @@ export interface QueueSettings {
   fairnessWeights?: Record<string, number>
   orderingKey?: KeyPart[]
   whenOrderingKeyMissing?: 'reject' | 'unordered'
+  uniqueKey?: KeyPart[]
+  whenDuplicate?: 'keep' | 'replace'
+  maxInFlightPerKey?: number
+  concurrencyKey?: KeyPart[]
   resultRetentionMs?: number
   tenantFairness?: boolean
   adaptivePrefetch?: boolean
@@ -58,7 +62,7 @@ export interface PublishOptions {
 /** A message that is on the broker's disk. */
 export interface Published {
   id: string
-  /** Whether an earlier publish or try with the same key had stored it. */
+  /** Whether an earlier publish or try with the same key had stored it, or an unfinished message has its unique key. */
   duplicate: boolean
 }
 

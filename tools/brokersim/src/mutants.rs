@@ -20,6 +20,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("handover_goes_on", Handovers),
     ("mode_without_barrier", Handovers),
     ("not_found_writes", StaleNames),
+    ("unique_keys_not_read", Storm),
 ];
 
 /// These are not known to be found within a few runs, so they are searched for only by name.

@@ -1,7 +1,7 @@
 //! One run, in a process of its own: a cluster starts, faults strike under load, and then all must be delivered.
 
 use crate::clients::{
-    ordered::Ordered, queues::Queues, throttled::Throttled, transfers::Transfers,
+    ordered::Ordered, queues::Queues, throttled::Throttled, transfers::Transfers, unique::Unique,
 };
 use crate::cluster::Cluster;
 use crate::mutants;
@@ -98,6 +98,7 @@ async fn play(scene: Option<Scene>, mut chance: Rng) -> (u64, u64) {
     let transfers = if chance.bool() { Some(Transfers::start(chance).await) } else { None };
     let is_ordered = chance.bool() && scene.keeps_keys();
     let ordered = if is_ordered { Some(Ordered::start(chance).await) } else { None };
+    let unique = if scene == Scene::Storm { Some(Unique::start(chance).await) } else { None };
     let busy = Queues::busy(scene.keeps_keys(), cluster.is_skewed, chance).await;
     if scene != Scene::Storm && chance.u8(..3) == 0 {
         storm(&cluster, 2, chance).await;
@@ -113,6 +114,9 @@ async fn play(scene: Option<Scene>, mut chance: Rng) -> (u64, u64) {
         }
         if let Some(ordered) = ordered {
             ordered.finish().await;
+        }
+        if let Some(unique) = unique {
+            unique.finish().await;
         }
         if let Some(throttled) = throttled {
             throttled.finish().await;

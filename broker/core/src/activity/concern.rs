@@ -32,7 +32,7 @@ pub enum Concern {
     DeadLetters,
     /// Publishes are slowed, because disk space or memory runs short.
     Slowed,
-    /// As many messages are in flight as the queue or the broker allows.
+    /// As many messages are in flight as the queue or the broker allows, in all or for their keys.
     InFlightCap,
     /// Messages wait for a throttle or a hold.
     Throttled,
@@ -75,7 +75,7 @@ impl Concern {
             "no_consumer" => Self::NoConsumer,
             "falling_behind" => Self::FallingBehind,
             "dead_letter_queue" => Self::DeadLetters,
-            "in_flight_cap" | "node_in_flight_cap" => Self::InFlightCap,
+            "in_flight_cap" | "node_in_flight_cap" | "key_in_flight_cap" => Self::InFlightCap,
             "throttled" => Self::Throttled,
             "ordered" => Self::Ordered,
             "busy" => Self::Busy,

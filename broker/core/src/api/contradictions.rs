@@ -1,6 +1,6 @@
 //! Settings that are each within their bounds, but defeat each other. Released versions accept them, so they get a warning and no error.
 
-use super::{OrderingKeyMissing, Overflow, QueueSettings, Rates};
+use super::{OrderingKeyMissing, Overflow, QueueSettings, Rates, WhenDuplicate};
 
 /// The default of `retry_delay_max_ms`.
 pub(super) const RETRY_DELAY_MAX_MS: u64 = 3_600_000;
@@ -54,6 +54,12 @@ impl QueueSettings {
         {
             all.push("when_ordering_key_missing has no effect without an ordering_key".to_owned());
         }
+        if self.when_duplicate == WhenDuplicate::Replace && self.unique_key.is_empty() {
+            all.push("when_duplicate has no effect without a unique_key".to_owned());
+        }
+        if self.max_in_flight_per_key == 0 && !self.concurrency_key.is_empty() {
+            all.push("concurrency_key has no effect without max_in_flight_per_key".to_owned());
+        }
         all
     }
 }
@@ -91,6 +97,8 @@ mod tests {
             (drops(10_000), drops(10_001), "max_queue_depth (10000)"),
             (json!({ "max_messages": 110_000 }), json!({ "max_messages": 110_001 }), "refuses"),
             (json!({}), json!({ "when_ordering_key_missing": "unordered" }), "no effect"),
+            (json!({}), json!({ "when_duplicate": "replace" }), "no effect"),
+            (json!({}), json!({ "concurrency_key": ["fairness_key"] }), "no effect"),
         ] {
             let [none, one] = [fits, contradicts]
                 .map(|of| from_value::<QueueSettings>(of).unwrap().contradictions());

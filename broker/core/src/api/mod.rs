@@ -33,7 +33,7 @@ pub use message::{Cancelled, MessageState, MessageView};
 pub use queue::{
     Consumer, Counts, Declared, Deleted, Delivery, Explained, FullQueue, OrderingKeyMissing,
     Overflow, Paused, Purged, QueueSettings, QueueSummary, QueueView, Restoring, SettingsError,
-    Waits,
+    Waits, WhenDuplicate,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
 pub(crate) use serial::{is_default, read_payload, write_payload};
@@ -216,7 +216,7 @@ pub struct Published {
     pub seq: Seq,
     /// Its size, see [`NewMessage::size`].
     pub bytes: u64,
-    /// It was stored before, with the same key and content.
+    /// It was stored before, with the same idempotency key and content; or an unfinished message has its unique key.
     pub duplicate: bool,
 }
 
@@ -298,6 +298,8 @@ pub enum NoMessages {
     Throttled,
     /// The ready messages wait for earlier ones with their ordering key.
     Ordered,
+    /// The keys of the ready messages have as many in flight as `max_in_flight_per_key` allows.
+    KeyInFlightCap,
 }
 
 impl NoMessages {
@@ -315,6 +317,7 @@ impl NoMessages {
             Self::Storage => "storage",
             Self::Throttled => "throttled",
             Self::Ordered => "ordered",
+            Self::KeyInFlightCap => "key_in_flight_cap",
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Queues: their settings, and what can be seen of them.
 
-use super::{KeyPart, NoMessages, QueueThrottle, Webhook};
+use super::{KeyPart, NoMessages, QueueThrottle, Webhook, is_default};
 use crate::name::QueueName;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -72,6 +72,18 @@ pub struct QueueSettings {
     /// Lets signed webhooks in without a token. Left out if it takes none.
     #[serde(deserialize_with = "webhook", skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Box<Webhook>>,
+    /// No two unfinished messages have the same values for these parts. Fixed when it is declared. Left out if there are none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unique_key: Vec<KeyPart>,
+    /// What a publish does whose unique key is taken. Left out if it is `keep`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub when_duplicate: WhenDuplicate,
+    /// The most messages in flight with the same concurrency key, at most 100,000. Left out if it is 0, for no limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_in_flight_per_key: u32,
+    /// The parts of the concurrency key. Left out if there are none: then it is the fairness key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub concurrency_key: Vec<KeyPart>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Restoring>,
@@ -129,6 +141,10 @@ impl Default for QueueSettings {
             adaptive_prefetch: false,
             throttles: Vec::new(),
             webhook: None,
+            unique_key: Vec::new(),
+            when_duplicate: WhenDuplicate::Keep,
+            max_in_flight_per_key: 0,
+            concurrency_key: Vec::new(),
             restoring: None,
         }
     }
@@ -170,6 +186,19 @@ pub enum OrderingKeyMissing {
     Unordered,
 }
 
+/// What a publish does if an unfinished message has its unique key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WhenDuplicate {
+    /// It stores nothing, and gets the id of that message.
+    #[default]
+    Keep,
+    /// It replaces that message, unless that is in flight.
+    Replace,
+}
+
 /// A setting that is out of its bounds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
@@ -186,6 +215,33 @@ impl QueueSettings {
     pub fn without_secrets(mut self) -> Self {
         self.webhook.iter_mut().for_each(|hook| hook.hide());
         self
+    }
+
+    /// The settings that are left out of JSON at their defaults, with those defaults. Older brokers refuse their names.
+    #[must_use]
+    pub fn omitted_defaults() -> [(&'static str, Value); 6] {
+        let none = || Value::Array(Vec::new());
+        [
+            ("throttles", none()),
+            ("webhook", Value::Null),
+            ("unique_key", none()),
+            ("when_duplicate", "keep".into()),
+            ("max_in_flight_per_key", 0.into()),
+            ("concurrency_key", none()),
+        ]
+    }
+
+    /// All settings as a JSON object, those at their defaults too.
+    #[must_use]
+    pub fn all_fields(&self) -> Map<String, Value> {
+        let mut all = Map::new();
+        if let Ok(Value::Object(set)) = serde_json::to_value(self) {
+            all = set;
+        }
+        for (name, default) in Self::omitted_defaults() {
+            all.entry(name).or_insert(default);
+        }
+        all
     }
 
     /// Checks the bounds.
@@ -211,6 +267,25 @@ impl QueueSettings {
             );
         }
         KeyPart::check_all(&self.ordering_key).or_else(|why| refuse("ordering_key", why))?;
+        KeyPart::check_all(&self.unique_key).or_else(|why| refuse("unique_key", why))?;
+        KeyPart::check_all(&self.concurrency_key).or_else(|why| refuse("concurrency_key", why))?;
+        // Each key takes memory.
+        for (field, max) in
+            [("max_queue_depth", self.max_queue_depth), ("max_delayed", self.max_delayed)]
+        {
+            if !self.unique_key.is_empty() && !(1..=2_000_000).contains(&max) {
+                return refuse(field, "1 to 2000000 are allowed with a unique_key");
+            }
+        }
+        if self.max_in_flight_per_key > 100_000 {
+            return refuse("max_in_flight_per_key", "0 to 100000 are allowed");
+        }
+        if self.max_in_flight_per_key > 0 && !self.ordering_key.is_empty() {
+            return refuse(
+                "max_in_flight_per_key",
+                "not with an ordering_key, which allows one message of each key",
+            );
+        }
         if QueueThrottle::check_all(&self.throttles).is_err() {
             return refuse("throttles", "they must be within the bounds of a declaration");
         }

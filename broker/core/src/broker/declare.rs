@@ -226,8 +226,12 @@ impl Inner {
                 format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
             return Err(Fault::Invalid(why.into()));
         }
-        if let Some(cluster) = self.cluster().filter(|_| settings.webhook.is_some()) {
-            cluster.check_upgraded("a queue can have the setting webhook").await?;
+        if let Some(cluster) = self.cluster() {
+            let (all, mut newer) =
+                (settings.all_fields(), QueueSettings::omitted_defaults().into_iter());
+            if let Some((name, _)) = newer.find(|(name, default)| all[*name] != *default) {
+                cluster.check_upgraded(&format!("a queue can have the setting {name}")).await?;
+            }
         }
         if let Record::Declare { id, .. } = &record {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;

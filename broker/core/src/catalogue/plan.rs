@@ -74,10 +74,15 @@ impl Catalogue {
                 "data_dir cannot be changed: it is fixed when the queue is declared".to_owned(),
             ));
         }
-        if queue.settings.ordering_key != settings.ordering_key {
-            return Err(invalid(
-                "ordering_key cannot be changed: it is fixed when the queue is declared".to_owned(),
-            ));
+        for (field, is, asked) in [
+            ("ordering_key", &queue.settings.ordering_key, &settings.ordering_key),
+            ("unique_key", &queue.settings.unique_key, &settings.unique_key),
+        ] {
+            if is != asked {
+                return Err(invalid(format!(
+                    "{field} cannot be changed: it is fixed when the queue is declared"
+                )));
+            }
         }
         let revision = at.saturating_add(1);
         Ok((Declared::Changed(revision), Some(declare(queue.id, name, settings, revision, now_ms))))

@@ -117,6 +117,9 @@ impl Owner {
         deliveries.restore_throttles(shard);
         observer.report_troubles(shard, shard.time.elapsed());
         loader.open_closed(shard);
+        for queue in shard.queues.keys().copied().collect::<Vec<_>>() {
+            let _ = publishes.knows_unique(shard, queue);
+        }
         observer.report(shard, publishes);
     }
 

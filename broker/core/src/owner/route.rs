@@ -78,7 +78,7 @@ impl Owner {
                 dead::peek_dead(shard, queue, after, max, answer)
             }
             Command::Redrive(queue, ids, answer) => {
-                dead::redrive(shard, publishes, deliveries, queue, ids.as_ref(), answer)
+                dead::redrive(shard, publishes, deliveries, queue, ids, answer)
             }
             Command::Purge(queue, dead, answer) => deliveries.purge(shard, queue, dead, answer),
             Command::PurgeDead(queue, ids, answer) => {

@@ -52,6 +52,7 @@ impl Owner {
             deliveries.end_waits(shard, queue, now);
             observer.report_trouble(shard, queue, now);
             publishes.forget_tenants(shard, queue);
+            publishes.forget_unique(shard, queue);
             if !publishes.awaits_room(queue) {
                 deliveries.forget_ahead(shard, queue, now);
             }

@@ -65,14 +65,14 @@ impl Candidate {
     }
 
     pub(super) fn class(&self) -> u64 {
-        let Label { buckets, group, is_unclassified, .. } = self.label;
+        let Label { buckets, group, slot, is_unclassified, .. } = self.label;
         if self.is_single {
             return mix(self.place);
         }
         if group != 0 {
             return mix((group, self.place.band));
         }
-        let seed = mix((self.flow(), self.place.band, is_unclassified));
+        let seed = mix((self.flow(), self.place.band, is_unclassified)) ^ slot;
         buckets.iter().filter(|hash| **hash != 0).fold(seed, |all, hash| mix((all, hash)))
     }
 }
@@ -81,7 +81,7 @@ impl Candidate {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Obstacle {
     pub(super) line: u64,
-    /// 0 for an ordering group.
+    /// 0 for an ordering group or a concurrency key.
     pub(super) throttle: u64,
     /// When the line is woken by itself.
     pub(super) until: Option<u64>,
@@ -98,6 +98,7 @@ struct Class {
     /// The parts of a [`Label`], which would take more memory as a whole.
     buckets: Box<[u64]>,
     group: u64,
+    slot: u64,
     flow: u64,
     weight: u16,
     tenant: u64,
@@ -120,6 +121,7 @@ impl Class {
             is_single: of.is_single,
             buckets: of.buckets().into(),
             group,
+            slot: of.label.slot,
             flow,
             weight,
             tenant,
@@ -139,6 +141,7 @@ impl Class {
         let label = Label {
             buckets,
             group,
+            slot: self.slot,
             flow,
             weight,
             tenant,

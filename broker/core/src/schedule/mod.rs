@@ -1,4 +1,4 @@
-//! Which message of a queue goes next, if others may have to wait: for a bucket, for their ordering group or for their key's turn.
+//! Which message of a queue goes next, if others may have to wait: for a bucket, for others with their ordering or concurrency key, or for their key's turn.
 //!
 //! It does no I/O. It says what it needs to have read, and is told what was found. Nothing of it is stored: after a start it is built
 //! again as receivers ask. Messages that have left in another way stay in it until they come first.
@@ -9,6 +9,7 @@ mod groups;
 mod index;
 mod lines;
 mod runs;
+mod slots;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use front::Front;
 use groups::Groups;
 use index::{Candidate, Index, Obstacle};
 use lines::{Stage, Tier};
+use slots::Slots;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 
@@ -59,6 +61,7 @@ pub(crate) struct Schedule {
     budget: Budget,
     pub(crate) index: Index,
     groups: Groups,
+    slots: Slots,
     fronts: BTreeMap<Band, Front>,
     /// Messages that came back or are due. Their records must be read before they join the index.
     unread: BTreeMap<Tier, VecDeque<Place>>,
@@ -84,7 +87,7 @@ impl Schedule {
         grantor: Arc<Grantor>,
         budget: Budget,
     ) -> Self {
-        state.watch(rules.is_ordered());
+        state.watch(rules.is_ordered() || rules.per_key > 0);
         Self {
             queue,
             rules,
@@ -92,6 +95,7 @@ impl Schedule {
             budget,
             index: Index::default(),
             groups: Groups::default(),
+            slots: Slots::default(),
             fronts: BTreeMap::new(),
             unread: BTreeMap::new(),
             picked: HashSet::default(),
@@ -100,7 +104,7 @@ impl Schedule {
     }
 
     fn account(&mut self) {
-        self.budget.set(self.index.bytes() + self.groups.bytes());
+        self.budget.set(self.index.bytes() + self.groups.bytes() + self.slots.bytes());
     }
 
     /// These buckets may have room earlier than was said; `any` if all may.
@@ -121,8 +125,12 @@ impl Schedule {
             let phase = state.phase(place);
             let group = self.groups.group_of(place);
             self.update_group(place, group, phase);
+            let slot = self.slots.key_of(place);
+            slot.inspect(|key| self.update_slot(place, *key, phase));
             let tier = match phase {
                 Phase::Over | Phase::Fresh => continue,
+                // It went out before this schedule was made, and may count for any key.
+                Phase::InFlight if self.rules.per_key > 0 && slot.is_none() => Tier::FIRST,
                 // Any message may belong to the same group.
                 _ if self.rules.is_ordered() && group.is_none() => Tier::FIRST,
                 Phase::Ready(ready) if !self.index.has_single(place) => {
@@ -148,6 +156,14 @@ impl Schedule {
         }
     }
 
+    fn update_slot(&mut self, place: Place, key: u64, phase: Phase) {
+        if phase == Phase::InFlight && self.rules.per_key > 0 {
+            self.slots.take(place, key);
+        } else if let Some(line) = self.slots.free(place) {
+            self.index.wake(line);
+        }
+    }
+
     pub(crate) fn unread(&self, max: usize) -> Option<Unread> {
         let (tier, places) = self.unread.first_key_value()?;
         Some(Unread { tier: *tier, places: places.iter().take(max).copied().collect() })
@@ -164,6 +180,7 @@ impl Schedule {
                 continue;
             }
             self.update_group(place, Some(label.group), phase);
+            self.update_slot(place, label.slot, phase);
             if let Phase::Ready(ready) = phase {
                 self.index.add(&Candidate {
                     place,
@@ -186,7 +203,8 @@ impl Schedule {
     }
 
     fn obstacle(&self, one: &Candidate, now: u64) -> Option<Obstacle> {
-        self.groups.obstacle(one).or_else(|| {
+        let slot = || self.slots.obstacle(one.label.slot, self.rules.per_key);
+        self.groups.obstacle(one).or_else(slot).or_else(|| {
             let Refusal { bucket, until, is_asked } =
                 self.grantor.refusal(self.queue, self.rules.draws(&one.label.buckets), now)?;
             Some(Obstacle {
@@ -284,6 +302,7 @@ impl Schedule {
             }
             self.picked.insert(place);
             self.update_group(place, Some(label.group), Phase::InFlight);
+            self.update_slot(place, label.slot, Phase::InFlight);
             return Some(Pick { candidate, tokens });
         }
         None
@@ -362,5 +381,6 @@ impl Schedule {
         let Candidate { place, label, .. } = pick.candidate;
         self.picked.remove(&place);
         self.update_group(place, Some(label.group), state.phase(place));
+        self.update_slot(place, label.slot, state.phase(place));
     }
 }

@@ -34,19 +34,6 @@ pub(super) struct Difference {
     asked: Value,
 }
 
-fn fields(settings: &QueueSettings) -> Map<String, Value> {
-    match serde_json::to_value(settings) {
-        Ok(Value::Object(mut fields)) => {
-            // These are left out while they are empty.
-            fields.entry("throttles").or_insert_with(|| json!([]));
-            fields.entry("webhook").or_insert(Value::Null);
-            fields
-        }
-        // They are an object, always.
-        _ => Map::new(),
-    }
-}
-
 /// One value for one setting, told by its name where it does not fit.
 fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Error> {
     if !now.contains_key(name) {
@@ -70,7 +57,7 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
     let Value::Object(named) = patch else {
         return Err(Error::invalid("the body must be a JSON object of settings"));
     };
-    let mut all = fields(now);
+    let mut all = now.all_fields();
     named.iter().try_for_each(|(name, value)| check(name, value, &all))?;
     // Merged as a whole: a setting that is an object one day is merged, too.
     let mut merged = Value::Object(std::mem::take(&mut all));
@@ -83,7 +70,7 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
 
 /// The newer settings that a declaration leaves out.
 pub(super) fn left_out(named: &[String]) -> Vec<String> {
-    let all = fields(&QueueSettings::default()).into_iter().map(|(name, _)| name);
+    let all = QueueSettings::default().all_fields().into_iter().map(|(name, _)| name);
     all.filter(|name| !FIRST.contains(&name.as_str()) && !named.contains(name)).collect()
 }
 
@@ -93,7 +80,7 @@ pub(super) fn keeping(
     now: &QueueSettings,
     kept: &[String],
 ) -> Result<QueueSettings, Error> {
-    let (mut all, now) = (fields(asked), fields(now));
+    let (mut all, now) = (asked.all_fields(), now.all_fields());
     for name in kept {
         if let Some(value) = now.get(name) {
             all.insert(name.clone(), value.clone());
@@ -104,12 +91,12 @@ pub(super) fn keeping(
 
 /// What a queue has otherwise than it was asked for.
 pub(super) fn differences(asked: &QueueSettings, now: &QueueSettings) -> Vec<Difference> {
-    let asked = fields(asked);
+    let asked = asked.all_fields();
     let differs = |(name, is): (String, Value)| {
         let asked = asked.get(&name).filter(|asked| **asked != is)?.clone();
         Some(Difference { name, is, asked })
     };
-    fields(now).into_iter().filter_map(differs).collect()
+    now.all_fields().into_iter().filter_map(differs).collect()
 }
 
 /// As a part of a sentence, and as JSON by name.
@@ -170,7 +157,7 @@ mod tests {
         let kept = keeping(&asked, &mine(), &["max_attempts".to_owned()]).unwrap();
         assert_eq!((kept.max_attempts, kept.lease_ms), (9, 700));
         assert_eq!(keeping(&asked, &mine(), &[]).unwrap(), asked);
-        let all = fields(&mine());
+        let all = mine().all_fields();
         assert!(FIRST.iter().all(|name| all.contains_key(*name)), "{all:?}");
     }
 

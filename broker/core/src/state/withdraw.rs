@@ -152,6 +152,14 @@ impl Queue {
         }
     }
 
+    /// How a message leaves that a newer one has replaced. After a crash it may seem to be in flight: no event records the end of a lease.
+    pub(crate) fn replaced(&self, seq: Seq, place: Place, bytes: u32) -> Option<DeliveredItem> {
+        match self.withdrawable(seq, place, bytes) {
+            Err(Stays::InFlight) => Some(DeliveredItem { id: self.last_delivery(place)?, bytes }),
+            other => other.ok(),
+        }
+    }
+
     /// The events that delete all dead messages but those on their way to another queue, and how many these are.
     #[must_use]
     pub fn plan_purge_dead(&self, queue: QueueId, at_ms: u64) -> (Vec<Event>, u64) {

@@ -19,6 +19,8 @@ pub(crate) struct Label {
     pub(crate) buckets: Buckets,
     /// The hash of its ordering key.
     pub(crate) group: u64,
+    /// The hash of its concurrency key. A queue with an ordering key has none.
+    pub(crate) slot: u64,
     /// The hash of its fairness key, and the weight of that.
     pub(crate) flow: u64,
     pub(crate) weight: u16,
@@ -96,6 +98,9 @@ pub(crate) struct Rules {
     /// For those that apply only to some messages: a header, and its values that count.
     only: BTreeMap<u64, (KeyPart, Vec<String>)>,
     ordering: Vec<KeyPart>,
+    /// `max_in_flight_per_key`, and that key.
+    pub(crate) per_key: u32,
+    concurrency: Vec<KeyPart>,
     weights: BTreeMap<String, u16>,
 }
 
@@ -121,6 +126,11 @@ impl Rules {
                 .map(|of| (id(&of.throttle.name), of.throttle.clone()))
                 .collect(),
             ordering: settings.ordering_key.clone(),
+            per_key: settings.max_in_flight_per_key,
+            concurrency: match settings.concurrency_key.as_slice() {
+                [] => vec![KeyPart::FairnessKey],
+                parts => parts.to_vec(),
+            },
             weights: settings.fairness_weights.clone(),
         }
     }
@@ -131,6 +141,7 @@ impl Rules {
             (*id, &of.key, of.when_key_missing)
         }
         self.weights == other.weights
+            && (self.per_key, &self.concurrency) == (other.per_key, &other.concurrency)
             && self.only == other.only
             && self.throttles.iter().map(shape).eq(other.throttles.iter().map(shape))
     }
@@ -189,6 +200,11 @@ impl Rules {
             && let Some(values) = values(&self.ordering)
         {
             label.group = hash(&self.secret, &["order"], &values);
+        }
+        if self.per_key > 0
+            && let Some(values) = values(&self.concurrency)
+        {
+            label.slot = hash(&self.secret, &["concurrency"], &values);
         }
         if let Some(key) = value(&KeyPart::FairnessKey) {
             label.flow = hash(&self.secret, &["fairness"], &[key]);

@@ -71,6 +71,10 @@ class FakeQueue:
                 if any(content[name] != fields[name] for name in ("payload_base64", "headers", "content_type")):
                     return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the idempotency key was used for other content").fields
                 return {"status": 200, "id": stored.id, "duplicate": True}
+        if holder := self._holder(fields):
+            if holder.state == "in_flight" or self.settings.get("when_duplicate") != "replace":
+                return {"status": 200, "id": holder.id, "duplicate": True}
+            self._finish(holder, "cancelled", None)
         stored = Stored(str(len(self._all) + 1), {**fields, "published_ms": int(self._now_ms)}, self._now_ms + line.get("delay_ms", 0))
         self._all[stored.id] = self._open[stored.id] = stored
         if key:
@@ -138,14 +142,26 @@ class FakeQueue:
     def redrive(self, ids: list[str] | None) -> int:
         chosen = [stored for stored in self._in_state("dead") if ids is None or stored.id in ids]
         for stored in chosen:
-            stored.attempts, stored.receipt, stored.reason = 0, None, None
-            self._requeue(stored, 0)
-        return len(chosen)
+            if not self._holder(stored.fields):
+                stored.attempts, stored.receipt, stored.reason = 0, None, None
+                self._requeue(stored, 0)
+        return sum(stored.state != "dead" for stored in chosen)
 
     def status(self) -> Fields:
         counts = {state: len(self._in_state(state)) for state in ("ready", "delayed", "in_flight", "dead")}
         depth = counts["ready"] + counts["in_flight"]
         return {"name": self.name, "settings": self.settings, "messages": counts, "depth": depth, "totals": dict(self._totals)}
+
+    def _holder(self, fields: Fields) -> Stored | None:
+        """The unfinished message with the same unique key."""
+
+        def key(of: Fields) -> list[str | None]:
+            parts = self.settings.get("unique_key", [])
+            return [of[part] if isinstance(part, str) else of["headers"].get(part.get("header")) for part in parts]
+
+        if not (wanted := key(fields)) or None in wanted:
+            return None
+        return next((stored for stored in self._open.values() if stored.state != "dead" and key(stored.fields) == wanted), None)
 
     def _find(self, among: dict[str, Stored], id: str) -> Stored:
         if id not in among:

@@ -46,6 +46,10 @@ class QueueSettings(TypedDict, total=False):
     fairness_weights: dict[str, int]
     ordering_key: Sequence[KeyPart]
     when_ordering_key_missing: Literal["reject", "unordered"]
+    unique_key: Sequence[KeyPart]
+    when_duplicate: Literal["keep", "replace"]
+    max_in_flight_per_key: int
+    concurrency_key: Sequence[KeyPart]
     webhook: Webhook | None
 
 

@@ -4,6 +4,7 @@ pub(crate) mod ordered;
 pub(crate) mod queues;
 pub(crate) mod throttled;
 pub(crate) mod transfers;
+pub(crate) mod unique;
 
 use crate::cluster::client;
 use crate::os::BALANCER;

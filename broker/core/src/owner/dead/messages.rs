@@ -1,16 +1,20 @@
 //! Dead messages: shown, made ready again, and let go where there are too many.
 
-use super::Sink;
+use super::{Done, Sink};
 use crate::api::{
     DeadMessage, DeadMessages, DeadPage, Fault, Purged, QueueId, RECEIVE_BYTES_MAX, Redriven, Seq,
 };
 use crate::audit::{Action, counted};
-use crate::owner::command::ReplyTo;
+use crate::owner::command::{ReplyTo, stopping};
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::{self, Publishes};
 use crate::owner::shard::{Amount, Loaded, Mode, ReadDone, Shard, read_places, wanted};
 use crate::state::Dead;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a redrive waits before it looks again whether its queue's unique keys are read.
+const KEYS_AWAITED: Duration = Duration::from_millis(25);
 
 pub(crate) fn list(
     shard: &Shard<impl Sink>,
@@ -39,22 +43,41 @@ pub(crate) fn list(
     let _ = answer.send(Ok(page));
 }
 
-/// Makes dead messages ready again, as many as the strict limits have room for: dead ones did not count.
+/// Makes dead messages ready again, as many as the strict limits have room for: dead ones did not count. One whose unique key is
+/// taken stays dead.
 pub(crate) fn redrive(
     shard: &mut Shard<impl Sink>,
     publishes: &mut Publishes,
     deliveries: &mut Deliveries,
     queue: QueueId,
-    ids: Option<&BTreeSet<Seq>>,
+    ids: Option<BTreeSet<Seq>>,
     answer: ReplyTo<Redriven>,
 ) {
+    if shard.mode != Mode::Running {
+        let why = "the event log failed and is being read again; nothing was done";
+        return drop(answer.send(Err(Fault::Unavailable(why.into()))));
+    }
+    match publishes.knows_unique(shard, queue) {
+        Ok(true) => {}
+        Ok(false) if shard.stopping.is_some() || answer.is_closed() => {
+            return drop(answer.send(Err(stopping())));
+        }
+        Ok(false) => {
+            return shard.spawn(async move {
+                tokio::time::sleep(KEYS_AWAITED).await;
+                Done::Redrive(queue, ids, answer)
+            });
+        }
+        Err(fault) => return drop(answer.send(Err(fault))),
+    }
+    let ids = publishes.redrivable(shard, queue, ids.as_ref()).or(ids);
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
         let _ = answer.send(Err(shard.no_queue(queue)));
         return;
     };
     let capacity = publishes.capacity(shard, queue);
     let (mut more, mut full) = (Amount::default(), None);
-    let (mut events, redriven) = state.plan_redrive(queue, ids, |bytes| {
+    let (mut events, redriven) = state.plan_redrive(queue, ids.as_ref(), |bytes| {
         let one = Amount { messages: 1, bytes: u64::from(bytes) };
         full = capacity.and_then(|capacity| capacity.has_no_free(more.plus(one)));
         more = more.plus(one);

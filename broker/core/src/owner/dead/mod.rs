@@ -11,10 +11,11 @@ pub(super) use by_id::seek;
 pub(super) use messages::{list, peek_dead, purge_dead, redrive, trim_dead};
 pub(crate) use transfer::expect_again;
 
+use super::command::ReplyTo;
 use super::deliver::Deliveries;
 use super::publish::{self, Publishes};
 use super::shard::{Shard, Wanted};
-use crate::api::{QueueId, Seq};
+use crate::api::{QueueId, Redriven, Seq};
 use arrivals::Written;
 use by_id::{Sought, finish_seek};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,8 @@ pub(super) enum Done {
     Sought(Box<Sought>),
     /// Dead messages that cannot be read for good.
     Unmovable(QueueId, Vec<Wanted>),
+    /// A redrive has waited for unique keys.
+    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<Redriven>),
 }
 
 /// The loop's completion type, as this part needs it.
@@ -60,6 +63,9 @@ impl DeadLetters {
             Done::Arrival(written) => self.arrival_written(shard, *written),
             Done::Sought(sought) => finish_seek(shard, publishes, deliveries, *sought),
             Done::Unmovable(queue, lost) => self.unread(shard, queue, &lost),
+            Done::Redrive(queue, ids, answer) => {
+                redrive(shard, publishes, deliveries, queue, ids, answer)
+            }
         }
     }
 }

@@ -196,7 +196,12 @@ impl Deliveries {
         let promoting = unread_turns(state).filter(|_| own.receivers.promoting && reads);
         let (steps, ready) = (state.plan(max), state.counts().ready);
         let choice = choose(runtime, own, steps, promoting.unwrap_or(0), &shard.time.stamp());
-        let Choice { chosen, unread, behind, over, full, .. } = choice;
+        let Choice { mut chosen, unread, behind, over, full, .. } = choice;
+        let replaced = |one: &Chosen| runtime.held_back.replaced.contains(&one.loaded.place);
+        if let Some(first) = chosen.iter().position(replaced) {
+            chosen.truncate(first);
+            runtime.held_back.is_awaited = true;
+        }
         let mut more = promoting.is_some();
         if !unread.is_empty() {
             self.read_again(shard, queue, unread);

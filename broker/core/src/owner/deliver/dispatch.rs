@@ -46,6 +46,12 @@ impl Deliveries {
     /// Gives receivers what there is for them, first come, first served. One that must not have more does not hold up those
     /// behind it. The shard must be running, and the queue within its limits.
     pub(crate) fn serve(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
+        if let Some(runtime) = shard.queues.get_mut(&queue) {
+            runtime.held_back.is_awaited = runtime.held_back.reads_keys;
+            if runtime.held_back.reads_keys {
+                return;
+            }
+        }
         if self.pace(shard, queue) {
             return self.serve_paced(shard, queue);
         }
@@ -103,9 +109,10 @@ impl Deliveries {
         else {
             return;
         };
-        // A crash must not forget a delivery that counts in a bucket, or that holds back its ordering key.
+        // A crash must not forget a delivery that counts in a bucket, or that holds back others with its key.
         let fast = runtime.meta.settings.delivery == Delivery::Fast
             && tokens.buckets().next().is_none()
+            && runtime.meta.settings.max_in_flight_per_key == 0
             && !runtime.is_ordered();
         let lease =
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
@@ -192,7 +199,8 @@ impl Deliveries {
             return;
         };
         // What is there and just being read is worth a moment, but not where it is known to fail.
-        let reading = own.is_reading(runtime) && runtime.unreadable.is_none();
+        let reading = (own.is_reading(runtime) || runtime.held_back.is_awaited)
+            && runtime.unreadable.is_none();
         let is_asking = || {
             own.pacing.as_ref().is_some_and(|pacing| pacing.is_leased)
                 && shard.shared.grantor.ledger().is_asking(queue)
@@ -256,6 +264,7 @@ pub(crate) fn ends_in(
             return Some(Duration::from_millis(state.held_ms(|| shard.time.stamp())));
         }
         NoMessages::Ordered
+        | NoMessages::KeyInFlightCap
         | NoMessages::Paused
         | NoMessages::NodeInFlightCap
         | NoMessages::Storage => return None,

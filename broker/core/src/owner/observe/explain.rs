@@ -213,6 +213,10 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
         NoMessages::Ordered => {
             "the ready messages wait for earlier ones with their ordering key".to_owned()
         }
+        NoMessages::KeyInFlightCap => {
+            "the keys of the ready messages have as many in flight as max_in_flight_per_key allows"
+                .to_owned()
+        }
         NoMessages::Paused => "the queue is paused until it is resumed".to_owned(),
         NoMessages::InFlightCap => {
             format!("{} are in flight of at most {max_in_flight} (max_in_flight)", counts.in_flight)

@@ -5,6 +5,7 @@ use super::job::{Chunk, Job, Part, Pick};
 use super::overflow::go_on_when_durable;
 use super::sharing::stage_shared;
 use super::stored::Append;
+use super::unique::{Unique, Verdict};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
 use crate::api::{Band, Fault, Full, NewMessage, PublishAnswer, Published, QueueId, Seq};
@@ -36,7 +37,7 @@ enum Upcoming {
     New(Vec<(usize, u64)>),
     /// Another publish with this key is under way.
     Waits(String),
-    /// The message that has this key has just died, by an event that is not durable yet.
+    /// The message that has this key has just died or ended, by an event that is not durable yet.
     Dying,
     /// Nothing is left.
     End,
@@ -143,7 +144,12 @@ impl Publishes {
             if !shard.queues.contains_key(&queue) {
                 return job.refuse(&shard.no_queue(queue));
             }
-            let mut picks = match look_ahead(shard, &mut job) {
+            match self.knows_unique(shard, queue) {
+                Ok(true) => {}
+                Ok(false) => return self.wait_first(job),
+                Err(fault) => return job.refuse(&fault),
+            }
+            let mut picks = match look_ahead(shard, &mut job, self.unique(queue)) {
                 Upcoming::New(picks) => picks,
                 Upcoming::End => return job.finish(),
                 Upcoming::Waits(key) => {
@@ -358,6 +364,7 @@ impl Publishes {
     fn claimed(&mut self, shard: &mut Shard<impl Sink>, chunk: &Chunk, next: Seq) {
         let queue = chunk.queue();
         shard.next_seq.insert(queue, next);
+        self.claim_unique(shard, chunk);
         for pick in chunk.parts.iter().flat_map(|part| &part.picks) {
             if let Some(key) = &chunk.job.messages[pick.index].key {
                 shard.dedup.claim(queue, key);
@@ -467,12 +474,17 @@ fn log_for(shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) -> Option<R
 }
 
 /// Answers what was stored before, and gathers what is new, whatever its priority: up to what one append takes.
-fn look_ahead(shard: &mut Shard<impl Sink>, job: &mut Job) -> Upcoming {
+fn look_ahead(
+    shard: &mut Shard<impl Sink>,
+    job: &mut Job,
+    mut unique: Option<&mut Unique>,
+) -> Upcoming {
     let mut picks = Vec::new();
     let mut bytes = 0;
     let now = shard.time.boot_ms();
     // A key that comes twice in one chunk is new only once.
     let mut keys = std::collections::HashSet::new();
+    let mut unique_keys = std::collections::BTreeSet::new();
     for (at, message) in job.messages.iter().enumerate() {
         if job.answers[at].is_some() {
             continue;
@@ -505,6 +517,27 @@ fn look_ahead(shard: &mut Shard<impl Sink>, job: &mut Job) -> Upcoming {
             }
             other => other,
         };
+        let verdict = unique.as_mut().filter(|_| matches!(look, Look::New));
+        match verdict.map(|of| of.verdict(shard, job.queue, message)) {
+            None | Some(Verdict::Store(None)) => {}
+            Some(Verdict::Store(Some(key))) if unique_keys.insert(key) => {}
+            Some(Verdict::Repeat(first)) => {
+                shard.stats.duplicates += 1;
+                job.answers[at] = Some(Ok(first));
+                continue;
+            }
+            Some(Verdict::Waits(key)) if picks.is_empty() => return Upcoming::Waits(key.name()),
+            Some(Verdict::Ending) if picks.is_empty() => {
+                // A look notes the end, so that one wait serves the whole publish.
+                if let Some(unique) = unique {
+                    job.messages[at..]
+                        .iter()
+                        .for_each(|of| drop(unique.verdict(shard, job.queue, of)));
+                }
+                return Upcoming::Dying;
+            }
+            Some(_) => break,
+        }
         match look {
             Look::New => {
                 let size = message.size();

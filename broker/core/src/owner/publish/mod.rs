@@ -12,6 +12,7 @@ mod shares;
 mod sharing;
 mod stored;
 mod tenants;
+mod unique;
 mod write_path;
 
 pub(super) use admit::full_fault;
@@ -34,6 +35,7 @@ pub(super) enum Done {
     /// A publish has waited out its delay, or for events to be durable.
     Delayed(Box<Job>),
     Tenants(QueueId, tenants::Looked),
+    Unique(QueueId, Box<Result<unique::Found, String>>),
 }
 
 /// The loop's completion type, as this part needs it.
@@ -70,6 +72,7 @@ impl Publishes {
     pub(super) fn resume(&mut self, shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries) {
         for queue in shard.queues.keys().copied().collect::<Vec<_>>() {
             shard.touch(queue);
+            let _ = self.knows_unique(shard, queue);
             self.advance_waiting(shard, deliveries, queue);
         }
         self.woken.extend(self.key_waiters.take_all(None));
@@ -111,6 +114,7 @@ impl Publishes {
             // A job that waits for the log goes before those that come now; a delayed one takes its turn among them.
             Done::Delayed(job) => self.publish(shard, deliveries, *job),
             Done::Tenants(queue, looked) => self.tenants_read(shard, deliveries, queue, looked),
+            Done::Unique(queue, found) => self.unique_read(shard, deliveries, queue, *found),
         }
     }
 
@@ -123,6 +127,8 @@ impl Publishes {
     ) {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
         if shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
+            // Where keys cannot be read, what there is goes out.
+            let _ = self.knows_unique(shard, queue);
             deliveries.serve(shard, queue);
         }
     }

@@ -3,6 +3,7 @@
 use super::job::{Chunk, Flights, Job, Part};
 use super::stored::Results;
 use super::tenants::Tenants;
+use super::unique::Unique;
 use crate::api::{Band, NewMessage};
 use crate::owner::shard::Amount;
 use std::collections::{BTreeMap, VecDeque};
@@ -32,6 +33,7 @@ pub(super) struct Publishing {
     pub(super) full: Option<&'static str>,
     /// Whose messages fill the queue, while it is at least half full.
     pub(super) tenants: Option<Box<Tenants>>,
+    pub(super) unique: Option<Box<Unique>>,
 }
 
 /// What is left of it when its queue is deleted.

@@ -197,6 +197,7 @@ impl Publishes {
             lane.total = confirmed.unwrap_or(lane.total);
         }
         self.wake_keys(job, part);
+        self.release_unique(shard, job, part);
     }
 
     fn no_longer_staged(&mut self, shard: &mut Shard<impl Sink>, job: &Job, part: &Part) {
@@ -264,6 +265,7 @@ impl Publishes {
             );
             deliveries.schedule_published(shard, queue, part.placed(&job.messages), at, wall);
             self.wake_keys(&job, part);
+            self.stored_unique(shard, deliveries, (&job, part), at);
         }
         shard.touch(queue);
         job

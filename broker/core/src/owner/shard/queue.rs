@@ -11,7 +11,7 @@ use crate::logs::Log;
 use crate::message::Life;
 use crate::owner::command::{Ends, Pin};
 use plimsoll::Offset;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -182,6 +182,17 @@ pub(crate) struct Failed {
     pub(crate) until: Duration,
 }
 
+/// What unique keys keep from delivery for a moment.
+#[derive(Debug, Default)]
+pub(crate) struct HeldBack {
+    /// All messages: some may have been replaced before a crash.
+    pub(crate) reads_keys: bool,
+    /// Those whose replacements are being stored.
+    pub(crate) replaced: BTreeSet<Place>,
+    /// A receiver waits for that.
+    pub(crate) is_awaited: bool,
+}
+
 /// A queue.
 #[derive(Debug)]
 pub(crate) struct Runtime {
@@ -202,6 +213,7 @@ pub(crate) struct Runtime {
     pub(crate) expected: BTreeMap<QueueId, Ends>,
     /// What a backup has yet to read.
     pub(crate) pin: Weak<Pin>,
+    pub(crate) held_back: HeldBack,
 }
 
 impl Runtime {
@@ -217,6 +229,7 @@ impl Runtime {
             totals: QueueTotals::default(),
             expected: BTreeMap::new(),
             pin: Weak::new(),
+            held_back: HeldBack::default(),
         }
     }
 

@@ -4,6 +4,7 @@ mod backlog;
 mod holds;
 mod limits;
 mod order;
+mod per_key;
 
 macro_rules! run {
     ($($check:ident,)*) => {$(

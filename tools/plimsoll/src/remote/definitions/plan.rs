@@ -95,11 +95,7 @@ fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value)> {
 const WEBHOOK: &str = "webhook";
 
 fn all_of(settings: &QueueSettings) -> Value {
-    let mut all = json!(settings);
-    // These are left out while they are empty.
-    all["throttles"] = json!(settings.throttles);
-    all[WEBHOOK] = json!(settings.webhook);
-    all
+    settings.all_fields().into()
 }
 
 pub(super) fn without_defaults(mut settings: Value) -> Value {
@@ -251,13 +247,19 @@ impl File {
             let change = match old {
                 None => {
                     differs.iter_mut().for_each(|of| of.1 = Value::Null);
-                    // An older broker would refuse the name.
-                    let named = fields(settings).filter(|of| of.0 != WEBHOOK || !of.1.is_null());
+                    // An older broker would refuse the names of these.
+                    let newer = QueueSettings::omitted_defaults();
+                    let named = fields(settings).filter(|of| {
+                        !newer.iter().any(|(name, default)| name == of.0 && default == of.1)
+                    });
                     Change::Declare(named.map(|(name, of)| (name, of.clone())).collect())
                 }
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {
-                    match ["data_dir", "ordering_key"].into_iter().find(|of| is_changed(of)) {
+                    match ["data_dir", "ordering_key", "unique_key"]
+                        .into_iter()
+                        .find(|of| is_changed(of))
+                    {
                         Some(fixed) => return wrong(&format!("{fixed} cannot be changed")),
                         None => Change::Update(differs.iter().map(patched).collect(), old.revision),
                     }

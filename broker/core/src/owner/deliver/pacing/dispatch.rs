@@ -55,10 +55,10 @@ impl Scheduler {
         self.picks.front().is_some_and(|(_, loaded)| loaded.is_some())
     }
 
-    /// Takes the first picks, as far as they are read and fit into one answer.
+    /// Takes the first picks, at most `max`, as far as they are read and fit into one answer.
     fn take(&mut self, state: &Queue, max: usize, stamp: &Stamp, now: u64) -> Batch {
         let (mut batch, mut bytes) = (Batch::default(), 0);
-        while batch.chosen.len() < max {
+        for _ in 0..max {
             let fits = |of: &Loaded| bytes == 0 || bytes + of.bytes() <= RECEIVE_BYTES_MAX;
             let Some((pick, Some(loaded))) =
                 self.picks.pop_front_if(|(_, of)| of.as_ref().is_some_and(fits))
@@ -202,6 +202,7 @@ impl Deliveries {
                     .map(|(of, state)| of.fill(&state, demand, can_read, now))?;
                 self.fetch(shard, queue);
             }
+            let max = self.before_replaced(shard, queue, max)?;
             let (scheduler, state) =
                 self.scheduler(shard, queue).filter(|(of, _)| !of.is_fetching && of.has_first())?;
             let mut batch = scheduler.take(&state, max, &stamp, now);
@@ -213,6 +214,23 @@ impl Deliveries {
             // Tokens were given back, and others may wait for them.
             self.wake_freed(shard, queue);
         }
+    }
+
+    /// How many of the first `max` picks come before one that is being replaced. None if that is the first.
+    fn before_replaced(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        max: usize,
+    ) -> Option<usize> {
+        let held = &mut shard.queues.get_mut(&queue)?.held_back;
+        if held.replaced.is_empty() {
+            return Some(max);
+        }
+        let mut picks = self.pacing(queue)?.scheduler.as_ref()?.picks.iter();
+        let first = picks.position(|(pick, _)| held.replaced.contains(&pick.place()));
+        held.is_awaited |= first.is_some();
+        Some(first.map_or(max, |first| first.min(max))).filter(|max| *max > 0)
     }
 
     fn wake_freed(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {

@@ -1,5 +1,5 @@
-//! Queues whose deliveries go through the scheduler: those with throttles, an ordering key, weights, or a long backlog with fairness
-//! keys. Other queues have nothing of this.
+//! Queues whose deliveries go through the scheduler: those with throttles, an ordering key, a limit for each key, weights, or a long
+//! backlog with fairness keys. Other queues have nothing of this.
 
 mod cache;
 mod dispatch;
@@ -103,6 +103,7 @@ fn needs_pacing(state: &Queue, is_paced: bool) -> bool {
     let short = if is_paced { 0 } else { KEYS_SEEN as u64 };
     state.has_throttles()
         || !settings.ordering_key.is_empty()
+        || settings.max_in_flight_per_key > 0
         || !settings.fairness_weights.is_empty()
         || state.bands().any(|(band, of)| band.turn() == Turn::Key && of.fresh() > short)
 }

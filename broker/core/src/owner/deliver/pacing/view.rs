@@ -47,8 +47,11 @@ impl Deliveries {
             survey.throttled = schedule.index.throttled().min(ready);
             survey.room_at = schedule.index.next_timer();
             survey.is_partial &= !(is_stuck && schedule.is_whole(state));
-            let why =
-                if survey.throttled > 0 { NoMessages::Throttled } else { NoMessages::Ordered };
+            let why = match survey.throttled {
+                1.. => NoMessages::Throttled,
+                0 if pacing.rules.per_key > 0 => NoMessages::KeyInFlightCap,
+                0 => NoMessages::Ordered,
+            };
             survey.why = (is_stuck && !schedule.index.is_empty()).then_some(why);
         }
         pacing.limited = pacing.limited.min(ready);

@@ -1,0 +1,213 @@
+//! Unique keys. A text such as `a1` is a message of customer `a`.
+
+use broker_tests::common::{self, name};
+use broker_tests::scene::{DAY, Scene, of, texts};
+use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
+use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Verb};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use testkit::asynchronous::until;
+
+async fn unique(mut settings: Value) -> Scene {
+    let scene = Scene::with(json!({}), |_| ()).await;
+    (settings["unique_key"], settings["lease_ms"]) =
+        (json!([{ "header": "customer" }]), json!(600_000));
+    let settings = serde_json::from_value(settings).unwrap();
+    scene.broker.declare(&name("unique"), settings, None).await.unwrap();
+    let mut scene = scene;
+    scene.queue = name("unique");
+    scene
+}
+
+/// The ids, with `=` before that of an earlier message.
+async fn send(scene: &Scene, messages: Vec<NewMessage>) -> String {
+    let answers = scene.broker.publish(&scene.queue, messages).await.unwrap().into_iter();
+    let answers = answers.map(Result::unwrap);
+    Vec::from_iter(answers.map(|of| format!("{}{}", if of.duplicate { "=" } else { "" }, of.seq)))
+        .join(" ")
+}
+
+async fn ids(scene: &Scene, texts: &str) -> String {
+    send(scene, texts.split_whitespace().map(of).collect()).await
+}
+
+async fn stored(scene: &Scene) -> u64 {
+    scene.broker.show(&scene.queue).await.unwrap().summary.counts.stored()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_counts_in_every_unfinished_state_and_through_crashes() {
+    let mut scene = unique(json!({})).await;
+    assert_eq!(ids(&scene, "a1 a2 b1 c1 7 8").await, "1 =1 2 3 4 5");
+    let late = NewMessage { delay_ms: 864_000_000, priority: Band::new(9).unwrap(), ..of("d1") };
+    assert_eq!(send(&scene, vec![late]).await, "6");
+    let got = scene.take(2).await;
+    scene.settle(Verb::NackAfter(DAY), &got[1..]).await;
+    for _ in 0..2 {
+        assert_eq!(ids(&scene, "a3 b2 c2 d2").await, "=1 =2 =3 =6");
+        scene.crash().await;
+    }
+    scene.settle(Verb::Ack, &got[..1]).await;
+    scene.pass(DAY * 2).await;
+    assert_eq!(ids(&scene, "b3 d3").await, "=2 =6");
+    assert!(!ids(&scene, "a4").await.contains('='));
+    scene.broker.purge(&scene.queue, false).await.unwrap();
+    assert!(!ids(&scene, "a5 b5 c5 d5").await.contains('='));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_replaces_a_message_that_waits_but_not_one_in_flight() {
+    for order in [json!([]), json!([{ "header": "customer" }])] {
+        let mut scene = unique(json!({ "when_duplicate": "replace", "ordering_key": order })).await;
+        assert_eq!(ids(&scene, "a1 b1 a2 c1").await, "1 2 3 4");
+        let got = scene.take(2).await;
+        assert_eq!(texts(&got), "b1 a2");
+        scene.settle(Verb::NackAfter(DAY), &got[1..]).await;
+        assert_eq!(ids(&scene, "b2 a3 c2").await, "=2 5 6");
+        assert_eq!(scene.all().await, "a3 c2");
+        scene.crash().await;
+        assert_eq!((scene.all().await, stored(&scene).await), (String::new(), 3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_repeat_starts_the_delay_anew() {
+    let scene = unique(json!({ "when_duplicate": "replace" })).await;
+    for text in ["a1", "a2", "a3"] {
+        send(&scene, vec![NewMessage { delay_ms: 5_000, ..of(text) }]).await;
+        assert_eq!(scene.after(Duration::from_secs(4)).await, "");
+    }
+    assert_eq!(scene.after(Duration::from_secs(2)).await, "a3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_whose_deletion_was_lost_is_completed_by_the_next_start() {
+    let mut scene = unique(json!({ "when_duplicate": "replace" })).await;
+    scene.publish("a1 b1").await;
+    // Faults go by the names that files have after a start.
+    scene.crash().await;
+    assert_eq!(ids(&scene, "c1").await, "3");
+    common::events_written(&scene.broker, &scene.queue).await;
+    scene.fs.inject(Bad::nth(OpKind::Write, 0, What::Errno(5)).on("events/").forever());
+    scene.publish("a2").await;
+    let lost = scene.fs.clone();
+    scene.crash().await;
+    lost.clear_faults();
+    scene.fs.clear_faults();
+    assert_eq!((scene.all().await, stored(&scene).await), ("b1 c1 a2".to_owned(), 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_has_expired_behind_another_holds_no_key() {
+    let scene = unique(json!({})).await;
+    send(&scene, vec![of("b1"), NewMessage { ttl_ms: Some(1_000), ..of("a1") }]).await;
+    assert_eq!(ids(&scene, "a2").await, "=2");
+    scene.pass(Duration::from_secs(2)).await;
+    assert_eq!((ids(&scene, "a3").await, scene.all().await), ("3".to_owned(), "b1 a3".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redrive_leaves_dead_what_would_be_a_second_of_its_key() {
+    for crashes in [false, true] {
+        let mut scene = unique(json!({})).await;
+        for texts in ["a1 b1 c1", "a2"] {
+            assert!(!ids(&scene, texts).await.contains('='));
+            scene.settle(Verb::Reject, &scene.take(9).await).await;
+        }
+        scene.publish("b2").await;
+        if crashes {
+            scene.crash().await;
+        }
+        let done = scene.broker.redrive(&scene.queue, None).await.unwrap();
+        assert_eq!((done.redriven, done.dead), (2, 2));
+        assert_eq!(ids(&scene, "a3 b3 c3").await, "=1 =5 =3");
+        assert_eq!(scene.all().await, "a1 c1 b2");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_finds_the_key_of_a_message_whose_file_is_gone() {
+    let mut scene = unique(json!({})).await;
+    scene.publish("a1").await;
+    scene.take(1).await;
+    for _ in 0..10 {
+        scene.publish_all(vec![common::message(&"x".repeat(4_000)); 20]).await;
+        scene.settle(Verb::Ack, &scene.take(20).await).await;
+    }
+    let on_disk = async || scene.broker.show(&scene.queue).await.unwrap().bytes_on_disk;
+    scene.until(Duration::from_millis(100), async || on_disk().await < 400_000).await;
+    scene.crash().await;
+    assert_eq!(ids(&scene, "a2").await, "=1");
+}
+
+/// Whatever was confirmed as new is delivered or replaced, and a key never has two messages out.
+#[tokio::test(flavor = "multi_thread")]
+async fn publishers_and_a_worker_that_race_never_get_two_of_a_key() {
+    for per_key in [0, 5] {
+        let settings = json!({ "when_duplicate": "replace", "max_in_flight_per_key": per_key });
+        let scene = unique(settings).await;
+        let publishers = ["a", "b", "a", "b"].map(|key| {
+            let scene = scene.clone();
+            tokio::spawn(async move {
+                let mut last = 0;
+                for _ in 0..60 {
+                    last = ids(&scene, &format!("{key}1")).await.parse().unwrap_or(last);
+                }
+                (key, last)
+            })
+        });
+        let mut delivered = BTreeMap::new();
+        while publishers.iter().any(|of| !of.is_finished()) || stored(&scene).await > 0 {
+            assert!(stored(&scene).await <= 2);
+            let got = scene.take(9).await;
+            for one in &got {
+                let before = delivered.insert(common::text(one)[..1].to_owned(), one.message.seq.0);
+                assert!(before < Some(one.message.seq.0));
+            }
+            // This fails for a message that was replaced while it was out.
+            scene.settle(Verb::Ack, &got).await;
+        }
+        for publisher in publishers {
+            let (key, last) = publisher.await.unwrap();
+            assert!(delivered[key] >= last);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_publish_that_fails_frees_its_key_and_replaces_nothing() {
+    let mut scene = unique(json!({ "when_duplicate": "replace" })).await;
+    scene.publish("a1").await;
+    scene.crash().await;
+    scene.publish("c1").await;
+    common::events_written(&scene.broker, &scene.queue).await;
+    scene.fs.inject(Bad::nth(OpKind::Write, 0, What::Errno(5)).forever());
+    let answers = scene.broker.publish(&scene.queue, vec![of("a2"), of("b1")]).await.unwrap();
+    assert!(answers.iter().all(Result::is_err));
+    scene.fs.clear_faults();
+    let publish = async || scene.broker.publish(&scene.queue, vec![of("b2")]).await;
+    scene
+        .until(Duration::from_millis(200), async || publish().await.is_ok_and(|of| of[0].is_ok()))
+        .await;
+    until("nothing else is stored", async || stored(&scene).await == 3).await;
+    assert_eq!(scene.all().await, "a1 c1 b2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_that_cannot_work_are_refused() {
+    let scene = unique(json!({})).await;
+    let changed = scene.broker.declare(&scene.queue, QueueSettings::default(), Some(1)).await;
+    assert!(changed.unwrap_err().to_string().contains("unique_key cannot be changed"));
+    for (settings, field) in [
+        (json!({ "unique_key": ["fairness_key"], "max_queue_depth": 0 }), "max_queue_depth"),
+        (json!({ "unique_key": ["fairness_key"], "max_delayed": 2_000_001 }), "max_delayed"),
+        (
+            json!({ "ordering_key": ["fairness_key"], "max_in_flight_per_key": 2 }),
+            "max_in_flight_per_key",
+        ),
+    ] {
+        let settings: QueueSettings = serde_json::from_value(settings).unwrap();
+        assert_eq!(settings.check().unwrap_err().field, field);
+    }
+}
