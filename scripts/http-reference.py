@@ -28,7 +28,7 @@ PAGES = {
     "messages": r"/messages|/finished$",
     "throttles": r"/throttle",
     "cluster": r"/cluster",
-    "access": r"/tokens|/session$|/rates$|/budget$",
+    "access": r"/tokens|/session$|/rates$|/budget$|/tenants$",
     "backup": r"/backup$|/restore",
     "node": r"",
 }
@@ -36,7 +36,7 @@ PAGES = {
 HOMES = {"Error": "errors", "Throttle": "throttles", "ActiveThrottle": "throttles", "KnownCounts": "queue-status"}
 HOMES |= {"QueueThrottle": "throttles", "HeaderFilter": "throttles", "Webhook": "webhooks", "WebhookSender": "webhooks"}
 # Types that include all fields of another type, which are then not repeated.
-BASES = ["Error", "Message", "QueueSummary", "Token", "Throttle", "Grant"]
+BASES = ["Error", "Message", "QueueSummary", "Token", "Throttle", "Grant", "Budget"]
 
 
 def operations() -> Iterator[tuple[str, str, Json]]:

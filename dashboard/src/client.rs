@@ -1,10 +1,11 @@
 //! Calls of the broker's API.
 
 use crate::Api;
-use crate::json::Fields;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
+use plimsoll_broker::http::responses::ProblemBody;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ impl Problem {
 }
 
 /// What the API said.
-pub(crate) type Answer = Result<Value, Problem>;
+pub(crate) type Answer<T> = Result<T, Problem>;
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -55,21 +56,25 @@ impl Client {
     }
 
     /// Reads a route. Like all paths here, `path` is what follows `/api/v1`.
-    pub(crate) async fn get(&self, path: &str) -> Answer {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Answer<T> {
         self.get_within(READ_TIMEOUT, path).await
     }
 
     /// The same with a time limit of the caller's.
-    pub(crate) async fn get_within(&self, limit: Duration, path: &str) -> Answer {
+    pub(crate) async fn get_within<T: DeserializeOwned>(
+        &self,
+        limit: Duration,
+        path: &str,
+    ) -> Answer<T> {
         let call = self.call(Method::GET, path, None);
         let late = |_| Problem::new(StatusCode::GATEWAY_TIMEOUT, "The broker took too long.");
         parse(tokio::time::timeout(limit, call).await.map_err(late)??.body())
     }
 
-    /// Calls a route that changes something.
-    pub(crate) async fn change(&self, method: Method, path: &str, body: &Value) -> Answer {
+    /// Calls a route that changes something, and returns the body of its response.
+    pub(crate) async fn change(&self, method: Method, path: &str, body: &Value) -> Answer<Bytes> {
         let body = (!body.is_null()).then(|| ("application/json", body.to_string()));
-        parse(self.call(method, path, body).await?.body())
+        Ok(self.call(method, path, body).await?.into_body())
     }
 
     /// Calls a route with a body and its type. A response that is no success is a problem.
@@ -92,16 +97,19 @@ impl Client {
         if response.status().is_success() {
             return Ok(response);
         }
-        let said = parse(response.body()).unwrap_or_default();
-        let message = said["message"].as_str().unwrap_or("The broker gave no reason.");
+        let Ok(ProblemBody { code, message, .. }) = parse(response.body()) else {
+            return Err(Problem::new(response.status(), "The broker gave no reason."));
+        };
         // After too many failures the broker says 429 where it means 401.
-        let is_login = said.text("code") == "TOO_MANY_FAILED_LOGINS";
+        let is_login = code == "TOO_MANY_FAILED_LOGINS";
         let status = if is_login { StatusCode::UNAUTHORIZED } else { response.status() };
-        Err(Problem::new(status, message))
+        Err(Problem { status, message })
     }
 }
 
-pub(crate) fn parse(body: &[u8]) -> Answer {
-    serde_json::from_slice(body)
-        .map_err(|_| Problem::new(StatusCode::BAD_GATEWAY, "The broker's answer is not JSON."))
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Answer<T> {
+    serde_json::from_slice(body).map_err(|error| Problem {
+        status: StatusCode::BAD_GATEWAY,
+        message: format!("The broker's answer cannot be read: {error}"),
+    })
 }

@@ -1,4 +1,7 @@
-//! Numbers as people read them.
+//! Numbers and values as people read them.
+
+use serde::Serialize;
+use serde_json::Value;
 
 /// `12,345`.
 pub(crate) fn count(number: u64) -> String {
@@ -52,6 +55,25 @@ pub(crate) fn duration(ms: u64) -> String {
 }
 
 /// A duration, or a dash if there is none.
-pub(crate) fn maybe_duration(ms: &serde_json::Value) -> String {
-    ms.as_u64().map_or_else(|| "–".to_owned(), duration)
+pub(crate) fn maybe_duration(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "–".to_owned(), duration)
+}
+
+/// What a queue in trouble holds is unknown, which is not the same as nothing.
+pub(crate) fn held(number: Option<u64>) -> String {
+    number.map_or_else(|| "?".to_owned(), count)
+}
+
+/// As the API writes it, but a string without its quotes, and nothing for null.
+pub(crate) fn bare(value: &impl Serialize) -> String {
+    match serde_json::to_value(value).unwrap_or_default() {
+        Value::String(text) => text,
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
+/// The items of a list, with commas between them.
+pub(crate) fn joined<'a, T: Serialize + 'a>(values: impl IntoIterator<Item = &'a T>) -> String {
+    values.into_iter().map(bare).collect::<Vec<_>>().join(", ")
 }

@@ -1,10 +1,9 @@
 //! The load line: how full a device or the memory is, against the marks of its levels.
 
 use crate::format::{bytes, duration};
-use crate::json::{Fields, joined};
 use crate::text::line;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::http::responses::{DiskResponse, MemoryResponse};
 
 /// Sizes are attributes of an SVG, because the content security policy forbids `style`.
 fn bar(level: &str, used: u64, total: u64, marks: &[(&str, u64)]) -> Markup {
@@ -23,20 +22,21 @@ fn bar(level: &str, used: u64, total: u64, marks: &[(&str, u64)]) -> Markup {
     }
 }
 
-pub(crate) fn disk(disk: &Value, largest: &Markup) -> Markup {
-    let (level, total) = (disk.text("level"), disk.number("total_bytes"));
-    let free = disk.number("free_bytes");
-    let lines = ["soft", "hard", "reserve"].map(|of| (of, disk.number(&format!("{of}_bytes"))));
+pub(crate) fn disk(disk: &DiskResponse, largest: &Markup) -> Markup {
+    let (level, total) = (&*disk.level, disk.total_bytes);
+    let free = disk.free_bytes;
+    let lines =
+        [("soft", disk.soft_bytes), ("hard", disk.hard_bytes), ("reserve", disk.reserve_bytes)];
     let marks = lines.map(|(level, free)| (level, total.saturating_sub(free)));
     html! {
         section.card.device {
             header {
-                h2 { "Disk " span.quiet { (line(&joined(disk.list("dirs")))) } }
+                h2 { "Disk " span.quiet { (line(&disk.dirs.join(", "))) } }
                 span class={ "badge " (level) } { (level) }
             }
             p {
                 strong.large { (bytes(free)) } " free of " (bytes(total)) " · "
-                @match (level, disk["hard_in_ms"].as_u64()) {
+                @match (level, disk.hard_in_ms) {
                     ("hard" | "reserve", _) => strong { "full" },
                     (_, Some(ms)) => strong { "full in " (duration(ms)) },
                     (_, None) => span.quiet { "not filling up" },
@@ -51,10 +51,10 @@ pub(crate) fn disk(disk: &Value, largest: &Markup) -> Markup {
     }
 }
 
-pub(crate) fn memory(memory: &Value) -> Markup {
-    let (used, limit) = (memory.number("used_bytes"), memory.number("limit_bytes"));
-    let level = memory.text("level");
-    let marks = [("soft", memory.number("soft_bytes")), ("hard", memory.number("hard_bytes"))];
+pub(crate) fn memory(memory: &MemoryResponse) -> Markup {
+    let (used, limit) = (memory.used_bytes, memory.limit_bytes);
+    let level = &*memory.level;
+    let marks = [("soft", memory.soft_bytes), ("hard", memory.hard_bytes)];
     html! {
         section.card {
             header { h2 { "Memory" } span class={ "badge " (level) } { (level) } }
@@ -63,7 +63,7 @@ pub(crate) fn memory(memory: &Value) -> Markup {
             ul.legend {
                 @for (level, from) in marks { li class=(level) { (level) " above " (bytes(from)) } }
             }
-            p.largest { "Limit: " (line(memory.text("limit_from"))) }
+            p.largest { "Limit: " (line(&memory.limit_from)) }
         }
     }
 }

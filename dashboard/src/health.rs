@@ -2,12 +2,15 @@
 
 use crate::client::Problem;
 use crate::format::{bytes, counted, duration};
-use crate::json::{Fields, joined};
 use crate::pages::parts::{cluster_link, queue_link};
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::access::Right;
+use plimsoll_broker::api::AttentionItem;
+use plimsoll_broker::http::responses::{
+    AttentionResponse, DataResponse, DiskResponse, MemoryResponse, NodeResponse, QueuesResponse,
+};
 
 /// The levels from best to worst, each with what it means and with the colour of its icon.
 const LEVELS: [(&str, &str, &str); 4] = [
@@ -32,36 +35,51 @@ pub(crate) fn rank(level: &str) -> usize {
 
 #[derive(Default)]
 pub(crate) struct Health {
-    /// Null for a viewer who may not see the node.
-    pub(crate) node: Value,
-    pub(crate) attention: Vec<Value>,
-    /// The largest queues, each with the number of its data directory.
-    largest: Vec<(u64, Value)>,
+    /// None for a viewer who may not see the node.
+    pub(crate) node: Option<NodeResponse>,
+    pub(crate) attention: Vec<AttentionItem>,
+    largest: Vec<Large>,
+}
+
+/// One of the largest queues.
+struct Large {
+    name: String,
+    data_dir: u16,
+    bytes: u64,
 }
 
 impl Health {
     pub(crate) async fn read(view: &View) -> Result<Self, Problem> {
-        let node = view.get_if(view.sees_node(), "/node").await.transpose()?.unwrap_or_default();
-        let attention = view.get_if(view.may("watch"), "/attention").await.transpose()?;
-        let attention = attention.unwrap_or_default().list("items").to_vec();
+        let node = view.get_if(view.sees_node(), "/node").await.transpose()?;
+        let attention = view.get_if(view.may(Right::Watch), "/attention").await.transpose()?;
+        let attention = attention.map_or_else(Vec::new, |said: AttentionResponse| said.items);
         let mut health = Self { node, attention, largest: Vec::new() };
         // The list of queues waits for a majority, and attention tells of its loss a little late.
         let must_not_wait = health.has_outage() || view.path == "/ui/cluster";
         if view.sees_node() && !must_not_wait && (view.path == "/ui/" || health.level() != "ok") {
-            health.largest = largest(view, health.node.list("data").len()).await;
+            health.largest = largest(view, health.data().len()).await;
         }
         Ok(health)
     }
 
+    fn data(&self) -> &[DataResponse] {
+        self.node.as_ref().map_or(&[], |node| &node.data)
+    }
+
+    /// The rank of this node's own level.
+    fn own_rank(&self) -> Option<usize> {
+        self.node.as_ref().map(|node| rank(&node.level))
+    }
+
     /// What attention says about disks and memory. In a cluster it has those of other nodes too.
-    fn shortages(&self) -> Vec<&Value> {
-        let is_shortage = |item: &&Value| matches!(item.text("reason"), "disk" | "memory");
+    fn shortages(&self) -> Vec<&AttentionItem> {
+        let is_shortage = |item: &&AttentionItem| matches!(item.reason, "disk" | "memory");
         self.attention.iter().filter(is_shortage).collect()
     }
 
     /// What keeps a cluster from serving queues.
-    fn outages(&self) -> impl Iterator<Item = &Value> {
-        self.attention.iter().filter(|of| of["reason"] == "cluster" && of["level"] == "hard")
+    fn outages(&self) -> impl Iterator<Item = &AttentionItem> {
+        self.attention.iter().filter(|of| of.reason == "cluster" && of.level == "hard")
     }
 
     pub(crate) fn has_outage(&self) -> bool {
@@ -69,10 +87,10 @@ impl Health {
     }
 
     fn is_refusing(&self) -> bool {
-        let refuses = |item: &Value| {
-            let reason = item.text("reason");
+        let refuses = |item: &AttentionItem| {
+            let reason = item.reason;
             matches!(reason, "queue_full" | "rate_limited" | "connections")
-                || reason == "storage" && item["queue"].is_string()
+                || reason == "storage" && item.queue.is_some()
         };
         self.attention.iter().any(refuses)
     }
@@ -86,17 +104,17 @@ impl Health {
     }
 
     /// The shortages that the node's own figures do not show.
-    fn other_shortages(&self) -> Vec<&Value> {
-        let own = self.node["level"].as_str().map(rank);
-        let is_other = |item: &&Value| {
-            own.is_none_or(|own| item["device"].is_null() && rank(item.text("level")) > own)
+    fn other_shortages(&self) -> Vec<&AttentionItem> {
+        let own = self.own_rank();
+        let is_other = |item: &&AttentionItem| {
+            own.is_none_or(|own| item.device.is_none() && rank(item.level) > own)
         };
         self.shortages().into_iter().filter(is_other).collect()
     }
 
     fn rank(&self) -> usize {
-        let others = self.other_shortages().into_iter().map(|of| rank(of.text("level")));
-        others.fold(rank(self.node.text("level")), usize::max)
+        let others = self.other_shortages().into_iter().map(|of| rank(of.level));
+        others.fold(self.own_rank().unwrap_or(0), usize::max)
     }
 
     pub(crate) fn level(&self) -> &'static str {
@@ -122,28 +140,28 @@ impl Health {
     }
 
     /// Each device with the number of its data directory.
-    pub(crate) fn disks(&self) -> Vec<(u64, &Value)> {
-        let data = (0..).zip(self.node.list("data"));
-        data.flat_map(|(dir, of)| of.list("disks").iter().map(move |disk| (dir, disk))).collect()
+    pub(crate) fn disks(&self) -> Vec<(u16, &DiskResponse)> {
+        let data = (0..).zip(self.data());
+        data.flat_map(|(dir, of)| of.disks.iter().map(move |disk| (dir, disk))).collect()
     }
 
     /// All data directories share one memory. This is its worst reading.
-    pub(crate) fn memory(&self) -> Option<&Value> {
-        let readings = self.node.list("data").iter().map(|of| &of["memory"]);
-        readings.max_by_key(|memory| rank(memory.text("level")))
+    pub(crate) fn memory(&self) -> Option<&MemoryResponse> {
+        let readings = self.data().iter().map(|of| &of.memory);
+        readings.max_by_key(|memory| rank(&memory.level))
     }
 
-    pub(crate) fn largest_in(&self, dir: u64) -> Markup {
-        let rows = self.largest.iter().filter(|(had, _)| *had == dir).take(LARGEST_SHOWN);
-        let rows: Vec<&Value> = rows.map(|(_, row)| row).collect();
+    pub(crate) fn largest_in(&self, dir: u16) -> Markup {
+        let rows = self.largest.iter().filter(|row| row.data_dir == dir).take(LARGEST_SHOWN);
+        let rows: Vec<_> = rows.collect();
         html! {
             @if !rows.is_empty() {
                 p.largest {
                     "Most space: "
                     @for (at, row) in rows.iter().enumerate() {
                         @if at > 0 { ", " }
-                        (queue_link(row.text("name"))) " "
-                        span.whole { (bytes(row["figures"].number("bytes_on_disk"))) }
+                        (queue_link(&row.name)) " "
+                        span.whole { (bytes(row.bytes)) }
                     }
                 }
             }
@@ -153,35 +171,34 @@ impl Health {
     /// The overview always has a banner. Other pages have one above the level ok, and in an outage.
     pub(crate) fn banner(&self, view: &View) -> Markup {
         let (level, (word, colour, meaning)) = (self.level(), self.headline());
-        let says_ok = view.path == "/ui/" && !self.node.is_null() && !self.has_outage();
+        let says_ok = view.path == "/ui/" && self.node.is_some() && !self.has_outage();
         let is_shown = level != "ok" || says_ok;
-        let is_short = |of: &Value| of.text("level") != "ok";
         html! {
             div #banner data-live data-level=(level) {
                 @if self.has_outage() {
                     section.banner.hard data-key="cluster" aria-label="State of the cluster" {
                         p.headline { span.badge.hard { "cluster" } " " strong { (OUTAGE) "." } (cluster_link(view)) }
-                        @for item in self.outages() { p { (sentence(item.text("detail"))) } }
+                        @for item in self.outages() { p { (sentence(&item.detail)) } }
                     }
                 }
                 @if is_shown {
                     section class={ "banner " (colour) } aria-label="Level of the broker" {
                         p.headline { span class={ "badge " (colour) } { (word) } " " strong { (meaning) "." } }
-                        @if self.node.flag("stopping") { p { "The broker is stopping." } }
+                        @if self.node.as_ref().is_some_and(|node| node.stopping) { p { "The broker is stopping." } }
                         @for (dir, disk) in self.disks() {
-                            @if is_short(disk) { (short_disk(disk)) (self.largest_in(dir)) }
+                            @if disk.level != "ok" { (short_disk(disk)) (self.largest_in(dir)) }
                         }
-                        @if rank(self.node.text("level")) > 0 && self.node.list("data").iter().any(|dir| !is_short(dir)) {
+                        @if self.own_rank().unwrap_or(0) > 0 && self.data().iter().any(|dir| dir.level == "ok") {
                             p { "Queues in other data directories are not affected." }
                         }
-                        @if let Some(memory) = self.memory().filter(|memory| is_short(memory)) {
+                        @if let Some(memory) = self.memory().filter(|memory| memory.level != "ok") {
                             p {
-                                "Memory is at " (memory.text("level")) ": "
-                                (bytes(memory.number("used_bytes"))) " of "
-                                (bytes(memory.number("limit_bytes"))) " are used."
+                                "Memory is at " (memory.level) ": "
+                                (bytes(memory.used_bytes)) " of "
+                                (bytes(memory.limit_bytes)) " are used."
                             }
                         }
-                        @for item in self.other_shortages() { p { (sentence(item.text("detail"))) } }
+                        @for item in self.other_shortages() { p { (sentence(&item.detail)) } }
                     }
                 }
             }
@@ -189,13 +206,13 @@ impl Health {
     }
 }
 
-fn short_disk(disk: &Value) -> Markup {
+fn short_disk(disk: &DiskResponse) -> Markup {
     html! {
         p {
-            "The device of " (line(&joined(disk.list("dirs")))) " is at " (disk.text("level")) ": "
-            (bytes(disk.number("free_bytes"))) " of " (bytes(disk.number("total_bytes")))
-            " are free. " (sentence(disk.text("reason")))
-            @if let Some(ms) = disk["hard_in_ms"].as_u64().filter(|ms| *ms > 0) {
+            "The device of " (line(&disk.dirs.join(", "))) " is at " (disk.level) ": "
+            (bytes(disk.free_bytes)) " of " (bytes(disk.total_bytes))
+            " are free. " (sentence(&disk.reason))
+            @if let Some(ms) = disk.hard_in_ms.filter(|ms| *ms > 0) {
                 " It is full in " (duration(ms)) "."
             }
         }
@@ -203,11 +220,14 @@ fn short_disk(disk: &Value) -> Markup {
 }
 
 /// A banner without the largest queues is better than none, so errors end here.
-async fn largest(view: &View, dirs: usize) -> Vec<(u64, Value)> {
+async fn largest(view: &View, dirs: usize) -> Vec<Large> {
     // With several devices the largest queues may all be on one of them.
     let limit = if dirs > 1 { 200 } else { LARGEST_SHOWN };
-    let list =
+    let list: QueuesResponse =
         view.client.get(&format!("/queue?sort=size&limit={limit}")).await.unwrap_or_default();
-    let rows = list.list("queues").iter().filter(|row| row["figures"].number("bytes_on_disk") > 0);
-    rows.map(|row| (row["figures"].number("data_dir"), row.clone())).collect()
+    let rows = list.queues.into_iter().filter_map(|row| {
+        let figures = row.figures.filter(|figures| figures.bytes_on_disk > 0)?;
+        Some(Large { name: row.name, data_dir: figures.data_dir, bytes: figures.bytes_on_disk })
+    });
+    rows.collect()
 }

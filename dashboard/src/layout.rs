@@ -1,12 +1,13 @@
 //! What surrounds every page.
 
+use crate::format::joined;
 use crate::health::Health;
-use crate::json::{Fields, joined};
 use crate::params::url;
 use crate::text::{line, visible};
 use crate::view::View;
 use crate::{assets, notice, time};
 use maud::{DOCTYPE, Markup, html};
+use plimsoll_broker::access::Right;
 
 /// The part of a page that is its own.
 ///
@@ -41,7 +42,7 @@ fn state(view: &View, health: &Health, page: &Page) -> Markup {
         p #state data-live data-title=(title(health, page)) data-icon=(health.icon())
             data-summary=(health.summary()) {
             "As of " (time::moment(view.now_ms)) ". Times are in UTC."
-            @if let Some(version) = health.node["version"].as_str() { " Plimsoll " (version) "." }
+            @if let Some(node) = &health.node { " Plimsoll " (node.version) "." }
         }
     }
 }
@@ -52,7 +53,7 @@ pub(crate) fn live(view: &View, health: &Health, page: &Page) -> Markup {
 }
 
 pub(crate) fn whole(view: &View, health: &Health, page: &Page) -> Markup {
-    let (is_known, is_kiosk) = (!view.grant.is_null(), view.query.has("kiosk"));
+    let (is_known, is_kiosk) = (view.session.is_some(), view.query.has("kiosk"));
     let address = page.home.unwrap_or(&view.address);
     let has_chart = matches!(view.path.as_str(), "/ui/" | "/ui/queue");
     html! {
@@ -90,15 +91,16 @@ pub(crate) fn whole(view: &View, health: &Health, page: &Page) -> Markup {
 }
 
 fn header(view: &View, address: &str) -> Markup {
-    let is_known = !view.grant.is_null();
+    let is_known = view.session.is_some();
     let links = [
         ("/ui/", "Overview", is_known),
         ("/ui/queues", "Queues", is_known),
+        ("/ui/tenants", "Tenants", view.sees_node()),
         ("/ui/throttles", "Throttles", view.sees_lists()),
         ("/ui/cluster", "Cluster", view.sees_node()),
-        ("/ui/audit", "Audit", view.may("watch")),
-        ("/ui/tokens", "Tokens", view.may("admin")),
-        ("/ui/settings", "Settings", view.may("admin")),
+        ("/ui/audit", "Audit", view.may(Right::Watch)),
+        ("/ui/tokens", "Tokens", view.may(Right::Admin)),
+        ("/ui/settings", "Settings", view.may(Right::Admin)),
     ];
     let here = match view.path.as_str() {
         "/ui/queue" | "/ui/message" => "/ui/queues",
@@ -121,11 +123,11 @@ fn header(view: &View, address: &str) -> Markup {
                     button.plain name="theme" value="dark" { "Dark" span.unseen { " theme" } }
                     button.plain name="theme" value="light" { "Light" span.unseen { " theme" } }
                 }
-                @if view.grant.flag("needs_token") {
+                @if let Some(session) = view.session.as_ref().filter(|session| session.needs_token) {
                     span.quiet {
-                        @if let Some(name) = view.grant["name"].as_str() { (line(name)) ": " }
-                        (joined(view.grant.list("rights")))
-                        @if !view.grant.text("prefix").is_empty() { " on " (line(view.grant.text("prefix"))) "…" }
+                        @if let Some(name) = &session.grant.name { (line(name)) ": " }
+                        (joined(&session.grant.rights))
+                        @if !view.prefix().is_empty() { " on " (line(view.prefix())) "…" }
                     }
                     form method="post" action="/ui/logout" { button.plain { "Log out" } }
                 }

@@ -11,7 +11,6 @@ mod client;
 mod format;
 mod gauge;
 mod health;
-mod json;
 mod layout;
 mod notice;
 mod pages;

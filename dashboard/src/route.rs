@@ -57,7 +57,7 @@ async fn get(cache: &Cache, view: &mut View) -> Result<Response<Bytes>, Problem>
 }
 
 async fn render(view: &mut View, grant: Bytes) -> Result<Bytes, Problem> {
-    view.grant = parse(&grant)?;
+    view.session = Some(parse(&grant)?);
     let health = Health::read(view).await?;
     let page = pages::render(view, &health).await?;
     let markup = if view.is_page() {

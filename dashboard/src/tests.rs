@@ -5,6 +5,11 @@ mod cluster;
 use crate::{Api, Dashboard, format, params, prefix, time};
 use bytes::Bytes;
 use http::{Request, Response};
+use plimsoll_broker::api::{Moved, Purged};
+use plimsoll_broker::broker::ClusterView;
+use plimsoll_broker::http::responses::*;
+use plimsoll_broker::service::HistoryResponse;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,24 +25,49 @@ struct Viewer {
     calls: Arc<Mutex<Vec<String>>>,
 }
 
+/// A response with its defaults, and these fields in place of theirs.
+fn full<T: Default + Serialize>(fields: Value) -> Value {
+    let mut whole = json!(T::default());
+    whole.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    whole
+}
+
 fn answer(grant: &Value, path: &str) -> Value {
+    let name = format!("{}jobs", grant["prefix"].as_str().unwrap());
     match path.rsplit('/').next().unwrap() {
         "session" => grant.clone(),
+        "node" => full::<NodeResponse>(json!({ "level": "ok" })),
+        "attention" => json!(AttentionResponse::default()),
+        "audit" => json!(AuditResponse::default()),
+        "cluster" => json!(ClusterView::default()),
+        "tokens" => json!(TokensResponse::default()),
+        "explain" => json!(ExplainedResponse::default()),
+        "finished" => json!(FinishedResponse::default()),
+        "purge" => json!(Purged { purged: 0, in_flight: 0 }),
+        "redrive" => json!(Moved::default()),
+        "history" if path.contains("/queue/") => json!(QueueHistoryResponse::default()),
+        "history" => json!(HistoryResponse::default()),
         "queue" => {
-            json!({ "total": 1, "queues": [{ "name": format!("{}jobs", grant["prefix"].as_str().unwrap()) }] })
+            json!({ "total": 1, "queues": [full::<SummaryResponse>(json!({ "name": name }))] })
         }
-        "consumers" => json!({ "consumers": [{ "name": MARKUP }] }),
+        "consumers" => {
+            json!({ "consumers": [full::<ConsumerResponse>(json!({ "name": MARKUP }))] })
+        }
         "messages" => {
-            json!({ "messages": [{ "id": "1", "payload": MARKUP, "headers": { MARKUP: MARKUP } }] })
+            let fields = json!({ "id": "1", "payload": MARKUP, "headers": { MARKUP: MARKUP } });
+            json!({ "messages": [full::<MessageOut<'_>>(fields)] })
         }
-        "dead" => json!({ "total": 1, "matching": 1, "dead": [{ "id": "2", "error": MARKUP }] }),
-        _ => json!({}),
+        "dead" => {
+            let dead = full::<DeadOut>(json!({ "id": "2", "error": MARKUP }));
+            json!({ "total": 1, "matching": 1, "dead": [dead] })
+        }
+        _ => json!(QueueResponse::default()),
     }
 }
 
 impl Viewer {
     fn new(dashboard: &Dashboard, right: &str, prefix: &str) -> Self {
-        let grant = json!({ "rights": [right], "prefix": prefix });
+        let grant = json!({ "needs_token": false, "rights": [right], "prefix": prefix });
         Self { dashboard: dashboard.clone(), grant, answers: Value::Null, calls: Arc::default() }
     }
 
@@ -94,7 +124,8 @@ fn users_text_stays_text() {
 #[test]
 fn a_token_shows_its_tenant_and_tier() {
     run(async {
-        let tokens = json!({ "tokens": [{ "tenant": "globex", "tier": "platinum" }] });
+        let token = full::<TokenResponse>(json!({ "tenant": "globex", "tier": "platinum" }));
+        let tokens = json!({ "tokens": [token] });
         let mut viewer = Viewer { answers: json!({ "tokens": tokens }), ..Viewer::admin() };
         viewer.grant["needs_token"] = true.into();
         let page = viewer.get("/ui/tokens").await;

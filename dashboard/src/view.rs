@@ -1,13 +1,14 @@
 //! One look at a page: who looks, at what, and when.
 
 use crate::client::{Answer, Client};
-use crate::json::Fields;
 use crate::params::Params;
 use crate::time::now_ms;
 use bytes::Bytes;
 use http::Request;
 use http::header::{COOKIE, HOST};
-use serde_json::Value;
+use plimsoll_broker::access::Right;
+use plimsoll_broker::http::responses::SessionResponse;
+use serde::de::DeserializeOwned;
 
 /// What is rendered.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,8 +22,8 @@ pub(crate) enum Extent {
 
 pub(crate) struct View {
     pub(crate) client: Client,
-    /// The answer of `GET /session`; null for somebody who is not logged in.
-    pub(crate) grant: Value,
+    /// The answer of `GET /session`; none for somebody who is not logged in.
+    pub(crate) session: Option<SessionResponse>,
     pub(crate) path: String,
     pub(crate) query: Params,
     /// Path and query, without the fields that only say how to render.
@@ -51,7 +52,7 @@ impl View {
         let is_page = extent == Extent::Page;
         Self {
             client,
-            grant: Value::Null,
+            session: None,
             path: path.to_owned(),
             query,
             address,
@@ -66,21 +67,35 @@ impl View {
         self.extent == Extent::Page
     }
 
-    pub(crate) fn may(&self, right: &str) -> bool {
-        self.grant.list("rights").iter().any(|had| had == right || had == "admin")
+    pub(crate) fn may(&self, right: Right) -> bool {
+        let mut rights = self.session.iter().flat_map(|session| &session.grant.rights);
+        rights.any(|had| *had == right || *had == Right::Admin)
+    }
+
+    /// What the names of the viewer's queues begin with.
+    pub(crate) fn prefix(&self) -> &str {
+        self.session.as_ref().map_or("", |session| &session.grant.prefix)
+    }
+
+    pub(crate) fn needs_token(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.needs_token)
     }
 
     pub(crate) fn sees_node(&self) -> bool {
-        self.may("watch") && self.grant.text("prefix").is_empty()
+        self.may(Right::Watch) && self.prefix().is_empty()
     }
 
     /// Whether the viewer may list dead messages and throttles.
     pub(crate) fn sees_lists(&self) -> bool {
-        self.may("watch") || self.may("consume") || self.may("declare")
+        self.may(Right::Watch) || self.may(Right::Consume) || self.may(Right::Declare)
     }
 
     /// Reads a route if the viewer is allowed to.
-    pub(crate) async fn get_if(&self, is_allowed: bool, path: &str) -> Option<Answer> {
+    pub(crate) async fn get_if<T: DeserializeOwned>(
+        &self,
+        is_allowed: bool,
+        path: &str,
+    ) -> Option<Answer<T>> {
         if is_allowed { Some(self.client.get(path).await) } else { None }
     }
 }

@@ -6,8 +6,9 @@ use http::{HeaderMap, StatusCode};
 use plimsoll::Limited;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::borrow::Cow;
 
 /// What programs go by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -255,30 +256,30 @@ pub(super) struct Problem {
 }
 
 /// The body of every error.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Error"))]
-pub(super) struct ProblemBody {
+pub struct ProblemBody {
     /// The error for programs.
-    pub(super) code: &'static str,
+    pub code: Cow<'static, str>,
     /// `ERR_LIMITED` for every refusal that ends by itself (429).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) error: Option<&'static str>,
+    pub error: Option<Cow<'static, str>>,
     /// For a refusal: `disk`, `memory`, `queue_full` or `rate_limited`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) reason: Option<&'static str>,
+    pub reason: Option<Cow<'static, str>>,
     /// A sentence for people.
-    pub(super) message: String,
+    pub message: String,
     /// The same as the header `X-Request-Id`.
-    pub(super) request_id: String,
+    pub request_id: String,
     /// For a refusal: how long to wait before a retry, at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) retry_after_ms: Option<u64>,
+    pub retry_after_ms: Option<u64>,
     /// For a refusal for disk or memory: `level`, `free`, `threshold`, `device`. For a full queue: `queue`, `depth`, `limit`,
     /// `setting`. For a conflict: `queue`, `revision` and, for settings, `differs`. For a missing queue: `queue`, `near`.
     /// For a rate or quota: `tenant`, `tier`, `setting`, `limit`, `reasons`, `type` and `demoted_for_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) details: Option<Value>,
+    pub details: Option<Value>,
 }
 
 impl Problem {
@@ -307,9 +308,9 @@ impl Problem {
 
     pub(super) fn body(&self, request_id: &str) -> ProblemBody {
         ProblemBody {
-            code: self.code.name(),
-            error: self.refusal.map(|_| Limited::CODE),
-            reason: self.refusal.map(|refusal| refusal.reason),
+            code: self.code.name().into(),
+            error: self.refusal.map(|_| Limited::CODE.into()),
+            reason: self.refusal.map(|refusal| refusal.reason.into()),
             message: self.message.to_string(),
             request_id: request_id.to_owned(),
             retry_after_ms: self.refusal.map(Refusal::millis),

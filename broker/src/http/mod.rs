@@ -19,6 +19,7 @@ mod handlers;
 mod host;
 mod legacy;
 mod link;
+#[allow(missing_docs, reason = "public only as `responses`")]
 mod node_view;
 #[cfg(all(test, feature = "schema"))]
 mod openapi;
@@ -37,8 +38,11 @@ mod socket;
 mod tests;
 mod watch;
 mod websocket;
+#[allow(missing_docs, reason = "public only as `responses`")]
 mod wire;
 
 pub use options::{AccessOptions, HttpOptions, Listen, RateHeaders, Timers};
 pub use pages::{Api, Reply};
 pub use server::{ListenError, Listener, Server, Starting};
+#[doc(hidden)]
+pub use wire::responses;

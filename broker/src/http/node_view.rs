@@ -7,157 +7,158 @@ use plimsoll::Level;
 use plimsoll::pressure::{DiskReading, MemoryReading};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::path::Path;
 use std::time::Duration;
 
 /// A broker.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Node"))]
-pub(super) struct NodeResponse {
-    version: &'static str,
+pub struct NodeResponse {
+    pub version: Cow<'static, str>,
     /// Whether it is stopping, and takes no new work.
-    stopping: bool,
+    pub stopping: bool,
     /// The worst level of all: `ok`, `soft`, `hard` or `reserve`.
-    level: &'static str,
+    pub level: Cow<'static, str>,
     /// Data directories, in the order of the setting `data_dir` of queues.
-    data: Vec<DataResponse>,
-    http: HttpResponse,
-    broker: StatsResponse,
-    machine: MachineResponse,
-    process: ProcessResponse,
+    pub data: Vec<DataResponse>,
+    pub http: HttpResponse,
+    pub broker: StatsResponse,
+    pub machine: MachineResponse,
+    pub process: ProcessResponse,
 }
 
 /// A data directory.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "DataDirectory"))]
-struct DataResponse {
-    level: &'static str,
-    disks: Vec<DiskResponse>,
-    memory: MemoryResponse,
+pub struct DataResponse {
+    pub level: Cow<'static, str>,
+    pub disks: Vec<DiskResponse>,
+    pub memory: MemoryResponse,
 }
 
 /// A device.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Disk"))]
-struct DiskResponse {
+pub struct DiskResponse {
     /// The data directories on it.
-    dirs: Vec<String>,
-    level: &'static str,
-    reason: String,
-    since_ms: u64,
-    total_bytes: u64,
+    pub dirs: Vec<String>,
+    pub level: Cow<'static, str>,
+    pub reason: String,
+    pub since_ms: u64,
+    pub total_bytes: u64,
     /// Free bytes, with spares that can be released. The level follows from this.
-    free_bytes: u64,
-    spare_bytes: u64,
-    soft_bytes: u64,
-    hard_bytes: u64,
-    reserve_bytes: u64,
-    clear_bytes: u64,
+    pub free_bytes: u64,
+    pub spare_bytes: u64,
+    pub soft_bytes: u64,
+    pub hard_bytes: u64,
+    pub reserve_bytes: u64,
+    pub clear_bytes: u64,
     /// The time until publishes are refused, at the present rate. Null if the disk is not filling up.
-    hard_in_ms: Option<u64>,
+    pub hard_in_ms: Option<u64>,
 }
 
 /// Memory.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Memory"))]
-struct MemoryResponse {
-    level: &'static str,
-    reason: String,
-    since_ms: u64,
-    used_bytes: u64,
-    limit_bytes: u64,
-    limit_from: String,
-    soft_bytes: u64,
-    hard_bytes: u64,
-    clear_bytes: u64,
+pub struct MemoryResponse {
+    pub level: Cow<'static, str>,
+    pub reason: String,
+    pub since_ms: u64,
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+    pub limit_from: String,
+    pub soft_bytes: u64,
+    pub hard_bytes: u64,
+    pub clear_bytes: u64,
 }
 
 /// Connections and request bodies.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Http"))]
-struct HttpResponse {
+pub struct HttpResponse {
     /// Connections now.
-    connections: u64,
-    connections_max: u64,
+    pub connections: u64,
+    pub connections_max: u64,
     /// Memory left for the bodies of publishes.
-    body_budget_free_bytes: u64,
-    body_budget_bytes: u64,
+    pub body_budget_free_bytes: u64,
+    pub body_budget_bytes: u64,
 }
 
 /// The whole machine. Unavailable figures are null.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Machine"))]
-struct MachineResponse {
+pub struct MachineResponse {
     /// Processors.
-    cpus: Option<u64>,
+    pub cpus: Option<u64>,
     /// Processor use since the previous sample, from 0 to 100; null in the first second.
-    cpu_percent: Option<f64>,
-    memory_total_bytes: Option<u64>,
+    pub cpu_percent: Option<f64>,
+    pub memory_total_bytes: Option<u64>,
     /// Memory available without swapping.
-    memory_available_bytes: Option<u64>,
+    pub memory_available_bytes: Option<u64>,
 }
 
 /// The broker's process. Unavailable figures are null.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Process"))]
-struct ProcessResponse {
+pub struct ProcessResponse {
     /// Its part of the machine's `cpu_percent`.
-    cpu_percent: Option<f64>,
+    pub cpu_percent: Option<f64>,
     /// Resident memory, including what the kernel can reclaim.
-    resident_bytes: Option<u64>,
+    pub resident_bytes: Option<u64>,
     /// The memory that counts against `memory_limit_bytes`, and so decides the level.
-    memory_used_bytes: u64,
-    memory_limit_bytes: u64,
+    pub memory_used_bytes: u64,
+    pub memory_limit_bytes: u64,
     /// Descriptors: files and connections.
-    open_files: Option<u64>,
-    open_files_max: Option<u64>,
+    pub open_files: Option<u64>,
+    pub open_files_max: Option<u64>,
 }
 
 /// Counts since the broker's start, unless a field says *now*.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "BrokerStats"))]
-struct StatsResponse {
+pub struct StatsResponse {
     /// Queues now.
-    queues: u64,
+    pub queues: u64,
     /// Confirmed publishes.
-    published: u64,
+    pub published: u64,
     /// Publishes that were already stored under the same key.
-    duplicates: u64,
+    pub duplicates: u64,
     /// Publishes refused because a queue was full.
-    queue_full: u64,
-    delivered: u64,
+    pub queue_full: u64,
+    pub delivered: u64,
     /// Deliveries that never reached their consumer.
-    undone: u64,
-    acked: u64,
+    pub undone: u64,
+    pub acked: u64,
     /// Failed attempts: deliveries that were given back with a nack.
-    nacked: u64,
+    pub nacked: u64,
     /// Leases that ended.
-    expired: u64,
+    pub expired: u64,
     /// Messages that expired.
-    outlived: u64,
+    pub outlived: u64,
     /// Messages that died.
-    dead: u64,
+    pub dead: u64,
     /// Messages dropped to make room for newer ones.
-    dropped: u64,
+    pub dropped: u64,
     /// Dead messages deleted because there were more than `max_dead`.
-    dead_trimmed: u64,
+    pub dead_trimmed: u64,
     /// Messages in flight now.
-    in_flight: u64,
+    pub in_flight: u64,
     /// Idempotency keys remembered now.
-    marks: u64,
+    pub marks: u64,
     /// Idempotency keys forgotten early for lack of room.
-    marks_dropped: u64,
+    pub marks_dropped: u64,
     /// How often a shard was loaded again because its event log failed.
-    reloads: u64,
+    pub reloads: u64,
 }
 
 impl From<BrokerStats> for StatsResponse {
@@ -189,7 +190,7 @@ impl From<&DiskReading> for DiskResponse {
         let dirs = of.dirs.iter().map(|dir: &std::path::PathBuf| Path::display(dir).to_string());
         Self {
             dirs: dirs.collect(),
-            level: of.level.name(),
+            level: of.level.name().into(),
             reason: of.reason.to_string(),
             since_ms: of.since_unix_millis,
             total_bytes: of.total,
@@ -209,7 +210,7 @@ impl From<&DiskReading> for DiskResponse {
 impl From<&MemoryReading> for MemoryResponse {
     fn from(of: &MemoryReading) -> Self {
         Self {
-            level: of.level.name(),
+            level: of.level.name().into(),
             reason: of.reason.to_string(),
             since_ms: of.since_unix_millis,
             used_bytes: of.used,
@@ -226,16 +227,16 @@ impl NodeResponse {
     pub(super) fn of(front: &Front, NodeState { pressures, stats, usage }: NodeState) -> Self {
         let level = pressures.iter().map(|pressure| pressure.level).fold(Level::Ok, Level::max);
         let data = pressures.iter().map(|pressure| DataResponse {
-            level: pressure.level.name(),
+            level: pressure.level.name().into(),
             disks: pressure.disks.iter().map(DiskResponse::from).collect(),
             memory: MemoryResponse::from(&pressure.memory),
         });
         // Memory is one for all directories.
         let memory = pressures.first().map(|pressure| &pressure.memory);
         Self {
-            version: env!("CARGO_PKG_VERSION"),
+            version: env!("CARGO_PKG_VERSION").into(),
             stopping: front.common.is_stopping(),
-            level: level.name(),
+            level: level.name().into(),
             data: data.collect(),
             http: HttpResponse {
                 connections: front.common.connections.open() as u64,

@@ -3,6 +3,7 @@
 #[macro_use]
 mod parts;
 mod backup;
+mod budgets;
 mod cluster;
 mod table;
 mod webhook;
@@ -102,6 +103,7 @@ pub(super) enum Endpoint {
     Rates,
     SetRates,
     Budget,
+    Tenants,
     Attention,
     Audit,
     Settings,

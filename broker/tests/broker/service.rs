@@ -88,7 +88,7 @@ async fn stop(nodes: Vec<Served>) {
 }
 
 /// An operation by its name in the HTTP reference, and its request. Bodies change nothing that another row needs.
-const OPERATIONS: [(&str, &str, &str); 37] = [
+const OPERATIONS: [(&str, &str, &str); 38] = [
     ("Queues", "GET /queue", ""),
     ("Show", "GET /queue/a.jobs", ""),
     ("Explain", "GET /queue/a.jobs/explain", ""),
@@ -103,6 +103,7 @@ const OPERATIONS: [(&str, &str, &str); 37] = [
     ("Node", "GET /node", ""),
     ("Limits", "GET /limits", ""),
     ("Rates", "GET /rates", ""),
+    ("Tenants", "GET /tenants", ""),
     ("Cluster", "GET /cluster", ""),
     ("Dead", "GET /queue/a.jobs/dead", ""),
     ("Throttles", "GET /throttle", ""),
@@ -155,6 +156,7 @@ async fn call(caller: &Caller, operation: &str) -> Result<(), Error> {
         "Outcome" => caller.outcome(jobs, none, now).await.map(drop),
         "Node" => caller.node().await.map(drop),
         "Limits" => caller.limits().map(drop),
+        "Tenants" => caller.tenants("", 9).await.map(drop),
         "Rates" => caller.rates().await.map(drop),
         "Cluster" => caller.cluster().await.map(drop),
         "Dead" => caller.dead(jobs, None, None, 9).await?.result.map(drop),

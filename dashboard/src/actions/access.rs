@@ -1,15 +1,15 @@
 //! Logs in and out, and creates and revokes tokens.
 
 use super::{Outcome, optional_number};
-use crate::client::{Client, Problem};
+use crate::client::{Client, Problem, parse};
 use crate::health::Health;
-use crate::json::Fields;
 use crate::params::{Params, own_page, segment};
 use crate::response::{html, redirect, with_cookies};
 use crate::view::View;
 use crate::{layout, pages};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
+use plimsoll_broker::http::responses::CreatedResponse;
 use serde_json::{Value, json};
 
 async fn begin_session(client: &Client, token: &str) -> Outcome {
@@ -39,14 +39,15 @@ pub(super) async fn create_token(view: &mut View, form: &Params) -> Outcome {
     if let Some(days) = optional_number(form, "days")? {
         body["expires_ms"] = view.now_ms.saturating_add(days.saturating_mul(86_400_000)).into();
     }
-    let created = view.client.change(Method::POST, "/tokens", &body).await?;
+    let created: CreatedResponse =
+        parse(&view.client.change(Method::POST, "/tokens", &body).await?)?;
     // From here on nothing may fail: the text of the token would be lost.
     let mut session = Err(Problem::no_page());
-    if created.flag("first") {
+    if created.first {
         // The first token has just locked its creator out.
-        session = begin_session(&view.client, created.text("token")).await;
-        if let Ok(client) = view.client.with_token(created.text("token")) {
-            view.grant = client.get("/session").await.unwrap_or_default();
+        session = begin_session(&view.client, &created.token).await;
+        if let Ok(client) = view.client.with_token(&created.token) {
+            view.session = client.get("/session").await.ok();
             view.client = client;
         }
     }

@@ -21,7 +21,7 @@ pub(crate) async fn run(view: &mut View, form: &Params) -> Outcome {
         "/ui/logout" => return access::log_out(view).await,
         _ => {}
     }
-    view.grant = view.client.get("/session").await?;
+    view.session = Some(view.client.get("/session").await?);
     match view.path.as_str() {
         "/ui/tokens" => access::create_token(view, form).await,
         "/ui/tokens/revoke" => access::revoke_token(view).await,

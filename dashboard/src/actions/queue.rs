@@ -2,16 +2,17 @@
 
 use super::{Outcome, optional_number};
 use crate::client::{Problem, parse};
-use crate::json::{Fields, bare};
 use crate::params::{Params, queue_api, queue_page, segment, url};
 use crate::response::redirect;
 use crate::text::visible;
 use crate::view::View;
 use http::{Method, StatusCode};
+use plimsoll_broker::api::{Moved, Purged};
+use plimsoll_broker::http::responses::{CancelledResponse, LinesResponse};
 use serde_json::{Map, Value, json};
 
-fn done(name: &str, what: &str, number: &Value) -> Outcome {
-    Ok(redirect(&url(&queue_page(name), &[("done", what), ("n", &bare(number))])))
+fn done(name: &str, what: &str, number: &str) -> Outcome {
+    Ok(redirect(&url(&queue_page(name), &[("done", what), ("n", number)])))
 }
 
 pub(super) async fn declare(view: &View, form: &Params) -> Outcome {
@@ -20,7 +21,7 @@ pub(super) async fn declare(view: &View, form: &Params) -> Outcome {
         return Err(Problem::invalid("A queue needs a name other than “.” and “..”."));
     }
     view.client.change(Method::PUT, &queue_api(name, ""), &Value::Null).await?;
-    done(name, "declared", &Value::Null)
+    done(name, "declared", "")
 }
 
 pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
@@ -45,15 +46,16 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
     };
     let said = view.client.change(method, &queue_api(name, &rest), &body).await?;
     match action {
-        "pause" => done(name, "paused", &Value::Null),
-        "resume" => done(name, "resumed", &Value::Null),
-        "purge" | "purge-dead" => done(name, "purged", &said["purged"]),
-        "cancel" => done(name, "cancelled", &said["id"]),
+        "pause" => done(name, "paused", ""),
+        "resume" => done(name, "resumed", ""),
+        "purge" | "purge-dead" => done(name, "purged", &parse::<Purged>(&said)?.purged.to_string()),
+        "cancel" => done(name, "cancelled", &parse::<CancelledResponse>(&said)?.id),
         "delete" => Ok(redirect("/ui/queues?done=deleted")),
-        _ if said.flag("more") || !said.list("stay").is_empty() => {
-            done(name, "redriven-some", &said["redriven"])
+        _ => {
+            let Moved { redriven, stay, more, .. } = parse(&said)?;
+            let what = if more || !stay.is_empty() { "redriven-some" } else { "redriven" };
+            done(name, what, &redriven.to_string())
         }
-        _ => done(name, "redriven", &said["redriven"]),
     }
 }
 
@@ -105,9 +107,12 @@ async fn send(view: &View, name: &str, form: &Params) -> Outcome {
     line["headers"] = headers.into();
     let body = Some(("application/x-ndjson", format!("{line}\n")));
     let response = view.client.call(Method::POST, &queue_api(name, "/messages"), body).await?;
-    let result = &parse(response.body())?["results"][0];
-    if result["id"].is_null() {
-        return Err(Problem::new(StatusCode::BAD_GATEWAY, result.text("message")));
+    let result = parse::<LinesResponse>(response.body())?.results.pop().unwrap_or_default();
+    match result.stored {
+        Some(stored) => done(name, "sent", &stored.id),
+        None => {
+            let message = result.problem.unwrap_or_default().message;
+            Err(Problem { status: StatusCode::BAD_GATEWAY, message })
+        }
     }
-    done(name, "sent", &result["id"])
 }

@@ -2,13 +2,13 @@
 
 use super::parts::{queue_link, table};
 use crate::client::Problem;
-use crate::json::{Fields, bare};
 use crate::layout::Page;
 use crate::params::url;
 use crate::text::{line, start};
 use crate::time::moment;
 use crate::view::View;
 use maud::html;
+use plimsoll_broker::http::responses::AuditResponse;
 
 pub(super) const TITLE: &str = "Audit";
 
@@ -17,20 +17,21 @@ const DETAIL_SHOWN: usize = 90;
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let after = view.query.get("after");
-    let said = view.client.get(&url("/audit?order=newest&limit=100", &[("after", after)])).await?;
+    let said: AuditResponse =
+        view.client.get(&url("/audit?order=newest&limit=100", &[("after", after)])).await?;
     let rows = html! {
-        @for entry in said.list("entries") {
-            @let detail = entry.text("detail");
+        @for entry in &said.entries {
+            @let detail = &entry.detail;
             @let short = start(detail, DETAIL_SHOWN);
             tr {
-                th scope="row" { (moment(entry.number("at_ms"))) }
+                th scope="row" { (moment(entry.at_ms)) }
                 td {
-                    @if entry.text("action") == "cluster" && view.sees_node() {
+                    @if entry.action == "cluster" && view.sees_node() {
                         a href="/ui/cluster" { "cluster" }
-                    } @else { (entry.text("action")) }
+                    } @else { (entry.action) }
                 }
-                td.name { @if let Some(queue) = entry["queue"].as_str() { (queue_link(queue)) } }
-                td { (entry.text("token")) }
+                td.name { @if let Some(queue) = &entry.queue { (queue_link(queue)) } }
+                td { (entry.token.as_deref().unwrap_or("")) }
                 td.words {
                     @if short.len() < detail.len() {
                         details { summary { (line(short)) "…" } (line(detail)) }
@@ -42,15 +43,15 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let content = html! {
         h1 { (TITLE) }
         section.card {
-            @if said.list("entries").is_empty() {
+            @if said.entries.is_empty() {
                 p.quiet { "There are no entries." }
             } @else {
                 (table("What was done, newest first", &["When", "Action", "Queue", "Token", "Detail"], &rows))
             }
             nav.pager aria-label="More entries" {
                 @if !after.is_empty() { a href="/ui/audit" { "Newest" } }
-                @if !said["next"].is_null() {
-                    a rel="next" href=(url("/ui/audit", &[("after", &bare(&said["next"]))])) { "Older" }
+                @if let Some(next) = said.next {
+                    a rel="next" href=(url("/ui/audit", &[("after", &next.to_string())])) { "Older" }
                 }
             }
         }

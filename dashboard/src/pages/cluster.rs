@@ -4,13 +4,13 @@ use super::controls::typed;
 use super::parts::table;
 use crate::client::Problem;
 use crate::format::{bytes, count, counted};
-use crate::json::Fields;
 use crate::layout::Page;
 use crate::params::url;
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::access::Right;
+use plimsoll_broker::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
 
 const TITLE: &str = "Cluster";
 
@@ -18,12 +18,12 @@ const TITLE: &str = "Cluster";
 const COPIES_WANTED: usize = 3;
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
-    let cluster = view.client.get("/cluster").await?;
-    let may_change = view.may("admin");
+    let cluster: ClusterView = view.client.get("/cluster").await?;
+    let may_change = view.may(Right::Admin);
     let content = html! {
         h1 { (TITLE) }
         div #cluster data-live {
-            @if cluster["node"].is_null() && cluster["trouble"].is_null() {
+            @if cluster.node.is_none() && cluster.trouble.is_none() {
                 p.card.quiet { "This broker is in no cluster. " code { "docs/operating/cluster.md" } " says how to set one up." }
             } @else {
                 (state(&cluster))
@@ -36,47 +36,46 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     Ok(Page::new(TITLE, content))
 }
 
-fn is_whole(shard: &Value) -> bool {
-    let is_well = |copy: &&Value| copy.flag("in_sync") && copy["trouble"].is_null();
-    shard.list("copies").iter().filter(is_well).count() >= COPIES_WANTED
+fn is_whole(shard: &ShardStatus) -> bool {
+    let is_well = |copy: &&CopyStatus| copy.in_sync && copy.trouble.is_none();
+    shard.copies.iter().filter(is_well).count() >= COPIES_WANTED
 }
 
-fn state(cluster: &Value) -> Markup {
-    let (nodes, shards) = (cluster.list("nodes"), cluster.list("shards"));
-    let answers =
-        |owner: &Value| nodes.iter().any(|of| of["node"] == *owner && !of["level"].is_null());
-    let (level, text) = match cluster["trouble"].as_str() {
+fn state(cluster: &ClusterView) -> Markup {
+    let (nodes, shards) = (&cluster.nodes, &cluster.shards);
+    let answers = |owner| nodes.iter().any(|of| Some(of.node) == owner && of.level.is_some());
+    let (level, text) = match cluster.trouble.as_deref() {
         Some(trouble) => ("hard", trouble),
-        None if shards.iter().any(|shard| shard["owner"].is_null()) => {
+        None if shards.iter().any(|shard| shard.owner.is_none()) => {
             ("hard", "some shards have no owner")
         }
-        None if !shards.iter().all(|shard| answers(&shard["owner"])) => {
+        None if !shards.iter().all(|shard| answers(shard.owner)) => {
             ("hard", "the owner of some shards is silent")
         }
         None if !shards.iter().all(is_whole) => {
             ("soft", "all shards are served, but some have fewer than three healthy copies")
         }
-        None if cluster["meta"].list("voters").len() < COPIES_WANTED => {
+        None if cluster.meta.as_ref().is_none_or(|meta| meta.voters.len() < COPIES_WANTED) => {
             ("soft", "all shards are served, but fewer than three nodes vote on changes")
         }
-        None if shards.iter().any(|shard| shard.flag("moving")) => {
+        None if shards.iter().any(|shard| shard.moving) => {
             ("ok", "every shard has three copies in sync, and some copies are moving")
         }
         None => ("ok", "every shard has three copies in sync"),
     };
     html! {
         p #verdict class={ "banner " (level) } {
-            @if let Some(node) = cluster["node"].as_u64() { "As node " (node) " sees it: " }
+            @if let Some(node) = cluster.node { "As node " (node) " sees it: " }
             strong { (line(text)) "." }
         }
     }
 }
 
-fn nodes(cluster: &Value, may_change: bool) -> Markup {
+fn nodes(cluster: &ClusterView, may_change: bool) -> Markup {
     let mut heads =
         vec!["Node", "Address", "Zone", "Version", "Role", "Level", "#Shards owned", "#Copies"];
     heads.extend(may_change.then_some("Action"));
-    let rows = html! { @for of in cluster.list("nodes") { (node(cluster, of, may_change)) } };
+    let rows = html! { @for of in &cluster.nodes { (node(cluster, of, may_change)) } };
     html! {
         section #nodes.card data-key="nodes" {
             h2 { "Nodes" }
@@ -88,33 +87,33 @@ fn nodes(cluster: &Value, may_change: bool) -> Markup {
     }
 }
 
-fn node(cluster: &Value, node: &Value, may_change: bool) -> Markup {
-    let (number, role, shards) = (node.number("node"), node.text("role"), cluster.list("shards"));
-    let owned = shards.iter().filter(|shard| shard["owner"] == number).count();
-    let copies = shards.iter().flat_map(|shard| shard.list("copies"));
-    let is_asked = cluster["node"] == number;
+fn node(cluster: &ClusterView, node: &NodeStatus, may_change: bool) -> Markup {
+    let (number, role, shards) = (node.node, &*node.role, &cluster.shards);
+    let owned = shards.iter().filter(|shard| shard.owner == Some(number)).count();
+    let copies = shards.iter().flat_map(|shard| &shard.copies);
+    let is_asked = cluster.node == Some(number);
     html! {
         tr data-key=(number) {
             th.whole scope="row" { (number) @if is_asked { " " span.quiet { "this one" } } }
-            td.name { (line(node.text("address"))) }
-            td { @if node.text("zone").is_empty() { "–" } @else { (line(node.text("zone"))) } }
-            td { (line(node.text("version"))) }
+            td.name { (line(&node.address)) }
+            td { @if node.zone.is_empty() { "–" } @else { (line(&node.zone)) } }
+            td { (line(&node.version)) }
             td { @if role == "active" { (role) } @else { span.badge.idle { (line(role)) } } }
             td {
-                @match node["level"].as_str() {
+                @match &node.level {
                     Some(level) => span class={ "badge " (level) } { (line(level)) },
                     None => span.badge.hard { "silent" },
                 }
             }
             td.number { (owned) }
-            td.number { (copies.filter(|copy| copy["node"] == number).count()) }
+            td.number { (copies.filter(|copy| copy.node == number).count()) }
             // A node that has begun to leave takes no other role.
             @if may_change { td { @if role != "leaving" { (node_forms(number, role, is_asked)) } } }
         }
     }
 }
 
-fn node_forms(number: u64, role: &str, is_asked: bool) -> Markup {
+fn node_forms(number: u32, role: &str, is_asked: bool) -> Markup {
     let action = |to: &str| url(&format!("/ui/cluster/{to}"), &[("node", &number.to_string())]);
     let (to, label) = if role == "active" { ("drain", "Drain") } else { ("activate", "Activate") };
     html! {
@@ -135,19 +134,19 @@ fn node_forms(number: u64, role: &str, is_asked: bool) -> Markup {
     }
 }
 
-fn shards(cluster: &Value) -> Markup {
+fn shards(cluster: &ClusterView) -> Markup {
     let rows = html! {
-        @for shard in cluster.list("shards") {
-            @let owner = shard["owner"].as_u64();
-            tr data-key=(shard.number("shard")) {
+        @for shard in &cluster.shards {
+            @let owner = shard.owner;
+            tr data-key=(shard.shard) {
                 th.whole scope="row" {
-                    (shard.number("shard"))
-                    @if shard.flag("moving") { " " span.badge.idle { "moving" } }
+                    (shard.shard)
+                    @if shard.moving { " " span.badge.idle { "moving" } }
                 }
-                td.number { (count(shard.number("queues"))) }
+                td.number { (count(shard.queues as u64)) }
                 td.whole { @if let Some(node) = owner { "node " (node) } @else { span.badge.hard { "none" } } }
-                td.number { (shard["term"].as_u64().map_or_else(|| "–".to_owned(), count)) }
-                td.state { @for of in shard.list("copies") { (copy(of, owner.is_some())) } }
+                td.number { (shard.term.map_or_else(|| "–".to_owned(), count)) }
+                td.state { @for of in &shard.copies { (copy(of, owner.is_some())) } }
             }
         }
     };
@@ -159,9 +158,9 @@ fn shards(cluster: &Value) -> Markup {
     }
 }
 
-fn copy(copy: &Value, has_owner: bool) -> Markup {
-    let (trouble, news) = (copy.text("trouble"), &copy["catching_up"]);
-    let (level, label) = match (copy.flag("voter"), copy.flag("in_sync")) {
+fn copy(copy: &CopyStatus, has_owner: bool) -> Markup {
+    let (trouble, news) = (copy.trouble.as_deref().unwrap_or(""), copy.catching_up.as_ref());
+    let (level, label) = match (copy.voter, copy.in_sync) {
         (false, _) => ("idle", "new"),
         // Only an owner knows how far the copies are.
         _ if !has_owner => ("idle", "unknown"),
@@ -176,40 +175,42 @@ fn copy(copy: &Value, has_owner: bool) -> Markup {
         other => other,
     };
     html! {
-        div data-key=(copy.number("node")) {
-            span.whole { "node " (copy.number("node")) } " " span class={ "badge " (level) } { (label) }
+        div data-key=(copy.node) {
+            span.whole { "node " (copy.node) } " " span class={ "badge " (level) } { (label) }
             @if !why.is_empty() { " " (sentence(why)) }
-            @match copy.number("lag") {
+            @match copy.lag.unwrap_or(0) {
                 0 => {},
                 1 => " It lacks 1 entry.",
                 lag => { " It lacks " (count(lag)) " entries." },
             }
-            @if news.number("records") > 0 {
-                " It has " (counted(news.number("records"), "record")) " to fetch, and has fetched "
-                (bytes(news.number("fetched_bytes"))) " so far."
+            @if let Some(news) = news.filter(|news| news.records > 0) {
+                " It has " (counted(news.records, "record")) " to fetch, and has fetched "
+                (bytes(news.fetched_bytes)) " so far."
             }
-            @if let Some(error) = news["error"].as_str() { " " (sentence(error)) }
+            @if let Some(error) = news.and_then(|news| news.error.as_ref()) { " " (sentence(error)) }
         }
     }
 }
 
-fn move_form(cluster: &Value) -> Markup {
-    let numbers = |list: &str, field: &str, is_offered: fn(&&Value) -> bool| {
+fn move_form(cluster: &ClusterView) -> Markup {
+    let options = |numbers: Vec<u32>| {
         html! {
             option value="" { "Choose" }
-            @for of in cluster.list(list).iter().filter(is_offered) {
-                option data-key=(of.number(field)) { (of.number(field)) }
-            }
+            @for number in numbers { option data-key=(number) { (number) } }
         }
     };
+    let shards = options(cluster.shards.iter().map(|of| of.shard).collect());
+    let nodes = options(cluster.nodes.iter().map(|of| of.node).collect());
+    let active = cluster.nodes.iter().filter(|of| of.role == "active");
+    let active = options(active.map(|of| of.node).collect());
     html! {
         details #move.card {
             summary { "Move a copy" }
             p { "The copy goes to an active node that has none of that shard. The new copy catches up first." }
             form.fields method="post" action="/ui/cluster/move" {
-                label { "Shard" select name="shard" required { (numbers("shards", "shard", |_| true)) } }
-                label { "From node" select name="from" required { (numbers("nodes", "node", |_| true)) } }
-                label { "To node" select name="to" required { (numbers("nodes", "node", |of| of["role"] == "active")) } }
+                label { "Shard" select name="shard" required { (shards) } }
+                label { "From node" select name="from" required { (nodes) } }
+                label { "To node" select name="to" required { (active) } }
                 button { "Move copy" }
             }
         }

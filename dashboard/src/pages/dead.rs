@@ -3,15 +3,15 @@
 use super::controls::{action, typed};
 use super::message;
 use super::parts::{shown, table};
-use crate::client::Problem;
+use crate::client::{Answer, Problem};
 use crate::format::{bytes, count, counted};
-use crate::json::{Fields, bare};
 use crate::params::{queue_api, queue_page, url};
 use crate::text::line;
 use crate::time::{self, moment};
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::access::Right;
+use plimsoll_broker::http::responses::DeadResponse;
 
 const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
 /// The fields of the filter in the page's address.
@@ -38,12 +38,12 @@ fn filtered(view: &View, address: &str) -> Result<String, Problem> {
 
 pub(super) async fn render(view: &View, name: &str) -> Markup {
     let path = url(&queue_api(name, "/dead?limit=20"), &[("after", view.query.get("after"))]);
-    let said = match filtered(view, &path) {
+    let said: Answer<DeadResponse> = match filtered(view, &path) {
         Ok(path) => view.client.get(&path).await,
         Err(problem) => Err(problem),
     };
     let is_filtered = FIELDS.iter().any(|field| !view.query.get(field).is_empty());
-    let has_none = said.as_ref().is_ok_and(|said| said.number("total") == 0);
+    let has_none = said.as_ref().is_ok_and(|said| said.total == 0);
     html! {
         section #dead.card {
             h2 { "Dead letters " span.quiet { "when the page was loaded" } }
@@ -78,35 +78,35 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
     }
 }
 
-fn list(view: &View, name: &str, said: &Value) -> Markup {
-    let total = said.number("total");
-    let matching = said["matching"].as_u64().unwrap_or(total);
+fn list(view: &View, name: &str, said: &DeadResponse) -> Markup {
+    let total = said.total;
+    let matching = said.matching.unwrap_or(total);
     let first = url(&queue_page(name), &FIELDS.map(|field| (field, view.query.get(field))));
     let rows = html! {
-        @for dead in said.list("dead") {
-            @let id = bare(&dead["id"]);
+        @for dead in &said.dead {
+            @let id = &dead.id;
             tr {
-                th scope="row" { @if view.may("consume") { (message::link(name, &id)) } @else { (id) } }
-                td { (moment(dead.number("died_ms"))) }
-                td { (dead.text("reason")) }
-                td.number { (dead.number("attempts")) }
-                td.number { (bytes(dead.number("bytes"))) }
-                td.words { (line(dead.text("error"))) }
+                th scope="row" { @if view.may(Right::Consume) { (message::link(name, id)) } @else { (id) } }
+                td { (moment(dead.died_ms)) }
+                td { (dead.reason) }
+                td.number { (dead.attempts) }
+                td.number { (bytes(dead.bytes.into())) }
+                td.words { (line(dead.error.as_deref().unwrap_or(""))) }
             }
         }
     };
     html! {
         p #matching { "The filter shows " (count(matching)) " of " (counted(total, "dead message")) "." }
-        @if !said.list("dead").is_empty() {
+        @if !said.dead.is_empty() {
             (table("Dead messages", &["Id", "Died", "Reason", "#Attempts", "#Size", "Error"], &rows))
         }
         nav.pager aria-label="More dead messages" {
             @if !view.query.get("after").is_empty() { a href={ (first) "#dead" } { "First" } }
-            @if !said["next"].is_null() {
-                a rel="next" href={ (url(&first, &[("after", &bare(&said["next"]))])) "#dead" } { "Next" }
+            @if let Some(next) = &said.next {
+                a rel="next" href={ (url(&first, &[("after", next)])) "#dead" } { "Next" }
             }
         }
-        @if view.may("declare") && matching > 0 { (buttons(view, name, matching)) }
+        @if view.may(Right::Declare) && matching > 0 { (buttons(view, name, matching)) }
     }
 }
 

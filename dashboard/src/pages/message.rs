@@ -3,8 +3,7 @@
 use super::controls::action;
 use super::parts::queue_link;
 use crate::client::Problem;
-use crate::format::{bytes, count};
-use crate::json::{Fields, bare};
+use crate::format::{bytes, count, counted};
 use crate::layout::Page;
 use crate::params::{queue_api, segment, url};
 use crate::text::{block, line, start};
@@ -12,7 +11,10 @@ use crate::time::moment;
 use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::access::Right;
+use plimsoll_broker::http::responses::{
+    MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut,
+};
 
 pub(super) const TITLE: &str = "Message";
 
@@ -24,9 +26,9 @@ pub(super) fn link(queue: &str, id: &str) -> Markup {
     html! { a href=(url("/ui/message", &[("name", queue), ("id", id)])) { (id) } }
 }
 
-pub(super) fn next(view: &View, name: &str, said: &Value) -> Markup {
-    let messages = said.list("messages");
-    let has_moved_here = messages.iter().any(|message| message["dead_letter"].is_object());
+pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Markup {
+    let messages = &said.messages;
+    let has_moved_here = messages.iter().any(|message| message.dead_letter.is_some());
     html! {
         section #next.card {
             h2 { "Next messages " span.quiet { "when the page was loaded; looking takes none" } }
@@ -34,21 +36,20 @@ pub(super) fn next(view: &View, name: &str, said: &Value) -> Markup {
             @for message in messages {
                 article.message {
                     p.quiet {
-                        "Message " (link(name, &bare(&message["id"]))) " · " (moment(message.number("published_ms")))
-                        " · priority " (message.number("priority"))
-                        @for (name, value) in pairs(&message["headers"]) { " · " (line(name)) ": " (line(start(&value, 80))) }
+                        "Message " (link(name, &message.id)) " · " (moment(message.published_ms))
+                        " · priority " (message.priority)
+                        @for (name, value) in &*message.headers.0 { " · " (line(name)) ": " (line(start(value, 80))) }
                     }
-                    @let death = &message["dead_letter"];
-                    @if death.is_object() {
+                    @if let Some(death) = &message.dead_letter {
                         p {
-                            span.badge.soft { (death.text("reason")) } " Died in " (queue_link(death.text("queue")))
-                            @if let Some(error) = death["error"].as_str() { ": " (line(error)) }
+                            span.badge.soft { (death.reason) } " Died in " (queue_link(&death.queue))
+                            @if let Some(error) = &death.error { ": " (line(error)) }
                         }
                     }
                     (payload(message, IN_LIST))
                 }
             }
-            @if has_moved_here && view.may("declare") {
+            @if has_moved_here && view.may(Right::Declare) {
                 form.fields method="post" action=(action(name, "redrive-all")) {
                     button { "Redrive all" }
                     span.quiet { "Messages that died in other queues go back there. Dead ones of this queue become ready." }
@@ -58,14 +59,9 @@ pub(super) fn next(view: &View, name: &str, said: &Value) -> Markup {
     }
 }
 
-fn pairs(object: &Value) -> Vec<(&str, String)> {
-    let fields = object.as_object().into_iter().flatten();
-    fields.map(|(name, value)| (name.as_str(), bare(value))).collect()
-}
-
-fn payload(message: &Value, max: usize) -> Markup {
-    let binary = message["payload_base64"].as_str();
-    let whole = binary.unwrap_or(message.text("payload"));
+fn payload(message: &MessageOut<'_>, max: usize) -> Markup {
+    let binary = message.payload_base64.as_deref();
+    let whole = binary.or(message.payload.as_deref()).unwrap_or("");
     let shown = start(whole, max);
     let size = binary.map_or(whole.len(), |text| text.trim_end_matches('=').len() * 3 / 4) as u64;
     html! {
@@ -80,21 +76,21 @@ fn payload(message: &Value, max: usize) -> Markup {
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let (name, id) = (view.query.get("name"), view.query.get("id"));
     let path = queue_api(name, &format!("/messages/{}", segment(id)));
-    let message = match view.client.get(&path).await {
+    let one: OneMessageResponse<'_> = match view.client.get(&path).await {
         Err(problem) if problem.status == StatusCode::NOT_FOUND => {
-            let outcome = view.client.get(&format!("{path}/result")).await?;
-            return outcome["how"].is_string().then(|| finished(name, id, &outcome)).ok_or(problem);
+            let outcome: OutcomeResponse = view.client.get(&format!("{path}/result")).await?;
+            return outcome.how.is_some().then(|| finished(name, id, &outcome)).ok_or(problem);
         }
         message => message?,
     };
-    let state = message.text("state");
+    let (state, message) = (&*one.state, &one.message);
     let to = |what| url(&action(name, what), &[("id", id)]);
     let content = html! {
         h1 { "Message " (line(id)) " of " (queue_link(name)) }
-        section.card { dl.pairs { (facts(&message)) } }
-        section.card { h2 { "Payload" } (payload(&message, ON_PAGE)) }
-        @if view.may("declare") && state != "in_flight" {
-            @if state == "dead" || message["dead_letter"].is_object() {
+        section.card { dl.pairs { (facts(&one)) } }
+        section.card { h2 { "Payload" } (payload(message, ON_PAGE)) }
+        @if view.may(Right::Declare) && state != "in_flight" {
+            @if state == "dead" || message.dead_letter.is_some() {
                 form.fields method="post" action=(to("redrive-one")) { button { "Redrive this message" } }
             }
             details.card {
@@ -106,52 +102,65 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     Ok(Page::new(TITLE, content))
 }
 
-fn finished(name: &str, id: &str, outcome: &Value) -> Page {
+fn finished(name: &str, id: &str, outcome: &OutcomeResponse) -> Page {
+    let result = outcome.result.as_ref().map(|result| result.get());
     let content = html! {
         h1 { "Message " (line(id)) " of " (queue_link(name)) }
-        section.card { dl.pairs { (facts(outcome)) } }
-        @if let Some(result) = outcome.get("result") {
-            section.card { h2 { "Result" } (block(&format!("{result:#}"))) }
-        }
+        section.card { dl.pairs {
+            (text("Outcome", outcome.how.as_deref()))
+            (text("Attempts", Some(&outcome.attempts.to_string())))
+            (text("Consumer", outcome.consumer.as_deref()))
+            (text("Reason of death", outcome.reason.as_deref()))
+            (text("Last error", outcome.error.as_deref()))
+            (time("Finished", outcome.at_ms))
+        } }
+        @if let Some(result) = result { section #result.card { h2 { "Result" } (block(result)) } }
     };
     Page::new(TITLE, content)
 }
 
-fn facts(message: &Value) -> Markup {
-    let texts = [
-        ("state", "State"),
-        ("how", "Outcome"),
-        ("attempts", "Attempts"),
-        ("consumer", "Consumer"),
-        ("reason", "Reason of death"),
-        ("error", "Last error"),
-        ("priority", "Priority"),
-        ("content_type", "Content type"),
-        ("correlation_id", "Correlation id"),
-        ("fairness_key", "Fairness key"),
-    ];
-    let moments = [
-        ("published_ms", "Published"),
-        ("first_delivered_ms", "First delivered"),
-        ("until_ms", "In this state until"),
-        ("expires_ms", "Expires"),
-        ("died_ms", "Died"),
-        ("at_ms", "Finished"),
-    ];
-    let objects =
-        [("headers", "Headers"), ("attributes", "Attributes"), ("dead_letter", "Died in")];
+fn text(label: &str, text: Option<&str>) -> Markup {
+    html! { @if let Some(text) = text { dt { (label) } dd { (line(text)) } } }
+}
+
+fn time(label: &str, ms: Option<u64>) -> Markup {
+    html! { @if let Some(ms) = ms { dt { (label) } dd { (moment(ms)) } } }
+}
+
+fn pairs(label: &str, pairs: Option<&PairsOut<'_>>) -> Markup {
     html! {
-        @for (field, label) in texts {
-            @if !message[field].is_null() { dt { (label) } dd { (line(&bare(&message[field]))) } }
+        @if let Some(PairsOut(pairs)) = pairs.filter(|pairs| !pairs.0.is_empty()) {
+            dt { (label) }
+            dd { @for (name, value) in &**pairs { div { (line(name)) ": " (line(value)) } } }
         }
-        @for (field, label) in moments {
-            @if let Some(ms) = message[field].as_u64() { dt { (label) } dd { (moment(ms)) } }
-        }
-        @for (field, label) in objects {
-            @let pairs = pairs(&message[field]);
-            @if !pairs.is_empty() {
-                dt { (label) }
-                dd { @for (name, value) in pairs { div { (line(name)) ": " (line(&value)) } } }
+    }
+}
+
+fn facts(one: &OneMessageResponse<'_>) -> Markup {
+    let message = &one.message;
+    html! {
+        (text("State", Some(&one.state)))
+        (text("Attempts", Some(&message.attempts.unwrap_or(0).to_string())))
+        (text("Consumer", one.consumer.as_deref()))
+        (text("Reason of death", one.reason.as_deref()))
+        (text("Last error", one.error.as_deref()))
+        (text("Priority", Some(&message.priority.to_string())))
+        (text("Content type", message.content_type.as_deref()))
+        (text("Correlation id", message.correlation_id.as_deref()))
+        (text("Fairness key", message.fairness_key.as_deref()))
+        (time("Published", Some(message.published_ms)))
+        (time("First delivered", message.first_delivered_ms))
+        (time("In this state until", one.until_ms))
+        (time("Expires", message.expires_ms))
+        (time("Died", one.died_ms))
+        (pairs("Headers", Some(&message.headers)))
+        (pairs("Attributes", message.attributes.as_ref()))
+        @if let Some(death) = &message.dead_letter {
+            dt { "Died in" }
+            dd {
+                (queue_link(&death.queue)) " as message " (death.id) ": " (death.reason) ", after "
+                (counted(death.attempts.into(), "attempt"))
+                @if let Some(error) = &death.error { div { (line(error)) } }
             }
         }
     }

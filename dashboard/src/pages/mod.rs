@@ -12,6 +12,7 @@ mod queue;
 mod queue_tables;
 mod queues;
 mod settings;
+mod tenants;
 mod throttles;
 pub(crate) mod tokens;
 
@@ -32,6 +33,7 @@ pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         "/ui/" => overview::render(view, health).await,
         "/ui/queues" => queues::render(view).await,
         "/ui/queue" => queue::render(view).await,
+        "/ui/tenants" => tenants::render(view).await,
         "/ui/throttles" => throttles::render(view).await,
         "/ui/cluster" => cluster::render(view).await,
         // These stand still while somebody reads them. Only their banner is refreshed.

@@ -1,13 +1,13 @@
 //! Pieces that several pages have.
 
 use crate::client::Answer;
-use crate::format::{count, maybe_duration, rate};
-use crate::json::Fields;
+use crate::format::{bare, count, held, maybe_duration, rate};
 use crate::params::{queue_page, url};
 use crate::text::{line, sentence};
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::http::responses::{FiguresResponse, SummaryResponse, WaitsResponse};
+use plimsoll_broker::service::Concern;
 
 pub(crate) fn queue_link(name: &str) -> Markup {
     html! { a href=(queue_page(name)) { (line(name)) } }
@@ -21,10 +21,10 @@ pub(crate) fn cluster_link(view: &View) -> Markup {
 }
 
 /// Renders an answer. A part that the viewer may not see is left out, and one that failed says why.
-pub(super) fn shown(
-    answer: Option<&Answer>,
+pub(super) fn shown<T>(
+    answer: Option<&Answer<T>>,
     what: &str,
-    render: &dyn Fn(&Value) -> Markup,
+    render: &dyn Fn(&T) -> Markup,
 ) -> Markup {
     match answer {
         None => html! {},
@@ -52,6 +52,16 @@ pub(super) fn table(caption: &str, heads: &[&str], rows: &Markup) -> Markup {
     }
 }
 
+/// Narrows the list of this page.
+pub(super) fn name_filter(view: &View) -> Markup {
+    html! {
+        form.fields action=(view.path) role="search" {
+            label { "Name contains" input type="search" name="q" value=(view.query.get("q")) aria-keyshortcuts="/"; }
+            button { "Show" }
+        }
+    }
+}
+
 pub(super) fn tile(label: &str, value: &str) -> Markup {
     html! { div { dt { (label) } dd { (value) } } }
 }
@@ -71,25 +81,27 @@ pub(super) fn pager(address: &str, page: u64, size: u64, total: u64) -> Markup {
     }
 }
 
-/// One reason as the broker gives it, under this name.
-pub(super) fn reason(name: &str, item: &Value) -> Markup {
-    let level = match item.text("level") {
-        level @ ("hard" | "soft") if name != "paused" => level,
-        _ => "idle",
-    };
-    html! { span class={ "badge " (level) } { (name.replace('_', " ")) } " " (sentence(item.text("detail"))) }
+/// One reason as the broker gives it.
+pub(super) fn reason(item: &WaitsResponse) -> Markup {
+    html! { (badge(item.concern, &item.reason)) " " (sentence(&item.detail)) }
+}
+
+/// A reason that is no problem has its own name.
+fn badge(concern: Option<Concern>, reason: &str) -> Markup {
+    let level = concern.filter(|of| *of != Concern::Paused).map_or("idle", Concern::level);
+    let name = concern.map_or_else(|| reason.to_owned(), |concern| bare(&concern));
+    html! { span class={ "badge " (level) } { (name.replace('_', " ")) } }
 }
 
 /// What is wrong with a queue, worst first.
-fn concerns(figures: &Value) -> Markup {
-    let names = figures.list("concerns").iter().filter_map(Value::as_str);
+fn concerns(figures: &FiguresResponse) -> Markup {
     html! {
-        @for name in names {
+        @for &concern in &figures.concerns {
             // A leader of an earlier version gives no reasons.
-            @let item = figures.list("reasons").iter().find(|item| item["concern"] == name);
-            div { (reason(name, item.unwrap_or(&Value::Null))) }
+            @let item = figures.reasons.iter().find(|item| item.concern == Some(concern));
+            div { (item.map_or_else(|| badge(Some(concern), ""), reason)) }
         }
-        @if figures.list("concerns").is_empty() { span.quiet { "fine" } }
+        @if figures.concerns.is_empty() { span.quiet { "fine" } }
     }
 }
 
@@ -106,19 +118,18 @@ pub(super) const QUEUE_HEADS: [&str; 9] = [
     "#Acked/s",
 ];
 
-pub(super) fn queue_cells(row: &Value) -> Markup {
-    let figures = &row["figures"];
-    // What a queue in trouble holds is unknown, which is not the same as nothing.
-    let held = |state: &str| row["messages"][state].as_u64().map_or_else(|| "?".to_owned(), count);
+pub(super) fn queue_cells(row: &SummaryResponse) -> Markup {
+    let none = FiguresResponse::default();
+    let figures = row.figures.as_ref().unwrap_or(&none);
     html! {
-        th.name scope="row" { (queue_link(row.text("name"))) }
+        th.name scope="row" { (queue_link(&row.name)) }
         td.state { (concerns(figures)) }
-        td.number { (held("ready")) }
-        td.number { (maybe_duration(&figures["oldest_ready_ms"])) }
-        td.number { (held("in_flight")) }
-        td.number { (held("dead")) }
-        td.number { (count(figures.number("consumers"))) }
-        td.number { (rate(figures.real("published_per_second"))) }
-        td.number { (rate(figures.real("acked_per_second"))) }
+        td.number { (held(row.messages.ready)) }
+        td.number { (maybe_duration(figures.oldest_ready_ms)) }
+        td.number { (held(row.messages.in_flight)) }
+        td.number { (held(row.messages.dead)) }
+        td.number { (count(figures.consumers)) }
+        td.number { (rate(figures.published_per_second)) }
+        td.number { (rate(figures.acked_per_second)) }
     }
 }

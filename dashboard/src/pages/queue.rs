@@ -2,23 +2,18 @@
 
 use super::parts::{reason, shown, tile};
 use super::{controls, dead, message, queue_tables};
-use crate::chart::{self, Series};
-use crate::client::Problem;
-use crate::format::{bytes, count, duration, maybe_duration};
-use crate::json::Fields;
+use crate::chart;
+use crate::client::{Answer, Problem};
+use crate::format::{bytes, duration, held, maybe_duration};
 use crate::layout::Page;
 use crate::params::{queue_api, url};
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
-
-const RATES: [Series; 4] = [
-    ("published", "Published"),
-    ("delivered", "Delivered"),
-    ("acked", "Acknowledged"),
-    ("dead", "Died"),
-];
+use plimsoll_broker::access::Right;
+use plimsoll_broker::http::responses::{
+    ExplainedResponse, FiguresResponse, QueueHistoryResponse, QueueResponse, WaitsResponse,
+};
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let name = view.query.get("name");
@@ -26,33 +21,31 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         return Err(Problem::no_page());
     }
     let at = |rest: &str| queue_api(name, rest);
-    let queue = view.client.get(&at("")).await?;
+    let queue: QueueResponse = view.client.get(&at("")).await?;
     let explained = view.client.get(&at("/explain")).await;
-    let history = view.client.get(&chart::path(view, &at("/history"))).await;
-    let consumers = view.get_if(view.may("watch"), &at("/consumers")).await;
+    let history: Answer<QueueHistoryResponse> =
+        view.client.get(&chart::path(view, &at("/history"))).await;
+    let consumers = view.get_if(view.may(Right::Watch), &at("/consumers")).await;
     let lately = url("/finished?limit=10", &[("queue", name)]);
-    let finished = view.get_if(view.may("watch"), &lately).await;
+    let finished = view.get_if(view.may(Right::Watch), &lately).await;
     // Messages are read from the disk, so a refresh never asks for them.
-    let next = view.get_if(view.is_page() && view.may("consume"), &at("/messages?max=5")).await;
+    let next =
+        view.get_if(view.is_page() && view.may(Right::Consume), &at("/messages?max=5")).await;
     let dead = if view.is_page() && view.sees_lists() {
         dead::render(view, name).await
     } else {
         html! {}
     };
-    let row = history.as_ref().map_or(&queue, |history| &history["queue"]);
+    let figures = history.as_ref().ok().and_then(|history| history.queue.figures.as_ref());
+    let has_ready = queue.summary.messages.ready > Some(0);
     let content = html! {
         header #heading.heading data-live {
             h1 { (line(name)) }
-            @if view.may("declare") { (controls::pause(name, queue.flag("paused"))) }
+            @if view.may(Right::Declare) { (controls::pause(name, queue.summary.paused)) }
         }
-        div #explain data-live { (shown(Some(&explained), "Why it waits", &|said| explain(said, row))) }
-        dl #numbers.tiles data-live { (numbers(&queue, &row["figures"])) }
-        div.columns {
-            (shown(Some(&history), "The chart", &|history| html! {
-                (chart::render(view, history, "Messages per second", "/s", &RATES))
-                (chart::render(view, history, "Backlog", "", &[("ready", "Ready")]))
-            }))
-        }
+        div #explain data-live { (shown(Some(&explained), "Why it waits", &|said| explain(said, has_ready))) }
+        dl #numbers.tiles data-live { (numbers(&queue, figures)) }
+        div.columns { (shown(Some(&history), "The chart", &|history| charts(view, history))) }
         div #consumers data-live { (shown(consumers.as_ref(), "Consumers", &queue_tables::consumers)) }
         div #throttles data-live { (queue_tables::throttles(view, &queue)) }
         (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
@@ -60,60 +53,73 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         div #finished data-live { (shown(finished.as_ref(), "What finished", &queue_tables::finished)) }
         @if view.is_page() {
             (queue_tables::settings(&queue))
-            @if view.may("publish") { (controls::send(name)) }
-            @if view.may("declare") { (controls::purge(name)) (controls::delete(name)) }
+            @if view.may(Right::Publish) { (controls::send(name)) }
+            @if view.may(Right::Declare) { (controls::purge(name)) (controls::delete(name)) }
         }
     };
     Ok(Page::new(name, content))
 }
 
-fn explain(said: &Value, row: &Value) -> Markup {
-    let has_ready = row["messages"].number("ready") > 0;
-    let reasons = |list: &str| {
-        html! {
-            @for item in said.list(list) {
-                div {
-                    (reason(item["concern"].as_str().unwrap_or(item.text("reason")), item))
-                    @if let Some(ms) = item["ends_in_ms"].as_u64() { " " span.quiet { "It may end in " (duration(ms)) "." } }
-                }
-                @if item["reason"] == "no_consumer" { div.quiet { "Start a worker for this queue." } }
+fn charts(view: &View, history: &QueueHistoryResponse) -> Markup {
+    let rates = [
+        ("published", "Published", &*history.published),
+        ("delivered", "Delivered", &history.delivered),
+        ("acked", "Acknowledged", &history.acked),
+        ("dead", "Died", &history.dead),
+    ];
+    let ready: Vec<f64> = history.ready.iter().map(|count| *count as f64).collect();
+    html! {
+        (chart::render(view, &history.at_ms, "Messages per second", "/s", &rates))
+        (chart::render(view, &history.at_ms, "Backlog", "", &[("ready", "Ready", &ready)]))
+    }
+}
+
+pub(super) fn reasons(items: &[WaitsResponse]) -> Markup {
+    html! {
+        @for item in items {
+            div {
+                (reason(item))
+                @if let Some(ms) = item.ends_in_ms { " " span.quiet { "It may end in " (duration(ms)) "." } }
             }
+            @if item.reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
         }
-    };
+    }
+}
+
+fn explain(said: &ExplainedResponse, has_ready: bool) -> Markup {
     html! {
         section.card {
             h2 { "Why it waits" }
             dl.pairs {
                 dt { "Publishers" }
                 dd {
-                    (reasons("publish"))
-                    @if said.list("publish").is_empty() { "Nothing holds them up." }
+                    (reasons(&said.publish))
+                    @if said.publish.is_empty() { "Nothing holds them up." }
                 }
                 dt { "Consumers" }
                 dd {
-                    (reasons("receive"))
-                    @if said.list("receive").is_empty() {
+                    (reasons(&said.receive))
+                    @if said.receive.is_empty() {
                         "Nothing holds them up." @if has_ready { " A receive gets a message at once." }
                     }
                 }
-                @for (list, label) in [("dead_letters", "Dead letters"), ("also", "Also")] {
-                    @if !said.list(list).is_empty() { dt { (label) } dd { (reasons(list)) } }
+                @for (list, label) in [(&said.dead_letters, "Dead letters"), (&said.also, "Also")] {
+                    @if !list.is_empty() { dt { (label) } dd { (reasons(list)) } }
                 }
             }
         }
     }
 }
 
-fn numbers(queue: &Value, figures: &Value) -> Markup {
-    let held =
-        |state: &str| queue["messages"][state].as_u64().map_or_else(|| "?".to_owned(), count);
+fn numbers(queue: &QueueResponse, figures: Option<&FiguresResponse>) -> Markup {
+    let messages = &queue.summary.messages;
     html! {
-        (tile("Ready", &held("ready")))
-        (tile("Oldest ready", &maybe_duration(&figures["oldest_ready_ms"])))
-        (tile("In flight", &held("in_flight")))
-        (tile("Delayed", &held("delayed")))
-        (tile("Dead", &held("dead")))
-        (tile("Consumers", &count(figures.number("consumers"))))
-        (tile("On disk", &bytes(queue.number("bytes_on_disk"))))
+        (tile("Ready", &held(messages.ready)))
+        (tile("Oldest ready", &maybe_duration(figures.and_then(|of| of.oldest_ready_ms))))
+        (tile("In flight", &held(messages.in_flight)))
+        (tile("Delayed", &held(messages.delayed)))
+        (tile("Dead", &held(messages.dead)))
+        (tile("Consumers", &held(figures.map(|of| of.consumers))))
+        (tile("On disk", &bytes(queue.bytes_on_disk)))
     }
 }

@@ -2,33 +2,32 @@
 
 use super::parts::table;
 use super::throttles::{key, limits};
-use crate::format::{count, duration};
-use crate::json::{Fields, bare};
+use crate::format::{bare, count, duration};
 use crate::params::{segment, url};
 use crate::text::{block, line};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::http::responses::{ConsumersResponse, FinishedResponse, QueueResponse};
 
 const CONSUMERS_SHOWN: usize = 50;
 
-pub(super) fn consumers(said: &Value) -> Markup {
-    let mut all: Vec<&Value> = said.list("consumers").iter().collect();
+pub(super) fn consumers(said: &ConsumersResponse) -> Markup {
+    let mut all: Vec<_> = said.consumers.iter().collect();
     // Rows that change places at each refresh cannot be read.
-    all.sort_by_key(|consumer| consumer.text("name"));
+    all.sort_by_key(|consumer| &consumer.name);
     let rows = html! {
         @for consumer in all.iter().take(CONSUMERS_SHOWN) {
-            tr data-key=[consumer["name"].as_str()] {
+            tr data-key=[consumer.name.as_deref()] {
                 th.name scope="row" {
-                    @if let Some(name) = consumer["name"].as_str() { (line(name)) } @else { span.quiet { "without a name" } }
+                    @if let Some(name) = consumer.name.as_deref() { (line(name)) } @else { span.quiet { "without a name" } }
                 }
                 td.number {
-                    (count(consumer.number("in_flight")))
-                    @if consumer["prefetch"].is_number() { " " span.quiet { "(reduced to " (bare(&consumer["prefetch"])) ")" } }
+                    (count(consumer.in_flight))
+                    @if let Some(most) = consumer.prefetch { " " span.quiet { "(reduced to " (most) ")" } }
                 }
-                td.number { (bare(&consumer["waiting"])) }
-                td.number { (duration(consumer.number("idle_ms"))) }
+                td.number { (consumer.waiting) }
+                td.number { (duration(consumer.idle_ms)) }
             }
         }
     };
@@ -45,10 +44,10 @@ pub(super) fn consumers(said: &Value) -> Markup {
     }
 }
 
-pub(super) fn throttles(view: &View, queue: &Value) -> Markup {
+pub(super) fn throttles(view: &View, queue: &QueueResponse) -> Markup {
     let rows = html! {
-        @for throttle in queue.list("throttles") {
-            @let name = throttle.text("name");
+        @for throttle in queue.throttles.iter().map(|active| &active.throttle) {
+            @let name = throttle.name.as_str();
             tr data-key=(name) {
                 th.name scope="row" {
                     @if view.sees_lists() {
@@ -61,12 +60,12 @@ pub(super) fn throttles(view: &View, queue: &Value) -> Markup {
         }
     };
     html! {
-        @if !queue.list("throttles").is_empty() {
+        @if !queue.throttles.is_empty() {
             section.card {
                 h2 {
                     "Throttles " span.quiet {
-                        "holding back " @if !queue.flag("throttled_whole") { "at least " }
-                        (count(queue["messages"].number("throttled")))
+                        "holding back " @if !queue.throttled_whole { "at least " }
+                        (count(queue.summary.messages.throttled.unwrap_or(0)))
                     }
                 }
                 (table("Throttles of this queue", &["Name", "Limit", "Counted"], &rows))
@@ -75,26 +74,26 @@ pub(super) fn throttles(view: &View, queue: &Value) -> Markup {
     }
 }
 
-pub(super) fn finished(said: &Value) -> Markup {
+pub(super) fn finished(said: &FinishedResponse) -> Markup {
     let rows = html! {
-        @for item in said.list("finished") {
-            tr data-key={ (bare(&item["id"])) " " (item.number("at_ms")) } {
-                th scope="row" { (bare(&item["id"])) }
+        @for item in &said.finished {
+            tr data-key={ (item.id) " " (item.at_ms.unwrap_or(0)) } {
+                th scope="row" { (item.id) }
                 td.whole {
-                    (item.text("how"))
-                    @if let Some(reason) = item["reason"].as_str() { " (" (reason) ")" }
+                    (item.how.as_deref().unwrap_or(""))
+                    @if let Some(reason) = &item.reason { " (" (reason) ")" }
                 }
-                td { (moment(item.number("at_ms"))) }
-                td.name { (line(item.text("consumer"))) }
-                td.number { (item.number("attempts")) }
-                td.words { (line(item.text("error"))) }
+                td { (moment(item.at_ms.unwrap_or(0))) }
+                td.name { (line(item.consumer.as_deref().unwrap_or(""))) }
+                td.number { (item.attempts) }
+                td.words { (line(item.error.as_deref().unwrap_or(""))) }
             }
         }
     };
     html! {
         section.card {
             h2 { "Lately finished" }
-            @if said.list("finished").is_empty() {
+            @if said.finished.is_empty() {
                 p.quiet { "No message has finished lately." }
             } @else {
                 (table("Messages that finished lately", &["Id", "How", "When", "Consumer", "#Attempts", "Error"], &rows))
@@ -103,9 +102,11 @@ pub(super) fn finished(said: &Value) -> Markup {
     }
 }
 
-pub(super) fn settings(queue: &Value) -> Markup {
+pub(super) fn settings(queue: &QueueResponse) -> Markup {
+    // By the names that the API and the command use, so a new setting needs nothing here.
+    let settings = serde_json::to_value(&queue.settings).unwrap_or_default();
     let rows = html! {
-        @for (name, value) in queue["settings"].as_object().into_iter().flatten() {
+        @for (name, value) in settings.as_object().into_iter().flatten() {
             tr {
                 th scope="row" { code { (name) } }
                 td.words {
@@ -113,7 +114,7 @@ pub(super) fn settings(queue: &Value) -> Markup {
                         Some(ms @ 1000..) if name.ends_with("_ms") => { (ms) " " span.quiet { "(" (duration(ms)) ")" } },
                         _ if value.is_null() => span.quiet { "none" },
                         _ if name == "webhook" => {
-                            "Senders post to " code { "/api/v1/webhook/" (segment(queue.text("name"))) }
+                            "Senders post to " code { "/api/v1/webhook/" (segment(&queue.summary.name)) }
                             (block(&format!("{value:#}")))
                         },
                         _ if name == "on_enqueue" => (block(&bare(value))),
@@ -125,7 +126,7 @@ pub(super) fn settings(queue: &Value) -> Markup {
     };
     html! {
         details #settings.card {
-            summary { "Settings " span.quiet { "revision " (queue.number("revision")) } }
+            summary { "Settings " span.quiet { "revision " (queue.summary.revision) } }
             (table("Settings of this queue", &["Name", "Value"], &rows))
         }
     }

@@ -3,11 +3,12 @@
 use super::parts::{QUEUE_HEADS, pager, queue_cells, table};
 use crate::client::Problem;
 use crate::format::{bytes, counted};
-use crate::json::Fields;
 use crate::layout::Page;
 use crate::params::url;
 use crate::view::View;
 use maud::{Markup, html};
+use plimsoll_broker::access::Right;
+use plimsoll_broker::http::responses::QueuesResponse;
 
 const PAGE: u64 = 100;
 
@@ -26,13 +27,13 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let page = view.query.number("page").unwrap_or(1).clamp(1, 100_000);
     let fields = [("sort", sort), ("q", view.query.get("q"))];
     let path = url(&format!("/queue?offset={}&limit={PAGE}", (page - 1) * PAGE), &fields);
-    let list = view.client.get(&path).await?;
-    let total = list.number("total");
+    let list: QueuesResponse = view.client.get(&path).await?;
+    let total = list.total.unwrap_or(0);
     let rows = html! {
-        @for row in list.list("queues") {
-            tr data-key=(row.text("name")) {
+        @for row in &list.queues {
+            tr data-key=(row.name) {
                 (queue_cells(row))
-                td.number { (bytes(row["figures"].number("bytes_on_disk"))) }
+                td.number { (bytes(row.figures.as_ref().map_or(0, |figures| figures.bytes_on_disk))) }
             }
         }
     };
@@ -44,18 +45,18 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         }
         section #queues.card data-live {
             h2 { (counted(total, "queue")) }
-            @if !list.list("queues").is_empty() {
+            @if !list.queues.is_empty() {
                 (table(&format!("Queues, sorted by: {order}"), &heads, &rows))
             } @else if total == 0 && !view.query.get("q").is_empty() {
                 p.quiet { "No name contains this text." }
             }
             (pager(&url("/ui/queues", &fields), page, PAGE, total))
         }
-        @if view.is_page() && view.may("declare") {
+        @if view.is_page() && view.may(Right::Declare) {
             details.card open[total == 0] {
                 summary { "Declare a queue" }
                 form.fields method="post" action="/ui/queues" {
-                    label { "Name of the new queue" input name="name" required value=(view.grant.text("prefix")); }
+                    label { "Name of the new queue" input name="name" required value=(view.prefix()); }
                     button { "Declare" }
                 }
             }

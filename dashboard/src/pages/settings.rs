@@ -2,28 +2,29 @@
 
 use super::parts::table;
 use crate::client::Problem;
-use crate::json::{Fields, bare};
+use crate::format::bare;
 use crate::layout::Page;
 use crate::text::line;
 use crate::view::View;
 use maud::html;
-use serde_json::Value;
+use plimsoll_broker::api::Setting;
+use plimsoll_broker::http::responses::SettingsResponse;
 
 pub(super) const TITLE: &str = "Settings";
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
-    let said = view.client.get("/settings").await?;
-    let (built_in, set): (Vec<&Value>, Vec<&Value>) =
-        said.list("settings").iter().partition(|setting| setting.text("source") == "built-in");
-    let card = |title: &str, settings: &[&Value]| {
+    let said: SettingsResponse = view.client.get("/settings").await?;
+    let (built_in, set): (Vec<&Setting>, Vec<&Setting>) =
+        said.settings.iter().partition(|setting| setting.source == Setting::BUILT_IN);
+    let card = |title: &str, settings: &[&Setting]| {
         let rows = html! {
             @for setting in settings {
                 tr {
-                    th scope="row" { code { (line(setting.text("name"))) } }
+                    th scope="row" { code { (line(&setting.name)) } }
                     td.words {
-                        @if setting["value"].is_null() { span.quiet { "none" } } @else { (line(&bare(&setting["value"]))) }
+                        @if setting.value.is_null() { span.quiet { "none" } } @else { (line(&bare(&setting.value))) }
                     }
-                    td.name { (line(setting.text("source"))) }
+                    td.name { (line(&setting.source)) }
                 }
             }
         };

@@ -2,14 +2,14 @@
 
 use super::parts::{pager, table};
 use crate::client::Problem;
-use crate::json::{Fields, joined};
+use crate::format::joined;
 use crate::layout::Page;
 use crate::params::url;
 use crate::text::line;
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use serde_json::Value;
+use plimsoll_broker::http::responses::{CreatedResponse, TokenResponse, TokensResponse};
 
 pub(super) const TITLE: &str = "Tokens";
 const PAGE: usize = 100;
@@ -23,15 +23,15 @@ const RIGHTS: [(&str, &str); 5] = [
 ];
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
-    let said = view.client.get("/tokens").await?;
-    let all = said.list("tokens");
+    let said: TokensResponse = view.client.get("/tokens").await?;
+    let all = said.tokens;
     let page = view.query.number("page").unwrap_or(1).clamp(1, 1_000);
     let tokens = all.chunks(PAGE).nth(usize::try_from(page - 1).unwrap_or(0)).unwrap_or_default();
     let rows = html! { @for token in tokens { (row(view, token)) } };
     let content = html! {
         h1 { (TITLE) }
         section.card {
-            @if !view.grant.flag("needs_token") {
+            @if !view.needs_token() {
                 p { "This broker has no token, so everybody on this machine may do everything." }
             } @else if all.is_empty() {
                 p.quiet { "No token is stored." }
@@ -40,28 +40,31 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
                 (pager("/ui/tokens", page, PAGE as u64, all.len() as u64))
             }
         }
-        (form(!view.grant.flag("needs_token")))
+        (form(!view.needs_token()))
     };
     Ok(Page::new(TITLE, content))
 }
 
-fn row(view: &View, token: &Value) -> Markup {
+fn row(view: &View, token: &TokenResponse) -> Markup {
+    let grant = &token.grant;
     html! {
         tr {
-            th.name scope="row" { (line(token["name"].as_str().unwrap_or("–"))) }
-            td { code { (token.text("id")) } }
-            td { (joined(token.list("rights"))) }
-            @for field in ["prefix", "tenant", "tier"] { td.name { (line(token.text(field))) } }
-            td { (moment(token.number("created_ms"))) }
+            th.name scope="row" { (line(grant.name.as_deref().unwrap_or("–"))) }
+            td { code { (token.id) } }
+            td { (joined(&grant.rights)) }
+            @for text in [Some(&grant.prefix), grant.tenant.as_ref(), grant.tier.as_ref()] {
+                td.name { @if let Some(text) = text { (line(text)) } }
+            }
+            td { (moment(token.created_ms)) }
             td {
-                @if let Some(ms) = token["expires_ms"].as_u64() {
+                @if let Some(ms) = grant.expires_ms {
                     (moment(ms)) @if ms <= view.now_ms { " " span.badge.idle { "expired" } }
                 } @else { span.quiet { "never" } }
             }
             td {
                 details {
                     summary.whole { "Revoke" }
-                    form method="post" action=(url("/ui/tokens/revoke", &[("id", token.text("id"))])) {
+                    form method="post" action=(url("/ui/tokens/revoke", &[("id", &token.id)])) {
                         button.danger { "Revoke for good" }
                     }
                 }
@@ -99,13 +102,13 @@ fn form(is_first: bool) -> Markup {
     }
 }
 
-pub(crate) fn created(token: &Value, is_logged_in: bool) -> Page {
+pub(crate) fn created(token: &CreatedResponse, is_logged_in: bool) -> Page {
     let content = html! {
         h1 { "Your new token" }
         section.card {
             p { "Copy it now. The broker keeps only its hash, and cannot show it again." }
-            pre { code #token { (token.text("token")) } }
-            @if token.flag("first") {
+            pre { code #token { (token.token) } }
+            @if token.first {
                 p {
                     "From now on every request needs a token. "
                     @if is_logged_in { "This browser is logged in with this one." } @else { "Log in with this one." }
@@ -114,6 +117,6 @@ pub(crate) fn created(token: &Value, is_logged_in: bool) -> Page {
             p { a href="/ui/tokens" { "Back to the tokens" } }
         }
     };
-    let is_locked_out = token.flag("first") && !is_logged_in;
+    let is_locked_out = token.first && !is_logged_in;
     Page { home: is_locked_out.then_some(super::BANNER), ..Page::new(TITLE, content) }
 }

@@ -1,7 +1,9 @@
 //! The page of a cluster, and what other pages say of one.
 
-use super::{MARKUP, Viewer, run};
+use super::{MARKUP, Viewer, full, run};
 use crate::Dashboard;
+use plimsoll_broker::broker::{ClusterView, CopyStatus, NodeStatus, ShardStatus};
+use plimsoll_broker::http::responses::NodeResponse;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,11 +12,16 @@ const NO_MAJORITY: &str = "this node does not reach a majority of its cluster";
 
 /// Three nodes with one shard, and nothing wrong.
 fn whole() -> Value {
-    let node = |node| json!({ "node": node, "address": "a:1", "role": "active", "level": "ok" });
+    let node = |node| full::<NodeStatus>(json!({ "node": node, "role": "active", "level": "ok" }));
     let copy = |node| json!({ "node": node, "voter": true, "in_sync": true, "lag": 0 });
     let (nodes, copies) = ([1, 2, 3].map(node), [1, 2, 3].map(copy));
-    let shard = json!({ "shard": 0, "owner": 1, "term": 4, "queues": 5, "copies": copies });
-    json!({ "node": 1, "meta": { "voters": [1, 2, 3] }, "nodes": nodes, "shards": [shard] })
+    let shard =
+        full::<ShardStatus>(json!({ "owner": 1, "term": 4, "queues": 5, "copies": copies }));
+    json!({ "node": 1, "meta": { "leader": 1, "term": 1, "voters": [1, 2, 3] }, "nodes": nodes, "shards": [shard] })
+}
+
+fn item(reason: &str, level: &str, detail: &str) -> Value {
+    json!({ "reason": reason, "level": level, "since_ms": 0, "detail": detail })
 }
 
 fn admin_of(cluster: Value) -> Viewer {
@@ -30,7 +37,7 @@ fn assert_shows(page: &str, texts: &[&str]) {
 #[test]
 fn a_broker_without_a_cluster_says_so() {
     run(async {
-        let page = admin_of(json!({ "node": null, "nodes": [] })).get("/ui/cluster").await;
+        let page = admin_of(json!(ClusterView::default())).get("/ui/cluster").await;
         assert_shows(&page, &["in no cluster", "docs/operating/cluster.md"]);
         assert!(!page.contains("/ui/cluster/"));
     });
@@ -45,7 +52,7 @@ fn the_state_and_each_copy_are_worded() {
         cluster["nodes"][2]["level"] = Value::Null;
         cluster["shards"][0]["copies"] = json!([
             { "node": 1, "voter": true, "in_sync": true },
-            { "node": 2, "voter": false, "catching_up": { "records": 7, "fetched_bytes": 2048 } },
+            { "node": 2, "voter": false, "in_sync": false, "catching_up": { "records": 7, "fetched_bytes": 2048 } },
             { "node": 3, "voter": true, "in_sync": false, "trouble": "silent", "lag": 1200 },
         ]);
         let page = live(&cluster).await;
@@ -64,10 +71,12 @@ fn what_nodes_say_stays_text() {
     run(async {
         let mut cluster = whole();
         cluster["trouble"] = MARKUP.into();
-        cluster["nodes"][0] =
-            json!({ "address": MARKUP, "zone": MARKUP, "version": MARKUP, "role": MARKUP });
+        cluster["nodes"][0] = full::<NodeStatus>(
+            json!({ "address": MARKUP, "zone": MARKUP, "version": MARKUP, "role": MARKUP }),
+        );
+        let news = json!({ "records": 0, "fetched_bytes": 0, "error": MARKUP });
         cluster["shards"][0]["copies"][0] =
-            json!({ "trouble": MARKUP, "catching_up": { "error": MARKUP } });
+            full::<CopyStatus>(json!({ "trouble": MARKUP, "catching_up": news }));
         let page = admin_of(cluster).get("/ui/cluster").await;
         assert!(!page.contains("<img") && !page.contains('\u{202e}'));
         assert_eq!(page.matches("&lt;img src=x&gt;").count(), 7);
@@ -129,11 +138,11 @@ fn a_node_without_a_majority_says_so_soon() {
     run(async {
         let mut cluster = whole();
         cluster["trouble"] = NO_MAJORITY.into();
-        let item = json!({ "reason": "cluster", "level": "hard", "detail": NO_MAJORITY });
+        let item = item("cluster", "hard", NO_MAJORITY);
         for level in ["ok", "soft"] {
             let answers = json!({
                 "cluster": cluster,
-                "node": { "level": level },
+                "node": full::<NodeResponse>(json!({ "level": level })),
                 "attention": { "items": [item] },
                 "queue": "hangs",
             });
@@ -154,8 +163,8 @@ fn a_node_without_a_majority_says_so_soon() {
 fn attention_and_audit_lead_to_the_cluster() {
     run(async {
         let answers = json!({
-            "attention": { "items": [{ "reason": "cluster", "level": "soft", "detail": "node 2 is silent" }] },
-            "audit": { "entries": [{ "action": "cluster", "detail": "node 2 drains" }] },
+            "attention": { "items": [item("cluster", "soft", "node 2 is silent")] },
+            "audit": { "entries": [{ "id": 1, "at_ms": 0, "action": "cluster", "detail": "node 2 drains" }] },
         });
         let viewer = Viewer { answers, ..Viewer::admin() };
         let page = viewer.get("/ui/").await;
@@ -169,8 +178,8 @@ fn attention_and_audit_lead_to_the_cluster() {
 fn the_banner_speaks_for_the_cluster() {
     run(async {
         let detail = "the disk of node 3 is at hard, so publishes to these shards are refused: 1";
-        let item = json!({ "reason": "disk", "level": "hard", "detail": detail });
-        let answers = json!({ "node": { "level": "ok" }, "attention": { "items": [item] } });
+        let item = item("disk", "hard", detail);
+        let answers = json!({ "attention": { "items": [item] } });
         let page = Viewer { answers, ..Viewer::admin() }.get("/ui/").await;
         assert_shows(&page, &["Publishes are refused", "The disk of node 3 is at hard"]);
         assert!(!page.contains("Publishes are accepted"));

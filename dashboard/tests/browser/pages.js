@@ -15,6 +15,7 @@ const PAGES = [
   [queuePage(ODD), "#dead", "rejected"],
   ["/ui/message?name=idle&id=1", "pre", "job 0"],
   ["/ui/throttles", "#throttles tbody", "acme"],
+  ["/ui/tenants", "#tenants tbody", "of 5,000"],
   ["/ui/cluster", "#cluster", "in no cluster"],
   ["/ui/audit", "tbody", "declare"],
   ["/ui/tokens", "main", "has no token"],
@@ -28,6 +29,7 @@ describe("pages", () => {
   after(() => broker.stop());
   before(async () => {
     broker = await Broker.start();
+    await broker.api("PATCH", "/rates", { default_tier: "free", tiers: { free: { messages_per_day: 5_000 } } });
     await broker.declare("idle", payloads(3));
     const odd = { payload: `${MARKUP}\u202e`, headers: { [MARKUP]: MARKUP } };
     await broker.declare(ODD, [odd, odd, { payload_base64: "/wA=" }, { payload: "x".repeat(100_000) }]);

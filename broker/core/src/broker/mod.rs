@@ -32,7 +32,7 @@ pub use cluster::parse_question;
 
 pub use cluster::ClusterOptions;
 pub(crate) use cluster::{CatchingUp, Cluster, Route, Section};
-pub use cluster::{ClusterChange, ClusterView};
+pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 pub use options::BrokerOptions;
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};

@@ -9,6 +9,7 @@ mod quota;
 mod report;
 mod store;
 mod tally;
+mod tenants;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ pub(crate) use ledger::{Surface, Taken, Who};
 pub(crate) use report::{FILL_BOUNDS, OTHER, Report};
 pub(crate) use store::{Keeping, Stored};
 pub(crate) use tally::{Cursor, Heard, Tally};
+pub use tenants::{Tenant, Tenants};
 
 use crate::api::{AttentionItem, Fault, PublishAnswer, RateLimit, Rates};
 use crate::audit::{Action, Audit};
@@ -154,6 +156,11 @@ impl Limiter {
     pub(crate) fn report(&self) -> Report {
         let (mut ledger, now) = self.ledger();
         ledger.report(now)
+    }
+
+    pub(crate) fn tenants(&self, text: &str, limit: usize) -> Tenants {
+        let (mut ledger, now) = self.ledger();
+        ledger.tenants(now, self.time.wall_ms(), text, limit)
     }
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {

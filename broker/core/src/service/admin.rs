@@ -105,7 +105,13 @@ impl Caller {
         Ok(self.broker().rates())
     }
 
-    /// Changes them by a JSON merge patch. With `persist` that outlasts restarts.
+    /// At most `limit` of the tenants whose names contain `text`.
+    pub async fn tenants(&self, text: &str, limit: usize) -> Result<super::Tenants, Error> {
+        self.check_serving(Operation::ShowNode).await?;
+        Ok(self.broker().limiter().tenants(text, limit))
+    }
+
+    /// Changes the rates by a JSON merge patch. With `persist` that outlasts restarts.
     pub async fn change_rates(&self, patch: Value, persist: bool) -> Result<Rates, Error> {
         self.check_serving(Operation::Administer).await?;
         let (broker, actor) = (self.broker(), self.actor());

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -26,21 +26,23 @@ pub(super) struct Sample {
 pub(super) struct History(Mutex<VecDeque<Sample>>);
 
 /// The last ten minutes of the broker, as columns of equal length.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "History"))]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "one comment covers four columns")]
 pub struct HistoryResponse {
     /// The time between two points.
-    step_ms: u64,
+    pub step_ms: u64,
     /// When each point ended, Unix milliseconds.
-    at_ms: Vec<u64>,
+    pub at_ms: Vec<u64>,
     /// Per second, as are the next three.
-    published: Vec<f64>,
-    delivered: Vec<f64>,
-    acked: Vec<f64>,
-    refused: Vec<f64>,
+    pub published: Vec<f64>,
+    pub delivered: Vec<f64>,
+    pub acked: Vec<f64>,
+    pub refused: Vec<f64>,
     /// Of the device with the least room above its hard limit.
-    free_bytes: Vec<u64>,
+    pub free_bytes: Vec<u64>,
 }
 
 impl History {

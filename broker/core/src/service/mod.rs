@@ -44,7 +44,7 @@ pub use crate::broker::{
 };
 pub use crate::feed::Kind as EventKind;
 pub use crate::outcome::Outcome;
-pub use crate::rates::{Allowance, Budget as RateBudget};
+pub use crate::rates::{Allowance, Budget as RateBudget, Tenant, Tenants};
 pub use admin::{NodeState, limits_tag};
 pub use backup::Backup;
 pub use budget::{Budget, BudgetPart, Hold};

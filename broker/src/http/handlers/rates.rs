@@ -1,9 +1,9 @@
-//! Rates: their settings, and the caller's budget.
+//! Rates: their settings, and budgets.
 
-use super::{Call, Given, node};
+use super::{Call, Given, field, limit, node};
 use crate::http::answer::Answer;
 use crate::http::rates::tell;
-use crate::http::wire::BudgetResponse;
+use crate::http::wire::{BudgetResponse, TenantsResponse};
 use crate::service::Charged;
 
 /// Responds with a page of messages, and with what is left of the rate.
@@ -23,6 +23,11 @@ pub(super) async fn page<T>(
 pub(super) async fn budget(call: &Call<'_>) -> Given {
     let (tenant, budget) = call.caller.rate_budget().await?;
     Ok(Answer::json(200, &BudgetResponse::new(tenant, &budget)))
+}
+
+pub(super) async fn tenants(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+    let tenants = call.caller.tenants(field(fields, "q").unwrap_or(""), limit(fields)?).await?;
+    Ok(Answer::json(200, &TenantsResponse::from(tenants)))
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Given {

@@ -317,7 +317,7 @@ fn frames_of(queue: &QueueName, messages: &[NewMessage]) -> Vec<u8> {
     for message in messages {
         let line = Line {
             queue: queue.as_str(),
-            headers: Some(PairsOut(&message.headers)).filter(|of| !of.0.is_empty()),
+            headers: Some(PairsOut((&message.headers).into())).filter(|of| !of.0.is_empty()),
             idempotency_key: message.key.as_deref(),
             content_type: message.content_type.as_deref(),
             correlation_id: message.correlation_id.as_deref(),

@@ -552,13 +552,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         successes: RATES,
         errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
     },
-    get(
-        "/api/v1/budget",
-        Endpoint::Budget,
-        "Shows the caller's tier, and what is left of its rate and quotas. It costs nothing.",
-        NO_QUERY,
-        &[ok("The budget.", json(schema!(wire::BudgetResponse)))],
-    ),
+    super::budgets::BUDGET,
+    super::budgets::TENANTS,
     get(
         "/api/v1/attention",
         Endpoint::Attention,

@@ -2,18 +2,18 @@
 
 use crate::access::{Grant, Token};
 use crate::api::Setting;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A token without its text.
-#[derive(Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Token"))]
-pub(in crate::http) struct TokenResponse {
+pub struct TokenResponse {
     /// The first 16 hexadecimal digits of the SHA-256 of its text.
-    pub(in crate::http) id: String,
-    pub(in crate::http) created_ms: u64,
+    pub id: String,
+    pub created_ms: u64,
     #[serde(flatten)]
-    pub(in crate::http) grant: Grant,
+    pub grant: Grant,
 }
 
 impl From<Token> for TokenResponse {
@@ -23,41 +23,42 @@ impl From<Token> for TokenResponse {
 }
 
 /// A new token.
-#[derive(Serialize)]
+#[derive(Default, Serialize, Deserialize)]
+#[allow(missing_debug_implementations, reason = "it holds a secret")]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "CreatedToken"))]
-pub(in crate::http) struct CreatedResponse {
+pub struct CreatedResponse {
     /// Its text, which is shown only here.
-    pub(in crate::http) token: String,
+    pub token: String,
     /// Until now requests needed no token.
-    pub(in crate::http) first: bool,
+    pub first: bool,
     #[serde(flatten)]
-    pub(in crate::http) stored: TokenResponse,
+    pub stored: TokenResponse,
 }
 
 /// All tokens.
-#[derive(Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Tokens"))]
-pub(in crate::http) struct TokensResponse {
-    pub(in crate::http) tokens: Vec<TokenResponse>,
+pub struct TokensResponse {
+    pub tokens: Vec<TokenResponse>,
 }
 
 /// What the caller may do.
-#[derive(Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Session"))]
-pub(in crate::http) struct SessionResponse {
+pub struct SessionResponse {
     /// Whether this broker asks for tokens.
-    pub(in crate::http) needs_token: bool,
+    pub needs_token: bool,
     #[serde(flatten)]
-    pub(in crate::http) grant: Grant,
+    pub grant: Grant,
 }
 
 /// All settings.
-#[derive(Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Settings"))]
-pub(in crate::http) struct SettingsResponse {
-    pub(in crate::http) settings: Vec<Setting>,
+pub struct SettingsResponse {
+    pub settings: Vec<Setting>,
 }

@@ -6,76 +6,77 @@ use crate::http::error::Problem;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// A dead message.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "DeadMessage"))]
-struct DeadOut {
+pub struct DeadOut {
     /// Its id in its queue.
-    id: String,
+    pub id: String,
     /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
-    reason: &'static str,
+    pub reason: Cow<'static, str>,
     /// How often it was delivered.
-    attempts: u32,
+    pub attempts: u32,
     /// Payload and headers.
-    bytes: u32,
+    pub bytes: u32,
     /// When it died, Unix milliseconds.
-    died_ms: u64,
+    pub died_ms: u64,
     /// The last error that a consumer reported, or null.
-    error: Option<String>,
+    pub error: Option<String>,
 }
 
 impl From<DeadMessage> for DeadOut {
     fn from(of: DeadMessage) -> Self {
         let DeadMessage { seq, reason, attempts, bytes, died_ms, error } = of;
-        let (id, reason) = (seq.to_string(), reason.name());
+        let (id, reason) = (seq.to_string(), reason.name().into());
         Self { id, reason, attempts, bytes, died_ms, error }
     }
 }
 
 /// Where a message died before it was moved here.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "DeadLetter"))]
-pub(super) struct LetterOut<'a> {
+pub struct LetterOut<'a> {
     /// The queue's name then.
-    queue: &'a str,
+    pub queue: Cow<'a, str>,
     /// The message's id there.
-    id: String,
+    pub id: String,
     /// Why it died there, as for a dead message.
-    reason: &'static str,
+    pub reason: Cow<'static, str>,
     /// How often it was delivered there.
-    attempts: u32,
+    pub attempts: u32,
     /// The last error that a consumer reported, or null.
-    error: Option<&'a str>,
+    pub error: Option<Cow<'a, str>>,
 }
 
 impl<'a> From<&'a DeadLetter> for LetterOut<'a> {
     fn from(of: &'a DeadLetter) -> Self {
         Self {
-            queue: of.name.as_str(),
+            queue: of.name.as_str().into(),
             id: of.seq.to_string(),
-            reason: of.reason.name(),
+            reason: of.reason.name().into(),
             attempts: of.attempts,
-            error: of.error.as_deref(),
+            error: of.error.as_deref().map(Cow::from),
         }
     }
 }
 
 /// Dead messages, by id.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Dead"))]
-pub(in crate::http) struct DeadResponse {
-    dead: Vec<DeadOut>,
+pub struct DeadResponse {
+    pub dead: Vec<DeadOut>,
     /// How many messages are dead in all.
-    total: u64,
+    pub total: u64,
     /// How many of them match the filter. Left out without a filter.
     #[serde(skip_serializing_if = "Option::is_none")]
-    matching: Option<u64>,
+    pub matching: Option<u64>,
     /// Send this as `after` to get the next page. Null on the last page.
-    next: Option<String>,
+    pub next: Option<String>,
 }
 
 impl DeadResponse {

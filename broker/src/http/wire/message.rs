@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::de::{Error, IgnoredAny, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Cow;
 #[cfg(feature = "schema")]
 use std::collections::BTreeMap;
 use std::fmt;
@@ -261,13 +262,22 @@ fn read_line(
     })
 }
 
-#[derive(Debug)]
-pub(in crate::http) struct PairsOut<'a>(pub(in crate::http) &'a [(String, String)]);
+#[derive(Debug, Default)]
+pub struct PairsOut<'a>(pub Cow<'a, [(String, String)]>);
+
+impl<'de> Deserialize<'de> for PairsOut<'_> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // Not as `Pairs`, which has the bounds of a publish.
+        let object = serde_json::Map::deserialize(deserializer)?;
+        let pairs = object.into_iter().map(|(name, value)| Ok((name, String::deserialize(value)?)));
+        pairs.collect::<Result<_, serde_json::Error>>().map(Self).map_err(D::Error::custom)
+    }
+}
 
 impl Serialize for PairsOut<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (name, value) in self.0 {
+        for (name, value) in &*self.0 {
             map.serialize_entry(name, value)?;
         }
         map.end()
@@ -275,55 +285,55 @@ impl Serialize for PairsOut<'_> {
 }
 
 /// A message. It has `payload` if that is text whose only control characters are tabs and line ends, otherwise `payload_base64`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Message"))]
-pub(in crate::http) struct MessageOut<'a> {
+pub struct MessageOut<'a> {
     /// Its id in its queue.
-    id: String,
+    pub id: String,
     /// Names this delivery in `ack`, `nack`, `reject` and `extend`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    receipt: Option<&'a str>,
+    pub receipt: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    payload: Option<&'a str>,
+    pub payload: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    payload_base64: Option<String>,
+    pub payload_base64: Option<String>,
     /// As it was published.
-    content_type: Option<&'a str>,
+    pub content_type: Option<Cow<'a, str>>,
     /// As it was published.
-    correlation_id: Option<&'a str>,
+    pub correlation_id: Option<Cow<'a, str>>,
     /// As they were published, in their order.
     #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
-    headers: PairsOut<'a>,
+    pub headers: PairsOut<'a>,
     /// 0 to 9.
-    priority: u8,
+    pub priority: u8,
     /// As it was published.
     #[serde(skip_serializing_if = "Option::is_none")]
-    fairness_key: Option<&'a str>,
+    pub fairness_key: Option<Cow<'a, str>>,
     /// What an `on_enqueue` script computed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<BTreeMap<String, String>>"))]
-    attributes: Option<PairsOut<'a>>,
+    pub attributes: Option<PairsOut<'a>>,
     /// True if the script failed on it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unclassified: Option<bool>,
+    pub unclassified: Option<bool>,
     /// Where it died before, if it was moved here.
     #[serde(skip_serializing_if = "Option::is_none")]
-    dead_letter: Option<LetterOut<'a>>,
+    pub dead_letter: Option<LetterOut<'a>>,
     /// When it was published, Unix milliseconds.
-    published_ms: u64,
+    pub published_ms: u64,
     /// When it expires, Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    expires_ms: Option<u64>,
+    pub expires_ms: Option<u64>,
     /// How often it was delivered, with this time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    attempts: Option<u32>,
+    pub attempts: Option<u32>,
     /// When it was first delivered, Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    first_delivered_ms: Option<u64>,
+    pub first_delivered_ms: Option<u64>,
     /// How long the lease runs, from now.
     #[serde(skip_serializing_if = "Option::is_none")]
-    lease_ms: Option<u64>,
+    pub lease_ms: Option<u64>,
 }
 
 /// Text goes as text where it stays about as long: control characters take six bytes in JSON.
@@ -336,7 +346,7 @@ fn as_text(payload: &[u8]) -> Option<&str> {
 
 impl<'a> From<&'a StoredMessage> for MessageOut<'a> {
     fn from(message: &'a StoredMessage) -> Self {
-        let payload = as_text(&message.content.payload);
+        let payload = as_text(&message.content.payload).map(Cow::from);
         let payload_base64 = payload.is_none().then(|| STANDARD.encode(&message.content.payload));
         Self { payload, payload_base64, ..Self::without_payload(message) }
     }
@@ -356,14 +366,14 @@ impl<'a> MessageOut<'a> {
             receipt: None,
             payload: None,
             payload_base64: None,
-            content_type: content.content_type.as_deref(),
-            correlation_id: content.correlation_id.as_deref(),
-            headers: PairsOut(&content.headers),
+            content_type: content.content_type.as_deref().map(Cow::from),
+            correlation_id: content.correlation_id.as_deref().map(Cow::from),
+            headers: PairsOut(Cow::from(&content.headers)),
             priority: content.priority.get(),
-            fairness_key: content.fairness_key.as_deref(),
+            fairness_key: content.fairness_key.as_deref().map(Cow::from),
             attributes: Some(content.attributes.pairs())
                 .filter(|all| !all.is_empty())
-                .map(PairsOut),
+                .map(|all| PairsOut(all.into())),
             unclassified: content.attributes.is_unclassified().then_some(true),
             dead_letter: content.dead_letter.as_deref().map(Into::into),
             published_ms: message.published_ms,
@@ -376,7 +386,7 @@ impl<'a> MessageOut<'a> {
 
     pub(super) fn with_delivery(self, delivered: &'a Delivered) -> Self {
         Self {
-            receipt: Some(&delivered.receipt),
+            receipt: Some(Cow::Borrowed(&delivered.receipt)),
             attempts: Some(delivered.attempts),
             first_delivered_ms: Some(delivered.first_delivered_ms),
             lease_ms: Some(super::millis(delivered.lease)),
@@ -391,11 +401,11 @@ impl<'a> MessageOut<'a> {
 }
 
 /// Ready messages, in the order of delivery.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Messages"))]
-pub(in crate::http) struct MessagesResponse<'a> {
-    pub(in crate::http) messages: Vec<MessageOut<'a>>,
+pub struct MessagesResponse<'a> {
+    pub messages: Vec<MessageOut<'a>>,
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod outcome;
 mod rates;
 pub(super) mod request;
 mod response;
+pub mod responses;
 mod stream;
 mod survey;
 mod throttle;
@@ -29,7 +30,7 @@ pub(super) use message::{
 };
 pub(super) use one::{CancelledResponse, OneMessageResponse};
 pub(super) use outcome::{FinishedResponse, OutcomeResponse};
-pub(super) use rates::BudgetResponse;
+pub(super) use rates::{BudgetResponse, TenantsResponse};
 pub(super) use request::{
     ExtendRequest, NackRequest, PurgeOnly, PurgeRequest, ReceiveRequest, RejectRequest,
     SettleRequest,

@@ -4,31 +4,32 @@ use super::MessageOut;
 use crate::api::{Cancelled, MessageState, MessageView};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// A message and its state.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "OneMessage"))]
-pub(in crate::http) struct OneMessageResponse<'a> {
+pub struct OneMessageResponse<'a> {
     #[serde(flatten)]
-    message: MessageOut<'a>,
+    pub message: MessageOut<'a>,
     /// `ready`, `delayed`, `in_flight` or `dead`.
-    state: &'static str,
+    pub state: Cow<'static, str>,
     /// When a delayed message is ready, or when the lease of a message in flight ends, Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    until_ms: Option<u64>,
+    pub until_ms: Option<u64>,
     /// The consumer that has it in flight, if it gave a name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    consumer: Option<&'a str>,
+    pub consumer: Option<Cow<'a, str>>,
     /// Why a dead message died: `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'static str>,
+    pub reason: Option<Cow<'static, str>>,
     /// When a dead message died, Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    died_ms: Option<u64>,
+    pub died_ms: Option<u64>,
     /// The last error that a consumer reported, or null.
-    error: Option<&'a str>,
+    pub error: Option<Cow<'a, str>>,
 }
 
 impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
@@ -37,21 +38,21 @@ impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
         message.delivered(of.attempts, of.first_delivered_ms);
         let mut this = Self {
             message,
-            state: of.state.name(),
+            state: of.state.name().into(),
             until_ms: None,
             consumer: None,
             reason: None,
             died_ms: None,
-            error: of.error.as_deref(),
+            error: of.error.as_deref().map(Cow::from),
         };
         match &of.state {
             MessageState::Delayed { until_ms } => this.until_ms = Some(*until_ms),
             MessageState::InFlight { consumer, until_ms } => {
-                this.consumer = consumer.as_ref().map(|consumer| consumer.as_str());
+                this.consumer = consumer.as_ref().map(|consumer| consumer.as_str().into());
                 this.until_ms = *until_ms;
             }
             MessageState::Dead { reason, died_ms } => {
-                (this.reason, this.died_ms) = (Some(reason.name()), Some(*died_ms));
+                (this.reason, this.died_ms) = (Some(reason.name().into()), Some(*died_ms));
             }
             _ => {}
         }
@@ -60,17 +61,17 @@ impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
 }
 
 /// A message that is gone for good.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Cancelled"))]
-pub(in crate::http) struct CancelledResponse {
-    id: String,
+pub struct CancelledResponse {
+    pub id: String,
     /// Its state before: `ready`, `delayed` or `dead`.
-    was: &'static str,
+    pub was: Cow<'static, str>,
 }
 
 impl From<&Cancelled> for CancelledResponse {
     fn from(of: &Cancelled) -> Self {
-        Self { id: of.seq.to_string(), was: of.was.name() }
+        Self { id: of.seq.to_string(), was: of.was.name().into() }
     }
 }

@@ -1,42 +1,43 @@
 //! What became of messages.
 
-use crate::api::{DeadReason, Seq};
+use crate::api::Seq;
 use crate::name::QueueName;
 use crate::service::{Outcome, Standing};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 
 /// What became of a message.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Outcome"))]
-pub(in crate::http) struct OutcomeResponse {
-    queue: String,
-    id: String,
+pub struct OutcomeResponse {
+    pub queue: String,
+    pub id: String,
     /// `acked`, `dead`, `expired`, `dropped` or `cancelled`. Null if it has not finished.
-    how: Option<&'static str>,
+    pub how: Option<Cow<'static, str>>,
     /// If it has not finished: `ready`, `delayed` or `in_flight`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    state: Option<&'static str>,
+    pub state: Option<Cow<'static, str>>,
     /// When it finished, Unix milliseconds.
-    at_ms: Option<u64>,
+    pub at_ms: Option<u64>,
     /// How often it was delivered.
-    attempts: u32,
+    pub attempts: u32,
     /// The consumer that finished it, if that gave a name.
-    consumer: Option<String>,
+    pub consumer: Option<String>,
     /// Why it died.
-    reason: Option<&'static str>,
+    pub reason: Option<Cow<'static, str>>,
     /// The error with which it died.
-    error: Option<String>,
+    pub error: Option<String>,
     /// What came with its ack. Left out if there is none, and in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<serde_json::Value>"))]
-    result: Option<Box<RawValue>>,
+    pub result: Option<Box<RawValue>>,
     /// How much longer the queue keeps this. Left out if it does not, and in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
-    kept_ms: Option<u64>,
+    pub kept_ms: Option<u64>,
 }
 
 impl OutcomeResponse {
@@ -44,11 +45,11 @@ impl OutcomeResponse {
         Self {
             queue: name.to_string(),
             id: of.seq.to_string(),
-            how: Some(of.kind.name()),
+            how: Some(of.kind.name().into()),
             at_ms: Some(of.at_ms),
             attempts: of.attempts,
             consumer: of.consumer.as_ref().map(ToString::to_string),
-            reason: of.reason.map(DeadReason::name),
+            reason: of.reason.map(|reason| reason.name().into()),
             error: of.error.as_deref().map(str::to_owned),
             ..Self::default()
         }
@@ -58,7 +59,7 @@ impl OutcomeResponse {
         match standing {
             Standing::Open { state, attempts, .. } => {
                 let (queue, id) = (name.to_string(), seq.to_string());
-                Self { queue, id, state: Some(state), attempts, ..Self::default() }
+                Self { queue, id, state: Some(state.into()), attempts, ..Self::default() }
             }
             Standing::Finished { outcome, result, left_ms } => Self {
                 result: result.and_then(|text| RawValue::from_string(text.to_string()).ok()),
@@ -70,11 +71,11 @@ impl OutcomeResponse {
 }
 
 /// Messages that finished, the newest first.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Finished"))]
-pub(in crate::http) struct FinishedResponse {
-    pub(in crate::http) finished: Vec<OutcomeResponse>,
+pub struct FinishedResponse {
+    pub finished: Vec<OutcomeResponse>,
     /// Send this as `after` to get the next page. Null on the last page.
-    pub(in crate::http) next: Option<u64>,
+    pub next: Option<u64>,
 }

@@ -1,38 +1,38 @@
-//! A tenant's budget as JSON.
+//! Tenants' budgets as JSON.
 
 use super::millis;
 use crate::api::RateLimit;
-use crate::service::{Allowance, RateBudget};
+use crate::service::{Allowance, RateBudget, Tenants};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// What the caller may still publish.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Budget"))]
-pub(in crate::http) struct BudgetResponse {
+pub struct BudgetResponse {
     /// Whose budget it is: a tenant, `token:ID` or `address:IP`.
-    tenant: String,
+    pub tenant: String,
     /// Its tier, or null.
-    tier: Option<String>,
+    pub tier: Option<String>,
     /// The limits of that tier. The node's rate is not among them.
-    limits: Vec<AllowanceResponse>,
+    pub limits: Vec<AllowanceResponse>,
 }
 
 /// What is left of one limit.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Allowance"))]
-struct AllowanceResponse {
-    name: RateLimit,
+pub struct AllowanceResponse {
+    pub name: RateLimit,
     /// The burst, or the quota.
-    limit: u64,
+    pub limit: u64,
     /// The time in which all of it comes back.
-    window_ms: u64,
-    remaining: u64,
+    pub window_ms: u64,
+    pub remaining: u64,
     /// The time until all of it is back.
-    reset_ms: u64,
+    pub reset_ms: u64,
 }
 
 impl BudgetResponse {
@@ -44,5 +44,37 @@ impl BudgetResponse {
         });
         let tier = budget.tier.as_deref().map(str::to_owned);
         Self { tenant, tier, limits: limits.collect() }
+    }
+}
+
+/// A tenant.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Tenant"))]
+pub struct TenantResponse {
+    #[serde(flatten)]
+    pub budget: BudgetResponse,
+    /// Its messages that this node has refused for a rate or a quota, since it became active.
+    pub refused: u64,
+    /// For how much longer it has half of its rate, or null.
+    pub demoted_for_ms: Option<u64>,
+}
+
+/// Tenants that are active or that the rates name, the busiest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Tenants"))]
+pub struct TenantsResponse {
+    pub tenants: Vec<TenantResponse>,
+    /// How many match the filter.
+    pub total: u64,
+}
+
+impl From<Tenants> for TenantsResponse {
+    fn from(of: Tenants) -> Self {
+        let tenants = of.busiest.into_iter().map(|of| TenantResponse {
+            budget: BudgetResponse::new(of.name, &of.budget),
+            refused: of.refused,
+            demoted_for_ms: of.demoted_for.map(millis),
+        });
+        Self { tenants: tenants.collect(), total: of.total }
     }
 }

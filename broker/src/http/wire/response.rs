@@ -11,7 +11,8 @@ use crate::http::error::{Problem, ProblemBody};
 use crate::service::Concern;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::time::Duration;
 
 /// Whole milliseconds, rounded up: who waits so long has waited long enough.
@@ -53,38 +54,38 @@ impl DeclaredResponse {
 }
 
 /// How many messages a queue holds. Empty while the queue has `trouble`, because then nothing is known.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "KnownCounts", transform = may_be_missing))]
-struct CountsResponse {
+pub struct CountsResponse {
     /// Messages ready for delivery, for the first time or again.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    ready: Option<u64>,
+    pub ready: Option<u64>,
     /// Messages leased to a consumer.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    in_flight: Option<u64>,
+    pub in_flight: Option<u64>,
     /// Messages that wait for their time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    delayed: Option<u64>,
+    pub delayed: Option<u64>,
     /// Ready messages that were delivered before.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    redelivered: Option<u64>,
+    pub redelivered: Option<u64>,
     /// Messages that failed their last attempt, or were rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    dead: Option<u64>,
+    pub dead: Option<u64>,
     /// Ready messages that are known to wait for a throttle or a hold. Only in the view of a queue that has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    throttled: Option<u64>,
+    pub throttled: Option<u64>,
     /// Ready messages whose script is known to have failed. Only beside `throttled`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "u64"))]
-    unclassified: Option<u64>,
+    pub unclassified: Option<u64>,
 }
 
 /// No field is null, and each may be left out.
@@ -124,20 +125,20 @@ impl DeletedResponse {
 }
 
 /// A queue in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueSummary"))]
-pub(in crate::http) struct SummaryResponse {
-    name: String,
-    revision: u64,
-    paused: bool,
-    messages: CountsResponse,
+pub struct SummaryResponse {
+    pub name: String,
+    pub revision: u64,
+    pub paused: bool,
+    pub messages: CountsResponse,
     /// Why the queue cannot be read or written. Left out if it can.
     #[serde(skip_serializing_if = "Option::is_none")]
-    trouble: Option<String>,
+    pub trouble: Option<String>,
     /// Only in a list that is sorted or filtered, and in a history.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) figures: Option<FiguresResponse>,
+    pub figures: Option<FiguresResponse>,
 }
 
 impl From<&QueueSummary> for SummaryResponse {
@@ -151,48 +152,48 @@ impl From<&QueueSummary> for SummaryResponse {
 }
 
 /// Queues by name.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Queues"))]
-pub(in crate::http) struct QueuesResponse {
-    pub(in crate::http) queues: Vec<SummaryResponse>,
+pub struct QueuesResponse {
+    pub queues: Vec<SummaryResponse>,
     /// Send this as `after` to get the next page. Null on the last page, and in a list that is sorted or filtered.
-    pub(in crate::http) next: Option<String>,
+    pub next: Option<String>,
     /// How many queues match the filter. Only in a list that is sorted or filtered.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::http) total: Option<u64>,
+    pub total: Option<u64>,
 }
 
 /// A queue.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Queue"))]
-pub(in crate::http) struct QueueResponse {
+pub struct QueueResponse {
     #[serde(flatten)]
-    summary: SummaryResponse,
-    settings: QueueSettings,
+    pub summary: SummaryResponse,
+    pub settings: QueueSettings,
     /// Messages ready and in flight, which `max_queue_depth` bounds. 0 while the queue has `trouble`, and then it means nothing.
-    depth: u64,
+    pub depth: u64,
     /// Bytes of the payloads and headers that it holds. 0 while the queue has `trouble`, and then it means nothing.
-    bytes: u64,
+    pub bytes: u64,
     /// Bytes of its files.
-    bytes_on_disk: u64,
+    pub bytes_on_disk: u64,
     /// The lowest id that the next message can get.
-    next_id: String,
+    pub next_id: String,
     /// Receives that wait now.
-    waiting: u64,
+    pub waiting: u64,
     /// Confirmed publishes since the broker's start.
-    published: u64,
+    pub published: u64,
     /// Deliveries since the broker's start.
-    delivered: u64,
+    pub delivered: u64,
     /// Acknowledged messages since the broker's start.
-    acked: u64,
+    pub acked: u64,
     /// What happened to its messages since the broker's start.
-    totals: QueueTotals,
+    pub totals: QueueTotals,
     /// The throttles that apply to it.
-    throttles: Vec<ActiveThrottle>,
+    pub throttles: Vec<ActiveThrottle>,
     /// Whether `messages.throttled` covers all messages.
-    throttled_whole: bool,
+    pub throttled_whole: bool,
 }
 
 impl QueueResponse {
@@ -223,16 +224,16 @@ impl QueueResponse {
 }
 
 /// A stored message.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Published"))]
-pub(in crate::http) struct StoredResponse {
+pub struct StoredResponse {
     /// Its id in its queue.
-    id: String,
+    pub id: String,
     /// Payload and headers.
-    bytes: u64,
+    pub bytes: u64,
     /// It was stored before, with the same key and content.
-    duplicate: bool,
+    pub duplicate: bool,
 }
 
 impl From<&Published> for StoredResponse {
@@ -242,37 +243,37 @@ impl From<&Published> for StoredResponse {
 }
 
 /// The result of one line: a message, or why it was not stored.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "LineResult"))]
-pub(in crate::http) struct LineResponse {
+pub struct LineResponse {
     /// 201, 200 for a duplicate, or the status of the error.
-    status: u16,
+    pub status: u16,
     #[serde(flatten)]
-    stored: Option<StoredResponse>,
+    pub stored: Option<StoredResponse>,
     #[serde(flatten)]
-    problem: Option<LineProblem>,
+    pub problem: Option<LineProblem>,
 }
 
 /// As the body of an answer, without what is the same for all lines.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "LineError"))]
-struct LineProblem {
-    code: &'static str,
+pub struct LineProblem {
+    pub code: Cow<'static, str>,
     /// `ERR_LIMITED` for every refusal that ends by itself (429).
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'static str>,
+    pub error: Option<Cow<'static, str>>,
     /// For a refusal: `disk`, `memory`, `queue_full` or `rate_limited`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'static str>,
-    message: String,
+    pub reason: Option<Cow<'static, str>>,
+    pub message: String,
     /// For a refusal: how long to wait before a retry.
     #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_ms: Option<u64>,
+    pub retry_after_ms: Option<u64>,
     /// As in other errors.
     #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<serde_json::Value>,
+    pub details: Option<serde_json::Value>,
 }
 
 impl From<Result<&Published, Problem>> for LineResponse {
@@ -295,13 +296,13 @@ impl From<Result<&Published, Problem>> for LineResponse {
 
 /// The results of a publish of many messages, one for each line. If no line was stored and all failed alike, the fields of
 /// that error are there too.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Results"))]
-pub(in crate::http) struct LinesResponse {
-    pub(in crate::http) results: Vec<LineResponse>,
+pub struct LinesResponse {
+    pub results: Vec<LineResponse>,
     #[serde(flatten)]
-    pub(in crate::http) problem: Option<ProblemBody>,
+    pub problem: Option<ProblemBody>,
 }
 
 /// The delivered messages, or why there is none.
@@ -338,45 +339,49 @@ pub(in crate::http) struct ResultResponse {
 }
 
 /// A reason to wait, and when it may end.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Waits"))]
-pub(in crate::http) struct WaitsResponse {
-    reason: &'static str,
+pub struct WaitsResponse {
+    pub reason: Cow<'static, str>,
     /// A sentence.
-    detail: String,
+    pub detail: String,
     /// When it may end, if that is known.
-    ends_in_ms: Option<u64>,
+    pub ends_in_ms: Option<u64>,
     /// The problem that it is. Left out if it is none, as for an empty queue.
     #[serde(skip_serializing_if = "Option::is_none")]
-    concern: Option<Concern>,
+    pub concern: Option<Concern>,
     /// Beside `concern`: `hard` for what refuses publishes, else `soft`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    level: Option<&'static str>,
+    pub level: Option<Cow<'static, str>>,
 }
 
 impl From<(Option<Concern>, &Waits)> for WaitsResponse {
     fn from((concern, of): (Option<Concern>, &Waits)) -> Self {
-        let (ends_in_ms, level) = (of.ends_in.map(millis), concern.map(Concern::level));
-        Self { reason: of.reason, detail: of.detail.clone(), ends_in_ms, concern, level }
+        let (ends_in_ms, level) = (of.ends_in.map(millis), concern.map(|of| of.level().into()));
+        Self { reason: of.reason.into(), detail: of.detail.clone(), ends_in_ms, concern, level }
     }
 }
 
 /// Why publishers and receivers of a queue wait. Empty lists if they do not.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Explained"))]
-pub(in crate::http) struct ExplainedResponse {
-    publish: Vec<WaitsResponse>,
-    receive: Vec<WaitsResponse>,
+pub struct ExplainedResponse {
+    pub publish: Vec<WaitsResponse>,
+    pub receive: Vec<WaitsResponse>,
     /// Why dead letters are not moved to their queue.
-    dead_letters: Vec<WaitsResponse>,
+    pub dead_letters: Vec<WaitsResponse>,
     /// Problems that hold nothing up.
-    also: Vec<WaitsResponse>,
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(!default))]
+    pub also: Vec<WaitsResponse>,
     /// The problems among all these, the worst first.
-    concerns: Vec<Concern>,
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(!default))]
+    pub concerns: Vec<Concern>,
     /// The reason that a receive would get now. Null if it would get a message.
-    would: Option<NoMessages>,
+    pub would: Option<NoMessages>,
 }
 
 impl From<&Explained> for ExplainedResponse {
@@ -388,29 +393,29 @@ impl From<&Explained> for ExplainedResponse {
 }
 
 /// A consumer that received lately.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Consumer"))]
-pub(in crate::http) struct ConsumerResponse {
+pub struct ConsumerResponse {
     /// The name that it gives, or null.
-    name: Option<String>,
+    pub name: Option<String>,
     /// Messages that it has in flight.
-    in_flight: u64,
+    pub in_flight: u64,
     /// Its receives that wait now.
-    waiting: u64,
+    pub waiting: u64,
     /// The time since its last request.
-    idle_ms: u64,
+    pub idle_ms: u64,
     /// The most that it may have in flight, while `adaptive_prefetch` has reduced that.
     #[serde(skip_serializing_if = "Option::is_none")]
-    prefetch: Option<u64>,
+    pub prefetch: Option<u64>,
 }
 
 /// Consumers, the latest first.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Consumers"))]
-pub(in crate::http) struct ConsumersResponse {
-    pub(in crate::http) consumers: Vec<ConsumerResponse>,
+pub struct ConsumersResponse {
+    pub consumers: Vec<ConsumerResponse>,
 }
 
 impl From<&Consumer> for ConsumerResponse {
@@ -422,19 +427,19 @@ impl From<&Consumer> for ConsumerResponse {
 }
 
 /// What an operator should know now.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Attention"))]
-pub(in crate::http) struct AttentionResponse {
-    pub(in crate::http) items: Vec<AttentionItem>,
+pub struct AttentionResponse {
+    pub items: Vec<AttentionItem>,
 }
 
 /// What was done, the oldest first.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Audit"))]
-pub(in crate::http) struct AuditResponse {
-    pub(in crate::http) entries: Vec<Audited>,
+pub struct AuditResponse {
+    pub entries: Vec<Audited>,
     /// Send this as `after` to get the next page. Null on the last page.
-    pub(in crate::http) next: Option<u64>,
+    pub next: Option<u64>,
 }

@@ -6,30 +6,33 @@ use crate::api::QueueTotals;
 use crate::service::{Concern, Figures, QueueHistory, Series};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A queue at a glance.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Figures"))]
-pub(super) struct FiguresResponse {
+pub struct FiguresResponse {
     /// Its problems, the worst first.
-    concerns: Vec<Concern>,
+    pub concerns: Vec<Concern>,
     /// The reasons for these, as `explain` gives them.
-    reasons: Vec<WaitsResponse>,
+    // A leader of an earlier version gives none.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(!default))]
+    pub reasons: Vec<WaitsResponse>,
     /// The age of the oldest ready message, from its publish or the end of its delay. Null if there is none, or it is not known.
-    oldest_ready_ms: Option<u64>,
+    pub oldest_ready_ms: Option<u64>,
     /// Consumers that wait, hold messages, or have asked in the last 30 s.
-    consumers: u64,
+    pub consumers: u64,
     /// Bytes of its files.
-    bytes_on_disk: u64,
+    pub bytes_on_disk: u64,
     /// The data directory that has them.
-    data_dir: u16,
+    pub data_dir: u16,
     /// Over the last ten seconds, as are the other rates.
-    published_per_second: f64,
-    delivered_per_second: f64,
-    acked_per_second: f64,
-    totals: QueueTotals,
+    pub published_per_second: f64,
+    pub delivered_per_second: f64,
+    pub acked_per_second: f64,
+    pub totals: QueueTotals,
 }
 
 impl From<Figures> for SummaryResponse {
@@ -57,22 +60,22 @@ impl From<Figures> for SummaryResponse {
 }
 
 /// The last ten minutes of a queue, as columns of equal length.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "QueueHistory"))]
-pub(in crate::http) struct QueueHistoryResponse {
-    queue: SummaryResponse,
+pub struct QueueHistoryResponse {
+    pub queue: SummaryResponse,
     /// The time between two points: 2 s, and more above 2,000 queues.
-    step_ms: u64,
+    pub step_ms: u64,
     /// When each point ended, Unix milliseconds.
-    at_ms: Vec<u64>,
+    pub at_ms: Vec<u64>,
     /// Per second, as are the next three.
-    published: Vec<f64>,
-    delivered: Vec<f64>,
-    acked: Vec<f64>,
-    dead: Vec<f64>,
+    pub published: Vec<f64>,
+    pub delivered: Vec<f64>,
+    pub acked: Vec<f64>,
+    pub dead: Vec<f64>,
     /// Messages that were ready.
-    ready: Vec<u64>,
+    pub ready: Vec<u64>,
 }
 
 impl QueueHistoryResponse {

@@ -26,10 +26,10 @@ pub(in crate::http) struct ActiveThrottlesResponse {
 }
 
 /// Throttles by name.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Throttles"))]
-pub(in crate::http) struct ThrottlesResponse {
-    pub(in crate::http) throttles: Vec<ThrottleView>,
+pub struct ThrottlesResponse {
+    pub throttles: Vec<ThrottleView>,
 }
 
 /// Which bucket to close, and for how long.

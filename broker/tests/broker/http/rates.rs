@@ -311,3 +311,20 @@ async fn prefetch_shrinks_with_failures_and_grows_with_acks() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenants_are_listed_by_how_busy_they_are() {
+    let (served, _clock) = with_rate(1, 2).await;
+    served.ask_as("", "PATCH /rates", r#"{"tenants":{"Acme":"free"}}"#).await.is(200, "");
+    assert_eq!(stored(&served, "", 3).await, 2);
+    let row = |of: &Value| json!([of["tenant"], of["limits"][0]["remaining"], of["refused"]]);
+    let (busy, idle) = (json!(["address:127.0.0.1", 0, 1]), json!(["Acme", 2, 0]));
+    for (query, total, rows) in
+        [("", 2, vec![&busy, &idle]), ("?limit=1", 2, vec![&busy]), ("?q=aC", 1, vec![&idle])]
+    {
+        let list = served.get(&format!("/tenants{query}")).await;
+        let found: Vec<_> = list["tenants"].as_array().unwrap().iter().map(row).collect();
+        assert_eq!((json!(found), &list["total"]), (json!(rows), &json!(total)), "{query}");
+    }
+    served.ask_as("", "GET /tenants?limit=1001", "").await.is(400, "INVALID_REQUEST");
+}

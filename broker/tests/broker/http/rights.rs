@@ -11,7 +11,7 @@ pub(crate) const ALLOWED: [(&str, &str); 13] = [
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),
-    ("w!", "Node Limits History Rates Cluster"),
+    ("w!", "Node Limits History Rates Tenants Cluster"),
     ("wcd", "Dead Throttles Throttle Bucket"),
     ("c", "DeclareThrottles"),
     ("cd", "Hold"),

@@ -23,7 +23,7 @@ pub(crate) use routes::Route;
 pub(crate) use settings::Section;
 pub(super) use settings::{Following, parse as parse_settings};
 pub(crate) use status::CatchingUp;
-pub use status::{ClusterChange, ClusterView};
+pub use status::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 
 use super::{Broker, Inner};
 use crate::api::{AttentionItem, Fault};

@@ -14,104 +14,111 @@ use plimsoll_cluster::mirror::Replica;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// A cluster, as one node sees it.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Cluster"))]
+#[non_exhaustive]
 pub struct ClusterView {
     /// The number of the node that answers. Null without a cluster; the lists are empty then.
-    pub(crate) node: Option<u32>,
+    pub node: Option<u32>,
     /// Why that node takes no requests for queues.
-    pub(crate) trouble: Option<String>,
+    pub trouble: Option<String>,
     /// The meta group. Null without a leader.
-    pub(crate) meta: Option<MetaView>,
+    pub meta: Option<MetaView>,
     /// The format that nodes may write. It rises when all read a later one, and older versions are refused from then on.
-    format: Option<u32>,
+    pub format: Option<u32>,
     /// The nodes that have not left.
-    pub(crate) nodes: Vec<NodeStatus>,
+    pub nodes: Vec<NodeStatus>,
     /// All shards.
-    pub(crate) shards: Vec<ShardStatus>,
+    pub shards: Vec<ShardStatus>,
 }
 
 /// The Raft group that holds the nodes, the catalogue, and the placement of replicas.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "MetaGroup"))]
-pub(crate) struct MetaView {
+#[non_exhaustive]
+pub struct MetaView {
     /// The node that leads it.
-    leader: u32,
+    pub leader: u32,
     /// It rises with each election.
-    term: u64,
+    pub term: u64,
     /// The nodes of which a majority must be up.
-    voters: Vec<u32>,
+    pub voters: Vec<u32>,
 }
 
 /// A node of a cluster.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "ClusterNode"))]
-pub(crate) struct NodeStatus {
+#[non_exhaustive]
+pub struct NodeStatus {
     /// Its number.
-    pub(crate) node: u32,
+    pub node: u32,
     /// Where other nodes reach it.
-    address: String,
+    pub address: String,
     /// Nodes that may fail together have the same one.
-    zone: String,
+    pub zone: String,
     /// The version that it has last run.
-    version: String,
+    pub version: String,
     /// The latest format that this version reads.
-    format: u32,
+    pub format: u32,
     /// `active`, `draining` or `leaving`.
-    role: &'static str,
+    pub role: Cow<'static, str>,
     /// The worst level of its disk and memory. Null if it has been unreachable for 3 s.
-    pub(crate) level: Option<&'static str>,
+    pub level: Option<Cow<'static, str>>,
 }
 
 /// A shard.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Shard"))]
-pub(crate) struct ShardStatus {
+#[non_exhaustive]
+pub struct ShardStatus {
     /// Its number.
-    pub(crate) shard: u32,
+    pub shard: u32,
     /// Its leader. Null during an election, and without a majority of its replicas.
-    pub(crate) owner: Option<u32>,
+    pub owner: Option<u32>,
     /// It rises with each failover. Null without a leader.
-    pub(crate) term: Option<u64>,
+    pub term: Option<u64>,
     /// How many queues it has.
-    pub(crate) queues: usize,
+    pub queues: usize,
     /// Replicas are being added or removed.
-    moving: bool,
+    pub moving: bool,
     /// Its replicas.
-    pub(crate) copies: Vec<CopyStatus>,
+    pub copies: Vec<CopyStatus>,
 }
 
 /// A replica of a shard.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema), schemars(rename = "Copy"))]
-pub(crate) struct CopyStatus {
+#[non_exhaustive]
+pub struct CopyStatus {
     /// The node that has it.
-    pub(crate) node: u32,
+    pub node: u32,
     /// Whether it counts towards a majority. A new replica does once it has caught up.
-    pub(crate) voter: bool,
+    pub voter: bool,
     /// Whether its level limits the shard's publishes. It changes after 30 s with trouble, or 30 s without.
-    pub(crate) in_sync: bool,
+    pub in_sync: bool,
     /// `full`, `silent`, `behind`, or `incomplete` if it lacks records, cannot read or write some, or its node serves nothing.
-    pub(crate) trouble: Option<&'static str>,
+    pub trouble: Option<Cow<'static, str>>,
     /// Committed entries that it lacks. Null without a leader.
-    pub(crate) lag: Option<u64>,
+    pub lag: Option<u64>,
     /// Its progress, while it fetches records or fails to.
-    pub(crate) catching_up: Option<CatchingUp>,
+    pub catching_up: Option<CatchingUp>,
 }
 
 /// The progress of a replica that catches up.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
-pub(crate) struct CatchingUp {
+#[non_exhaustive]
+pub struct CatchingUp {
     /// Records that it has to fetch from other replicas.
-    pub(crate) records: u64,
+    pub records: u64,
     /// Bytes that it has fetched since its node started.
-    pub(crate) fetched_bytes: u64,
+    pub fetched_bytes: u64,
     /// Why it cannot write or fetch.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
 }
 
 /// What an operator asks for.
@@ -152,8 +159,8 @@ fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
         zone: node.about.zone.clone(),
         version: node.about.version.clone(),
         format: node.about.format,
-        role,
-        level,
+        role: role.into(),
+        level: level.map(Cow::from),
     }
 }
 
@@ -167,7 +174,7 @@ fn copy_status(standing: &Standing, committed: u64, is_unfit: bool) -> CopyStatu
         node: standing.copy.node.0,
         voter: standing.is_voter,
         in_sync: standing.is_in_sync && standing.is_voter && !is_unfit,
-        trouble: trouble.or(is_unfit.then_some("incomplete")),
+        trouble: trouble.or(is_unfit.then_some("incomplete")).map(Cow::from),
         lag: Some(committed.saturating_sub(standing.matched)),
         catching_up: None,
     }
@@ -177,8 +184,11 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
     let (group, placement) =
         (view.groups.get(&GroupId::Shard(shard)), member.meta().shards.get(&shard));
     let placed = |node: NodeId| {
-        let trouble =
-            view.nodes.get(&node).is_none_or(|node| node.label.is_none()).then_some("silent");
+        let trouble = view
+            .nodes
+            .get(&node)
+            .is_none_or(|node| node.label.is_none())
+            .then_some("silent".into());
         CopyStatus {
             node: node.0,
             voter: true,
@@ -232,7 +242,9 @@ impl ClusterView {
     pub(crate) fn mark_silent(&mut self, is_silent: impl Fn(u32) -> bool) {
         self.nodes.iter_mut().filter(|of| is_silent(of.node)).for_each(|node| node.level = None);
         let copies = self.shards.iter_mut().flat_map(|shard| &mut shard.copies);
-        copies.filter(|of| is_silent(of.node)).for_each(|copy| copy.trouble = Some("silent"));
+        copies
+            .filter(|of| is_silent(of.node))
+            .for_each(|copy| copy.trouble = Some("silent".into()));
     }
 
     /// Refuses to remove a node that runs while another is silent. That cannot be undone, and is probably a wrong number.
@@ -264,8 +276,9 @@ impl ClusterView {
             all.push(("hard", format!("these shards have no owner: {}", unowned.join(", "))));
         }
         let copies = self.shards.iter().flat_map(|shard| &shard.copies);
-        let why = |copy: &CopyStatus| match copy.trouble {
-            Some(why @ ("behind" | "incomplete")) => Some(why),
+        let why = |copy: &CopyStatus| match copy.trouble.as_deref() {
+            Some("behind") => Some("behind"),
+            Some("incomplete") => Some("incomplete"),
             _ => (copy.voter && !copy.in_sync && copy.lag.is_some()).then_some("out of sync"),
         };
         let troubled: BTreeSet<_> = copies.filter_map(|of| Some((of.node, why(of)?))).collect();

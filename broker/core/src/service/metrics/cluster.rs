@@ -35,8 +35,11 @@ pub(super) async fn write(text: &mut Text, service: &Service, cluster: &Cluster)
         "1 if a copy of those shards is in sync. `trouble` says what is wrong with it.",
     );
     for (shard, node, copy) in copies() {
-        let labels =
-            [("shard", &*shard), ("node", &node), ("trouble", copy.trouble.unwrap_or("none"))];
+        let labels = [
+            ("shard", &*shard),
+            ("node", &node),
+            ("trouble", copy.trouble.as_deref().unwrap_or("none")),
+        ];
         text.sample("copy_in_sync", &labels, u8::from(copy.in_sync));
     }
     text.family("copy_lag_entries", "gauge", "Committed entries that such a copy lacks.");
