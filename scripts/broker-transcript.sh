@@ -84,6 +84,7 @@ VARIES = [
     (r'("receipt":")[^"]+', r"\1…"),
     (r'("request_id":"|x-request-id: )[0-9a-f]+-[0-9a-f]+', r"\1…"),
     (r"(date: ).*", r"\1…"),
+    (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "…"),
     (r"((?:content-length|retry-after): )\d+", r"\1…"),
     (r'("(?:(?:published|first_delivered|died|since|idle|ends_in|retry_after|at|kept)_ms|free|threshold|bytes_on_disk)":)\d+', r"\1…"),
     (r"\d+(\.\d+)? ([KMGT]i)?B\b", "… B"),

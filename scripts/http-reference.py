@@ -20,6 +20,7 @@ MARK = "<!-- generated -->\n"
 # A route goes to the first page whose pattern is found in its `METHOD path`.
 PAGES = {
     "webhooks": r"/webhook/",
+    "search": r"/search$|\{id\}/(run|trace)$|/dead/groups$",
     "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",
     "publish": r"^POST .*/messages$",

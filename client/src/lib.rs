@@ -103,6 +103,7 @@ pub use queue::{
     MissingOrderingKey, Moved, Overflow, Purged, Queue, QueueSettings, QueueSummary, QueueView,
     Redriven, Stay, Totals, Waits,
 };
+pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
 pub use throttle::{
     ActiveThrottle, Bucket, Counted, Key, Limit, Missing, Throttle, ThrottleStats, TopBuckets,

@@ -96,6 +96,31 @@ class Jobs(Case):
         counts = self.calls(["redrive", [], {}], ["redrive", ["2"], {}], ["redrive", {}])
         self.assertEqual(counts, [{"value": 0}, {"value": 1}, {"value": 1}])
 
+    def test_a_failed_job_is_found_with_its_trace_and_run_again(self):
+        self.ask("PATCH", retry_delay_ms=600_000)
+        failed, rejected = self.add("fail", "order 4711 & é"), self.add("reject")
+        worker = self.start("work")
+        self.until_queue("messages.dead", 1)
+        self.until_queue("messages.delayed", 1)
+        worker.process.terminate()
+        self.assertEqual(worker.exit_code(), 0)
+        steps = [["search", "4711 & é", {}], ["search", None, {"state": "dead", "header": "do:reject"}], ["trace", failed, {}]]
+        steps += [["dead_groups", {}], ["run_now", failed, {}], ["run_now", rejected, {}]]
+        by_text, by_state, trace, groups, *ran = (one["value"] for one in self.calls(*steps))
+        self.assertEqual([(one["id"], one["state"]) for one in by_text + by_state], [(failed, "retrying"), (rejected, "dead")])
+        for part in ("no luck", "refused", "driver."):
+            self.assertIn(part, trace)
+        self.assertEqual(([(one["group"], one["count"]) for one in groups], ran), ([("not a job", 1)], [True, False]))
+        self.until_queue("messages.ready", 1)
+
+    def test_a_broker_that_refuses_the_trace_gets_the_rejection_without_it(self):
+        self.proxy(reject=[(400, {}, b'{"code":"INVALID_REQUEST","message":"there is no field trace"}')])
+        rejected = self.add("reject")
+        self.start("work")
+        self.until_queue("messages.dead", 1)
+        self.assertEqual(self.ask("GET", "/dead")["dead"][0]["error"], "not a job")
+        self.assertIsNone(self.ask("GET", f"/messages/{rejected}/trace")["trace"])
+
     def test_jobs_are_tested_without_a_server(self):
         test = self.start("test jobs", client={"url": self.proxy().url})
         early, late = ([one.get("value") or one["code"] for one in test.event()["outcomes"]] for _ in range(2))

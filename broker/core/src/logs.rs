@@ -28,6 +28,9 @@ pub const AUDIT: &str = "broker/audit";
 /// The log of the outcomes and results that queues keep, in the first data directory.
 pub const RESULTS: &str = "broker/results";
 
+/// The log of stack traces, in the first data directory.
+pub(crate) const TRACES: &str = "broker/traces";
+
 /// The log of what tenants have used of their daily quotas, in the first data directory.
 pub const QUOTAS: &str = "broker/quotas";
 
@@ -38,6 +41,8 @@ pub const CLUSTER_META: &str = "cluster/meta";
 pub const QUEUES: &str = "broker/queue/";
 /// The same, of the logs of results that a cluster replicates.
 pub(crate) const OUTCOMES: &str = "broker/outcomes/";
+/// The same, of its logs of stack traces.
+pub(crate) const FAILURES: &str = "broker/failures/";
 
 /// What the names of all event logs begin with.
 pub const EVENTS: &str = "broker/events/";
@@ -80,6 +85,11 @@ pub(crate) fn results(shard: u8) -> String {
     format!("{OUTCOMES}{shard:02}")
 }
 
+/// The log of the stack traces of a cluster's shard.
+pub(crate) fn failures(shard: u8) -> String {
+    format!("{FAILURES}{shard:02}")
+}
+
 /// The log of what a shard's other logs are known to hold.
 #[must_use]
 pub fn ends(shard: u8) -> String {
@@ -112,7 +122,7 @@ pub const fn shard(queue: QueueId, shards: u8) -> u8 {
 /// The shard whose owner writes this log, if one does.
 pub(crate) fn shard_of(name: &str) -> Option<u8> {
     let is_own = |shard: &u8| {
-        [events, dedup, side, ends, arrivals, results].iter().any(|of| of(*shard) == name)
+        [events, dedup, side, ends, arrivals, results, failures].iter().any(|of| of(*shard) == name)
     };
     parse_queue(name).map(|(id, _)| shard(id, SHARDS)).or_else(|| (0..SHARDS).find(is_own))
 }

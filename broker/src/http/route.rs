@@ -5,6 +5,7 @@ mod parts;
 mod backup;
 mod budgets;
 mod cluster;
+mod search;
 mod table;
 mod webhook;
 
@@ -70,6 +71,10 @@ pub(super) enum Endpoint {
     Extend,
     Dead,
     PeekDead,
+    DeadGroups,
+    Search,
+    RunNow,
+    Trace,
     Redrive,
     Purge,
     Pause,
@@ -240,7 +245,11 @@ impl Route {
             Endpoint::Publish | Endpoint::PublishToQueues => {
                 Some("For each message, 1 per 16 KiB, rounded up. A repeat of a known key costs 1.")
             }
-            Endpoint::Peek | Endpoint::Dead | Endpoint::PeekDead => Some("10 for each request."),
+            Endpoint::Peek
+            | Endpoint::Dead
+            | Endpoint::PeekDead
+            | Endpoint::Search
+            | Endpoint::DeadGroups => Some("10 for each request."),
             _ => None,
         }
     }

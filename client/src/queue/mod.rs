@@ -1,9 +1,11 @@
 //! A queue and its administration. Publishing and receiving are in `publish` and `receive`.
 
 mod change;
+mod search;
 mod settings;
 mod view;
 
+pub use search::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;
 pub use view::{

@@ -83,7 +83,13 @@ impl Delivery {
     async fn settle(self, verb: &str, mut body: Value) -> Result<Settled, Error> {
         body["receipt"] = self.receipt().into();
         self.may_settle().await;
-        let result = settle(self.held.queue(), verb, &body).await;
+        let mut result = settle(self.held.queue(), verb, &body).await;
+        // An older broker refuses a trace.
+        if result.as_ref().is_err_and(|error| error.status() == Some(400))
+            && body.as_object_mut().is_some_and(|fields| fields.remove("trace").is_some())
+        {
+            result = settle(self.held.queue(), verb, &body).await;
+        }
         self.ended(result)
     }
 
@@ -181,6 +187,13 @@ impl Nack {
         self.body["error"] = short(error.to_string()).into();
         self
     }
+
+    /// A stack trace, or whatever else explains the failure at length. The broker keeps 8 KiB, and leaves out the middle of more.
+    #[must_use = "nothing is said before it is awaited"]
+    pub fn trace(mut self, trace: impl std::fmt::Display) -> Self {
+        self.body["trace"] = ends(trace.to_string()).into();
+        self
+    }
 }
 
 impl IntoFuture for Nack {
@@ -206,6 +219,13 @@ impl Reject {
         self.body["error"] = short(error.to_string()).into();
         self
     }
+
+    /// A stack trace, or whatever else explains the failure at length. The broker keeps 8 KiB, and leaves out the middle of more.
+    #[must_use = "nothing is said before it is awaited"]
+    pub fn trace(mut self, trace: impl std::fmt::Display) -> Self {
+        self.body["trace"] = ends(trace.to_string()).into();
+        self
+    }
 }
 
 impl IntoFuture for Reject {
@@ -221,6 +241,16 @@ impl IntoFuture for Reject {
 fn short(mut error: String) -> String {
     error.truncate(error.floor_char_boundary(256));
     error
+}
+
+/// The same of a trace. This is more than the broker keeps, so it marks the cut.
+fn ends(mut trace: String) -> String {
+    const END: usize = 8 << 10;
+    if trace.len() > 2 * END {
+        let middle = trace.floor_char_boundary(END)..trace.ceil_char_boundary(trace.len() - END);
+        trace.replace_range(middle, "");
+    }
+    trace
 }
 
 #[cfg(test)]

@@ -156,6 +156,10 @@ export class Consumer {
     } catch (error) {
       const { status, message } = error as PlimsollError
       if (result && (status === 400 || status === 413)) return this.#settle(delivery, { verb, unfitResult: message })
+      // An older broker refuses a trace.
+      if (fields?.trace && (status === 400 || status === 413)) {
+        return this.#settle(delivery, { verb, fields: { ...fields, trace: undefined } })
+      }
       queue.transport.log(`the ${verb} of message ${id} failed, so it may come again: ${message}`)
     }
   }

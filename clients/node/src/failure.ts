@@ -1,9 +1,12 @@
-// Describes what a handler threw in the 256 bytes that the broker keeps.
+// Describes what a handler threw in the 256 bytes that the broker keeps as its error, and at length as its trace.
 
 import { inspect } from 'node:util'
 
 const BYTES_MAX = 256
 const STACK_MAX = 80
+const LINE_MAX = 500
+// More than the broker keeps of each end, so that it marks the cut.
+const END_MAX = 8 << 10
 const JOINT = '; caused by '
 
 /** The error, its causes, and the innermost frames. A long text does not crowd out the others. */
@@ -19,6 +22,16 @@ export function describe(error: unknown): string {
     room -= Buffer.byteLength(texts[index])
   })
   return texts.join(JOINT) + stack
+}
+
+/** The stacks of the error and its causes. Other properties are left out, as they may hold a request with its secrets. */
+export function traceOf(error: unknown): string | undefined {
+  return safely(() => {
+    const stacks = causes(error).flatMap((one) => (one instanceof Error && one.stack ? [String(one.stack)] : []))
+    const lines = stacks.join('\nCaused by: ').split('\n')
+    const text = lines.map((line) => cut(line, LINE_MAX)).join('\n')
+    return cut(text.length > 2 * END_MAX ? text.slice(0, END_MAX) + text.slice(-END_MAX) : text, 6 * END_MAX) || undefined
+  }, undefined)
 }
 
 /** Also replaces lone surrogates, which the broker refuses. */

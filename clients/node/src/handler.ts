@@ -2,7 +2,7 @@
 
 import { types } from 'node:util'
 import { Hold, Reject, RetryLater } from './errors.js'
-import { cut, describe, safely } from './failure.js'
+import { cut, describe, safely, traceOf } from './failure.js'
 import type { Lease } from './leases.js'
 import type { Message } from './message.js'
 import { after } from './time.js'
@@ -61,15 +61,16 @@ async function call(handler: Handler, message: Message, log: Log): Promise<Settl
   } catch (error) {
     const asked = safely(() => askedFor(error), undefined)
     if (!asked) log(`the handler failed on message ${message.id}`, error)
-    return asked ?? { verb: 'nack', fields: { error: describe(error) } }
+    return asked ?? { verb: 'nack', fields: { error: describe(error), trace: traceOf(error) } }
   }
 }
 
 function askedFor(error: unknown): Settlement | undefined {
   if (error instanceof Hold) return { verb: 'nack', fields: { hold_ms: error.ms, hold: error.scope } }
-  if (error instanceof RetryLater) return { verb: 'nack', fields: { error: describe(error), delay_ms: error.ms } }
+  if (error instanceof RetryLater) return { verb: 'nack', fields: { error: describe(error), delay_ms: error.ms, trace: traceOf(error) } }
   if (!(error instanceof Reject)) return undefined
-  return { verb: 'reject', fields: { error: error.cause === undefined ? cut(String(error.message)) || undefined : describe(error) } }
+  const text = error.cause === undefined ? cut(String(error.message)) : describe(error)
+  return { verb: 'reject', fields: { error: text || undefined, trace: traceOf(error) } }
 }
 
 function succeeded(value: unknown): Settlement {

@@ -185,7 +185,7 @@ export function hasCode(error: unknown, ...codes: string[]): error is PlimsollEr
   return error instanceof PlimsollError && codes.includes(error.code)
 }
 
-function messagePath(id: string): string {
+export function messagePath(id: string): string {
   if (!/^\d+$/.test(id)) throw new TypeError('the id of a message is a number as text')
   return `/messages/${id}`
 }

@@ -4,7 +4,7 @@ import { ITEMS_MAX } from './batch.js'
 import { refuseUnknown } from './errors.js'
 import { checkRoute, type Handler } from './handler.js'
 import { type Delivery, type Message, readMessage } from './message.js'
-import type { Operations } from './operations.js'
+import { messagePath, type Operations } from './operations.js'
 import {
   type Payload,
   type Published,
@@ -32,6 +32,42 @@ export interface DeadMessage {
   reason: string
   attempts: number
   diedMs: number
+  error: string | null
+}
+
+/** All that is given must hold. */
+export interface SearchOptions {
+  state?: FoundMessage['state']
+  correlationId?: string
+  /** NAME, or NAME:VALUE with the whole value. */
+  header?: string
+  limit?: number
+}
+
+export interface FoundMessage {
+  id: string
+  state: 'ready' | 'delayed' | 'retrying' | 'in_flight' | 'dead' | 'finished'
+  attempts: number
+  publishedMs: number | null
+  untilMs: number | null
+  endedMs: number | null
+  consumer: string | null
+  how: string | null
+  reason: string | null
+  diedIn: string | null
+  error: string | null
+  correlationId: string | null
+  preview: string | null
+}
+
+export interface DeadGroup {
+  group: string
+  reason: string
+  diedIn: string | null
+  count: number
+  firstMs: number
+  lastMs: number
+  id: string
   error: string | null
 }
 
@@ -110,6 +146,37 @@ export class Queue {
     const query = new URLSearchParams({ limit: String(limit), ...(after && { after }) })
     const { dead } = await this.#operations.ask<{ dead: Fields[] }>('GET', `/dead?${query}`, undefined, 'dead')
     return dead.map(camelCase<DeadMessage>)
+  }
+
+  /** Lists or searches messages and kept outcomes. `text` is a part of the payload, correlation id, a header's value or the result. */
+  async search(text?: string | null, options: SearchOptions = {}): Promise<FoundMessage[]> {
+    const { state = '', correlationId = '', header = '', limit = 100, ...unknown } = options
+    refuseUnknown(unknown)
+    const [found, fields] = [[] as FoundMessage[], { text: text ?? '', state, correlation_id: correlationId, header }]
+    for (let after: string | null = ''; after !== null && found.length < limit; ) {
+      const query: URLSearchParams = new URLSearchParams({ ...fields, after, limit: String(Math.min(limit - found.length, ITEMS_MAX)) })
+      const step: { messages: Fields[]; next: string | null } = await this.#operations.ask('GET', `/search?${query}`, undefined, 'messages')
+      found.push(...step.messages.map(camelCase<FoundMessage>))
+      after = step.next
+    }
+    return found
+  }
+
+  /** Makes a delayed or retrying message ready. Resolves to false if it is in another state. */
+  async runNow(id: string): Promise<boolean> {
+    const { was } = await this.#operations.ask<{ was: string }>('POST', `${messagePath(id)}/run`, undefined, 'was')
+    return was === 'delayed' || was === 'retrying'
+  }
+
+  /** The stack trace of a message's last failure, while the broker keeps it. */
+  async trace(id: string): Promise<string | null> {
+    return (await this.#operations.ask<{ trace: string | null }>('GET', `${messagePath(id)}/trace`, undefined, 'trace')).trace
+  }
+
+  /** Dead messages by error, the largest group first. */
+  async deadGroups(): Promise<DeadGroup[]> {
+    const { groups } = await this.#operations.ask<{ groups: Fields[] }>('GET', '/dead/groups', undefined, 'groups')
+    return groups.map(camelCase<DeadGroup>)
   }
 
   /** Makes these dead messages ready again, or all of them. Resolves to their number. */

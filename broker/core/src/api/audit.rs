@@ -12,8 +12,8 @@ pub struct AuditEntry {
     pub id: u64,
     /// When, Unix milliseconds.
     pub at_ms: u64,
-    /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `cancel`, `limits`, `rates`, `demote`, `token`, `cluster`, `backup`,
-    /// `restore`, `dead_trimmed` or `pressure`.
+    /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `cancel`, `run`, `limits`, `rates`, `demote`, `token`, `cluster`,
+    /// `backup`, `restore`, `dead_trimmed` or `pressure`.
     pub action: String,
     /// The queue, if it was done to one.
     pub queue: Option<String>,

@@ -40,6 +40,8 @@ impl PartialOrd for Band {
 impl Band {
     /// Where a message goes that names none.
     pub const DEFAULT: Self = Self(4);
+    /// The first of all in their order.
+    pub(crate) const FIRST: Self = Self(0);
     /// The last one in their order.
     pub const LAST: Self = Self(19);
     /// How many bands there are.

@@ -1,6 +1,6 @@
 //! Dead messages, as they are shown.
 
-use super::{QueueId, Seq, StoredMessage};
+use super::{QueueId, Seq, StoredMessage, error_group};
 use crate::name::QueueName;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -64,6 +64,9 @@ pub struct DeadMessage {
 pub struct DeadFilter {
     /// A part of the error, in capitals. Lower case would not do: a final sigma has a letter of its own.
     pub error: Option<String>,
+    /// See [`DeadGroup::group`](super::DeadGroup::group).
+    #[serde(default)]
+    pub group: Option<String>,
     /// Why they died.
     pub reason: Option<DeadReason>,
     /// The earliest time of death, Unix milliseconds.
@@ -80,6 +83,7 @@ impl DeadFilter {
             && self.since_ms.is_none_or(|since| dead.died_ms >= since)
             && self.until_ms.is_none_or(|until| dead.died_ms <= until)
             && self.error.as_deref().is_none_or(says)
+            && self.group.as_ref().is_none_or(|group| *group == error_group(dead.error.as_deref()))
     }
 }
 

@@ -12,6 +12,7 @@ mod label;
 mod message;
 mod queue;
 mod rates;
+mod search;
 mod serial;
 mod setting;
 mod throttle;
@@ -36,6 +37,11 @@ pub use queue::{
     Waits, WhenDuplicate,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
+pub(crate) use search::error_group;
+pub use search::{
+    DeadGroup, DeadGroups, Found, FoundMessage, FoundState, RunNow, SEARCH_MAX, SEARCH_TEXT_MAX,
+    Search, TRACE_MAX, Trace,
+};
 pub(crate) use serial::{is_default, read_payload, write_payload};
 pub use setting::Setting;
 pub use throttle::{

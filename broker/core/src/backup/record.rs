@@ -25,6 +25,7 @@ pub enum Record {
     Queue(Box<Queue>),
     Message(Box<Message>),
     Result(Outcome),
+    Trace(Outcome),
     Deleted(Deleted),
     Failed(Failed),
     End(End),
@@ -146,7 +147,7 @@ enum Reason {
     Dropped,
 }
 
-/// The kept outcome of a finished message. The payload is its result.
+/// The kept outcome of a finished message. The payload is its result. Or a failure, and its stack trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Outcome {
@@ -159,6 +160,8 @@ pub struct Outcome {
     pub reason: Option<String>,
     pub error: Option<Arc<str>>,
     pub kept_until_ms: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub excerpt: Option<Arc<message::Excerpt>>,
 }
 
 /// A queue was deleted while it was saved.

@@ -153,6 +153,7 @@ impl Checker {
                 seen.count.messages += 1;
             }
             Record::Result(outcome) => self.queue(&outcome.queue)?.count.results += 1,
+            Record::Trace(failure) => drop(self.queue(&failure.queue)?),
             Record::Deleted(deleted) => drop(self.queue(&deleted.queue)?),
             Record::End(end) => {
                 let counts = self.queues.iter().map(|(name, seen)| (name, &seen.count));

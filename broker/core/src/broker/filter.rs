@@ -10,7 +10,7 @@ use crate::owner::Command;
 impl Broker {
     /// Shows each dead message that the filter takes, by number, and says how many are dead in all. Goes page by page, so that the
     /// owner serves others in between.
-    async fn each_dead(
+    pub(super) async fn each_dead(
         &self,
         name: &QueueName,
         filter: &DeadFilter,

@@ -1,7 +1,7 @@
-//! One message by its number: looked at, and cancelled.
+//! One message by its number: looked at, cancelled, or run now.
 
 use super::{Broker, declare, detached, in_time};
-use crate::api::{Cancelled, Fault, MessageView, Seq};
+use crate::api::{Cancelled, Fault, FoundState, MessageView, RunNow, Seq};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, Deed};
@@ -44,6 +44,24 @@ impl Broker {
             let said = format!("message {seq}, before {}", cancelled.was.name());
             audit.note(Action::Cancel, Some(of.as_str()), &said);
             Ok(cancelled)
+        };
+        let answer = in_time(self.inner.answer_max, detached(work)).await;
+        self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await
+    }
+
+    /// Makes a delayed or retrying message ready, and leaves any other as it is. Goes on when the caller leaves.
+    pub(crate) async fn run_now(&self, name: &QueueName, seq: Seq) -> Result<RunNow, Fault> {
+        self.inner.check_running()?;
+        let listed = self.inner.registry.find(name)?;
+        let (id, audit, of) = (listed.id, self.inner.audit.clone(), name.clone());
+        let work = async move {
+            let deed = |answer| Command::One(id, seq, Deed::RunNow(answer));
+            let was: FoundState = declare::ask(&listed.owner, deed).await?;
+            if matches!(was, FoundState::Delayed | FoundState::Retrying) {
+                let said = format!("message {seq}, before {}", was.name());
+                audit.note(Action::Run, Some(of.as_str()), &said);
+            }
+            Ok(RunNow { id: seq.to_string(), was })
         };
         let answer = in_time(self.inner.answer_max, detached(work)).await;
         self.or_missing(name, answer.map_err(|fault| self.or_deleted(name, id, fault))).await

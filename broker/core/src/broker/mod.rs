@@ -7,6 +7,7 @@ pub(crate) mod backup;
 mod cluster;
 mod dead;
 mod declare;
+mod failure;
 mod filter;
 mod kept;
 mod limits;
@@ -16,6 +17,7 @@ mod outcome;
 mod rates;
 pub(crate) mod restore;
 mod salvage;
+mod search;
 mod start;
 mod stuck;
 mod survey;
@@ -164,6 +166,9 @@ struct Inner {
     feed: Arc<Feed>,
     outcomes: Arc<Outcomes>,
     outcomes_writer: Writing,
+    traces: Arc<Outcomes>,
+    traces_writer: Writing,
+    searches: search::Threads,
     last_survey: survey::LastSurvey,
     /// How long publishes took to be confirmed.
     confirms: Histogram,
@@ -287,7 +292,12 @@ impl Broker {
         if let Some(cluster) = &inner.cluster {
             cluster.stop().await;
         }
-        tokio::join!(inner.end_audit(), inner.outcomes_writer.stop(), inner.quotas.stop());
+        tokio::join!(
+            inner.end_audit(),
+            inner.outcomes_writer.stop(),
+            inner.traces_writer.stop(),
+            inner.quotas.stop()
+        );
         let closing: Vec<_> = inner
             .nodes
             .iter()
@@ -654,6 +664,7 @@ impl Broker {
 pub fn parse_shared(bytes: &[u8]) {
     crate::outcome::parse(bytes);
     crate::rates::parse(bytes);
+    search::parse(bytes);
     cluster::parse_settings(bytes);
 }
 

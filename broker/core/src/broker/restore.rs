@@ -178,7 +178,7 @@ impl Broker {
                 Record::Message(message) if message.queue == *name => batch
                     .messages
                     .push(message.stored(payload, shift_ms, self.bounds().payload_max)?),
-                Record::Result(saved) if saved.queue == *name => {
+                Record::Result(saved) | Record::Trace(saved) if saved.queue == *name => {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
                 }

@@ -82,7 +82,8 @@ impl Salvage {
                 let gate =
                     logs::open_whole(node, logs::DIRECTORY, true).map_err(|why| why.to_string())?;
                 let store = Store::Replicated(copy.lead.clone(), gate);
-                let results = outcome::read_all(&store, shard, &time);
+                let read = |subject| outcome::read_all(subject, &store, shard, &time);
+                let results = [outcome::RESULTS, outcome::TRACES].map(read).concat();
                 let fs: Arc<dyn plimsoll::fs::FileSystem> = Arc::new(plimsoll::fs::OsFileSystem);
                 let files =
                     Files { store, given_up: BTreeSet::new(), ..super::start::files(&fs, node) };

@@ -13,7 +13,7 @@ use crate::boot::Time;
 use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Store, ends, ends::lock};
-use crate::outcome::{Outcomes, Writing};
+use crate::outcome::{self, Outcomes, Writing};
 use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
@@ -33,6 +33,8 @@ const BLOCKING: usize = 24;
 const MEMORY_MIN: usize = 32 << 20;
 /// The most bytes of kept results, unless the settings say otherwise.
 const RESULTS_MAX: usize = 64 << 20;
+/// Stack traces get half of what results get, and at most this.
+const TRACES_MAX: usize = 32 << 20;
 /// Shards of one device that move many messages at a time.
 const MOVERS: usize = 2;
 /// The most bytes of files that young messages keep on one device before they are moved. Small disks have smaller segments, and
@@ -432,9 +434,14 @@ pub(super) async fn start(
     let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
     let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory / 16));
     let (node, clock, catalogue) = (first.clone(), time.clone(), keeper.catalogue.clone());
-    let open =
-        move || Outcomes::open(&node, clock, results_max, |id| catalogue.get_id(id).is_some());
-    let (outcomes, results_log) = tokio::task::spawn_blocking(open).await.map_err(data)?;
+    let budgets =
+        [(outcome::RESULTS, results_max), (outcome::TRACES, TRACES_MAX.min(results_max / 2))];
+    let open = move || {
+        let exists = |id| catalogue.get_id(id).is_some();
+        budgets.map(|(subject, max)| Outcomes::open(subject, &node, clock.clone(), max, exists))
+    };
+    let [(outcomes, results_log), (traces, traces_log)] =
+        tokio::task::spawn_blocking(open).await.map_err(data)?;
     let node = first.clone();
     let quotas = tokio::task::spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
     let number = cluster.as_ref().map_or(0, |cluster| cluster.node());
@@ -464,6 +471,7 @@ pub(super) async fn start(
             audit: audit.clone(),
             feed: Arc::clone(&feed),
             outcomes: Arc::clone(&outcomes),
+            traces: Arc::clone(&traces),
             waits: Arc::clone(&waits),
             grantor: Arc::clone(&grantor),
             index_budget: index_budget.share(),
@@ -540,6 +548,9 @@ pub(super) async fn start(
         feed,
         outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
         outcomes,
+        traces_writer: Writing::start(Arc::clone(&traces), first.clone(), traces_log),
+        traces,
+        searches: Default::default(),
         quotas: Keeping::start(Arc::clone(&limiter), first.clone(), &quotas),
         limiter,
         rates,

@@ -47,12 +47,20 @@ impl Reader {
         &mut self,
         mut take: impl FnMut(Offset, NewRecord<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, ReadError> {
+        self.scan_with_time(|offset, _, record| take(offset, record))
+    }
+
+    pub(crate) fn scan_with_time<B>(
+        &mut self,
+        mut take: impl FnMut(Offset, u64, NewRecord<'_>) -> ControlFlow<B>,
+    ) -> Result<Option<B>, ReadError> {
         match self {
             Self::Local(reader) => reader.scan(|found| {
-                take(found.offset, NewRecord { headers: found.headers, payload: found.payload })
+                let record = NewRecord { headers: found.headers, payload: found.payload };
+                take(found.offset, found.header.millis, record)
             }),
             Self::Replicated(reader) => loop {
-                match reader.next_with(|offset, _, record| take(offset, record))? {
+                match reader.next_with(&mut take)? {
                     Some(ControlFlow::Continue(())) => {}
                     last => return Ok(last.and_then(ControlFlow::break_value)),
                 }

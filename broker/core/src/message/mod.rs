@@ -7,12 +7,15 @@ mod fields;
 mod life;
 mod origin;
 mod properties;
+mod search;
 #[cfg(test)]
 mod tests;
 
 pub use life::{Life, put_stamp};
 pub use origin::put_moved_from;
 pub use properties::{Properties, put_attributes, put_tenant};
+pub use search::Excerpt;
+pub(crate) use search::Matcher;
 
 use crate::api::{
     Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PAYLOAD_MAX, QueueId,

@@ -5,29 +5,44 @@
 use super::Outcome;
 use crate::api::{QueueId, Seq};
 use crate::event::{Place, Stamp};
-use crate::message::Life;
+use crate::feed::Kind;
+use crate::message::{Excerpt, Life};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// About what an entry takes beside its texts, in memory and in the log.
 const OVERHEAD: usize = 256;
+/// How long a stack trace is kept at most: 30 days.
+const TRACE_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) outcome: Outcome,
+    /// The JSON that came with an ack, or the stack trace of a failure.
     pub(crate) result: Option<Arc<str>>,
+    pub(crate) excerpt: Option<Arc<Excerpt>>,
     pub(crate) life: Life,
     /// Where its message was, if it was written before the message's end was durable.
     pub(crate) place: Option<Place>,
 }
 
 impl Entry {
+    pub(crate) const fn trace(outcome: Outcome, trace: Arc<str>, now: Stamp) -> Self {
+        let life = Life { since: now, ttl_ms: TRACE_MS };
+        Self { outcome, result: Some(trace), excerpt: None, life, place: None }
+    }
+
+    pub(crate) fn is_trace(&self) -> bool {
+        self.outcome.kind == Kind::Nacked
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let Outcome { consumer, error, .. } = &self.outcome;
         let texts =
             [self.result.as_deref(), error.as_deref(), consumer.as_ref().map(|of| of.as_str())];
-        OVERHEAD + texts.into_iter().flatten().map(str::len).sum::<usize>()
+        let excerpt = self.excerpt.as_deref().map_or(0, Excerpt::bytes);
+        OVERHEAD + excerpt + texts.into_iter().flatten().map(str::len).sum::<usize>()
     }
 
     const fn key(&self) -> (QueueId, Seq) {
@@ -145,8 +160,13 @@ impl Kept {
         (entry.life.left_ms(now) > 0).then_some(entry)
     }
 
-    pub(super) fn of_queue(&self, queue: QueueId, now: &Stamp) -> impl Iterator<Item = &Entry> {
-        let all = self.numbers.range((queue, Seq(0))..=(queue, Seq(u64::MAX)));
+    pub(super) fn of_queue(
+        &self,
+        queue: QueueId,
+        from: Seq,
+        now: &Stamp,
+    ) -> impl Iterator<Item = &Entry> {
+        let all = self.numbers.range((queue, from)..=(queue, Seq(u64::MAX)));
         all.filter_map(move |((_, seq), _)| self.get(queue, *seq, now))
     }
 
@@ -180,7 +200,6 @@ impl Kept {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::feed::Kind;
 
     const QUEUE: QueueId = QueueId(1);
 
@@ -200,7 +219,7 @@ pub(super) mod tests {
             error: None,
         };
         let result = Some("7".repeat(1_000 - OVERHEAD).into());
-        Entry { outcome, result, life: Life { since: at(0), ttl_ms }, place: None }
+        Entry { outcome, result, excerpt: None, life: Life { since: at(0), ttl_ms }, place: None }
     }
 
     #[test]

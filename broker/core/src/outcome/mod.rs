@@ -1,4 +1,6 @@
 //! What became of messages: the last ones that finished, the outcomes and results that queues keep, and who waits for one.
+//!
+//! Stack traces are kept in the same way, by a second [`Outcomes`] with logs and a budget of its own.
 
 mod kept;
 mod notice;
@@ -14,7 +16,6 @@ pub(crate) use replicated::{Replicated, read_all};
 use crate::api::{Fault, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::Stamp;
-use crate::feed::Kind;
 use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
@@ -33,6 +34,21 @@ const RECENT_MAX: usize = 10_000;
 const LATELY: usize = 2_000;
 /// How long the end of a broker waits for the last results.
 const STOP_MAX: Duration = Duration::from_secs(5);
+
+/// What is kept, and where.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Subject {
+    /// The node's own log, and that of a cluster's shard.
+    log: &'static str,
+    shard_log: fn(u8) -> String,
+    /// How often the writer looks for entries whose time is over.
+    rest: Duration,
+}
+
+pub(crate) const RESULTS: Subject =
+    Subject { log: logs::RESULTS, shard_log: logs::results, rest: Duration::ZERO };
+pub(crate) const TRACES: Subject =
+    Subject { log: logs::TRACES, shard_log: logs::failures, rest: Duration::from_secs(60) };
 
 /// A message, and a number that tells its waiters apart.
 type WaiterKey = (QueueId, Seq, u64);
@@ -78,12 +94,7 @@ impl State {
 
     /// What a queue keeps of a notice. `now` is asked only if there is something.
     fn entry(&self, notice: &Notice, now: impl FnOnce() -> Stamp) -> Option<Entry> {
-        let is_final = match notice.role {
-            Role::News => notice.outcome.kind.finishes() && notice.outcome.kind != Kind::Dead,
-            Role::DeadLeaves => true,
-            Role::Redriven => false,
-        };
-        if notice.retention_ms == 0 || !is_final {
+        if notice.retention_ms == 0 || !notice.is_final() {
             return None;
         }
         let mut outcome = notice.outcome.clone();
@@ -92,7 +103,8 @@ impl State {
             outcome.consumer = death.and_then(|of| of.consumer.clone());
         }
         let life = Life { since: now(), ttl_ms: notice.retention_ms };
-        Some(Entry { outcome, result: notice.result.clone(), life, place: None })
+        let (result, excerpt) = (notice.result.clone(), notice.excerpt.clone());
+        Some(Entry { outcome, result, excerpt, life, place: None })
     }
 
     fn all_kept(&mut self) -> impl Iterator<Item = &mut Kept> {
@@ -127,6 +139,7 @@ impl State {
 /// See the top of the file.
 #[derive(Debug)]
 pub(crate) struct Outcomes {
+    subject: Subject,
     state: Mutex<State>,
     time: Time,
     /// Wakes the writer.
@@ -138,18 +151,28 @@ pub(crate) struct Outcomes {
 impl Outcomes {
     /// Begins with what the node's log holds. A log that cannot be read keeps no broker from starting. Blocks.
     pub(crate) fn open(
+        subject: Subject,
         node: &Node,
         time: Time,
         max_bytes: usize,
         exists: impl Fn(QueueId) -> bool,
     ) -> (Arc<Self>, Option<Log>) {
         let mut kept = Kept::new(max_bytes);
-        let log = write::read(node, &time, exists, &mut kept).unwrap_or_else(|why| {
-            tracing::error!(%why, "the log of results cannot be read; some results are missing");
+        let log = write::read(subject.log, node, &time, exists, &mut kept).unwrap_or_else(|why| {
+            tracing::error!(%why, log = subject.log, "the log of results cannot be read; some results are missing");
             None
         });
         let state = Mutex::new(State { kept, ..State::default() });
-        (Arc::new(Self { state, time, added: Notify::new(), is_replicated: false.into() }), log)
+        (
+            Arc::new(Self {
+                subject,
+                state,
+                time,
+                added: Notify::new(),
+                is_replicated: false.into(),
+            }),
+            log,
+        )
     }
 
     fn hold(&self) -> MutexGuard<'_, State> {
@@ -159,6 +182,10 @@ impl Outcomes {
     /// From now on the shards of its cluster keep their own outcomes.
     pub(crate) fn begin_replicating(&self) {
         self.is_replicated.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.is_replicated.load(Ordering::Relaxed)
     }
 
     /// Notes the ends of messages, which are durable.
@@ -219,13 +246,27 @@ impl Outcomes {
 
     /// All that a queue keeps, by id.
     pub(crate) fn all_kept(&self, queue: QueueId) -> Result<Vec<Entry>, Fault> {
+        self.kept_from(queue, Seq(0), usize::MAX)
+    }
+
+    /// At most `max` of them, from an id on.
+    pub(crate) fn kept_from(
+        &self,
+        queue: QueueId,
+        from: Seq,
+        max: usize,
+    ) -> Result<Vec<Entry>, Fault> {
         let (now, shard, state) = (self.time.stamp(), logs::shard(queue, SHARDS), self.hold());
         if state.unread.contains(&shard) {
             return Err(unread());
         }
         let logs = [&state.kept].into_iter().chain(state.shards.get(&shard));
-        let all = logs.flat_map(|kept| kept.of_queue(queue, &now));
-        Ok(BTreeMap::from_iter(all.map(|of| (of.outcome.seq, of))).into_values().cloned().collect())
+        let all = logs.flat_map(|kept| kept.of_queue(queue, from, &now).take(max));
+        Ok(BTreeMap::from_iter(all.map(|of| (of.outcome.seq, of)))
+            .into_values()
+            .take(max)
+            .cloned()
+            .collect())
     }
 
     /// Keeps outcomes of a backup: with those of a cluster's shard, or else in this node's own log.

@@ -3,6 +3,7 @@
 use crate::api::{DeadReason, QueueId, Seq};
 use crate::event::Place;
 use crate::feed::Kind;
+use crate::message::Excerpt;
 use crate::name::{ConsumerName, QueueName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -50,4 +51,16 @@ pub(crate) struct Notice {
     pub(crate) retention_ms: u64,
     /// The JSON that came with the ack.
     pub(crate) result: Option<Arc<str>>,
+    pub(crate) excerpt: Option<Arc<Excerpt>>,
+}
+
+impl Notice {
+    /// Its message has left the queue for good.
+    pub(crate) fn is_final(&self) -> bool {
+        match self.role {
+            Role::News => self.outcome.kind.finishes() && self.outcome.kind != Kind::Dead,
+            Role::DeadLeaves => true,
+            Role::Redriven => false,
+        }
+    }
 }

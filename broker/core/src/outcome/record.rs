@@ -1,15 +1,16 @@
 //! A kept outcome as a record: a JSON object as its headers, and the result as its payload.
 
 use super::{Entry, Outcome};
-use crate::api::{Band, DeadReason, QueueId, RESULT_MAX, Seq};
+use crate::api::{Band, DeadReason, QueueId, RESULT_MAX, Seq, TRACE_MAX};
 use crate::backup;
 use crate::event::{ERROR_MAX, Place, Stamp};
 use crate::feed::Kind;
-use crate::message::Life;
+use crate::message::{Excerpt, Life};
 use crate::name::{ConsumerName, QueueName};
 use plimsoll::{NewRecord, Offset};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 const VERSION: u64 = 1;
 
@@ -30,6 +31,8 @@ struct Head {
     /// The lane and the offset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     place: Option<(u8, u64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    excerpt: Option<Arc<Excerpt>>,
 }
 
 /// Shows `append` the records of entries.
@@ -42,7 +45,7 @@ pub(super) fn encode<T>(entries: &[Entry], append: impl FnOnce(&[NewRecord<'_>])
     append(&Vec::from_iter(records))
 }
 
-fn encode_head(Entry { outcome, life, place, .. }: &Entry) -> Vec<u8> {
+fn encode_head(Entry { outcome, life, place, excerpt, .. }: &Entry) -> Vec<u8> {
     let head = Head {
         v: VERSION,
         queue: outcome.queue.0,
@@ -56,6 +59,7 @@ fn encode_head(Entry { outcome, life, place, .. }: &Entry) -> Vec<u8> {
         reason: outcome.reason.map(|reason| reason.name().to_owned()),
         error: outcome.error.as_deref().map(str::to_owned),
         place: place.map(|place| (place.band.get(), place.offset.0)),
+        excerpt: excerpt.clone(),
     };
     serde_json::to_vec(&head).unwrap_or_default()
 }
@@ -67,11 +71,19 @@ pub(super) fn decode(head: &[u8], payload: &[u8]) -> Option<Entry> {
 
 fn entry(head: Head, payload: &[u8]) -> Option<Entry> {
     let result = Some(std::str::from_utf8(payload).ok()?).filter(|text| !text.is_empty());
-    result.map(serde_json::from_str::<IgnoredAny>).transpose().ok()?;
+    let kind = Kind::named(&head.how)?;
+    let is_valid = match kind {
+        Kind::Nacked => (1..=TRACE_MAX).contains(&payload.len()),
+        _ => {
+            kind.finishes()
+                && result.is_none_or(|of| serde_json::from_str::<IgnoredAny>(of).is_ok())
+        }
+    };
+    (is_valid && head.excerpt.as_deref().is_none_or(Excerpt::is_within_bounds)).then_some(())?;
     let outcome = Outcome {
         queue: QueueId(head.queue),
         seq: Seq(head.id),
-        kind: Kind::named(&head.how).filter(|kind| kind.finishes())?,
+        kind,
         at_ms: head.at_ms,
         attempts: head.attempts,
         consumer: head.consumer.and_then(|name| ConsumerName::new(&name).ok()),
@@ -84,18 +96,31 @@ fn entry(head: Head, payload: &[u8]) -> Option<Entry> {
         Some((lane, offset)) => Some(Place { band: Band::stored(lane)?, offset: Offset(offset) }),
         None => None,
     };
-    Some(Entry { outcome, result: result.map(Into::into), life, place })
+    Some(Entry { outcome, result: result.map(Into::into), excerpt: head.excerpt, life, place })
 }
 
 impl Entry {
     /// As a backup has it, without its result.
-    pub(crate) fn saved(&self, queue: &QueueName) -> backup::Outcome {
+    pub(crate) fn saved(&self, queue: &QueueName) -> backup::Record {
         let Outcome { seq, kind, at_ms, attempts, consumer, reason, error, .. } =
             self.outcome.clone();
         let (how, reason) = (kind.name().to_owned(), reason.map(|of| of.name().to_owned()));
         let kept_until_ms = self.life.since.wall_ms.saturating_add(self.life.ttl_ms);
         let (queue, id) = (queue.clone(), seq.0);
-        backup::Outcome { queue, id, how, at_ms, attempts, consumer, reason, error, kept_until_ms }
+        let record = if self.is_trace() { backup::Record::Trace } else { backup::Record::Result };
+        let excerpt = self.excerpt.clone();
+        record(backup::Outcome {
+            queue,
+            id,
+            how,
+            at_ms,
+            attempts,
+            consumer,
+            reason,
+            error,
+            kept_until_ms,
+            excerpt,
+        })
     }
 
     /// The way back, with all times `shift_ms` later. None for what this version does not understand.
@@ -119,6 +144,7 @@ impl Entry {
             reason: saved.reason,
             error: saved.error.as_deref().map(str::to_owned),
             place: None,
+            excerpt: saved.excerpt,
         };
         let fits = result.len() <= RESULT_MAX && saved.error.is_none_or(|of| of.len() <= ERROR_MAX);
         entry(head, result).filter(|_| fits)

@@ -5,7 +5,7 @@
 
 use super::kept::Kept;
 use super::write::{BATCH, frees_a_file};
-use super::{Entry, Notice, Outcomes, record};
+use super::{Entry, Notice, Outcomes, Subject, record};
 use crate::api::QueueId;
 use crate::boot::Time;
 use crate::event::Place;
@@ -14,7 +14,6 @@ use plimsoll::permit::Decision;
 use plimsoll::{Offset, WriteClass};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -51,7 +50,7 @@ pub(crate) struct Replicated {
 impl Replicated {
     /// None without a cluster.
     pub(crate) fn new(outcomes: &Arc<Outcomes>, shard: u8, store: &Store) -> Option<Self> {
-        let existed = store.lead()?.logs().contains(&logs::results(shard));
+        let existed = store.lead()?.logs().contains(&(outcomes.subject.shard_log)(shard));
         Some(Self::begin(outcomes, shard, store, existed))
     }
 
@@ -76,7 +75,7 @@ impl Replicated {
     }
 
     fn is_on(&self) -> bool {
-        self.existed || self.outcomes.is_replicated.load(Ordering::Relaxed)
+        self.existed || self.outcomes.is_replicated()
     }
 
     fn with_kept<T>(&self, act: impl FnOnce(&mut Kept) -> T) -> T {
@@ -87,8 +86,8 @@ impl Replicated {
         if let Some(open) = &self.log {
             return Ok(open.clone());
         }
-        let log =
-            self.store.open(&logs::results(self.shard), true).map_err(|why| why.to_string())?;
+        let name = (self.outcomes.subject.shard_log)(self.shard);
+        let log = self.store.open(&name, true).map_err(|why| why.to_string())?;
         let end = log.tail();
         Ok(self.log.insert((log, end)).clone())
     }
@@ -114,7 +113,7 @@ impl Replicated {
         }
     }
 
-    /// Keeps outcomes of a backup.
+    /// Keeps outcomes of a backup, or traces.
     pub(crate) fn restore(&mut self, entries: Vec<Entry>) {
         self.outcomes.restore(Some(self.shard), entries);
         self.is_refused = self.write().is_none();
@@ -220,9 +219,9 @@ fn read(log: &Log, end: Offset, into: &mut Vec<(Entry, Offset)>) -> Result<(), S
 }
 
 /// The last outcome of each message in a shard's log, as far as that can be read. Blocks.
-pub(crate) fn read_all(store: &Store, shard: u8, time: &Time) -> Vec<Entry> {
+pub(crate) fn read_all(subject: Subject, store: &Store, shard: u8, time: &Time) -> Vec<Entry> {
     let (mut found, now) = (Vec::new(), time.stamp());
-    if let Ok(log) = store.open(&logs::results(shard), true) {
+    if let Ok(log) = store.open(&(subject.shard_log)(shard), true) {
         let _ = read(&log, log.durable(), &mut found);
     }
     let last = found.into_iter().map(|(of, _)| ((of.outcome.queue, of.outcome.seq), of));
@@ -250,7 +249,8 @@ mod tests {
         let (dir, time) =
             (tempfile::tempdir().unwrap(), Time::new(Arc::new(plimsoll::clock::SystemClock)));
         let node = plimsoll::Node::builder(dir.path().join("data")).open().unwrap();
-        let (outcomes, _) = Outcomes::open(&node, time.clone(), 1 << 20, |_| true);
+        let (outcomes, _) =
+            Outcomes::open(crate::outcome::RESULTS, &node, time.clone(), 1 << 20, |_| true);
         let (store, life) = (Store::Local(node), Life { since: time.stamp(), ttl_ms: 3_600_000 });
         let place = |seq| Some(Place { band: Band::DEFAULT, offset: Offset(seq) });
         let entries = [1, 2].map(|seq| Entry { place: place(seq), life, ..entry(seq, 0) });

@@ -4,13 +4,13 @@ use super::kept::Kept;
 use super::{Entry, Outcomes, record};
 use crate::api::QueueId;
 use crate::boot::Time;
-use crate::logs::{RESULTS, open_if_there, open_whole};
+use crate::logs::{open_if_there, open_whole};
 use plimsoll::{Log, Node, Offset, SegmentView, WriteClass};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// About the most bytes of one append.
 pub(super) const BATCH: usize = 1 << 20;
@@ -23,12 +23,13 @@ type Failed = Box<dyn Error + Send + Sync>;
 
 /// Reads the entries of the queues that exist. Gives the log, if there is one. Blocks.
 pub(super) fn read(
+    name: &str,
     node: &Node,
     time: &Time,
     exists: impl Fn(QueueId) -> bool,
     kept: &mut Kept,
 ) -> Result<Option<Log>, Failed> {
-    let Some(log) = open_if_there(node, RESULTS)? else { return Ok(None) };
+    let Some(log) = open_if_there(node, name)? else { return Ok(None) };
     let now = time.stamp();
     let mut reader = log.read_from(log.head())?;
     while let Some(found) = reader.next()? {
@@ -56,6 +57,8 @@ pub(super) async fn run(
         let due = async {
             if !has_work {
                 outcomes.added.notified().await;
+            } else if !has_failed && !outcomes.subject.rest.is_zero() {
+                let _ = timeout(outcomes.subject.rest, outcomes.added.notified()).await;
             }
             sleep(if has_failed { AGAIN } else { PAUSE }).await;
         };
@@ -63,11 +66,11 @@ pub(super) async fn run(
         let round = tokio::task::spawn_blocking(move || (writer.round(), writer));
         let Ok((result, back)) = round.await else { return };
         if let (Err(why), false) = (&result, has_failed) {
-            tracing::info!(%why, "results cannot be written; they wait in memory");
+            tracing::info!(%why, log = outcomes.subject.log, "results cannot be written; they wait in memory");
         }
         if stops {
             if let Err(why) = result {
-                tracing::warn!(%why, "results that could not be written are lost");
+                tracing::warn!(%why, log = outcomes.subject.log, "results that could not be written are lost");
             }
             return;
         }
@@ -113,7 +116,7 @@ impl Writer {
             }
             let log = match self.log.take().filter(|log| log.stopped().is_none()) {
                 Some(log) => log,
-                None => open_whole(&self.node, RESULTS, true)?,
+                None => open_whole(&self.node, self.outcomes.subject.log, true)?,
             };
             let log = self.log.insert(log);
             let done =

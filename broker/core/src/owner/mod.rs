@@ -26,7 +26,7 @@ pub(crate) use backup::{lost, salvage};
 pub(crate) use command::{
     BackupStep, Batch, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held, Inbox,
     Movable, Pin, ReplyTo, Select, ShardCommand, Step, Taken, ThrottleCommand, Waiting, Which,
-    elsewhere, stopping,
+    Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
 pub(crate) use dead::{Arrivals, expect_again};

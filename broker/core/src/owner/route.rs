@@ -4,7 +4,7 @@ use super::command::{
     Command, Credit, HandoffOutcome, Received, ReplyTo, ShardCommand, ThrottleCommand,
 };
 use super::load::{self, Opened};
-use super::shard::{JournalDone, Runtime};
+use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
 use crate::api::{Declaration, Fault, QueueId, RESTORING, Receive, Verb};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ pub(super) enum Done {
     Observe(observe::Done),
     Reclaim(reclaim::Done),
     Backup(Box<backup::Done>),
+    Excerpts(Box<ReadExcerpts>),
     Nothing(()),
 }
 
@@ -34,7 +35,7 @@ macro_rules! done_from {
 
 done_from! {
     Journal(JournalDone), Load(load::Done), Deliver(deliver::Done), Publish(publish::Done), Dead(dead::Done),
-    Observe(observe::Done), Reclaim(reclaim::Done), Backup(Box<backup::Done>), Nothing(())
+    Observe(observe::Done), Reclaim(reclaim::Done), Backup(Box<backup::Done>), Excerpts(Box<ReadExcerpts>), Nothing(())
 }
 
 impl Owner {
@@ -53,6 +54,12 @@ impl Owner {
         } else if runtime.is_some_and(Runtime::is_restoring) {
             return command.refuse(&Fault::Unavailable(RESTORING.into()));
         }
+        if let Some(command) = self.shard.read_excerpts_first(command) {
+            self.perform(command);
+        }
+    }
+
+    fn perform(&mut self, command: Command) {
         let Self { shard, observer, dead_letters, publishes, deliveries, .. } = self;
         match command {
             Command::Publish(queue, messages, held, answer) => {
@@ -64,6 +71,15 @@ impl Owner {
             Command::Settle(queue, verb, receipts, error, answer) => {
                 let next = deliveries.settle(shard, queue, verb, &receipts, error, answer);
                 publishes.follow_up(shard, deliveries, next);
+            }
+            Command::Fail(queue, verb, receipts, error, trace, answer) => {
+                shard.set_trace(Some(trace));
+                let next = deliveries.settle(shard, queue, verb, &receipts, error, answer);
+                shard.set_trace(None);
+                publishes.follow_up(shard, deliveries, next);
+            }
+            Command::Search(queue, from, state, answer) => {
+                drop(answer.send(observe::window(shard, queue, from, state)))
             }
             Command::KnowsKeys(queue, keys, answer) => {
                 let _ = answer.send(Ok(publish::knows_keys(shard, queue, &keys)));
@@ -221,6 +237,11 @@ impl Owner {
             Done::Observe(done) => observer.done(shard, publishes, deliveries, done),
             Done::Reclaim(done) => reclaimer.done(shard, publishes, deliveries, done),
             Done::Backup(done) => backup::stored(shard, deliveries, *done),
+            Done::Excerpts(read) => {
+                if let Some(ack) = shard.excerpts_read(*read) {
+                    self.perform(ack);
+                }
+            }
             Done::Nothing(()) => {}
         }
     }

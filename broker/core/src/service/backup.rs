@@ -225,7 +225,7 @@ impl Caller {
                 queue.name
             }
             Some(Record::Message(message)) => message.queue,
-            Some(Record::Result(outcome)) => outcome.queue,
+            Some(Record::Result(outcome) | Record::Trace(outcome)) => outcome.queue,
             _ => return Err(Error::invalid("the body begins with no record of a queue")),
         };
         self.restore_part(&name, part).await

@@ -7,9 +7,10 @@ use super::forward::{Effect, Target};
 use super::serve::reply;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueDetails, Redrive};
 use crate::api::{
-    ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadMessages, DeadPage,
-    Declaration, Declared, Deleted, Explained, HoldScope, MessageView, Moved, Paused, Purged,
-    QueueSettings, Seq, Settled, StoredMessage, ThrottleView, Verb,
+    ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
+    DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, MessageView, Moved,
+    Paused, Purged, QueueSettings, RunNow, Search, Seq, Settled, StoredMessage, ThrottleView,
+    Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::QueueName;
@@ -89,6 +90,14 @@ calls! {
     Consume, Read, Queue: peek_dead(after: Option<Seq>, max: usize) -> Charged<DeadMessages>;
     /// One message, and where it stands.
     Consume, Read, Queue: message(seq: Seq) -> MessageView;
+    /// One step of a list or a search. What messages hold is searched and shown only with the right `consume`.
+    ListDead, Read, Queue: search(search: Search) -> Charged<Found>;
+    /// Dead messages by error.
+    ListDead, Read, Queue: dead_groups() -> Charged<DeadGroups>;
+    /// The stack trace that this queue keeps of a message. [`Caller::trace`] also follows a dead letter to where it died.
+    Consume, Read, Queue: own_trace(seq: Seq) -> Trace;
+    /// Makes a delayed or retrying message ready.
+    Manage, Write, Queue: run_now(seq: Seq) -> RunNow;
     /// What became of a message. Waits for it to finish, at most so long.
     Outcome, Wait, Queue: outcome(seq: Seq, wait: Duration) -> Standing;
     /// Deletes one message that is not in flight.
@@ -102,6 +111,8 @@ calls! {
 
     /// Settles deliveries by their receipts. `error` is kept for those who look at the messages later.
     Consume, Settle, Queue: settle(verb: Verb, receipts: Vec<String>, error: Option<String>) -> Vec<Settled>;
+    /// The same with a stack trace. Nodes of earlier versions lack it, so use [`Caller::fail`].
+    Consume, Settle, Queue: settle_with_trace(verb: Verb, receipts: Vec<String>, error: Option<String>, trace: String) -> Vec<Settled>;
     /// Acknowledges a delivery with a result, which is JSON. Also says whether the message has a result now.
     Consume, Settle, Queue: ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
     /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.

@@ -43,11 +43,11 @@ pub enum Purge {
     Dead(Option<DeadFilter>),
 }
 
-type Page<T> = Result<Charged<T>, Error>;
+pub(super) type Page<T> = Result<Charged<T>, Error>;
 
 impl Local<'_> {
     /// A page that cannot be read costs nothing.
-    async fn page<T>(&self, read: impl Future<Output = Result<T, Fault>>) -> Page<T> {
+    pub(super) async fn page<T>(&self, read: impl Future<Output = Result<T, Fault>>) -> Page<T> {
         let payer = self.caller.payer().filter(|_| !self.caller.is_dashboard);
         let reserved = payer.as_ref().map(|payer| payer.reserve(Surface::Read, Usage::PAGE));
         let result = match reserved.transpose() {

@@ -26,6 +26,8 @@ pub(crate) struct Known {
     pub(crate) relocated: Option<Offset>,
     /// Its time to live counts no more.
     pub(crate) is_redriven: bool,
+    /// It waits for no time.
+    pub(crate) is_ready: bool,
     pub(crate) progress: Progress,
 }
 
@@ -47,7 +49,8 @@ impl Shard {
         let known = |(place, of): (&Place, &Tracked)| {
             let (relocated, progress) = (queue.relocated_at(*place), self.progress(of));
             let (seq, bytes, is_redriven) = (of.seq, of.bytes, of.redriven);
-            (*place, Known { seq, bytes, relocated, is_redriven, progress })
+            let is_ready = of.state == State::Untouched || of.state.in_flight();
+            (*place, Known { seq, bytes, relocated, is_redriven, is_ready, progress })
         };
         Unfinished {
             cursors: queue.bands().map(|(band, state)| (band, state.cursor)).collect(),

@@ -33,6 +33,7 @@ pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let text = |name| field(fields, name).filter(|text| !text.is_empty()).map(str::to_owned);
     let filter = FilterRequest {
         error: text("error"),
+        group: field(fields, "group").map(str::to_owned),
         reason: text("reason"),
         since_ms: whole(fields, "since_ms")?,
         until_ms: whole(fields, "until_ms")?,

@@ -80,7 +80,7 @@ pub(super) async fn ack(mut call: Call<'_>) -> Given {
     let SettleRequest { receipts: many, receipt: one, result } = call.json().await?;
     let (mut receipts, single) = receipts(many, one)?;
     let Some(result) = result else {
-        return settled(&call, Verb::Ack, (receipts, single), None).await;
+        return settled(&call, Verb::Ack, (receipts, single)).await;
     };
     let Some(receipt) = receipts.pop().filter(|_| single) else {
         return Err(Problem::invalid("result needs receipt, not receipts"));
@@ -92,12 +92,12 @@ pub(super) async fn ack(mut call: Call<'_>) -> Given {
 
 /// Given back, or rejected.
 pub(super) async fn reject(mut call: Call<'_>) -> Given {
-    let RejectRequest { receipts: many, receipt: one, error } = call.json().await?;
-    settled(&call, Verb::Reject, receipts(many, one)?, error).await
+    let RejectRequest { receipts: many, receipt: one, error, trace } = call.json().await?;
+    failed(&call, Verb::Reject, receipts(many, one)?, (error, trace)).await
 }
 
 pub(super) async fn nack(mut call: Call<'_>) -> Given {
-    let NackRequest { receipts: many, receipt: one, error, delay_ms, hold_ms, hold } =
+    let NackRequest { receipts: many, receipt: one, error, trace, delay_ms, hold_ms, hold } =
         call.json().await?;
     let receipts = receipts(many, one)?;
     match (hold_ms.map(Duration::from_millis), hold, delay_ms) {
@@ -114,21 +114,25 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
         }
     }
     let verb = delay_ms.map(Duration::from_millis).map_or(Verb::Nack, Verb::NackAfter);
-    settled(&call, verb, receipts, error).await
+    failed(&call, verb, receipts, (error, trace)).await
 }
 
 pub(super) async fn extend(mut call: Call<'_>) -> Given {
     let ExtendRequest { receipts: many, receipt: one, lease_ms } = call.json().await?;
-    settled(&call, Verb::Extend(Duration::from_millis(lease_ms)), receipts(many, one)?, None).await
+    settled(&call, Verb::Extend(Duration::from_millis(lease_ms)), receipts(many, one)?).await
 }
 
-async fn settled(
+async fn settled(call: &Call<'_>, verb: Verb, (receipts, single): (Vec<String>, bool)) -> Given {
+    answered(call.caller.settle(call.queue()?, verb, receipts, None).await?, single, None)
+}
+
+async fn failed(
     call: &Call<'_>,
     verb: Verb,
     (receipts, single): (Vec<String>, bool),
-    error: Option<String>,
+    error_and_trace: (Option<String>, Option<String>),
 ) -> Given {
-    answered(call.caller.settle(call.queue()?, verb, receipts, error).await?, single, None)
+    answered(call.caller.fail(call.queue()?, verb, receipts, error_and_trace).await?, single, None)
 }
 
 fn answered(results: Vec<Settled>, single: bool, result_kept: Option<bool>) -> Given {

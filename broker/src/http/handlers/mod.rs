@@ -13,6 +13,7 @@ mod outcome;
 mod publish;
 mod queue;
 mod rates;
+mod search;
 mod stream;
 mod survey;
 mod throttle;
@@ -218,17 +219,17 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Finished | E::Events | E::EventSocket | E::Metrics => O::Monitor,
         E::Consumers | E::Attention | E::Audit => O::Monitor,
         E::Node | E::Limits | E::History | E::Rates | E::Tenants | E::Cluster => O::ShowNode,
-        E::Dead => O::ListDead,
+        E::Dead | E::DeadGroups | E::Search => O::ListDead,
         E::Throttles | E::Throttle | E::Bucket => O::ShowThrottles,
         E::Hold => O::HoldBucket,
         E::Publish | E::PublishToQueues | E::Webhook => O::Publish,
         E::Outcome => O::Outcome,
         E::Peek | E::PeekDead | E::Message | E::Receive | E::Stream | E::EndStream => O::Consume,
         E::Ack | E::AckInQueues | E::Nack | E::Reject | E::Extend => O::Consume,
-        E::DeclareThrottles => O::Consume,
+        E::DeclareThrottles | E::Trace => O::Consume,
         E::Declare => O::Declare,
         E::Change | E::Delete | E::Purge | E::Pause | E::Resume => O::Manage,
-        E::Cancel | E::Redrive => O::Manage,
+        E::Cancel | E::Redrive | E::RunNow => O::Manage,
         E::Drain | E::Activate | E::Leave | E::MoveCopy | E::Settings => O::Administer,
         E::SetLimits | E::SetRates | E::Tokens | E::CreateToken | E::RevokeToken => O::Administer,
         E::Backup | E::CheckRestore | E::Restore | E::FinishRestore | E::AbortRestore => {
@@ -283,6 +284,10 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Extend => Box::pin(messages::extend(call)).await,
         Endpoint::Dead => Box::pin(dead::list(&call, &fields)).await,
         Endpoint::PeekDead => Box::pin(dead::peek(&call, &fields)).await,
+        Endpoint::DeadGroups => Box::pin(search::dead_groups(&call)).await,
+        Endpoint::Search => Box::pin(search::search(&call, &fields)).await,
+        Endpoint::RunNow => Box::pin(search::run_now(&call)).await,
+        Endpoint::Trace => Box::pin(search::trace(&call)).await,
         Endpoint::Redrive => Box::pin(dead::redrive(call)).await,
         Endpoint::Purge => Box::pin(queue::purge(call)).await,
         Endpoint::Pause => Box::pin(queue::pause(&call, true)).await,

@@ -2,7 +2,7 @@
 
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
-use super::{Content, Endpoint, Route, RouteMethod, Success, backup, webhook};
+use super::{Content, Endpoint, Route, RouteMethod, Success, backup, search, webhook};
 use crate::access::Grant;
 use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
 use crate::frames;
@@ -346,6 +346,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
             AFTER_MESSAGE,
             LIMIT,
             field("error", "Only those whose error has this text, in any case."),
+            field("group", "Only those of this `group` of errors."),
             field("reason", "Only those that died for this reason."),
             number("since_ms", "Only those that died then or later."),
             number("until_ms", "Only those that died then or earlier."),
@@ -388,6 +389,10 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         )],
         errors: &[Code::Fault(FaultKind::Unknown)],
     },
+    search::SEARCH,
+    search::RUN,
+    search::TRACE,
+    search::DEAD_GROUPS,
     webhook::TAKE,
     Route {
         method: RouteMethod::Post,

@@ -128,6 +128,8 @@ pub(in crate::http) struct RedriveRequest {
 pub(in crate::http) struct FilterRequest {
     /// A part of the error, in any case.
     pub(in crate::http) error: Option<String>,
+    /// The `group` of their error, as `GET …/dead/groups` shows it. The empty one needs `reason`.
+    pub(in crate::http) group: Option<String>,
     /// Why they died.
     pub(in crate::http) reason: Option<String>,
     /// They died then or later, Unix milliseconds.
@@ -140,17 +142,21 @@ impl TryFrom<FilterRequest> for DeadFilter {
     type Error = Problem;
 
     fn try_from(of: FilterRequest) -> Result<Self, Problem> {
-        let FilterRequest { error, reason, since_ms, until_ms } = of;
+        let FilterRequest { error, group, reason, since_ms, until_ms } = of;
         let known = |name: String| {
             let all = "rejected, attempts, unreadable, expired or dropped";
             DeadReason::named(&name)
                 .ok_or_else(|| Problem::invalid(format!("reason is {name:?}; expected {all}")))
         };
         let error = error.filter(|text| !text.is_empty()).map(|text| text.to_uppercase());
-        let filter = Self { error, reason: reason.map(known).transpose()?, since_ms, until_ms };
+        let group = group.filter(|group| !group.is_empty() || reason.is_some());
+        let filter =
+            Self { error, group, reason: reason.map(known).transpose()?, since_ms, until_ms };
         // A variable that is empty by mistake must not purge everything.
         if filter == Self::default() {
-            return Err(Problem::invalid("filter needs error, reason, since_ms or until_ms"));
+            return Err(Problem::invalid(
+                "filter needs error, group, reason, since_ms or until_ms",
+            ));
         }
         Ok(filter)
     }

@@ -57,6 +57,8 @@ pub(in crate::http) struct RejectRequest {
     pub(in crate::http) receipt: Option<String>,
     /// What went wrong. Its first 256 bytes are shown with the message if it is dead.
     pub(in crate::http) error: Option<String>,
+    /// Its stack trace. Of more than 8 KiB the middle is left out.
+    pub(in crate::http) trace: Option<String>,
 }
 
 /// Deliveries to give back: either `receipts` or `receipt`.
@@ -71,6 +73,8 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) receipt: Option<String>,
     /// What went wrong. Its first 256 bytes are shown with the message if it is dead.
     pub(in crate::http) error: Option<String>,
+    /// Its stack trace. Of more than 8 KiB the middle is left out.
+    pub(in crate::http) trace: Option<String>,
     /// How long their messages wait before they are ready again, 0 to 1296000000; by default as the queue says.
     pub(in crate::http) delay_ms: Option<u64>,
     /// In place of `delay_ms`, 1 to 86400000: the deliveries use no attempt, and whatever `hold` names waits this long.

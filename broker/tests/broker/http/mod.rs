@@ -22,6 +22,7 @@ mod probes;
 mod rates;
 pub(crate) mod rights;
 mod routes;
+mod search;
 mod stream;
 mod throttles;
 mod time;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::asynchronous::until;
 use testkit::http::Reply;
 
-const HARD: &str =
+pub(super) const HARD: &str =
     r#"{"disk":{"soft":{"share":"99.99%"},"hard":{"share":"99.98%"},"clear":"0.0001%"}}"#;
 
 async fn outcome(served: &Served, queue: &str, id: u64, wait_ms: u64) -> Reply {

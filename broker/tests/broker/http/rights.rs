@@ -12,13 +12,13 @@ pub(crate) const ALLOWED: [(&str, &str); 13] = [
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),
     ("w!", "Node Limits History Rates Tenants Cluster"),
-    ("wcd", "Dead Throttles Throttle Bucket"),
-    ("c", "DeclareThrottles"),
+    ("wcd", "Dead DeadGroups Search Throttles Throttle Bucket"),
+    ("c", "DeclareThrottles Trace"),
     ("cd", "Hold"),
     ("p", "Publish PublishToQueues"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
     ("pcd", "Declare"),
-    ("d", "Change Delete Purge Pause Resume Cancel Redrive"),
+    ("d", "Change Delete Purge Pause Resume Cancel Redrive RunNow"),
     (
         "",
         "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy \

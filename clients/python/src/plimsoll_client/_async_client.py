@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 from ._io import wait
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
-from ._operations import BaseClient, Operations, Published
+from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
 from ._values import Duration
@@ -82,6 +82,27 @@ class AsyncQueue:
 
     async def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
         return await wait(self._operations.dead(after, limit))
+
+    async def search(
+        self,
+        text: str | None = None,
+        *,
+        state: State | None = None,
+        correlation_id: str | None = None,
+        header: str | None = None,
+        limit: int = 100,
+    ) -> list[dict[str, Any]]:
+        fields = {"text": text, "state": state, "correlation_id": correlation_id, "header": header}
+        return await wait(self._operations.search(fields, limit))
+
+    async def run_now(self, id: str) -> bool:
+        return await wait(self._operations.run_now(id))
+
+    async def trace(self, id: str) -> str | None:
+        return await wait(self._operations.trace(id))
+
+    async def dead_groups(self) -> list[dict[str, Any]]:
+        return await wait(self._operations.dead_groups())
 
     async def redrive(self, ids: Iterable[str] | None = None) -> int:
         return await wait(self._operations.redrive(ids))

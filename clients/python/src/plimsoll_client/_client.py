@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overlo
 from ._io import block
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
-from ._operations import BaseClient, Operations, Published
+from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
 from ._values import Duration
@@ -95,6 +95,31 @@ class Queue:
     def dead(self, *, after: str | None = None, limit: int = 100) -> list[dict[str, Any]]:
         """Dead messages by id, at most 1,000, each with its `id`, `reason` and `error`."""
         return block(self._operations.dead(after, limit))
+
+    def search(
+        self,
+        text: str | None = None,
+        *,
+        state: State | None = None,
+        correlation_id: str | None = None,
+        header: str | None = None,
+        limit: int = 100,
+    ) -> list[dict[str, Any]]:
+        """Lists or searches messages and kept outcomes, each with its `id`, `state` and `error`. `header` is NAME or NAME:VALUE."""
+        fields = {"text": text, "state": state, "correlation_id": correlation_id, "header": header}
+        return block(self._operations.search(fields, limit))
+
+    def run_now(self, id: str) -> bool:
+        """Makes a delayed or retrying message ready. Returns False if it is in another state."""
+        return block(self._operations.run_now(id))
+
+    def trace(self, id: str) -> str | None:
+        """The stack trace of a message's last failure, while the broker keeps it."""
+        return block(self._operations.trace(id))
+
+    def dead_groups(self) -> list[dict[str, Any]]:
+        """Dead messages by error, the largest group first, each with its `group`, `reason` and `count`."""
+        return block(self._operations.dead_groups())
 
     def redrive(self, ids: Iterable[str] | None = None) -> int:
         """Makes these dead messages ready again, or all of them. Returns how many."""

@@ -164,6 +164,10 @@ class Consumer:
         except PlimsollError as error:
             if settlement.result and error.status in (400, 413):
                 return await self._settle(lease, Settlement("ack", unfit_result=error.message))
+            # An older broker refuses a trace.
+            if "trace" in settlement.fields and error.status in (400, 413):
+                fields = {name: value for name, value in settlement.fields.items() if name != "trace"}
+                return await self._settle(lease, Settlement(settlement.verb, fields))
             warn(f"the {settlement.verb} of message {lease.message.id} failed, so it may come again: {error.message}")
 
     def _without_result(self, message: Message, reason: str) -> Settlement:

@@ -1,10 +1,13 @@
-"""Describes a handler's exception in the 256 bytes that the broker keeps."""
+"""Describes a handler's exception in the 256 bytes that the broker keeps as its error, and at length as its trace."""
 
 import os
 import traceback
 
 BYTES_MAX = 256
 STACK_MAX = 80
+LINE_MAX = 500
+# More than the broker keeps of each end, so that it marks the cut.
+END_MAX = 8 << 10
 JOINT = "; caused by "
 
 
@@ -22,6 +25,19 @@ def describe(error: BaseException) -> str:
         texts[index] = cut(texts[index], room // (len(texts) - done))
         room -= len(texts[index].encode())
     return JOINT.join(texts) + stack
+
+
+def trace_of(error: BaseException) -> str | None:
+    """The traceback as Python prints it, without the worker's own frames. A long line does not crowd out the others."""
+    try:
+        frames = error.__traceback__
+        while frames and frames.tb_next and os.path.dirname(frames.tb_frame.f_code.co_filename) == os.path.dirname(__file__):
+            frames = frames.tb_next
+        lines = "".join(traceback.format_exception(type(error), error, frames)).splitlines()
+    except BaseException:
+        return None
+    text = "\n".join(cut(line, LINE_MAX) for line in lines)
+    return text if len(text) <= 2 * END_MAX else text[:END_MAX] + text[-END_MAX:]
 
 
 def text_of(error: BaseException) -> str:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from ._errors import Hold, Reject, RetryLater
-from ._failure import describe, text_of
+from ._failure import describe, text_of, trace_of
 from ._io import caller_mailbox, log, process, resolve
 from ._message import Message, handled
 from ._values import to_json
@@ -168,11 +168,13 @@ def failed(error: BaseException, message: Message) -> Settlement:
         if isinstance(error, Hold):
             return Settlement("nack", {"hold_ms": error.ms, "hold": error.scope})
         if isinstance(error, Reject):
-            return Settlement("reject", {"error": describe(error) if error.__cause__ else text_of(error) or None})
+            text = describe(error) if error.__cause__ else text_of(error)
+            return Settlement("reject", {"error": text or None, "trace": trace_of(error)})
         if isinstance(error, RetryLater):
-            return Settlement("nack", {"error": describe(error), "delay_ms": error.ms})
+            return Settlement("nack", {"error": describe(error), "delay_ms": error.ms, "trace": trace_of(error)})
         log.warning("the handler failed on message %s", message.id, exc_info=error)
-    return Settlement("nack", {"error": describe(error)}, exit=error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None)
+    fields = {"error": describe(error), "trace": trace_of(error)}
+    return Settlement("nack", fields, exit=error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None)
 
 
 def with_backoff(settlement: Settlement, first_ms: int, attempts: int) -> Settlement:

@@ -5,7 +5,7 @@ import os
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import quote, urlencode
 
 from ._allowance import Allowance
@@ -24,6 +24,8 @@ LINE_MAX = 4 << 20
 POLL_MS = 5_000
 # Each takes a connection. Further callers that wait for a result ask again and again instead.
 RESULT_POLLS_MAX = 16
+
+State = Literal["ready", "delayed", "retrying", "in_flight", "dead", "finished"]
 
 
 @dataclass(frozen=True)
@@ -144,6 +146,26 @@ class Operations:
     async def dead(self, after: str | None, limit: int) -> list[dict[str, Any]]:
         query = urlencode(request_fields({"after": after, "limit": limit}))
         return list((await self.ask("GET", f"/dead?{query}", None, "dead"))["dead"])
+
+    async def search(self, fields: Mapping[str, str | None], limit: int) -> list[dict[str, Any]]:
+        found: list[dict[str, Any]] = []
+        after: str | None = ""
+        while after is not None and len(found) < limit:
+            query = urlencode(request_fields({**fields, "after": after, "limit": min(limit - len(found), ITEMS_MAX)}))
+            step = await self.ask("GET", f"/search?{query}", None, "messages")
+            found += step["messages"]
+            after = step["next"]
+        return found
+
+    async def run_now(self, id: str) -> bool:
+        return (await self.ask("POST", f"{_message_path(id)}/run", None, "was"))["was"] in ("delayed", "retrying")
+
+    async def trace(self, id: str) -> str | None:
+        trace: str | None = (await self.ask("GET", f"{_message_path(id)}/trace", None, "trace"))["trace"]
+        return trace
+
+    async def dead_groups(self) -> list[dict[str, Any]]:
+        return list((await self.ask("GET", "/dead/groups", None, "groups"))["groups"])
 
     async def cancel(self, id: str) -> bool:
         try:

@@ -28,6 +28,7 @@ mod reasons;
 mod repair;
 #[cfg(feature = "scripts")]
 mod scripts;
+mod search;
 mod serve;
 mod settings;
 mod support;

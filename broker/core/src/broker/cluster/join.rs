@@ -125,7 +125,9 @@ fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
         ));
     }
     let names = engine.logs()?;
-    let is_of_queues = |name: &str| logs::shard_of(name).is_some() || name == logs::RESULTS;
+    let is_of_queues = |name: &str| {
+        logs::shard_of(name).is_some() || [logs::RESULTS, logs::TRACES].contains(&name)
+    };
     let mut left = names.iter().filter(|name| is_of_queues(name.as_str()));
     Ok(left.try_for_each(|name| engine.delete_log(name))?)
 }
@@ -148,7 +150,9 @@ pub(in crate::broker) fn layout(record_max: u64) -> Layout {
     Layout {
         shards: logs::SHARDS.into(),
         shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
-        is_small: |name| !name.starts_with(logs::QUEUES) && !name.starts_with(logs::OUTCOMES),
+        is_small: |name| {
+            ![logs::QUEUES, logs::OUTCOMES, logs::FAILURES].iter().any(|of| name.starts_with(of))
+        },
         record_max,
     }
 }

@@ -173,10 +173,11 @@ impl Cluster {
         self.need(inner, routes::watch(Arc::clone(self), Arc::clone(inner)));
         self.need(inner, catalogue::follow(Arc::clone(self), Arc::clone(inner)));
         self.need(inner, settings::run(Arc::clone(self), Arc::clone(inner)));
-        let (cluster, outcomes) = (Arc::clone(self), Arc::clone(&inner.outcomes));
+        let (cluster, outcomes) =
+            (Arc::clone(self), [&inner.outcomes, &inner.traces].map(Arc::clone));
         self.need(inner, async move {
             cluster.reaches_format(2).await;
-            outcomes.begin_replicating();
+            outcomes.iter().for_each(|of| of.begin_replicating());
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         for shard in lock(&self.vacant).drain(..) {

@@ -39,6 +39,7 @@ fn new_pin(
     };
     Arc::new(Pin {
         unfinished: shard.unfinished(state),
+        at_ms: now.wall_ms,
         results,
         record,
         floors: std::array::from_fn(floor),
@@ -67,7 +68,8 @@ pub(super) fn pin(shard: &mut Shard<impl Sink>, queue: QueueId) -> Result<Arc<Pi
     if state.transfer().is_some() && runtime.trouble().is_none() {
         return Err(Fault::Unavailable("messages are moving to another queue".into()));
     }
-    let results = shard.shared.outcomes.all_kept(queue)?;
+    let mut results = shard.shared.outcomes.all_kept(queue)?;
+    results.extend(shard.shared.traces.all_kept(queue)?);
     let pin = new_pin((&shard.state, state), runtime, results, shard.time.stamp());
     runtime.pin = Arc::downgrade(&pin);
     Ok(pin)
@@ -116,6 +118,11 @@ impl Output<'_> {
     fn put(&mut self, pin: &Pin, place: Place, mut stored: StoredMessage, payload: &[u8]) {
         let known = pin.unfinished.known.get(&place);
         stored.content.ttl_ms.take_if(|_| known.is_some_and(|of| of.is_redriven));
+        // One that was run before its time must not wait again.
+        if known.is_some_and(|of| of.is_ready && of.progress.attempts == 0) {
+            let waited_ms = pin.at_ms.saturating_sub(stored.published_ms).max(1);
+            stored.content.delay_ms = stored.content.delay_ms.min(waited_ms);
+        }
         let state = known.map(|of| of.progress.clone()).unwrap_or_default();
         let message = Message::new(pin.record.name.clone(), stored, state);
         backup::put(self.bytes, &Record::Message(Box::new(message)), payload);
@@ -213,8 +220,9 @@ impl Records for Reading {
             && let Some(entry) = self.pin.results.get(self.results)
         {
             let result = entry.result.as_deref().unwrap_or_default().as_bytes();
-            backup::put(out.bytes, &Record::Result(entry.saved(&self.pin.record.name)), result);
-            (self.results, out.count.results) = (self.results + 1, out.count.results + 1);
+            backup::put(out.bytes, &entry.saved(&self.pin.record.name), result);
+            self.results += 1;
+            out.count.results += u64::from(!entry.is_trace());
         }
         // The next leader knows of no pin.
         match self.store.is_deposed() {

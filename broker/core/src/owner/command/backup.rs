@@ -34,6 +34,9 @@ impl BackupStep {
 #[derive(Debug)]
 pub(crate) struct Pin {
     pub(in crate::owner) unfinished: Unfinished,
+    /// When it was made, Unix milliseconds.
+    pub(in crate::owner) at_ms: u64,
+    /// Traces too.
     pub(in crate::owner) results: Vec<Entry>,
     pub(in crate::owner) record: backup::Queue,
     /// From where on each band is kept, by its number, and the side log.

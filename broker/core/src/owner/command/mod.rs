@@ -4,6 +4,7 @@ mod backup;
 mod credit;
 mod handoff;
 mod inbox;
+mod search;
 mod throttle;
 mod transfer;
 
@@ -14,17 +15,18 @@ pub(super) use handoff::Deadline;
 pub use handoff::{Handoff, Received};
 pub(super) use inbox::Tally;
 pub(crate) use inbox::{Handle, Inbox};
+pub(crate) use search::{Scanned, Window, Wish};
 pub(crate) use throttle::{Select, ShardCommand, ThrottleCommand, Waiting};
 pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
     Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Explained, Fault,
-    MessageView, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueView, Receive, Redriven,
-    Seq, Settled, StoredMessage, Verb,
+    FoundState, MessageView, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueView,
+    Receive, Redriven, Seq, Settled, StoredMessage, Verb,
 };
 use crate::catalogue::QueueMeta;
-use crate::event::DeliveryId;
+use crate::event::{DeliveryId, Place};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -45,6 +47,9 @@ pub(crate) enum Command {
     KnowsKeys(QueueId, Vec<Option<String>>, ReplyTo<Vec<bool>>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),
     Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
+    /// A nack or a rejection with a stack trace.
+    Fail(QueueId, Verb, Vec<String>, Option<Box<str>>, Arc<str>, ReplyTo<Vec<Settled>>),
+    Search(QueueId, Place, Option<FoundState>, ReplyTo<Option<Window>>),
     Peek(QueueId, usize, ReplyTo<Vec<StoredMessage>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
@@ -80,6 +85,8 @@ impl Command {
             | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
+            | Self::Fail(queue, ..)
+            | Self::Search(queue, ..)
             | Self::Peek(queue, ..)
             | Self::Dead(queue, ..)
             | Self::PeekDead(queue, ..)
@@ -107,6 +114,8 @@ impl Command {
             Self::KnowsKeys(.., answer) => no(answer, fault),
             Self::Receive(.., answer) => no(answer, fault),
             Self::Settle(.., answer) | Self::AckWithResult(.., answer) => no(answer, fault),
+            Self::Fail(.., answer) => no(answer, fault),
+            Self::Search(.., answer) => no(answer, fault),
             Self::Peek(_, _, answer) => no(answer, fault),
             Self::Dead(_, _, _, answer) => no(answer, fault),
             Self::PeekDead(_, _, _, answer) => no(answer, fault),
@@ -160,12 +169,15 @@ pub(crate) enum Deed {
     /// Also says whether its time to live is over. Such a message is not delivered any more, and goes when it comes first.
     Look(ReplyTo<(MessageView, bool)>),
     Cancel(ReplyTo<Cancelled>),
+    /// Ends its wait, and says where it stood.
+    RunNow(ReplyTo<FoundState>),
 }
 
 impl Deed {
     pub(super) fn refuse(self, fault: &Fault) {
         match self {
             Self::Look(answer) => drop(answer.send(Err(fault.clone()))),
+            Self::RunNow(answer) => drop(answer.send(Err(fault.clone()))),
             Self::Cancel(answer) => drop(answer.send(Err(fault.clone()))),
         }
     }

@@ -1,14 +1,14 @@
-//! One message by its number: looked at, and cancelled.
+//! One message by its number: looked at, cancelled, or run now.
 //!
 //! Of a message that was never delivered nothing is kept in memory, so it is looked for in the logs. Numbers rise within a log:
 //! a few records are read for that.
 
 use super::{Done, Sink};
 use crate::api::{Band, Cancelled, Fault, MessageState, MessageView, QueueId, Seq};
-use crate::event::{Event, Place};
+use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::message::{self, Life};
 use crate::owner::command::{Deed, ReplyTo};
-use crate::owner::deliver::{Deliveries, FollowUp};
+use crate::owner::deliver::{self, Deliveries, FollowUp};
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{
     LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, read_places, wanted,
@@ -17,6 +17,9 @@ use crate::state::{Queue, Stays};
 use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
+
+/// How many messages that are due are made ready with one that is run now. The next tick takes the rest.
+const WAKE_MAX: usize = 1_000;
 
 /// A message that was looked for.
 #[derive(Debug)]
@@ -53,7 +56,7 @@ pub(crate) fn seek(
     let place = state.find(seq);
     let deed = match (place, deed) {
         // All that is needed for this is in memory.
-        (Some(place), Deed::Cancel(answer)) => {
+        (Some(place), Deed::Cancel(answer)) if !shard.keeps_outcomes(queue) => {
             let next = cancel(shard, deliveries, queue, seq, place, 0, answer);
             return publishes.follow_up(shard, deliveries, next);
         }
@@ -97,6 +100,15 @@ pub(super) fn finish_seek(
     let missing = Fault::NoMessage { queue: runtime.meta.name.clone(), seq };
     let unread =
         |why: &str| Fault::Unavailable(format!("message {seq} cannot be read: {why}").into());
+    // A message that cannot be read can be cancelled all the same.
+    let deed = match (deed, at) {
+        (Deed::Cancel(answer), Some(at)) => {
+            shard.note_excerpts(queue, found.iter().flatten().map(|loaded| &loaded.message));
+            let next = cancel(shard, deliveries, queue, seq, at.place, 0, answer);
+            return publishes.follow_up(shard, deliveries, next);
+        }
+        (deed, _) => deed,
+    };
     let loaded = match found {
         Ok(Some(loaded)) => loaded,
         Ok(None) => {
@@ -111,17 +123,30 @@ pub(super) fn finish_seek(
         }
         Err(why) => return deed.refuse(&unread(&why)),
     };
+    let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
+    let stands = state.stands(seq, loaded.place, &shard.frame());
+    let is_over =
+        loaded.is_over(&shard.time.stamp()) && stands.as_ref().is_some_and(|of| of.expires());
     let answer = match deed {
         Deed::Look(answer) => answer,
+        Deed::RunNow(_) if stands.is_none() || is_over => return deed.refuse(&missing),
+        Deed::RunNow(answer) => {
+            let id = DeliveryId { seq, place: loaded.place, attempt: 0 };
+            let now = (shard.time.stamp(), shard.next_seq(queue));
+            let (was, events) = state.plan_run_now(queue, DeliveredItem { id, bytes }, now);
+            // Listeners hear nothing: no consumer gets it by these.
+            events.into_iter().for_each(|event| shard.write_event(event, now.0.into(), None));
+            shard.answer_when_durable(answer, Ok(was));
+            let _ = deliver::wake(shard, queue, WAKE_MAX);
+            shard.touch(queue);
+            return publishes.follow_up(shard, deliveries, FollowUp::Dispatch(queue));
+        }
         Deed::Cancel(answer) => {
-            let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
+            shard.note_excerpts(queue, [&loaded.message]);
             let next = cancel(shard, deliveries, queue, seq, loaded.place, bytes, answer);
             return publishes.follow_up(shard, deliveries, next);
         }
     };
-    let stands = state.stands(seq, loaded.place, &shard.frame());
-    let is_over =
-        loaded.is_over(&shard.time.stamp()) && stands.as_ref().is_some_and(|of| of.expires());
     let shown = stands.map(|stands| MessageView {
         error: shard.state.error_of(&stands).map(str::to_owned),
         state: stands.state,

@@ -152,6 +152,7 @@ impl Deliveries {
                 lease,
             });
         }
+        shard.note_excerpts(queue, delivered.iter().map(|of| &of.message));
         let count = items.len() as u64;
         shard.count(queue, |totals| totals.delivered += count);
         let ids: Vec<DeliveryId> = items.iter().map(|item| item.id).collect();

@@ -7,7 +7,8 @@ use crate::boot::Time;
 use crate::event::{DeadReason, Event, Place};
 use crate::message::{self, Life};
 use crate::owner::shard::{
-    LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, read_places, until_ms, wanted,
+    Excerpts, LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
+    until_ms, wanted,
 };
 use crate::state::NEVER;
 use plimsoll::Offset;
@@ -25,6 +26,8 @@ pub(crate) struct Swept {
     over: Vec<(Seq, Place, u32)>,
     /// Those that live, and until when in boot time.
     alive: Vec<(Place, u64)>,
+    /// Of the expired ones, if the queue keeps outcomes.
+    excerpts: Excerpts,
 }
 
 impl Deliveries {
@@ -73,7 +76,13 @@ impl Deliveries {
             own.sweeping = true;
         }
         let time = shard.time.clone();
-        let work = shard.block(move || look(&sources, &places, &time));
+        let keeps_outcomes = shard.keeps_outcomes(queue);
+        let work = shard.block(move || {
+            let swept = look(&sources, &places, &time);
+            let over = swept.over.iter().filter(|_| keeps_outcomes);
+            let over = Vec::from_iter(over.map(|(seq, place, _)| Wanted::new(*seq, *place, None)));
+            Swept { excerpts: read_excerpts(&sources, &over), ..swept }
+        });
         shard.spawn(async move { Done::Swept(queue, work.await.unwrap_or_default()) });
         true
     }
@@ -124,6 +133,7 @@ impl Deliveries {
         if shard.mode != Mode::Running {
             return FollowUp::Nothing;
         }
+        shard.add_excerpts(swept.excerpts);
         self.remove_expired(shard, queue, swept.over);
         // One may stand first only now.
         if let Some(mut state) = shard.state.queue_mut(queue) {

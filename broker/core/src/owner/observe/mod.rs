@@ -3,10 +3,12 @@
 mod explain;
 mod peek;
 mod report;
+mod search;
 mod survey;
 
 pub(super) use explain::{explain, show};
 pub(super) use peek::peek;
+pub(super) use search::window;
 
 use super::command::{ReplyTo, Tally};
 use super::deliver::Deliveries;

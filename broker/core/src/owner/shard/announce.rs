@@ -18,6 +18,8 @@ pub(super) struct Announcer {
     pending: VecDeque<(u64, Notice)>,
     /// The result of the ack that is being settled.
     result: Option<Arc<str>>,
+    /// The stack trace of the failure that is being settled.
+    trace: Option<Arc<str>>,
 }
 
 #[derive(Serialize)]
@@ -80,35 +82,73 @@ impl<D: Sink> Shard<D> {
         self.announcer.result = result;
     }
 
+    /// The next nack or rejection has this stack trace.
+    pub(crate) fn set_trace(&mut self, trace: Option<Arc<str>>) {
+        self.announcer.trace = trace;
+    }
+
+    /// Traces have a log of their own, which is refused with publishes. So they never take the space that events need.
+    fn keep_trace(&mut self, event: &Event) {
+        let (Some(trace), queue) = (&self.announcer.trace, event.queue()) else { return };
+        let (Some(state), Some((.., error))) = (self.state.queue(queue), meaning(event)) else {
+            return;
+        };
+        let (now, error, mut entries) = (self.time.stamp(), error.map(Arc::from), Vec::new());
+        each_delivery(event, |id| {
+            let (attempts, holder, _) = state.last_attempt(id.place);
+            let (seq, at_ms, consumer, error) =
+                (id.seq, now.wall_ms, holder.cloned(), error.clone());
+            let (kind, reason) = (Kind::Nacked, None);
+            let outcome = Outcome { queue, seq, kind, at_ms, attempts, consumer, reason, error };
+            entries.push(Entry::trace(outcome, Arc::clone(trace), now));
+        });
+        self.restore_results(entries);
+    }
+
     /// Prepares the notices of the event that is written next. The state must not have it yet, as it knows who had each message.
     pub(super) fn announce(&mut self, event: &Event, at_ms: u64) {
         let before = self.announcer.pending.len();
+        self.keep_trace(event);
         self.announce_dead(event);
         self.announce_news(event, at_ms);
+        if !self.excerpts.is_empty() {
+            for (_, of) in self.announcer.pending.range_mut(before..).filter(|of| of.1.is_final()) {
+                of.excerpt = self.excerpts.remove(&(of.outcome.queue, of.outcome.seq));
+            }
+        }
         if let Some(results) = &mut self.results {
             results.keep(self.announcer.pending.range_mut(before..).map(|(_, notice)| notice));
         }
     }
 
-    /// Keeps outcomes of a backup.
+    /// Keeps outcomes of a backup, and traces.
     pub(crate) fn restore_results(&mut self, entries: Vec<Entry>) {
-        match &mut self.results {
-            Some(results) => results.restore(entries),
-            None => self.shared.outcomes.restore(None, entries),
+        let (traces, results): (Vec<_>, _) = entries.into_iter().partition(Entry::is_trace);
+        for (entries, replicated, own) in [
+            (results, &mut self.results, &self.shared.outcomes),
+            (traces, &mut self.traces, &self.shared.traces),
+        ] {
+            match replicated {
+                _ if entries.is_empty() => {}
+                Some(replicated) => replicated.restore(entries),
+                None => own.restore(None, entries),
+            }
         }
     }
 
-    /// Lets the results of a cluster's shard be read, written and freed.
+    /// Lets the results and traces of a cluster's shard be read, written and freed.
     pub(crate) fn advance_results(&mut self) {
-        let Some(results) = self.results.as_mut().filter(|_| self.mode == Mode::Running) else {
+        if self.results.is_none() || self.mode != Mode::Running {
             return;
-        };
+        }
         let is_finished = |queue, place: Option<_>| {
             self.state
                 .queue(queue)
                 .is_some_and(|of| place.is_none_or(|place| of.is_finished(place)))
         };
-        if let Some(job) = results.advance(is_finished) {
+        let jobs =
+            [&mut self.results, &mut self.traces].map(|of| of.as_mut()?.advance(is_finished));
+        for job in jobs.into_iter().flatten() {
             let work = self.block(job);
             self.spawn(async move { work.await.unwrap_or_default() });
         }
@@ -125,7 +165,7 @@ impl<D: Sink> Shard<D> {
             return;
         };
         let (entry, error) = (self.journal.pushed() + 1, error.map(Arc::from));
-        let Announcer { pending, result } = &mut self.announcer;
+        let Announcer { pending, result, .. } = &mut self.announcer;
         each_delivery(event, |id| {
             let (attempts, holder, is_dead) = state.last_attempt(id.place);
             let (attempts, consumer) = match event {
@@ -143,6 +183,7 @@ impl<D: Sink> Shard<D> {
                 place: id.place,
                 retention_ms: runtime.meta.settings.result_retention_ms,
                 result: result.take_if(|_| kind == Kind::Acked),
+                excerpt: None,
             };
             pending.push_back((entry, notice));
         });
@@ -178,8 +219,15 @@ impl<D: Sink> Shard<D> {
                 error: self.state.error(&dead).map(Arc::from),
             };
             let name = runtime.meta.name.clone();
-            let notice =
-                Notice { role, name, outcome, place: id.place, retention_ms, result: None };
+            let notice = Notice {
+                role,
+                name,
+                outcome,
+                place: id.place,
+                retention_ms,
+                result: None,
+                excerpt: None,
+            };
             self.announcer.pending.push_back((self.journal.pushed() + 1, notice));
         });
     }
@@ -203,7 +251,8 @@ impl<D: Sink> Shard<D> {
     /// The shard was loaded again, and nobody knows which of the last events were written.
     pub(super) fn forget_notices(&mut self) {
         // The old one must be gone first.
-        (self.announcer, self.results) = Default::default();
+        (self.announcer, self.results, self.traces) = Default::default();
+        self.traces = Replicated::new(&self.shared.traces, self.layout.shard, &self.store);
         self.results = Replicated::new(&self.shared.outcomes, self.layout.shard, &self.store);
         self.queues.keys().for_each(|queue| self.shared.outcomes.wake_all(*queue));
     }

@@ -7,6 +7,7 @@ use crate::message::{self, MessageHead};
 use crate::young::{Slot, Young};
 use plimsoll::error::ReadError;
 use plimsoll::{LogName, NewRecord, Offset, Record};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Up to so many entries are passed over by reading on. A new reader costs about as much.
@@ -96,7 +97,23 @@ impl LaneReader<'_> {
         })
     }
 
-    /// The same without a copy: `take` gets offset, time and content.
+    /// Shows `take` one record after the other, until it breaks or the end is reached. Quicker than [`Self::next_with`] for each.
+    pub(crate) fn scan(
+        &mut self,
+        mut take: impl FnMut(Offset, u64, NewRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        if let Some(own) = &mut self.own {
+            let broken = own.scan_with_time(&mut take);
+            self.position = own.position();
+            if broken?.is_some() {
+                return Ok(());
+            }
+        }
+        while self.next_with(&mut take)?.is_some_and(|flow| flow.is_continue()) {}
+        Ok(())
+    }
+
+    /// The next record without a copy: `take` gets offset, time and content.
     pub(crate) fn next_with<T>(
         &mut self,
         mut take: impl FnMut(Offset, u64, NewRecord<'_>) -> T,
@@ -178,8 +195,8 @@ impl<'a> EntryReader<'a> {
             None => self.log.read_from(at)?,
         };
         let entry = reader.scan(|offset, found| match offset < at {
-            true => std::ops::ControlFlow::Continue(()),
-            false => std::ops::ControlFlow::Break(Entry::decode(found.payload).ok()),
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(Entry::decode(found.payload).ok()),
         })?;
         self.reader = Some(reader);
         Ok(entry.flatten())

@@ -5,6 +5,7 @@
 mod amount;
 mod announce;
 mod events;
+mod excerpts;
 mod journal;
 mod lane_log;
 mod logs;
@@ -16,8 +17,9 @@ mod side_log;
 mod unmoved;
 
 pub(super) use amount::Amount;
+pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
 pub(super) use journal::{After, JournalDone, Then, not_written};
-pub(super) use lane_log::{EntryReader, LaneLog, SharedUnmoved, stub};
+pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub};
 pub(super) use logs::{append, append_all, append_fault, confirmed_bytes, no_space};
 pub(super) use queue::{
     AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Lane, LaneState, Loaded, Runtime,
@@ -117,6 +119,8 @@ pub(super) struct Shard<D> {
     trouble: Trouble,
     announcer: Announcer,
     results: Option<Replicated>,
+    traces: Option<Replicated>,
+    excerpts: Excerpts,
 }
 
 impl<D: Sink> Shard<D> {
@@ -132,6 +136,8 @@ impl<D: Sink> Shard<D> {
         Self {
             time: shared.time.clone(),
             results: Replicated::new(&shared.outcomes, layout.shard, &store),
+            traces: Replicated::new(&shared.traces, layout.shard, &store),
+            excerpts: BTreeMap::new(),
             shared,
             layout,
             store,
@@ -202,6 +208,8 @@ impl<D: Sink> Shard<D> {
         self.dedup.remove_queue(queue);
         self.unmoved.remove_queue(queue);
         self.shared.outcomes.forget(queue);
+        self.shared.traces.forget(queue);
+        self.excerpts.retain(|(of, _), _| *of != queue);
         self.next_seq.remove(&queue);
         self.watched.remove(&queue);
         self.touched.remove(&queue);

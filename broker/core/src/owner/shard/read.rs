@@ -78,6 +78,16 @@ impl Sources {
         self.bands.iter().find(|(of, _)| *of == band).map(|(_, log)| log)
     }
 
+    /// The record of a message whose copy is `at` in the side log. Blocks.
+    pub(crate) fn read_relocated(
+        &self,
+        place: Place,
+        at: Offset,
+    ) -> Result<Option<Record>, ReadError> {
+        let copy = self.side.read_from(at)?.next()?.filter(|copy| copy.offset == at);
+        Ok(copy.and_then(|copy| unwrap_relocated(self.queue, place, copy)))
+    }
+
     /// Its log is open.
     pub(crate) fn has(&self, one: &Wanted) -> bool {
         one.relocated.is_some() || self.log(one.place.band).is_some()

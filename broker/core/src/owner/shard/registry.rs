@@ -356,6 +356,11 @@ impl Registry {
         self.read().by_id.get(&id).map(|(_, listed)| Arc::clone(listed))
     }
 
+    /// Some queue names this one as its dead-letter queue.
+    pub(crate) fn takes_letters(&self, name: &QueueName) -> bool {
+        self.read().by_id.values().any(|(_, of)| hold(&of.letters.to).as_ref() == Some(name))
+    }
+
     /// Queues whose dead messages are to be moved, or are on their way.
     pub(crate) fn with_letters(&self) -> Vec<(QueueName, Arc<Listed>)> {
         let queues = self.read();

@@ -45,6 +45,7 @@ pub(crate) struct Shared {
     /// These and the following are the same for all nodes.
     pub(crate) feed: Arc<Feed>,
     pub(crate) outcomes: Arc<Outcomes>,
+    pub(crate) traces: Arc<Outcomes>,
     /// How long messages were ready before their first delivery.
     pub(crate) waits: Arc<Histogram>,
     pub(crate) grantor: Arc<Grantor>,

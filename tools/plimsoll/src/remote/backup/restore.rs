@@ -208,7 +208,7 @@ impl Sender<'_> {
     async fn send(&mut self, frame: Frame<'_>) -> Result<(), Failure> {
         let of = match frame.record {
             Some(Record::Message(message)) => (message.queue.clone(), message.lane()),
-            Some(Record::Result(outcome)) => (outcome.queue, None),
+            Some(Record::Result(outcome) | Record::Trace(outcome)) => (outcome.queue, None),
             Some(Record::Deleted(deleted))
                 if deleted.queue.as_str().starts_with(&self.options.queue) =>
             {

@@ -23,6 +23,7 @@ const IDS_MAX: usize = 1_000;
 #[command(after_help = "\
 Examples:
   plimsoll queue dead jobs
+  plimsoll queue dead jobs --groups
   plimsoll queue dead jobs --payloads --count 5")]
 pub(crate) struct Dead {
     /// The queue
@@ -36,11 +37,17 @@ pub(crate) struct Dead {
     /// Show the messages themselves
     #[arg(long)]
     payloads: bool,
+    /// Count them by error
+    #[arg(long, conflicts_with_all = ["after", "count", "payloads"])]
+    groups: bool,
 }
 
 impl Dead {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
+        if self.groups {
+            return super::search::dead_groups(&queue, as_json).await;
+        }
         if self.payloads {
             let messages = queue.peek_dead(self.after, self.count).await.map_err(without)?;
             if as_json {

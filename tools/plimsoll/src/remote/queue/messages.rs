@@ -7,7 +7,7 @@ use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BOLD, styled};
 use crate::storage::bytes_json::time;
 use clap::Args;
-use plimsoll_client::{Client, Error, Found, Origin, Stored};
+use plimsoll_client::{Client, Error, Found, Origin, Stored, Trace};
 use serde_json::{Value, json};
 
 /// The number of characters of a payload, or of an error, that are shown.
@@ -41,7 +41,8 @@ pub(super) fn id(text: &str) -> Result<u64, String> {
 
 /// Show one message by its id, wherever it stands, without receiving it
 ///
-/// Of a finished message it shows the outcome and the result, as long as the broker knows them.
+/// Of a finished message it shows the outcome and the result, as long as the broker knows them. The same goes for the stack trace
+/// of its last failure.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll queue message jobs 17")]
 pub(crate) struct Message {
@@ -55,10 +56,12 @@ pub(crate) struct Message {
 impl Message {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
+        // An older broker has none. Any other failure comes again with the message.
+        let trace = queue.trace(self.id).await.ok().flatten();
         let found = match queue.message(self.id).await {
             Err(error) if error.code() == Some("MESSAGE_NOT_FOUND") => {
                 return match queue.outcome(self.id).await {
-                    Ok(outcome) if outcome["how"].is_string() => finished(&outcome, as_json),
+                    Ok(outcome) if outcome["how"].is_string() => finished(outcome, trace, as_json),
                     // Nothing is known of it, or the broker is too old to keep outcomes.
                     Err(other) if other.status() != Some(404) => Err(other.into()),
                     _ => Err(error.into()),
@@ -67,21 +70,35 @@ impl Message {
             found => found.map_err(without)?,
         };
         if as_json {
-            return output::line(json!(found));
+            return output::line(with_trace(json!(found), trace));
         }
         let id = styled(BOLD, found.message.id);
         output::line(format_args!("{id}  {}", printable(&found.state)))?;
         about(&found).iter().try_for_each(output::line)?;
         match std::str::from_utf8(&found.message.payload) {
-            Ok(text) => text.lines().map(printable).try_for_each(output::line),
-            Err(_) => output::line("(bytes; --json shows them as base64)"),
+            Ok(text) => text.lines().map(printable).try_for_each(output::line)?,
+            Err(_) => output::line("(bytes; --json shows them as base64)")?,
         }
+        print_trace(trace)
     }
 }
 
-fn finished(outcome: &Value, as_json: bool) -> Result<(), Failure> {
+fn with_trace(mut message: Value, trace: Option<Trace>) -> Value {
+    if let Some(trace) = trace {
+        message["trace"] = json!(trace);
+    }
+    message
+}
+
+fn print_trace(trace: Option<Trace>) -> Result<(), Failure> {
+    let Some(Trace { trace, attempt, .. }) = trace else { return Ok(()) };
+    output::line(format_args!("\n{}", styled(BOLD, format_args!("trace of attempt {attempt}"))))?;
+    trace.lines().try_for_each(|line| output::line(printable(&line.replace('\t', "    "))))
+}
+
+fn finished(outcome: Value, trace: Option<Trace>, as_json: bool) -> Result<(), Failure> {
     if as_json {
-        return output::line(outcome);
+        return output::line(with_trace(outcome, trace));
     }
     let text = |name: &str| outcome[name].as_str().map(printable);
     let [id, how] = ["id", "how"].map(|name| text(name).unwrap_or_default());
@@ -94,7 +111,8 @@ fn finished(outcome: &Value, as_json: bool) -> Result<(), Failure> {
         ("error", text("error")),
         ("result", outcome.get("result").map(|result| printable(&result.to_string()))),
     ]);
-    lines.iter().try_for_each(output::line)
+    lines.iter().try_for_each(output::line)?;
+    print_trace(trace)
 }
 
 /// Cancel a message that is not in flight: it is deleted
@@ -218,7 +236,7 @@ fn shown(payload: &[u8]) -> String {
     std::str::from_utf8(payload).map_or_else(|_| "(bytes)".to_owned(), cut)
 }
 
-fn cut(text: &str) -> String {
+pub(super) fn cut(text: &str) -> String {
     match text.char_indices().nth(SHOWN) {
         Some((end, _)) => printable(&text[..end]) + "…",
         None => printable(text),

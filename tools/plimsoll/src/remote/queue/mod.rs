@@ -10,6 +10,7 @@ mod list;
 mod messages;
 mod publish;
 mod receive;
+mod search;
 
 pub(crate) use declare::warn;
 pub(crate) use list::{in_words, printable};
@@ -40,7 +41,9 @@ pub(crate) enum Command {
     Receive(receive::Receive),
     Ack(receive::Ack),
     Peek(messages::Peek),
+    Search(search::Search),
     Message(messages::Message),
+    Run(search::Run),
     Cancel(messages::Cancel),
     Pause(admin::Pause),
     Resume(admin::Resume),
@@ -76,6 +79,8 @@ impl Command {
             Self::Ack(ack) => ack.run(client, as_json).await,
             Self::Peek(peek) => peek.run(client, as_json).await,
             Self::Message(message) => message.run(client, as_json).await,
+            Self::Search(search) => search.run(client, as_json).await,
+            Self::Run(run) => run.run(client, as_json).await,
             Self::Cancel(cancel) => cancel.run(client, as_json).await,
             Self::Pause(pause) => pause.run(client, as_json).await,
             Self::Resume(resume) => resume.run(client, as_json).await,

@@ -253,6 +253,7 @@ impl Deliveries {
         let over = expired.iter().map(|(_, of)| {
             (of.message.seq, of.place, u32::try_from(of.bytes()).unwrap_or(u32::MAX))
         });
+        shard.note_excerpts(queue, expired.iter().map(|(_, of)| &of.message));
         self.remove_expired(shard, queue, over.collect());
         let Some((scheduler, state)) = self.scheduler(shard, queue) else { return };
         for (pick, loaded) in expired {

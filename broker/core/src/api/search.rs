@@ -1,0 +1,224 @@
+//! Finding messages: lists by state, searches, stack traces, and dead messages by error.
+
+#[cfg(feature = "schema")]
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The most bytes of a stack trace.
+pub const TRACE_MAX: usize = 8 << 10;
+/// The most bytes of each text that a search looks for.
+pub const SEARCH_TEXT_MAX: usize = 1 << 10;
+/// The most messages that one step of a search returns.
+pub const SEARCH_MAX: usize = 1_000;
+
+/// Where a message stands, as lists and searches say it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum FoundState {
+    /// It waits for its first delivery, and for nothing else.
+    #[default]
+    Ready,
+    /// It waits for the end of the delay with which it was published.
+    Delayed,
+    /// It was delivered, and waits for another attempt.
+    Retrying,
+    /// A consumer has it.
+    InFlight,
+    /// It is dead.
+    Dead,
+    /// It has left the queue, which keeps its outcome.
+    Finished,
+}
+
+impl FoundState {
+    /// The name as it goes over the wire.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Delayed => "delayed",
+            Self::Retrying => "retrying",
+            Self::InFlight => "in_flight",
+            Self::Dead => "dead",
+            Self::Finished => "finished",
+        }
+    }
+
+    /// The state with this [name](Self::name).
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        use FoundState::{Dead, Delayed, Finished, InFlight, Ready, Retrying};
+        [Ready, Delayed, Retrying, InFlight, Dead, Finished]
+            .into_iter()
+            .find(|of| of.name() == name)
+    }
+}
+
+/// One step of a search. All that is given must hold. With nothing but a state it is a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Search {
+    /// Where the messages stand.
+    pub state: Option<FoundState>,
+    /// The whole correlation id.
+    pub correlation_id: Option<String>,
+    /// The name of a header, in any case, and its whole value if that matters.
+    pub header: Option<(String, Option<String>)>,
+    /// A part of the payload, the correlation id, a header's value or the result.
+    pub text: Option<String>,
+    /// The [`Found::next`] of the step before.
+    pub after: Option<String>,
+    /// The most messages, 1 to [`SEARCH_MAX`].
+    pub limit: usize,
+}
+
+impl Search {
+    /// It goes by what messages hold.
+    pub(crate) const fn looks_inside(&self) -> bool {
+        self.correlation_id.is_some() || self.header.is_some() || self.text.is_some()
+    }
+}
+
+/// What one step of a search has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct Found {
+    /// The messages. There may be none although `next` is set.
+    pub messages: Vec<FoundMessage>,
+    /// How many messages this step has looked at.
+    pub scanned: u64,
+    /// How many it has passed over because their records are damaged.
+    pub unreadable: u64,
+    /// Send this as `after` for the next step. Null when the search has ended.
+    pub next: Option<String>,
+}
+
+/// A message in a list or a search. Times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct FoundMessage {
+    /// Its id in its queue.
+    pub id: String,
+    /// Where it stands.
+    pub state: FoundState,
+    /// How often it was delivered.
+    pub attempts: u32,
+    /// When it was published. Null for a finished one.
+    pub published_ms: Option<u64>,
+    /// When its delay or its lease ends. Null for a retry that is due.
+    pub until_ms: Option<u64>,
+    /// When it died or finished.
+    pub ended_ms: Option<u64>,
+    /// The consumer that has it or has finished it, if that gave a name.
+    pub consumer: Option<String>,
+    /// How it finished: `acked`, `dead`, `expired`, `dropped` or `cancelled`.
+    pub how: Option<String>,
+    /// Why it died, here or in the queue `died_in`.
+    pub reason: Option<String>,
+    /// The queue from which it came as a dead letter.
+    pub died_in: Option<String>,
+    /// The last error that a consumer reported.
+    pub error: Option<String>,
+    /// Its correlation id. Null without the right `consume`.
+    pub correlation_id: Option<String>,
+    /// Up to 200 bytes of its payload as text: the start, or what surrounds `text`. Null without the right `consume`.
+    pub preview: Option<String>,
+}
+
+/// The stack trace of a message's last failure that had one. All but `id` is null if none is kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct Trace {
+    /// The message's id.
+    pub id: String,
+    /// The trace, at most 8 KiB.
+    pub trace: Option<String>,
+    /// The error that came with it.
+    pub error: Option<String>,
+    /// Which attempt failed.
+    pub attempt: Option<u32>,
+    /// When, Unix milliseconds.
+    pub at_ms: Option<u64>,
+    /// The consumer, if it gave a name.
+    pub consumer: Option<String>,
+}
+
+/// A message whose wait was ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct RunNow {
+    /// Its id.
+    pub id: String,
+    /// Its state before. Only `delayed` and `retrying` ones are changed.
+    pub was: FoundState,
+}
+
+/// Dead messages by error, the largest group first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct DeadGroups {
+    /// At most 100 groups.
+    pub groups: Vec<DeadGroup>,
+    /// How many messages were counted, in these groups and in smaller ones.
+    pub total: u64,
+    /// This dead-letter queue holds more letters than were counted.
+    pub more: bool,
+}
+
+/// Messages that died for one reason, with errors that differ only in numbers and ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(JsonSchema))]
+pub struct DeadGroup {
+    /// The first line of their errors, with `*` for numbers and ids. Empty if they have no error. Filters take it as `group`.
+    pub group: String,
+    /// `rejected`, `attempts`, `unreadable`, `expired` or `dropped`.
+    pub reason: String,
+    /// The queue from which they came as dead letters. Null if they died in this one.
+    pub died_in: Option<String>,
+    /// How many they are.
+    pub count: u64,
+    /// When the first one died or arrived, Unix milliseconds.
+    pub first_ms: u64,
+    /// The same of the last one.
+    pub last_ms: u64,
+    /// The id of the last one.
+    pub id: String,
+    /// Its error.
+    pub error: Option<String>,
+}
+
+/// What errors of one kind have in common: their first line, with `*` for each word that has a digit. A status code stays.
+pub(crate) fn error_group(error: Option<&str>) -> String {
+    let is_in_word = |letter: char| letter.is_alphanumeric() || letter == '-';
+    let mut rest = error.and_then(|error| error.trim().lines().next()).unwrap_or_default();
+    let (mut group, mut before) = (String::new(), "");
+    while let Some(start) = rest.find(is_in_word) {
+        let (between, from) = rest.split_at(start);
+        let (word, after) = from.split_at(from.find(|of| !is_in_word(of)).unwrap_or(from.len()));
+        let names_code = |name: &&str| before.eq_ignore_ascii_case(name);
+        let is_code = word.len() <= 3
+            && ["http", "status", "code", "errno", "error", "answered"].iter().any(names_code);
+        let varies = word.contains(|letter: char| letter.is_ascii_digit()) && !is_code;
+        group.extend([between, if varies { "*" } else { word }]);
+        (before, rest) = (word, after);
+    }
+    group + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_are_grouped_without_their_numbers_and_ids_but_with_their_status() {
+        for (error, group) in [
+            ("KeyError: 'order 4711' (é)\n  at line 3", "KeyError: 'order *' (é)"),
+            ("no user 0c1f7e0a-beef-4c1d-aaaa-52f0 after 1.5s", "no user * after *.*"),
+            ("HTTP 503 from shop-7", "HTTP 503 from *"),
+            (" \n", ""),
+        ] {
+            assert_eq!(error_group(Some(error)), group);
+        }
+    }
+}

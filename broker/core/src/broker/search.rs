@@ -1,0 +1,250 @@
+//! Lists and searches, in bounded steps: through the lanes in the order of their logs, and then through the kept outcomes.
+//!
+//! A message keeps its place for life, so a search meets each one that stays once, however its state changes between the steps.
+
+use super::Broker;
+use crate::api::{
+    Band, Fault, Found, FoundMessage, FoundState, QueueId, SEARCH_MAX, SEARCH_TEXT_MAX, Search, Seq,
+};
+use crate::event::Place;
+use crate::message::{Excerpt, Matcher};
+use crate::name::QueueName;
+use crate::outcome::{Entry, Outcomes};
+use crate::owner::{Command, Wish, stopping};
+use plimsoll::Offset;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+/// A step begins no further window after so many messages, bytes or windows.
+const STEP_MESSAGES: u64 = 250_000;
+const STEP_BYTES: u64 = 256 << 20;
+const STEP_WINDOWS: usize = 128;
+/// So many outcomes are copied under their lock, which acks need too.
+const OUTCOMES_AT_ONCE: usize = 256;
+
+const START: Place = Place { band: Band::FIRST, offset: Offset(0) };
+
+/// The threads that all searches of a node share. They are not those that read for deliveries.
+#[derive(Debug)]
+pub(super) struct Threads {
+    count: usize,
+    free: Arc<Semaphore>,
+}
+
+impl Default for Threads {
+    fn default() -> Self {
+        let count =
+            std::thread::available_parallelism().map_or(2, |all| all.get() * 2 / 3).clamp(2, 8);
+        Self { count, free: Arc::new(Semaphore::new(count)) }
+    }
+}
+
+impl Threads {
+    async fn take(&self) -> Result<OwnedSemaphorePermit, Fault> {
+        Arc::clone(&self.free).acquire_owned().await.map_err(|_| stopping())
+    }
+}
+
+fn on_thread<T: Send + 'static>(
+    thread: OwnedSemaphorePermit,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    spawn_blocking(move || {
+        let _held = thread;
+        work()
+    })
+}
+
+/// Where a step begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cursor {
+    Lane(Place),
+    Outcome(Seq),
+}
+
+impl Cursor {
+    fn parse(text: &str) -> Option<Self> {
+        let (lane, number) = text.split_once('.')?;
+        let number = number.parse().ok()?;
+        Some(match lane {
+            "f" => Self::Outcome(Seq(number)),
+            _ => Self::Lane(Place {
+                band: Band::stored(lane.parse().ok()?)?,
+                offset: Offset(number),
+            }),
+        })
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lane(place) => write!(f, "{}.{}", place.band.get(), place.offset.0),
+            Self::Outcome(seq) => write!(f, "f.{seq}"),
+        }
+    }
+}
+
+/// Reads any bytes as a cursor, an error and a record, for fuzzing.
+pub(super) fn parse(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Some(cursor) = Cursor::parse(&text) {
+        assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
+    }
+    crate::api::error_group(Some(&text));
+    let text = text.chars().next_back().map(String::from);
+    let matcher = Matcher::new(&Search { text, ..Search::default() });
+    matcher.takes_record(bytes, &[]);
+    matcher.preview(bytes);
+}
+
+fn check(search: &Search) -> Result<Cursor, Fault> {
+    let invalid = |why: String| Fault::Invalid(why.into());
+    if !(1..=SEARCH_MAX).contains(&search.limit) {
+        return Err(invalid(format!("limit: 1 to {SEARCH_MAX} are allowed")));
+    }
+    let header = search.header.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
+    let texts = header.chain([search.text.as_ref(), search.correlation_id.as_ref()]);
+    if texts.flatten().any(|text| text.len() > SEARCH_TEXT_MAX) {
+        return Err(invalid(format!("a text to search for has at most {SEARCH_TEXT_MAX} bytes")));
+    }
+    let cursor = search.after.as_deref().map_or(Some(Cursor::Lane(START)), Cursor::parse);
+    cursor.ok_or_else(|| invalid("after is not the next of an earlier step".to_owned()))
+}
+
+/// One more than the limit is looked for. It is where the next step begins, so that the last page of a list says that it is the last.
+fn wish(search: &Search, shows_content: bool) -> Arc<Wish> {
+    let (matcher, state, most) = (Matcher::new(search), search.state, search.limit + 1);
+    Arc::new(Wish { matcher, state, most, shows_content })
+}
+
+impl Broker {
+    /// One step. Without `shows_content` its messages have no correlation id and no preview.
+    pub(crate) async fn search(
+        &self,
+        name: &QueueName,
+        search: &Search,
+        shows_content: bool,
+    ) -> Result<Found, Fault> {
+        let (cursor, wish) = (check(search)?, wish(search, shows_content));
+        let (queue, mut found) = (self.inner.registry.find(name)?.id, Found::default());
+        if let Cursor::Lane(from) = cursor
+            && search.state != Some(FoundState::Finished)
+        {
+            // A list is full after a few records.
+            let threads = if search.looks_inside() { self.inner.searches.count } else { 1 };
+            found = self.search_lanes(name, from, &wish, threads).await?;
+        }
+        if found.next.is_none() && matches!(search.state, None | Some(FoundState::Finished)) {
+            let from = if let Cursor::Outcome(seq) = cursor { seq } else { Seq(0) };
+            let outcomes = Arc::clone(&self.inner.outcomes);
+            let work = move || search_outcomes(&outcomes, (queue, from), &wish, found);
+            let thread = self.inner.searches.take().await?;
+            found = on_thread(thread, work).await.map_err(|_| stopping())??;
+            // A cluster keeps an outcome before its event is durable.
+            self.look(name, Command::WhenDurable).await?;
+        }
+        self.check_owned(name).await?;
+        Ok(found)
+    }
+
+    /// The messages that the queue holds, as far as one step goes.
+    pub(super) async fn first_messages(
+        &self,
+        name: &QueueName,
+        limit: usize,
+    ) -> Result<Found, Fault> {
+        let wish = wish(&Search { limit, ..Search::default() }, false);
+        self.search_lanes(name, START, &wish, 1).await
+    }
+
+    /// Reads several windows at once, and takes what they found in order.
+    async fn search_lanes(
+        &self,
+        name: &QueueName,
+        from: Place,
+        wish: &Arc<Wish>,
+        threads: usize,
+    ) -> Result<Found, Fault> {
+        let (mut found, mut reading, mut next) = (Found::default(), VecDeque::new(), Some(from));
+        let (mut messages, mut bytes, mut windows) = (0, 0, 0);
+        loop {
+            while reading.len() < threads
+                && (messages < STEP_MESSAGES && bytes < STEP_BYTES && windows < STEP_WINDOWS)
+                && let Some(from) = next
+            {
+                // First, so that a window is read as soon as the owner has named it.
+                let thread = self.inner.searches.take().await?;
+                let ask = |queue, answer| Command::Search(queue, from, wish.state, answer);
+                let window = self.look(name, ask).await?;
+                (next, windows) = (window.as_ref().map(|window| window.end), windows + 1);
+                if let Some(window) = window.filter(|window| window.messages > 0) {
+                    messages += window.messages;
+                    let wish = Arc::clone(wish);
+                    reading.push_back(on_thread(thread, move || (window.read)(&wish)));
+                }
+            }
+            let Some(first) = reading.pop_front() else { break };
+            let read = first.await.map_err(|_| stopping())?.map_err(|why| {
+                Fault::Unavailable(format!("the messages cannot be read: {why}").into())
+            })?;
+            bytes += read.bytes;
+            found.scanned += read.messages;
+            found.unreadable += read.unreadable;
+            for (place, message) in read.found {
+                if found.messages.len() + 1 == wish.most {
+                    return Ok(Found { next: Some(Cursor::Lane(place).to_string()), ..found });
+                }
+                found.messages.push(message);
+            }
+            if read.left_at.is_some() {
+                reading.clear();
+                next = read.left_at;
+            }
+        }
+        Ok(Found { next: next.map(|place| Cursor::Lane(place).to_string()), ..found })
+    }
+}
+
+/// Adds kept outcomes to what the step has found so far.
+fn search_outcomes(
+    outcomes: &Outcomes,
+    (queue, mut from): (QueueId, Seq),
+    wish: &Wish,
+    mut found: Found,
+) -> Result<Found, Fault> {
+    let (nothing, mut bytes) = (Excerpt::default(), 0);
+    loop {
+        let entries = outcomes.kept_from(queue, from, OUTCOMES_AT_ONCE)?;
+        for Entry { outcome, result, excerpt, .. } in &entries {
+            let (known, result) = (excerpt.as_deref(), result.as_deref().unwrap_or_default());
+            let is_taken = wish.matcher.takes_outcome(known.unwrap_or(&nothing), result);
+            let is_full = is_taken && found.messages.len() + 1 == wish.most;
+            if is_full || found.scanned >= STEP_MESSAGES || bytes >= STEP_BYTES {
+                return Ok(Found { next: Some(Cursor::Outcome(outcome.seq).to_string()), ..found });
+            }
+            (found.scanned, bytes) = (found.scanned + 1, bytes + result.len() as u64);
+            let shown = known.filter(|_| wish.shows_content);
+            found.messages.extend(is_taken.then(|| FoundMessage {
+                id: outcome.seq.to_string(),
+                state: FoundState::Finished,
+                attempts: outcome.attempts,
+                ended_ms: Some(outcome.at_ms),
+                consumer: outcome.consumer.as_ref().map(ToString::to_string),
+                how: Some(outcome.kind.name().to_owned()),
+                reason: outcome.reason.map(|reason| reason.name().to_owned()),
+                error: outcome.error.as_deref().map(str::to_owned),
+                correlation_id: shown.and_then(|of| of.correlation_id.clone()),
+                preview: shown.map(|of| wish.matcher.preview(of.payload.as_bytes())),
+                ..FoundMessage::default()
+            }));
+        }
+        match entries.get(OUTCOMES_AT_ONCE - 1).and_then(|last| last.outcome.seq.0.checked_add(1)) {
+            Some(next) => from = Seq(next),
+            None => return Ok(found),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Finding messages, and why they fail.
+
+use super::caller::Local;
+use super::messages::Page;
+use super::{Caller, Error, Operation, rights};
+use crate::api::{DELAY_MAX, DeadGroups, Found, RunNow, Search, Seq, Settled, Trace, Verb, bounds};
+use crate::name::QueueName;
+use std::time::Duration;
+
+impl Caller {
+    /// As [`Caller::settle`], with a stack trace. While a cluster has nodes of an earlier version the trace is left out: a failure
+    /// must not be refused for it.
+    pub async fn fail(
+        &self,
+        name: &QueueName,
+        verb: Verb,
+        receipts: Vec<String>,
+        (error, trace): (Option<String>, Option<String>),
+    ) -> Result<Vec<Settled>, Error> {
+        match trace.filter(|trace| !trace.is_empty()) {
+            Some(trace) if self.broker().keeps_traces().await => {
+                self.settle_with_trace(name, verb, receipts, error, trace).await
+            }
+            _ => self.settle(name, verb, receipts, error).await,
+        }
+    }
+
+    /// The stack trace of a message's last failure. That of a dead letter is kept by the queue in which it died.
+    pub async fn trace(&self, name: &QueueName, seq: Seq) -> Result<Trace, Error> {
+        let own = self.own_trace(name, seq).await?;
+        if own.trace.is_none()
+            && let Ok(view) = self.message(name, seq).await
+            && let Some(letter) = view.message.content.dead_letter
+            && let Ok(there) = self.own_trace(&letter.name, letter.seq).await
+            // Another queue may have that name by now.
+            && there.error.as_deref() == letter.error.as_deref()
+        {
+            return Ok(Trace { id: own.id, ..there });
+        }
+        Ok(own)
+    }
+}
+
+impl Local<'_> {
+    pub(super) async fn search(&self, search: Search) -> Page<Found> {
+        let may_read = rights::check_operation(self.grant, Operation::Consume);
+        let shows_content = may_read.is_ok();
+        if search.looks_inside() {
+            may_read?;
+        }
+        self.page(self.broker.search(self.name, &search, shows_content)).await
+    }
+
+    pub(super) async fn dead_groups(&self) -> Page<DeadGroups> {
+        self.page(self.broker.dead_groups(self.name)).await
+    }
+
+    pub(super) async fn own_trace(&self, seq: Seq) -> Result<Trace, Error> {
+        Ok(self.broker.trace(self.name, seq).await?)
+    }
+
+    pub(super) async fn run_now(&self, seq: Seq) -> Result<RunNow, Error> {
+        Ok(self.broker.run_now(self.name, seq).await?)
+    }
+
+    pub(super) async fn settle_with_trace(
+        &self,
+        verb: Verb,
+        receipts: Vec<String>,
+        error: Option<String>,
+        trace: String,
+    ) -> Result<Vec<Settled>, Error> {
+        match verb {
+            Verb::NackAfter(delay) => {
+                bounds::duration("delay_ms", delay, Duration::ZERO, DELAY_MAX)?;
+            }
+            Verb::Nack | Verb::Reject => {}
+            Verb::Ack | Verb::Extend(_) => return self.settle(verb, receipts, error).await,
+        }
+        Ok(self.broker.fail(self.name, verb, receipts, error.as_deref(), &trace).await?)
+    }
+}
