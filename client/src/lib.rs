@@ -86,6 +86,7 @@ mod publish;
 mod queue;
 mod receive;
 mod retry;
+mod schedule;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -105,6 +106,7 @@ pub use queue::{
 };
 pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
+pub use schedule::{Missed, Schedule, ScheduleRun, ScheduleView};
 pub use throttle::{
     ActiveThrottle, Bucket, Counted, Key, Limit, Missing, Throttle, ThrottleStats, TopBuckets,
 };

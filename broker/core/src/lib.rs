@@ -36,6 +36,7 @@ pub mod script;
 pub mod service;
 pub mod state;
 mod throttle;
+mod timetable;
 pub mod tls;
 mod wire;
 #[doc(hidden)]

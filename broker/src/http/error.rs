@@ -33,6 +33,8 @@ pub(super) enum Code {
     FailedLogins,
     /// No token has this id.
     NoToken,
+    /// The queue has no schedule of this name.
+    NoSchedule,
     /// A body over its limit, no payload.
     BodyTooLarge,
     /// A body that came too slowly.
@@ -51,7 +53,7 @@ pub(super) enum Code {
 
 impl Code {
     /// All of them, for the documents.
-    pub(super) const ALL: [Self; 35] = [
+    pub(super) const ALL: [Self; 36] = [
         Self::Fault(FaultKind::Name),
         Self::Fault(FaultKind::Invalid),
         Self::Fault(FaultKind::NoQueue),
@@ -80,6 +82,7 @@ impl Code {
         Self::Forbidden,
         Self::FailedLogins,
         Self::NoToken,
+        Self::NoSchedule,
         Self::BodyTooLarge,
         Self::BodyTooSlow,
         Self::Encoding,
@@ -102,6 +105,7 @@ impl Code {
             Self::Forbidden => "FORBIDDEN",
             Self::FailedLogins => "TOO_MANY_FAILED_LOGINS",
             Self::NoToken => "TOKEN_NOT_FOUND",
+            Self::NoSchedule => "SCHEDULE_NOT_FOUND",
             Self::BodyTooLarge => "BODY_TOO_LARGE",
             Self::BodyTooSlow => "BODY_TOO_SLOW",
             Self::Encoding => "UNSUPPORTED_ENCODING",
@@ -119,7 +123,7 @@ impl Code {
             Self::BadHost => 400,
             Self::Unauthorized => 401,
             Self::ForeignOrigin | Self::Forbidden => 403,
-            Self::NotFound | Self::NoToken | Self::ReceiptForeign => 404,
+            Self::NotFound | Self::NoToken | Self::NoSchedule | Self::ReceiptForeign => 404,
             Self::MethodNotAllowed => 405,
             Self::BodyTooSlow => 408,
             Self::Gone => 410,
@@ -201,6 +205,7 @@ impl Code {
                 "As `UNAUTHORIZED`, too often from this address. A valid token passes at once."
             }
             Self::NoToken => "No token has this id.",
+            Self::NoSchedule => "The queue has no schedule of this name.",
             Self::BodyTooLarge => "The body is longer than this route takes. Nothing was done.",
             Self::BodyTooSlow => {
                 "The body came too slowly, and the connection is closed. Nothing was done."

@@ -266,6 +266,7 @@ impl Entry {
             message,
             token,
             throttle,
+            schedule: named.schedule,
             id,
         };
         if front.node.is_none() {

@@ -80,9 +80,12 @@ fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
         number: false,
     };
     let throttle = route.has_throttle().then_some(&throttle);
+    let schedule =
+        Field { name: "name", meaning: "The name of a schedule, percent-encoded.", number: false };
     let path = queue
         .into_iter()
         .chain(throttle)
+        .chain(route.has_schedule().then_some(&schedule))
         .chain(id)
         .chain(token)
         .map(|field| parameter(field, "path"));

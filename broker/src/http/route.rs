@@ -5,6 +5,7 @@ mod parts;
 mod backup;
 mod budgets;
 mod cluster;
+mod schedules;
 mod search;
 mod table;
 mod webhook;
@@ -92,6 +93,14 @@ pub(super) enum Endpoint {
     Throttle,
     Bucket,
     Hold,
+    Schedules,
+    QueueSchedules,
+    Schedule,
+    SetSchedule,
+    DeleteSchedule,
+    PauseSchedule,
+    ResumeSchedule,
+    RunSchedule,
     Node,
     Cluster,
     Drain,
@@ -183,6 +192,7 @@ pub(super) struct Named<'a> {
     pub(super) id: Option<&'a str>,
     pub(super) token: Option<&'a str>,
     pub(super) throttle: Option<&'a str>,
+    pub(super) schedule: Option<&'a str>,
 }
 
 /// What the table has for a request.
@@ -199,6 +209,7 @@ pub(super) enum Found<'a> {
 const QUEUE: &str = "{queue}";
 const ID: &str = "{id}";
 const THROTTLE: &str = "{throttle}";
+const SCHEDULE: &str = "{name}";
 const TOKEN: &str = "{token_id}";
 
 impl Route {
@@ -215,6 +226,7 @@ impl Route {
                 QUEUE => named.queue = Some(*segment),
                 ID => named.id = Some(*segment),
                 THROTTLE => named.throttle = Some(*segment),
+                SCHEDULE => named.schedule = Some(*segment),
                 TOKEN => named.token = Some(*segment),
                 exact if exact == *segment => {}
                 _ => return None,
@@ -233,6 +245,10 @@ impl Route {
 
     pub(super) fn has_throttle(&self) -> bool {
         self.path.contains(THROTTLE)
+    }
+
+    pub(super) fn has_schedule(&self) -> bool {
+        self.path.contains(SCHEDULE)
     }
 
     pub(super) fn has_token(&self) -> bool {

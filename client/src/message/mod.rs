@@ -86,7 +86,7 @@ impl Message {
         self
     }
 
-    /// It is not delivered before so long has passed, at most 15 days; in whole milliseconds, rounded up.
+    /// It is not delivered before so long has passed, at most 365 days; in whole milliseconds, rounded up.
     #[must_use]
     pub fn delay(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
@@ -105,6 +105,22 @@ impl Message {
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
+    }
+
+    /// As the message of a schedule. The broker refuses one with a key or a delay.
+    pub(crate) fn scheduled(&self) -> serde_json::Value {
+        let mut fields = serde_json::json!({
+            "headers": Pairs(&self.headers), "idempotency_key": self.key, "content_type": self.content_type,
+            "correlation_id": self.correlation_id, "priority": self.priority, "ttl_ms": self.ttl.map(millis),
+            "delay_ms": self.delay.map(millis), "fairness_key": self.fairness_key,
+        });
+        match std::str::from_utf8(&self.payload) {
+            Ok("") => {}
+            Ok(text) => fields["payload"] = text.into(),
+            Err(_) => fields["payload_base64"] = STANDARD.encode(&self.payload).into(),
+        }
+        fields.as_object_mut().into_iter().for_each(|all| all.retain(|_, of| !of.is_null()));
+        fields
     }
 
     /// As a line of a publish of many; `spare` is its key if it has none.

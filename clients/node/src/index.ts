@@ -1,5 +1,6 @@
 export { Client } from './client.js'
 export type { ClientOptions } from './client.js'
+export type { ScheduleOptions, ScheduleStatus } from './cron.js'
 export { Hold, PlimsollError, Reject, RetryLater } from './errors.js'
 export type { Handler } from './handler.js'
 export type { Enqueued, Job, JobQueue, JobQueueOptions } from './jobs.js'

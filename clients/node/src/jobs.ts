@@ -1,6 +1,7 @@
 // Named jobs: the data travels as JSON, and the name in the header `job`.
 
 import type { Plan } from './consumer.js'
+import { put, type ScheduleOptions, type ScheduleStatus } from './cron.js'
 import { Reject, refuseUnknown } from './errors.js'
 import { checkRoute, type Route } from './handler.js'
 import type { Message } from './message.js'
@@ -79,6 +80,11 @@ export class JobQueue extends Queue {
   /** Publishes a job whose code this program need not have. */
   async enqueue<Result = unknown>(name: string, data?: unknown, options: PublishOptions = {}): Promise<Enqueued<Result>> {
     return this.#enqueued(await this.#operations.publish(writeJob(name, data, options)))
+  }
+
+  /** As `setSchedule`, for the job with this name. */
+  scheduleJob(name: string, job: string, data: unknown, options: ScheduleOptions): Promise<ScheduleStatus> {
+    return put(this.#operations, name, options, (rest) => writeJob(job, data, rest))
   }
 
   #enqueued<Result>({ id, duplicate }: Published): Enqueued<Result> {

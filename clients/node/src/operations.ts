@@ -58,7 +58,15 @@ export class Operations {
     lane: Request['lane'] = 'other',
   ) {
     const request = { method, path: this.path + below, body: typeof body === 'object' ? JSON.stringify(body) : body, resultField, lane }
-    return (await this.transport.send<Result>(request, new Retry(this.#shared.timeoutMs, now()))).fields
+    return this.send<Result>(request)
+  }
+
+  async send<Result = Fields>(request: Request, { repeatable = true } = {}): Promise<Result> {
+    return (await this.transport.send<Result>(request, new Retry(this.#shared.timeoutMs, now(), { repeatable }))).fields
+  }
+
+  get createsQueue(): boolean {
+    return Boolean(this.#defaults)
   }
 
   /** Returns all settings of the queue. */

@@ -1,6 +1,8 @@
 // One queue.
 
 import { ITEMS_MAX } from './batch.js'
+import * as cron from './cron.js'
+import type { ScheduleOptions, ScheduleStatus } from './cron.js'
 import { refuseUnknown } from './errors.js'
 import { checkRoute, type Handler } from './handler.js'
 import { type Delivery, type Message, readMessage } from './message.js'
@@ -190,6 +192,41 @@ export class Queue {
       }
     }
     return count
+  }
+
+  /** Creates or replaces a schedule, which publishes this message at each due time. The same one again changes nothing. */
+  setSchedule(name: string, payload: Payload, options: ScheduleOptions): Promise<ScheduleStatus> {
+    return cron.put(this.#operations, name, options, (rest) => writeLine(payload, rest))
+  }
+
+  /** The queue's schedules, by name. */
+  schedules(): Promise<ScheduleStatus[]> {
+    return cron.list(this.#operations)
+  }
+
+  /** One schedule, with so many due times in `nextMs`, at most 100. */
+  schedule(name: string, times = 5): Promise<ScheduleStatus> {
+    return cron.ask(this.#operations, 'GET', name, `?next=${Number(times)}`)
+  }
+
+  /** Nothing is due until the schedule is resumed. */
+  pauseSchedule(name: string): Promise<ScheduleStatus> {
+    return cron.ask(this.#operations, 'POST', name, '/pause')
+  }
+
+  /** Lets a schedule go on with its first due time from now. */
+  resumeSchedule(name: string): Promise<ScheduleStatus> {
+    return cron.ask(this.#operations, 'POST', name, '/resume')
+  }
+
+  /** Publishes a schedule's message now, and resolves to its id. A try with an unknown outcome is not repeated. */
+  runSchedule(name: string): Promise<string> {
+    return cron.run(this.#operations, name)
+  }
+
+  /** Resolves to false if there was none. Its messages stay. */
+  deleteSchedule(name: string): Promise<boolean> {
+    return cron.remove(this.#operations, name)
   }
 
   /** Returns a worker that calls `handler` for each message, and extends its lease meanwhile. `Worker.run` starts it. */

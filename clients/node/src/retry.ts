@@ -13,11 +13,13 @@ export class Retry {
   #endMs: number
   #backoffMs = 100
   readonly #keyed: boolean
+  readonly #repeatable: boolean
   readonly #pauseMaxMs: number
 
-  constructor(timeoutMs: number, startMs: number, { keyed = false, pauseMaxMs = 86_400_000 } = {}) {
+  constructor(timeoutMs: number, startMs: number, { keyed = false, pauseMaxMs = 86_400_000, repeatable = true } = {}) {
     this.#endMs = startMs + timeoutMs
     this.#keyed = keyed
+    this.#repeatable = repeatable
     this.#pauseMaxMs = pauseMaxMs
   }
 
@@ -42,7 +44,7 @@ export class Retry {
     if (error.outcomeUnknown && this.#keyed) this.#endMs = Math.min(this.#endMs, sentMs + KEY_LASTS_MS)
     const leftMs = this.#endMs - nowMs
     // Only a rate's hint is exact. Space may come back earlier than the broker expects.
-    if (!isTemporary(error) || leftMs <= rateHintMs(error)) return null
+    if (!isTemporary(error) || leftMs <= rateHintMs(error) || (this.#outcomeUnknown && !this.#repeatable)) return null
     const pauseMs = Math.min(error.retryAfterMs || this.#backoffMs, this.#pauseMaxMs)
     this.#backoffMs = Math.min(this.#backoffMs * 2, 5_000)
     return Math.min(pauseMs * (1 + jitter / 4), leftMs)

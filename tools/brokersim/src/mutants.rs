@@ -20,6 +20,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("handover_goes_on", Handovers),
     ("mode_without_barrier", Handovers),
     ("not_found_writes", StaleNames),
+    ("schedule_mark_ignored", Schedules),
     ("unique_keys_not_read", Storm),
 ];
 

@@ -3,7 +3,7 @@
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::manual;
-use crate::remote::{backup, cluster, definitions, forward, queue, throttle, token, top};
+use crate::remote::{backup, cluster, definitions, forward, queue, schedule, throttle, token, top};
 use crate::serve;
 use crate::serve::{ready, settings};
 use crate::storage::{
@@ -48,6 +48,7 @@ pub(crate) struct Cli {
 enum Command {
     Serve(serve::Serve),
     Queue(queue::Queue),
+    Schedule(schedule::Schedules),
     Forward(forward::Forward),
     Top(top::Top),
     Throttle(throttle::Throttle),
@@ -79,6 +80,7 @@ impl Cli {
         match &self.command {
             Command::Serve(serve) => serve.run(self.json),
             Command::Queue(queue) => queue.run(self.json),
+            Command::Schedule(schedule) => schedule.run(self.json),
             Command::Forward(forward) => forward.run(self.json),
             Command::Top(top) => top.run(self.json),
             Command::Throttle(throttle) => throttle.run(self.json),

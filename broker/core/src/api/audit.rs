@@ -13,7 +13,7 @@ pub struct AuditEntry {
     /// When, Unix milliseconds.
     pub at_ms: u64,
     /// `declare`, `delete`, `pause`, `resume`, `purge`, `redrive`, `cancel`, `run`, `limits`, `rates`, `demote`, `token`, `cluster`,
-    /// `backup`, `restore`, `dead_trimmed` or `pressure`.
+    /// `backup`, `restore`, `schedule`, `dead_trimmed` or `pressure`.
     pub action: String,
     /// The queue, if it was done to one.
     pub queue: Option<String>,

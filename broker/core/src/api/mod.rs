@@ -12,6 +12,7 @@ mod label;
 mod message;
 mod queue;
 mod rates;
+mod schedule;
 mod search;
 mod serial;
 mod setting;
@@ -37,6 +38,10 @@ pub use queue::{
     Waits, WhenDuplicate,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
+pub use schedule::{
+    DUE_HEADER, Missed, SCHEDULE_HEADER, SCHEDULED_MESSAGE_MAX, SCHEDULES_MAX, ScheduleDefinition,
+    SchedulePage, ScheduleRan, ScheduleRun, ScheduleSelection, ScheduleView, ScheduledMessage,
+};
 pub(crate) use search::error_group;
 pub use search::{
     DeadGroup, DeadGroups, Found, FoundMessage, FoundState, RunNow, SEARCH_MAX, SEARCH_TEXT_MAX,
@@ -98,7 +103,9 @@ pub const LEASE_MIN: Duration = Duration::from_millis(100);
 /// See [`LEASE_MIN`].
 pub const LEASE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The longest delay of a message.
-pub const DELAY_MAX: Duration = Duration::from_secs(15 * 24 * 60 * 60);
+pub const DELAY_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// The longest delay of a retry. Earlier versions take no longer one of a publish either.
+pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(15 * 24 * 60 * 60);
 
 /// Why a queue is not served yet.
 pub(crate) const RESTORING: &str = "the queue is being restored from a backup";
@@ -335,7 +342,7 @@ pub enum Verb {
     Ack,
     /// Not done: it is delivered again, before newer ones, or is dead after its last attempt. Its queue says after how long.
     Nack,
-    /// The same, after so long, at most [`DELAY_MAX`].
+    /// The same, after so long, at most [`RETRY_DELAY_MAX`].
     NackAfter(Duration),
     /// Never to be done: it is dead at once.
     Reject,

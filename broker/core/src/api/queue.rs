@@ -299,11 +299,11 @@ impl QueueSettings {
         if self.dead_letter_queue.as_deref().is_some_and(|name| QueueName::new(name).is_err()) {
             return refuse("dead_letter_queue", "expected the name of a queue, or null");
         }
-        if Duration::from_millis(self.retry_delay_ms) > super::DELAY_MAX {
+        if Duration::from_millis(self.retry_delay_ms) > super::RETRY_DELAY_MAX {
             return refuse("retry_delay_ms", "0 to 1296000000 are allowed");
         }
         let most = Duration::from_millis(self.retry_delay_max_ms);
-        if !(Duration::from_millis(1)..=super::DELAY_MAX).contains(&most) {
+        if !(Duration::from_millis(1)..=super::RETRY_DELAY_MAX).contains(&most) {
             return refuse("retry_delay_max_ms", "1 to 1296000000 are allowed");
         }
         if self.message_ttl_ms > super::TTL_MAX_MS {

@@ -53,6 +53,7 @@ pub(crate) enum Action {
     Demote,
     Backup,
     Restore,
+    Schedule,
 }
 
 impl Action {
@@ -75,6 +76,7 @@ impl Action {
             Self::Demote => "demote",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::Schedule => "schedule",
         }
     }
 }

@@ -7,7 +7,7 @@ mod verify;
 
 pub use record::{
     Admin, Count, Dead, Deleted, End, Failed, Head, Message, Origin, Outcome, Progress, Queue,
-    Record,
+    Record, Scheduled,
 };
 pub use verify::{BadBackup, Summary, Verifier};
 

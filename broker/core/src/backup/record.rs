@@ -26,6 +26,7 @@ pub enum Record {
     Message(Box<Message>),
     Result(Outcome),
     Trace(Outcome),
+    Schedule(Box<Scheduled>),
     Deleted(Deleted),
     Failed(Failed),
     End(End),
@@ -162,6 +163,15 @@ pub struct Outcome {
     pub kept_until_ms: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub excerpt: Option<Arc<message::Excerpt>>,
+}
+
+/// A schedule of a queue. It comes before that queue's messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Scheduled {
+    pub queue: QueueName,
+    pub name: QueueName,
+    pub schedule: crate::timetable::Schedule,
 }
 
 /// A queue was deleted while it was saved.

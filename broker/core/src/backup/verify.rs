@@ -154,6 +154,7 @@ impl Checker {
             }
             Record::Result(outcome) => self.queue(&outcome.queue)?.count.results += 1,
             Record::Trace(failure) => drop(self.queue(&failure.queue)?),
+            Record::Schedule(saved) => drop(self.queue(&saved.queue)?),
             Record::Deleted(deleted) => drop(self.queue(&deleted.queue)?),
             Record::End(end) => {
                 let counts = self.queues.iter().map(|(name, seen)| (name, &seen.count));

@@ -17,6 +17,7 @@ mod outcome;
 mod rates;
 pub(crate) mod restore;
 mod salvage;
+mod schedules;
 mod search;
 mod start;
 mod stuck;
@@ -27,7 +28,7 @@ mod transfer;
 mod webhook;
 
 pub(crate) use crate::audit::Actor;
-pub(crate) use crate::owner::Credit;
+pub(crate) use crate::owner::{Credit, Shown};
 pub use crate::owner::{Handoff, Received, ShardLog};
 #[doc(hidden)]
 pub use cluster::parse_question;
@@ -39,6 +40,7 @@ pub use options::BrokerOptions;
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};
 pub use salvage::{Salvage, SalvagedShard};
+pub use schedules::check_schedule;
 pub use survey::QueueHistory;
 
 use crate::access::Keyring;
@@ -47,7 +49,7 @@ use crate::api::bounds::Bounds;
 use crate::api::{
     Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage,
     Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
-    Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
@@ -506,6 +508,9 @@ impl Broker {
             return Err(Fault::Invalid(said.into()));
         }
         messages.iter().try_for_each(|of| crate::message::check_within(of, payload_max))?;
+        if messages.iter().any(|of| Duration::from_millis(of.delay_ms) > RETRY_DELAY_MAX) {
+            Box::pin(self.check_upgraded("a delay can be longer than 15 days")).await?;
+        }
         let (listed, begun) = (self.inner.registry.find(name)?, self.inner.time.elapsed());
         messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);
         listed.classify(&mut messages, &self.inner.time).await?;
@@ -665,6 +670,7 @@ pub fn parse_shared(bytes: &[u8]) {
     crate::outcome::parse(bytes);
     crate::rates::parse(bytes);
     search::parse(bytes);
+    crate::timetable::parse(bytes);
     cluster::parse_settings(bytes);
 }
 

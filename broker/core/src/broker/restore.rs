@@ -182,6 +182,11 @@ impl Broker {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
                 }
+                Record::Schedule(saved) if saved.queue == *name => {
+                    let (definition, max) = (&saved.schedule.definition, self.bounds().payload_max);
+                    crate::timetable::check(&saved.name, definition, max, now.wall_ms)?;
+                    batch.schedules.push(*saved);
+                }
                 _ => return Err(invalid("all records must be of one queue")),
             }
         }

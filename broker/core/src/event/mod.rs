@@ -24,6 +24,21 @@ use plimsoll::Offset;
 /// The most bytes of what a consumer says went wrong with a message.
 pub const ERROR_MAX: usize = 256;
 
+/// A stored delay from this on counts seconds, because a year has more milliseconds than 32 bits hold.
+const IN_SECONDS: u32 = 1 << 31;
+
+/// A delay as events and snapshots have it. One of more than 24 days is rounded up to a second.
+pub(crate) fn pack_delay(delay_ms: u64) -> u32 {
+    let seconds = || u32::try_from(delay_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
+    let short = u32::try_from(delay_ms).ok().filter(|short| *short < IN_SECONDS);
+    short.unwrap_or_else(|| IN_SECONDS.saturating_add(seconds()))
+}
+
+/// The same in milliseconds again.
+pub(crate) fn unpack_delay(packed: u32) -> u64 {
+    packed.checked_sub(IN_SECONDS).map_or(packed.into(), |seconds| u64::from(seconds) * 1_000)
+}
+
 /// Where a message's record is in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
@@ -170,7 +185,7 @@ pub enum Event {
         at: Stamp,
         /// See [`Event::Delivered`].
         next_seq: Seq,
-        /// Which (attempt 0), and after how many milliseconds they are ready.
+        /// Which (attempt 0), and after how many milliseconds they are ready; with the top bit set, seconds.
         items: Vec<(DeliveredItem, u32)>,
     },
     /// All that was ready before these ends is gone, and what was dead, if so; what was in flight stays.

@@ -20,6 +20,7 @@ impl Owner {
         shard.declare(meta);
         publishes.declare(id);
         deliveries.declare(shard, id);
+        self.timetables.declare(shard, id);
         shard.touch(id);
         publishes.dispatch(shard, deliveries, id);
         let _ = answer.send(Ok(()));
@@ -42,6 +43,7 @@ impl Owner {
         let _ = answer.send(Ok(Deleted { messages: messages.unwrap_or(NOTHING) }));
         deliveries.remove_queue(queue);
         observer.remove_queue(queue);
+        self.timetables.remove_queue(shard, queue);
         reclaimer.remove_queue(queue);
     }
 }

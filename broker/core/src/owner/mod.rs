@@ -21,6 +21,7 @@ mod route;
 mod shard;
 mod stop;
 mod tick;
+mod timetable;
 
 pub(crate) use backup::{lost, salvage};
 pub(crate) use command::{
@@ -29,6 +30,7 @@ pub(crate) use command::{
     Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
+pub(crate) use command::{ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
@@ -46,6 +48,7 @@ use shard::{Mode, Shard};
 use std::pin::pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
+use timetable::Timetables;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -63,6 +66,7 @@ pub(crate) struct Owner {
     dead_letters: DeadLetters,
     observer: Observer,
     reclaimer: Reclaimer,
+    timetables: Timetables,
     /// Who waits for its end; nobody if another node takes over.
     stopped: Option<oneshot::Sender<()>>,
     /// When resting queues are looked at.
@@ -99,6 +103,7 @@ impl Owner {
             dead_letters: DeadLetters::default(),
             observer: Observer::new(Arc::clone(&inbox.tally)),
             reclaimer: Reclaimer::default(),
+            timetables: Timetables::default(),
             inbox,
             shard,
             stopped: None,
@@ -115,6 +120,7 @@ impl Owner {
     fn start(&mut self) {
         let Self { shard, loader, observer, publishes, deliveries, .. } = self;
         deliveries.restore_throttles(shard);
+        self.timetables.load(shard);
         observer.report_troubles(shard, shard.time.elapsed());
         loader.open_closed(shard);
         for queue in shard.queues.keys().copied().collect::<Vec<_>>() {
@@ -148,6 +154,9 @@ impl Owner {
                 Some(done) = self.shard.work.next(), if !self.shard.work.is_empty() => {
                     self.done(done);
                     self.take_done();
+                }
+                Some(done) = self.timetables.next_done(), if takes && self.timetables.has_work() => {
+                    self.timetables.done(&mut self.shard, (&mut self.publishes, &mut self.deliveries), done);
                 }
                 command = self.inbox.commands.recv(), if takes => match command {
                     Some(command) => {

@@ -40,6 +40,7 @@ impl Owner {
         let lost = shard.reset(contents);
         deliver::keep_sets(shard, &lost);
         publishes.resume(shard, deliveries);
+        self.timetables.load(shard);
         observer.report_troubles(shard, shard.time.elapsed());
         loader.open_closed(shard);
         tracing::info!(shard = %shard.layout, "the shard was loaded again");

@@ -128,6 +128,7 @@ impl Owner {
             Command::Overdue(answer) => drop(answer.send(Ok(dead_letters.overdue_arrivals(shard)))),
             Command::Throttle(queue, command) => self.throttle(queue, command),
             Command::Shard(command) => self.shared_throttles(command),
+            Command::Schedule(queue, command) => self.timetables.command(shard, queue, command),
             Command::Backup(queue, step) => backup::step(shard, deliveries, queue, step),
             Command::Show(queue, answer) => observe::show(shard, deliveries, queue, answer),
             Command::Explain(queue, answer) => {

@@ -57,6 +57,7 @@ impl Owner {
                 deliveries.forget_ahead(shard, queue, now);
             }
         }
+        self.timetables.tick(shard);
         observer.report_events_trouble(shard, now);
         loader.note_ends(shard, now);
         reclaimer.tick(shard, loader, dead_letters, publishes, now);

@@ -9,8 +9,8 @@ use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueDetails, Red
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, MessageView, Moved,
-    Paused, Purged, QueueSettings, RunNow, Search, Seq, Settled, StoredMessage, ThrottleView,
-    Trace, Verb,
+    Paused, Purged, QueueSettings, RunNow, ScheduleDefinition, ScheduleSelection, ScheduleView,
+    Search, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::QueueName;
@@ -119,6 +119,19 @@ calls! {
     Consume, Settle, Queue: nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
     /// Ends a subscription, and says whether there was one. With `keep`, only so many of its deliveries stay leased.
     Consume, Settle, Queue: end_subscription(subscription: String, keep: Option<u64>) -> bool;
+
+    /// Creates or replaces a schedule, and says whether it is new. It needs the right `publish` too.
+    Manage, Write, Queue: set_schedule(schedule: QueueName, definition: ScheduleDefinition) -> (ScheduleView, bool);
+    /// A schedule with so many next times, if it exists.
+    ShowQueues, Read, Queue: schedule(schedule: QueueName, next: usize) -> Option<ScheduleView>;
+    /// Pauses a schedule, or lets it go on.
+    Manage, Write, Queue: pause_schedule(schedule: QueueName, is_paused: bool) -> Option<ScheduleView>;
+    /// Deletes a schedule.
+    Manage, Write, Queue: delete_schedule(schedule: QueueName) -> Option<ScheduleView>;
+    /// Publishes a schedule's message now.
+    Manage, Write, Queue: run_schedule(schedule: QueueName) -> Option<Seq>;
+    /// A part of [`Caller::schedules`]: those of this queue, or of all queues of its shard.
+    ShowQueues, Read, Queue: list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;
 
     /// Replaces or renews a session's throttles on a queue, and returns all throttles of that queue.
     Consume, Write, Queue: declare_throttles(declaration: Declaration) -> Vec<ActiveThrottle>;

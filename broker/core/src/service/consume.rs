@@ -5,7 +5,7 @@ use super::forward::{Effect, Forwarded, REPLACED, Target};
 use super::serve::reply;
 use super::{Caller, Error, ErrorKind, Operation};
 use crate::api::{
-    DELAY_MAX, Declaration, Delivered, HoldScope, NoMessages, Receive, Settled, Verb, bounds,
+    Declaration, Delivered, HoldScope, NoMessages, RETRY_DELAY_MAX, Receive, Settled, Verb, bounds,
 };
 use crate::broker::{Credit, Handoff, Received};
 use crate::name::QueueName;
@@ -116,7 +116,7 @@ impl Local<'_> {
         error: Option<String>,
     ) -> Result<Vec<Settled>, Error> {
         if let Verb::NackAfter(delay) = verb {
-            bounds::duration("delay_ms", delay, Duration::ZERO, DELAY_MAX)?;
+            bounds::duration("delay_ms", delay, Duration::ZERO, RETRY_DELAY_MAX)?;
         }
         Ok(self.broker.settle_with_error(self.name, verb, receipts, error.as_deref()).await?)
     }

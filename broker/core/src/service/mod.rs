@@ -29,6 +29,7 @@ mod queue;
 mod refused;
 mod rights;
 mod sampler;
+mod schedules;
 mod search;
 mod serve;
 mod settings;

@@ -25,6 +25,7 @@ mod search;
 mod settle;
 mod shard;
 mod snapshot;
+mod timetables;
 mod tracked;
 mod transfer;
 mod unfinished;

@@ -3,6 +3,7 @@
 use super::{Frame, Shard};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::{BadEvent, Entry, Event};
+use crate::timetable::Change;
 use std::collections::BTreeMap;
 
 /// Builds a shard from the records of its event log, read from the first that is left.
@@ -27,6 +28,8 @@ struct Unfinished {
     since: Vec<Event>,
     /// Queues with events since then that only a later version knows.
     newer: Vec<QueueId>,
+    /// Changes of schedules since then.
+    changes: Vec<(QueueId, Change)>,
 }
 
 impl Replay {
@@ -54,9 +57,17 @@ impl Replay {
             }
             Entry::SnapshotBegin { parts: want } => {
                 let (parts, since, newer) = (Vec::new(), Vec::new(), Vec::new());
-                self.snapshot = Some(Unfinished { want, parts, since, newer });
+                self.snapshot = Some(Unfinished { want, parts, since, newer, changes: Vec::new() });
             }
             Entry::Young(_) => {}
+            Entry::Newer { kind, queue, ref rest }
+                if let Some(change) = Change::decode(kind, rest) =>
+            {
+                if let Some(snapshot) = &mut self.snapshot {
+                    snapshot.changes.push((queue, change.clone()));
+                }
+                self.shard.change_timetable(queue, change);
+            }
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);
                 if let Some(snapshot) = &mut self.snapshot {
@@ -98,6 +109,7 @@ impl Replay {
         for event in &snapshot.since {
             shard.apply(event, &self.frame);
         }
+        snapshot.changes.iter().for_each(|(id, of)| shard.change_timetable(*id, of.clone()));
         snapshot.newer.iter().for_each(|queue| shard.note_newer(*queue));
         self.shard = shard;
         self.restored = true;

@@ -28,6 +28,7 @@ pub struct Shard {
     pub(super) boot: u64,
     /// What its deliveries have drawn from throttles.
     pub(crate) history: History,
+    pub(super) timetables: BTreeMap<QueueId, crate::timetable::Timetable>,
 }
 
 /// What is kept over all queues.
@@ -126,6 +127,7 @@ impl Shard {
     pub fn remove(&mut self, id: QueueId) -> Option<Counts> {
         let queue = self.queues.remove(&id)?;
         self.newer.remove(&id);
+        self.timetables.remove(&id);
         self.sums.change(id, Share::of(&queue), Share::default());
         self.finished.retain(|(other, _)| *other != id);
         self.buried.remove_queue(id);

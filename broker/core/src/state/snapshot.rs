@@ -10,6 +10,7 @@ use crate::api::{QueueId, QueueSettings, Seq};
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
 use crate::event::{BadEvent, ERROR_MAX, NO_QUEUE, PART_MAX, Place, Stamp, ThrottleEvent};
+use crate::timetable::{self, Change};
 use plimsoll::Offset;
 
 /// The first byte of a first part: the version.
@@ -54,8 +55,12 @@ impl Writer {
     fn put_throttle(&mut self, queue: QueueId, event: &ThrottleEvent) {
         let mut body = Vec::new();
         event.encode(&mut body);
+        self.put_more(event.kind(), queue, body);
+    }
+
+    fn put_more(&mut self, kind: u64, queue: QueueId, mut body: Vec<u8>) {
         self.item.push(MORE);
-        wire::put_number(&mut self.item, event.kind());
+        wire::put_number(&mut self.item, kind);
         wire::put_number(&mut self.item, queue.0);
         wire::put_count(&mut self.item, body.len());
         self.item.append(&mut body);
@@ -120,6 +125,9 @@ impl Shard {
                 to.end_item();
             }
             queue.pacing_snapshot().iter().for_each(|event| to.put_throttle(*id, event));
+            for change in self.timetable(*id).into_iter().flat_map(|of| of.snapshot()) {
+                to.put_more(timetable::KIND, *id, change.encode());
+            }
         }
         let mut before = 0;
         for (id, seq) in &self.finished {
@@ -169,12 +177,14 @@ impl Shard {
             finished: 0,
             buried: 0,
             newer: Vec::new(),
+            changes: Vec::new(),
         };
         load.part(&mut shard, first)?;
         for part in parts.iter().skip(1) {
             load.part(&mut shard, Reader::new(part))?;
         }
         load.end_queue(&mut shard);
+        load.changes.into_iter().for_each(|(id, change)| shard.change_timetable(id, change));
         load.newer.into_iter().for_each(|id| shard.note_newer(id));
         Ok(shard)
     }
@@ -191,6 +201,7 @@ struct Load<'a> {
     buried: u64,
     /// Queues with items that are not known.
     newer: Vec<QueueId>,
+    changes: Vec<(QueueId, Change)>,
 }
 
 impl Load<'_> {
@@ -272,7 +283,12 @@ impl Load<'_> {
                 MORE => {
                     let (kind, id) = (from.number()?, QueueId(from.number()?));
                     let len = from.count(1)?;
-                    let mut body = Reader::new(from.take(len)?);
+                    let bytes = from.take(len)?;
+                    if let Some(change) = Change::decode(kind, bytes) {
+                        self.changes.push((id, change));
+                        continue;
+                    }
+                    let mut body = Reader::new(bytes);
                     if !ThrottleEvent::KINDS.contains(&kind) {
                         self.newer.push(id);
                         continue;
@@ -343,7 +359,8 @@ impl Load<'_> {
             tracked.delay(&since, delay_ms, self.frame);
             // More than all of it is left where boot time went back: that is another boot's.
             let now = self.frame.now_ms;
-            if self.same_boot && due_ms <= now.saturating_add(u64::from(delay_ms)) {
+            if self.same_boot && due_ms <= now.saturating_add(crate::event::unpack_delay(delay_ms))
+            {
                 tracked.until_ms = due_ms.max(now);
             }
         }

@@ -4,7 +4,7 @@ use super::expiry::UNKNOWN;
 use super::{Frame, HANDOFF_MS};
 use crate::api::Seq;
 use crate::boot::elapsed_ms;
-use crate::event::{DeadReason, Stamp};
+use crate::event::{DeadReason, Stamp, unpack_delay};
 use crate::name::ConsumerName;
 
 /// Where it stands.
@@ -63,7 +63,7 @@ pub(super) struct Tracked {
     pub(super) spent: u32,
     /// It was redriven: who did that wants it, however old it is.
     pub(super) redriven: bool,
-    /// How long its lease, or its delay, runs in full.
+    /// How long its lease, or its delay, runs in full. A delay is [packed](crate::event::pack_delay).
     pub(super) lease_ms: u32,
     /// What its consumer last said went wrong, as [`Errors`](super::errors::Errors) count; 0 for nothing.
     pub(super) error: u32,
@@ -136,7 +136,8 @@ impl Tracked {
     /// Keeps it from being ready for so long after its return, as an event says or a snapshot: by boot time in the same boot,
     /// else by the wall clock, and never for longer than in full.
     pub(super) fn delay(&mut self, at: &Stamp, delay_ms: u32, frame: &Frame) {
-        let left = u64::from(delay_ms) - elapsed_ms(at, &frame.stamp(), u64::from(delay_ms));
+        let full = unpack_delay(delay_ms);
+        let left = full - elapsed_ms(at, &frame.stamp(), full);
         (self.state, self.lease_ms) = (State::Delayed, delay_ms);
         (self.at_ms, self.until_ms) = (at.wall_ms, frame.now_ms.saturating_add(left));
     }

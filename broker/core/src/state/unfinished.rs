@@ -3,9 +3,9 @@
 use super::offsets::Offsets;
 use super::tracked::{State, Tracked};
 use super::{Queue, Shard};
-use crate::api::{Band, DELAY_MAX, LEASE_MAX, QueueId, Seq};
+use crate::api::{Band, LEASE_MAX, QueueId, RETRY_DELAY_MAX, Seq};
 use crate::backup::{Dead, Progress};
-use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
+use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp, unpack_delay};
 use plimsoll::Offset;
 use std::collections::BTreeMap;
 
@@ -70,7 +70,8 @@ impl Shard {
             return Progress { dead, ..Progress::default() };
         }
         let error = self.errors.get(of.error).map(Into::into);
-        let retry_at_ms = (of.state == State::Delayed).then(|| of.at_ms + u64::from(of.lease_ms));
+        let retry_at_ms =
+            (of.state == State::Delayed).then(|| of.at_ms + unpack_delay(of.lease_ms));
         Progress { attempts, first_delivered_ms: of.first(), error, retry_at_ms, dead }
     }
 }
@@ -89,7 +90,7 @@ pub(crate) fn plan_restore(
         note: Note { at_ms, error },
         items: vec![last],
     };
-    let longest = u32::try_from(DELAY_MAX.as_millis()).unwrap_or(u32::MAX);
+    let longest = u32::try_from(RETRY_DELAY_MAX.as_millis()).unwrap_or(u32::MAX);
     let delay_ms = retry_at_ms.unwrap_or(0).saturating_sub(now.wall_ms);
     let delay_ms = u32::try_from(delay_ms).map_or(longest, |delay| delay.min(longest));
     let mut events = match (attempts, dead) {

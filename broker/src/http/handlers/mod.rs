@@ -13,6 +13,7 @@ mod outcome;
 mod publish;
 mod queue;
 mod rates;
+mod schedules;
 mod search;
 mod stream;
 mod survey;
@@ -60,6 +61,8 @@ pub(super) struct Call<'a> {
     /// The id of the token that the path names.
     pub(super) token: Option<&'a str>,
     pub(super) throttle: Option<QueueName>,
+    /// The name of a schedule, still percent-encoded.
+    pub(super) schedule: Option<&'a str>,
     /// As `X-Request-Id` has it.
     pub(super) id: &'a str,
 }
@@ -230,6 +233,9 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Declare => O::Declare,
         E::Change | E::Delete | E::Purge | E::Pause | E::Resume => O::Manage,
         E::Cancel | E::Redrive | E::RunNow => O::Manage,
+        E::Schedules | E::QueueSchedules | E::Schedule => O::ShowQueues,
+        E::SetSchedule | E::DeleteSchedule | E::RunSchedule => O::Manage,
+        E::PauseSchedule | E::ResumeSchedule => O::Manage,
         E::Drain | E::Activate | E::Leave | E::MoveCopy | E::Settings => O::Administer,
         E::SetLimits | E::SetRates | E::Tokens | E::CreateToken | E::RevokeToken => O::Administer,
         E::Backup | E::CheckRestore | E::Restore | E::FinishRestore | E::AbortRestore => {
@@ -299,6 +305,15 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Throttle => Box::pin(throttle::show(&call, &fields)).await,
         Endpoint::Bucket => Box::pin(throttle::bucket(&call, &fields)).await,
         Endpoint::Hold => Box::pin(throttle::hold(call)).await,
+        Endpoint::Schedules | Endpoint::QueueSchedules => {
+            Box::pin(schedules::list(&call, &fields)).await
+        }
+        Endpoint::Schedule
+        | Endpoint::SetSchedule
+        | Endpoint::DeleteSchedule
+        | Endpoint::PauseSchedule
+        | Endpoint::ResumeSchedule
+        | Endpoint::RunSchedule => Box::pin(schedules::one(call, &fields)).await,
         Endpoint::Node => Box::pin(node::show(&call)).await,
         Endpoint::Cluster => Box::pin(cluster::show(&call)).await,
         Endpoint::Drain | Endpoint::Activate | Endpoint::Leave | Endpoint::MoveCopy => {

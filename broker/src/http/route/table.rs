@@ -2,7 +2,7 @@
 
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
-use super::{Content, Endpoint, Route, RouteMethod, Success, backup, search, webhook};
+use super::{Content, Endpoint, Route, RouteMethod, Success, backup, schedules, search, webhook};
 use crate::access::Grant;
 use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
 use crate::frames;
@@ -200,7 +200,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
             ),
             number(
                 "Plimsoll-Delay-Ms",
-                "For a single message: how long it waits before it can be delivered, 0 to 1296000000 (15 days).",
+                "For a single message: how long it waits before it can be delivered, 0 to 31536000000 (365 days).",
             ),
             field(
                 "Plimsoll-Fairness-Key",
@@ -394,6 +394,14 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     search::TRACE,
     search::DEAD_GROUPS,
     webhook::TAKE,
+    schedules::ALL,
+    schedules::OF_QUEUE,
+    schedules::SET,
+    schedules::SHOW,
+    schedules::DELETE,
+    schedules::PAUSE,
+    schedules::RESUME,
+    schedules::RUN,
     Route {
         method: RouteMethod::Post,
         path: "/api/v1/queue/{queue}/pause",

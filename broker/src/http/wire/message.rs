@@ -91,8 +91,8 @@ pub(in crate::http) struct LineIn {
     /// How long it lives, 1 to 31536000000; by default as its queue says.
     #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 31_536_000_000u64)))]
     ttl_ms: Option<u64>,
-    /// How long it waits before it can be delivered, at most 1296000000 (15 days).
-    #[cfg_attr(feature = "schema", schemars(range(max = 1_296_000_000u64)))]
+    /// How long it waits before it can be delivered, at most 31536000000 (365 days).
+    #[cfg_attr(feature = "schema", schemars(range(max = 31_536_000_000u64)))]
     delay_ms: Option<u64>,
     /// At most 255 bytes, for example a customer's name. Messages with different keys take turns.
     fairness_key: Option<String>,

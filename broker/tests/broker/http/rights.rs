@@ -6,7 +6,7 @@ use serde_json::json;
 use testkit::asynchronous::until;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-pub(crate) const ALLOWED: [(&str, &str); 13] = [
+pub(crate) const ALLOWED: [(&str, &str); 15] = [
     ("anybody", "Index Health Ready Webhook"),
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
@@ -14,6 +14,9 @@ pub(crate) const ALLOWED: [(&str, &str); 13] = [
     ("w!", "Node Limits History Rates Tenants Cluster"),
     ("wcd", "Dead DeadGroups Search Throttles Throttle Bucket"),
     ("c", "DeclareThrottles Trace"),
+    ("wpcd", "Schedules QueueSchedules Schedule"),
+    // To set one, `publish` is needed too. Without a body it is refused before that.
+    ("d", "SetSchedule DeleteSchedule PauseSchedule ResumeSchedule RunSchedule"),
     ("cd", "Hold"),
     ("p", "Publish PublishToQueues"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
@@ -46,6 +49,7 @@ async fn every_route_with_every_right_and_prefix() {
         let path = pattern
             .replace("{queue}", "a.jobs")
             .replace("{id}", "1")
+            .replace("{name}", "s")
             .replace("{token_id}", "1")
             .replace("{throttle}", "a.t");
         for (right, prefix, token) in &holders {

@@ -12,6 +12,7 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "ack" | "nack" | "reject" => r#"{"receipts":["x"]}"#,
         "extend" => r#"{"receipts":["x"],"lease_ms":1000}"#,
         "throttles" => r#"{"throttles":[{"name":"a.t","limits":[{"count":99,"per_ms":1}]}]}"#,
+        "yearly" if method == "PUT" => r#"{"cron":"@yearly"}"#,
         "hold" => r#"{"for_ms":0}"#,
         "redrive" => r#"{"all":true}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,
@@ -62,6 +63,12 @@ async fn every_route_answers_as_it_is_documented() {
             if path.contains("{id}") {
                 let id = served.publish(queue, "one").await.json()["id"].clone();
                 path = path.replace("{id}", id.as_str().unwrap());
+            }
+            if path.contains("{name}") {
+                served.ask("PUT", &format!("/api/v1/queue/{queue}"), "").await;
+                let schedule = format!("/api/v1/queues/{queue}/schedules/yearly");
+                served.ask("PUT", &schedule, body("PUT", &schedule)).await;
+                path = path.replace("{name}", "yearly");
             }
             if method != "PUT" && path.ends_with(queue) && method == "GET" {
                 served.ask("PUT", &path, "").await;

@@ -3,6 +3,7 @@
 mod delays;
 mod leases;
 mod retries;
+mod schedules;
 mod throttles;
 mod ttl;
 

@@ -2,6 +2,7 @@
 
 from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, AsyncQueue
 from ._client import Client, Enqueued, Job, JobQueue, Queue
+from ._cron import ScheduleOptions
 from ._errors import Hold, PlimsollError, Reject, RetryLater
 from ._message import DeadLetter, Message, current_message
 from ._operations import Published
@@ -34,6 +35,7 @@ __all__ = [
     "QueueSettings",
     "Reject",
     "RetryLater",
+    "ScheduleOptions",
     "Throttle",
     "Worker",
     "WorkerOptions",

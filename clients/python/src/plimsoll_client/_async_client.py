@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
+from . import _cron
+from ._cron import ScheduleOptions
 from ._io import wait
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
@@ -107,6 +109,27 @@ class AsyncQueue:
     async def redrive(self, ids: Iterable[str] | None = None) -> int:
         return await wait(self._operations.redrive(ids))
 
+    async def set_schedule(self, name: str, payload: Payload = "", **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
+        return await wait(_cron.put(self._operations, name, write_line(payload, _cron.message_options(options)), options))
+
+    async def schedules(self) -> list[dict[str, Any]]:
+        return await wait(_cron.list_all(self._operations))
+
+    async def schedule(self, name: str, times: int = 5) -> dict[str, Any]:
+        return await wait(_cron.ask(self._operations, "GET", name, f"?next={int(times)}"))
+
+    async def pause_schedule(self, name: str) -> dict[str, Any]:
+        return await wait(_cron.ask(self._operations, "POST", name, "/pause"))
+
+    async def resume_schedule(self, name: str) -> dict[str, Any]:
+        return await wait(_cron.ask(self._operations, "POST", name, "/resume"))
+
+    async def run_schedule(self, name: str) -> str:
+        return await wait(_cron.run(self._operations, name))
+
+    async def delete_schedule(self, name: str) -> bool:
+        return await wait(_cron.delete(self._operations, name))
+
     def worker(self, handler: Callable[[Message], object], **options: Unpack[WorkerOptions]) -> AsyncWorker:
         """An async handler runs on the event loop of `run`, and any other in a thread."""
         return AsyncWorker([plan_for_handler(self._operations, handler, options, may_be_async=True)])
@@ -139,6 +162,11 @@ class AsyncJobQueue(AsyncQueue):
             return job
 
         return register if function is None else register(function)
+
+    async def schedule_job(
+        self, name: str, job: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[ScheduleOptions]
+    ) -> dict[str, Any]:
+        return await wait(_cron.put(self._operations, name, write_job(job, arguments, _cron.message_options(options)), options))
 
     async def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> AsyncEnqueued[Any]:
         return AsyncEnqueued(self._operations, await wait(self._operations.publish(write_job(name, arguments, options))))

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 
+from . import _cron
+from ._cron import ScheduleOptions
 from ._io import block
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
@@ -125,6 +127,34 @@ class Queue:
         """Makes these dead messages ready again, or all of them. Returns how many."""
         return block(self._operations.redrive(ids))
 
+    def set_schedule(self, name: str, payload: Payload = "", **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
+        """Creates or replaces a schedule, which publishes this message at each due time. The same one again changes nothing."""
+        return block(_cron.put(self._operations, name, write_line(payload, _cron.message_options(options)), options))
+
+    def schedules(self) -> list[dict[str, Any]]:
+        """The queue's schedules by name, as the HTTP API shows them."""
+        return block(_cron.list_all(self._operations))
+
+    def schedule(self, name: str, times: int = 5) -> dict[str, Any]:
+        """One schedule, with so many due times in `next_ms`, at most 100."""
+        return block(_cron.ask(self._operations, "GET", name, f"?next={int(times)}"))
+
+    def pause_schedule(self, name: str) -> dict[str, Any]:
+        """Nothing is due until the schedule is resumed."""
+        return block(_cron.ask(self._operations, "POST", name, "/pause"))
+
+    def resume_schedule(self, name: str) -> dict[str, Any]:
+        """Lets a schedule go on with its first due time from now."""
+        return block(_cron.ask(self._operations, "POST", name, "/resume"))
+
+    def run_schedule(self, name: str) -> str:
+        """Publishes a schedule's message now, and returns its id. A try with an unknown outcome is not repeated."""
+        return block(_cron.run(self._operations, name))
+
+    def delete_schedule(self, name: str) -> bool:
+        """Returns False if there was none. Its messages stay."""
+        return block(_cron.delete(self._operations, name))
+
     def worker(self, handler: Callable[[Message], object], **options: Unpack[WorkerOptions]) -> Worker:
         """Returns a worker that calls `handler` in threads of its own, and extends the lease meanwhile. `Worker.run` starts it.
 
@@ -153,6 +183,12 @@ class JobQueue(Queue):
             return job
 
         return register if function is None else register(function)
+
+    def schedule_job(
+        self, name: str, job: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[ScheduleOptions]
+    ) -> dict[str, Any]:
+        """As `set_schedule`, for the job with this name."""
+        return block(_cron.put(self._operations, name, write_job(job, arguments, _cron.message_options(options)), options))
 
     def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> Enqueued[Any]:
         """Publishes a job whose code this program does not have."""

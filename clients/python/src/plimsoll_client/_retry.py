@@ -11,10 +11,13 @@ TRY_MAX_MS = 12_000
 class Retry:
     """The tries of one request."""
 
-    def __init__(self, timeout_ms: float, start_ms: float, *, keyed: bool = False, pause_max_ms: float = 86_400_000) -> None:
+    def __init__(
+        self, timeout_ms: float, start_ms: float, *, keyed: bool = False, pause_max_ms: float = 86_400_000, repeatable: bool = True
+    ) -> None:
         self.outcome_unknown = False
         self._end_ms = start_ms + timeout_ms
         self._keyed = keyed
+        self._repeatable = repeatable
         self._pause_max_ms = pause_max_ms
         self._backoff_ms = 100
 
@@ -38,7 +41,7 @@ class Retry:
             self._end_ms = min(self._end_ms, sent_ms + KEY_LASTS_MS)
         left_ms = self._end_ms - now_ms
         # Only a rate's hint is exact. Space may come back earlier than the broker expects.
-        if not is_temporary(error) or left_ms <= _rate_hint_ms(error):
+        if not is_temporary(error) or left_ms <= _rate_hint_ms(error) or (self.outcome_unknown and not self._repeatable):
             return None
         pause_ms = min(error.retry_after_ms or self._backoff_ms, self._pause_max_ms)
         self._backoff_ms = min(self._backoff_ms * 2, 5_000)

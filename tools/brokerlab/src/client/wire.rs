@@ -5,6 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A stored message's answer.
@@ -58,6 +59,8 @@ pub struct Message {
     pub receipt: String,
     /// Its payload, decoded.
     pub payload: Bytes,
+    /// Its headers.
+    pub headers: BTreeMap<String, String>,
     /// How often it was delivered.
     pub attempts: u32,
     /// When it was first delivered, Unix milliseconds.
@@ -105,6 +108,8 @@ pub(super) struct RawMessage {
     payload: Option<String>,
     payload_base64: Option<String>,
     #[serde(default)]
+    headers: BTreeMap<String, String>,
+    #[serde(default)]
     attempts: u32,
     first_delivered_ms: Option<u64>,
     #[serde(default = "normal")]
@@ -134,6 +139,7 @@ impl RawMessage {
             _ => return Err("two payloads".into()),
         };
         Ok(Message {
+            headers: self.headers,
             id,
             receipt: self.receipt,
             payload: payload.into(),

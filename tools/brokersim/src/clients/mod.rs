@@ -41,7 +41,12 @@ fn number(message: &Message) -> usize {
 }
 
 /// One receive that waits for a while. It gives nothing if it fails.
-async fn receive(client: &mut Client, queue: &str, max: usize, lease_ms: u64) -> Vec<Message> {
+pub(crate) async fn receive(
+    client: &mut Client,
+    queue: &str,
+    max: usize,
+    lease_ms: u64,
+) -> Vec<Message> {
     let (wait, lease) = (Duration::from_millis(500), Some(Duration::from_millis(lease_ms)));
     let answer = client.receive(queue, &Receive { wait, lease, ..Receive::now(max) }).await;
     assert!(!matches!(answer, Answer::Limited(_)), "a receive is refused: {answer:?}");
@@ -52,12 +57,12 @@ async fn receive(client: &mut Client, queue: &str, max: usize, lease_ms: u64) ->
     messages.unwrap_or_default()
 }
 
-fn receipts(messages: &[Message]) -> Vec<String> {
+pub(crate) fn receipts(messages: &[Message]) -> Vec<String> {
     messages.iter().map(|message| message.receipt.clone()).collect()
 }
 
 /// Whether a queue holds no message of any kind.
-async fn is_empty(queue: &str) -> bool {
+pub(crate) async fn is_empty(queue: &str) -> bool {
     done(client(BALANCER).show(queue).await).is_ok_and(|view| {
         ["ready", "in_flight", "delayed", "dead"].iter().all(|kind| view["messages"][kind] == 0)
     })

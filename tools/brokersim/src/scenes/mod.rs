@@ -3,6 +3,7 @@
 mod damage;
 mod full_disks;
 mod identity;
+mod schedules;
 mod service;
 pub(crate) mod storm;
 
@@ -31,12 +32,16 @@ pub(crate) enum Scene {
     StaleNames,
     /// A node comes back with an empty disk, or with an old copy of its directory
     LostDisk,
+    /// Schedules publish while their leader is killed, and through a storm
+    Schedules,
 }
 
 impl Scene {
     /// Storms have the most variety, so they get half of the runs.
     pub(crate) fn pick(chance: &mut Rng) -> Self {
-        let any = *chance.choice(<Self as clap::ValueEnum>::value_variants()).unwrap();
+        let all = <Self as clap::ValueEnum>::value_variants();
+        // The last one is played only by name.
+        let any = *chance.choice(&all[..all.len() - 1]).unwrap();
         if chance.u8(..16) < 7 { Self::Storm } else { any }
     }
 
@@ -55,6 +60,7 @@ impl Scene {
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
+            Self::Schedules => schedules::play(cluster, chance).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }
     }

@@ -4,6 +4,7 @@ mod faults;
 mod keys;
 pub(crate) mod nodes;
 mod released;
+mod schedules;
 mod shared;
 mod throttles;
 

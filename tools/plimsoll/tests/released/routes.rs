@@ -139,7 +139,12 @@ impl Comparison<'_> {
                     "maxLength",
                     "maxItems",
                 ] {
-                    if now.get(bound).is_some_and(|new| then.get(bound) != Some(new)) {
+                    let number = |of: Option<&Value>| of.and_then(Value::as_u64);
+                    let is_wider = bound.starts_with("max")
+                        && number(then.get(bound))
+                            .zip(number(now.get(bound)))
+                            .is_some_and(|(old, new)| new > old);
+                    if !is_wider && now.get(bound).is_some_and(|new| then.get(bound) != Some(new)) {
                         self.lost(place, format_args!("{bound} is {} now", now[bound]));
                     }
                 }

@@ -3,15 +3,18 @@
 //! Nothing else writes to such a queue, so the nth message of a band has offset n. That makes every batch safe to repeat.
 
 use super::Sink;
-use crate::api::{Band, Fault, QueueId, Seq, Turn};
+use crate::api::{Band, Fault, QueueId, SCHEDULE_HEADER, Seq, StoredMessage, Turn};
+use crate::backup::Scheduled;
 use crate::dedup::DedupEntry;
 use crate::event::{DeliveredItem, DeliveryId, Event, Hold, Place, ThrottleEvent};
 use crate::logs::Log;
 use crate::message::{self, MessageHead};
+use crate::name::QueueName;
 use crate::owner::command::{Batch, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Mode, Shard, append_fault};
 use crate::state::plan_restore;
+use crate::timetable::Change;
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, Record, WriteClass};
 
@@ -137,6 +140,7 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
         let bytes = u32::try_from(stored.content.size()).unwrap_or(u32::MAX);
         let item = DeliveredItem { id: DeliveryId { seq: stored.seq, place, attempt: 0 }, bytes };
         events.extend(plan_restore(queue, item, progress, now));
+        place_last_run(shard, queue, &stored, place);
         if place.offset < old_end {
             continue;
         }
@@ -164,6 +168,23 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
     finish(shard, deliveries, queue, batch, answer);
 }
 
+/// If this is the last message of a schedule, that must know where it is now.
+fn place_last_run(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    stored: &StoredMessage,
+    place: Place,
+) {
+    let name = stored.content.headers.iter().find(|(name, _)| name == SCHEDULE_HEADER);
+    let Some(name) = name.and_then(|(_, name)| QueueName::new(name).ok()) else { return };
+    let Some(mut progress) = shard.state.schedule(queue, &name).map(|of| of.progress) else {
+        return;
+    };
+    let Some(last) = progress.last.as_mut().filter(|last| last.id == stored.seq) else { return };
+    last.place = Some((place.band, place.offset.0));
+    shard.change_timetable(queue, Change::Progress(name, progress));
+}
+
 /// Stores what a batch has beside messages, and answers when all is durable.
 fn finish(
     shard: &mut Shard<impl Sink>,
@@ -173,6 +194,10 @@ fn finish(
     answer: ReplyTo<bool>,
 ) {
     let (now, mut events) = (shard.time.stamp(), Vec::new());
+    for Scheduled { name, mut schedule, .. } in batch.schedules {
+        schedule.progress.last.iter_mut().for_each(|last| last.place = None);
+        shard.change_timetable(queue, Change::Set(name, Box::new(schedule)));
+    }
     if let Some(saved) = &batch.queue {
         let next = shard.next_seq(queue).max(Seq(saved.next_id.saturating_add(ID_GAP)));
         shard.next_seq.insert(queue, next);

@@ -7,14 +7,17 @@ use crate::catalogue::QueueMeta;
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
 use crate::message::{self, BadMessage};
+use crate::name::QueueName;
 use crate::outcome::Entry;
 use crate::owner::command::{Cut, Ends, Pin, Records, elsewhere, stopping};
 use crate::owner::load::LoadedShard;
 use crate::owner::shard::{Runtime, Shard, Sources, Wanted, read_places};
 use crate::state::{self, Known, Queue};
+use crate::timetable::Schedule;
 use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::{ReadError, Stopped};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 fn new_pin(
@@ -48,7 +51,13 @@ fn new_pin(
     })
 }
 
-fn new_cut(pin: Arc<Pin>, runtime: &Runtime, next: Seq, side: &Log, store: &Store) -> Cut {
+fn new_cut(
+    pin: Arc<Pin>,
+    (state, runtime): (&state::Shard, &Runtime),
+    next: Seq,
+    side: &Log,
+    store: &Store,
+) -> Cut {
     let is_served = runtime.newer.is_none() && !runtime.is_restoring();
     let damage = (!is_served || runtime.lacks_a_log())
         .then(|| runtime.trouble().unwrap_or_else(|| "a log of the queue is not open".to_owned()));
@@ -56,7 +65,9 @@ fn new_cut(pin: Arc<Pin>, runtime: &Runtime, next: Seq, side: &Log, store: &Stor
     let ends = logs.map(|(band, log)| (band, log.durable())).collect();
     let (sources, store) = (Sources::new(runtime, side), store.clone());
     let record = backup::Queue { next_id: next.0, ..pin.record.clone() };
-    let rest = Reading { pin, sources, store, ends, position: Offset(0), results: 0 };
+    let schedules = state.timetable(runtime.meta.id).map(|of| of.schedules.clone());
+    let (schedules, position) = (schedules.unwrap_or_default(), Offset(0));
+    let rest = Reading { pin, sources, store, schedules, ends, position, results: 0 };
     Cut { record, rest: Box::new(rest), count: Count::default(), damage }
 }
 
@@ -81,7 +92,7 @@ pub(super) fn cut(shard: &Shard<impl Sink>, queue: QueueId, pin: Arc<Pin>) -> Re
     if runtime.pin.as_ptr() != Arc::as_ptr(&pin) {
         return Err(elsewhere());
     }
-    Ok(new_cut(pin, runtime, shard.next_seq(queue), &shard.side_log, &shard.store))
+    Ok(new_cut(pin, (&shard.state, runtime), shard.next_seq(queue), &shard.side_log, &shard.store))
 }
 
 /// All queues of a shard that has no owner.
@@ -90,7 +101,16 @@ pub(crate) fn salvage(loaded: LoadedShard, results: &[Entry], now: Stamp) -> Vec
     let cut = |(id, runtime): (&QueueId, &Runtime)| {
         let results = results.iter().filter(|of| of.outcome.queue == *id).cloned().collect();
         let pin = new_pin((&contents.state, contents.state.queue(*id)?), runtime, results, now);
-        Some((*id, new_cut(pin, runtime, *contents.next_seq.get(id)?, &contents.side_log, &store)))
+        Some((
+            *id,
+            new_cut(
+                pin,
+                (&contents.state, runtime),
+                *contents.next_seq.get(id)?,
+                &contents.side_log,
+                &store,
+            ),
+        ))
     };
     contents.queues.iter().filter_map(cut).collect()
 }
@@ -100,6 +120,8 @@ struct Reading {
     pin: Arc<Pin>,
     sources: Sources,
     store: Store,
+    /// Those that are left.
+    schedules: BTreeMap<QueueName, Box<Schedule>>,
     /// The bands that are left. The last one is being read.
     ends: Ends,
     position: Offset,
@@ -196,6 +218,14 @@ impl Records for Reading {
         count: &mut Count,
         damage: &mut Option<String>,
     ) -> Result<bool, Fault> {
+        while let Some((name, schedule)) = self.schedules.pop_first() {
+            let (queue, schedule) = (self.pin.record.name.clone(), *schedule);
+            let saved = backup::Scheduled { queue, name, schedule };
+            backup::put(bytes, &Record::Schedule(Box::new(saved)), &[]);
+            if bytes.len() >= CHUNK {
+                return Ok(true);
+            }
+        }
         let mut out = Output { bytes, count, damage };
         if let Some(&(band, end)) = self.ends.last() {
             let cursor = self.pin.unfinished.cursor(band);

@@ -92,4 +92,5 @@ pub(crate) struct Batch {
     pub(crate) first: u64,
     pub(crate) messages: Vec<(StoredMessage, Progress)>,
     pub(crate) results: Vec<Entry>,
+    pub(crate) schedules: Vec<backup::Scheduled>,
 }

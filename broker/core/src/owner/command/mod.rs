@@ -4,6 +4,7 @@ mod backup;
 mod credit;
 mod handoff;
 mod inbox;
+mod schedule;
 mod search;
 mod throttle;
 mod transfer;
@@ -15,6 +16,8 @@ pub(super) use handoff::Deadline;
 pub use handoff::{Handoff, Received};
 pub(super) use inbox::Tally;
 pub(crate) use inbox::{Handle, Inbox};
+pub(super) use schedule::Replaced;
+pub(crate) use schedule::{ScheduleCommand, Shown};
 pub(crate) use search::{Scanned, Window, Wish};
 pub(crate) use throttle::{Select, ShardCommand, ThrottleCommand, Waiting};
 pub(super) use transfer::Page;
@@ -69,6 +72,7 @@ pub(crate) enum Command {
     Overdue(ReplyTo<Vec<(plimsoll::Offset, Expected)>>),
     Throttle(QueueId, ThrottleCommand),
     Shard(ShardCommand),
+    Schedule(QueueId, ScheduleCommand),
     Backup(QueueId, BackupStep),
     Show(QueueId, ReplyTo<QueueView>),
     Explain(QueueId, ReplyTo<Explained>),
@@ -80,7 +84,9 @@ impl Command {
     pub(super) const fn works_on(&self) -> Option<QueueId> {
         match self {
             Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..)) => None,
+            Self::Schedule(_, ScheduleCommand::List(..) | ScheduleCommand::Show(..)) => None,
             Self::Publish(queue, ..)
+            | Self::Schedule(queue, _)
             | Self::KnowsKeys(queue, ..)
             | Self::Throttle(queue, _)
             | Self::Receive(queue, ..)
@@ -130,6 +136,7 @@ impl Command {
             Self::Overdue(answer) => no(answer, fault),
             Self::Throttle(_, command) => command.refuse(fault.clone()),
             Self::Shard(command) => command.refuse(fault.clone()),
+            Self::Schedule(_, command) => command.refuse(fault.clone()),
             Self::Backup(_, step) => step.refuse(fault.clone()),
             Self::Show(_, answer) => no(answer, fault),
             Self::Explain(_, answer) => no(answer, fault),

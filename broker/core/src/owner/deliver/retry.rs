@@ -25,7 +25,9 @@ pub(super) fn given_back(
         hasher.finish()
     };
     let delay = |id: &DeliveryId| match (verb, state) {
-        (Verb::NackAfter(delay), _) => u32::try_from(delay.as_millis()).unwrap_or(u32::MAX),
+        (Verb::NackAfter(delay), _) => {
+            crate::event::pack_delay(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+        }
         (_, Some(state)) => state::delay_ms(state.settings(), state.counted(id), chance(id)),
         (_, None) => 0,
     };

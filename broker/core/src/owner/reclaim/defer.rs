@@ -4,7 +4,7 @@
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
-use crate::event::{DeliveredItem, DeliveryId, Event, Place};
+use crate::event::{DeliveredItem, DeliveryId, Event, Place, pack_delay};
 use crate::logs::Log;
 use crate::message::{self, Life};
 use crate::owner::deliver::{self, Deliveries};
@@ -115,6 +115,6 @@ fn look(log: &Log, place: Place, time: &Time) -> Result<Option<(DeliveredItem, u
     let (Ok((head, message)), Ok(delay)) = (message, delay) else { return Ok(None) };
     let id = DeliveryId { seq: head.seq, place, attempt: 0 };
     let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
-    let left_ms = u32::try_from(delay.left_ms(&time.stamp())).unwrap_or(u32::MAX);
+    let left_ms = pack_delay(delay.left_ms(&time.stamp()));
     Ok((record.offset == place.offset).then_some((DeliveredItem { id, bytes }, left_ms)))
 }

@@ -3,10 +3,11 @@
 use super::journal::{After, JournalDone, Then};
 use super::logs::FAILED_KEPT;
 use super::{Mode, Shard, Sink};
-use crate::api::Fault;
+use crate::api::{Fault, QueueId};
 use crate::event::{Entry, Event};
 use crate::owner::command::ReplyTo;
 use crate::state::Frame;
+use crate::timetable::Change;
 use futures_util::FutureExt;
 use std::time::Duration;
 
@@ -43,6 +44,12 @@ impl<D: Sink> Shard<D> {
         if let Some(before) = before {
             self.note_freed(queue, before);
         }
+    }
+
+    /// The same for a change of a queue's schedules.
+    pub(crate) fn change_timetable(&mut self, queue: QueueId, change: Change) {
+        self.journal.push(&change.entry(queue), None);
+        self.state.change_timetable(queue, change);
     }
 
     pub(crate) fn answer_when_durable<T: Send + 'static>(

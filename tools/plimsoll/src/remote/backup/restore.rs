@@ -100,7 +100,7 @@ impl Plan {
     }
 }
 
-/// Records of one queue that go in one request: messages of one lane, or results.
+/// Records of one queue that go in one request: messages of one lane, or schedules and results.
 #[derive(Default)]
 struct Batch {
     of: Option<(QueueName, Option<Band>)>,
@@ -209,6 +209,7 @@ impl Sender<'_> {
         let of = match frame.record {
             Some(Record::Message(message)) => (message.queue.clone(), message.lane()),
             Some(Record::Result(outcome) | Record::Trace(outcome)) => (outcome.queue, None),
+            Some(Record::Schedule(saved)) => (saved.queue, None),
             Some(Record::Deleted(deleted))
                 if deleted.queue.as_str().starts_with(&self.options.queue) =>
             {

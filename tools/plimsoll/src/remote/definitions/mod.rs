@@ -1,6 +1,7 @@
 //! `plimsoll definitions`: a broker's queues, limits and rates as a file for version control.
 
 mod plan;
+mod schedules;
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -16,7 +17,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Export the queues, limits and rates of a running broker as JSON, and apply such a file
+/// Export the queues, schedules, limits and rates of a running broker as JSON, and apply such a file
 ///
 /// The file has no messages. docs/operating/definitions.md describes it.
 #[derive(Debug, Subcommand)]
@@ -26,7 +27,7 @@ Examples:
   plimsoll definitions apply definitions.json --dry-run
   plimsoll definitions apply definitions.json")]
 pub(crate) enum Command {
-    /// Print the queues and the persisted limits and rates as sorted JSON
+    /// Print the queues, their schedules, and the persisted limits and rates as sorted JSON
     #[command(after_help = "Example:\n  plimsoll definitions export > definitions.json")]
     Export {
         /// Also print what each token allows, without its text
@@ -47,7 +48,7 @@ pub(crate) struct Apply {
     /// Change nothing; the exit code is 1 if something differs
     #[arg(long)]
     dry_run: bool,
-    /// Delete the queues that the file does not name. They must be empty
+    /// Delete the queues that the file does not name; they must be empty. If it has schedules, delete all others
     #[arg(long)]
     prune: bool,
     /// Create the file's tokens that the broker lacks, and print their texts
@@ -113,6 +114,10 @@ async fn export(client: &Client, with_tokens: bool) -> Result<(), Failure> {
     let all = queues(client).await?.into_iter();
     file["queues"] =
         all.map(|(name, queue)| (name, plan::without_defaults(queue.settings))).collect();
+    let schedules = schedules::fetch(client).await?;
+    if !schedules.is_empty() {
+        file["schedules"] = json!(schedules);
+    }
     if with_tokens {
         let mut tokens = Vec::from_iter(grants(client).await?.iter().map(plan::written));
         tokens.iter_mut().for_each(Value::sort_all_objects);
@@ -139,7 +144,14 @@ impl Apply {
             let now = json!({ "limits": client.limits().await?, "rates": client.rates().await? });
             steps = file.plan_settings(&now, &live).map_err(wrong)?;
         }
-        steps.extend(file.plan_queues(&queues(client).await?, self.prune).map_err(wrong)?);
+        let now = queues(client).await?;
+        steps.extend(file.plan_queues(&now, self.prune).map_err(wrong)?);
+        if let Some(wanted) = &file.schedules {
+            let stays =
+                |of: &str| file.queues.contains_key(of) || !self.prune && now.contains_key(of);
+            let there = schedules::fetch(client).await?;
+            steps.extend(schedules::plan(wanted, &there, self.prune, stays).map_err(wrong)?);
+        }
         if self.tokens {
             let mut tokens = file.tokens;
             tokens.retain(is_valid);
@@ -195,6 +207,8 @@ async fn take(
                 return Err(Failure::new(Exit::Io, said));
             }
         }
+        Change::Schedule(name, Some(new)) => drop(queue.set_schedule_json(name, new).await?),
+        Change::Schedule(name, None) => drop(queue.delete_schedule(name).await?),
         Change::Token(grant) => {
             let made = client.create_token(grant).await?;
             if made.first {
@@ -213,9 +227,12 @@ fn print(step: &Step, token: Option<String>, as_json: bool) -> Result<(), Failur
             .iter()
             .map(|(name, was, now)| (name.clone(), json!({ "from": was, "to": now })));
         let (action, differs) = (step.change.action(), Map::from_iter(differs));
-        return output::line(
-            json!({ "action": action, "name": step.name, "differs": differs, "token": token }),
-        );
+        let mut line =
+            json!({ "action": action, "name": step.name, "differs": differs, "token": token });
+        if let Change::Schedule(name, _) = &step.change {
+            line["schedule"] = json!(name);
+        }
+        return output::line(line);
     }
     output::line(step)?;
     for (name, was, now) in &step.differs {

@@ -1,5 +1,6 @@
 //! A file of definitions, and the steps that make a broker match it. No I/O.
 
+use super::schedules::Schedules;
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
 use plimsoll_broker::access;
@@ -16,7 +17,9 @@ use std::fmt;
 /// A file whose queues and tokens are valid, each by itself.
 pub(super) struct File {
     /// With all their settings.
-    queues: BTreeMap<String, Value>,
+    pub(super) queues: BTreeMap<String, Value>,
+    /// None if it has no such section.
+    pub(super) schedules: Option<Schedules>,
     pub(super) limits: Map<String, Value>,
     pub(super) rates: Map<String, Value>,
     pub(super) tokens: Vec<Grant>,
@@ -37,6 +40,8 @@ pub(super) enum Change {
     Update(Value, u64),
     Delete,
     Token(Grant),
+    /// Sets a schedule of a queue, or deletes it.
+    Schedule(String, Option<Value>),
 }
 
 impl Change {
@@ -45,7 +50,8 @@ impl Change {
             Self::Keep(_) => "persist",
             Self::Declare(_) => "declare",
             Self::Update(..) => "change",
-            Self::Delete => "delete",
+            Self::Delete | Self::Schedule(_, None) => "delete",
+            Self::Schedule(..) => "set",
             Self::Token(_) => "create",
         }
     }
@@ -62,7 +68,10 @@ pub(super) struct Step {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.change {
+        match &self.change {
+            Change::Schedule(name, _) => {
+                write!(f, "{} schedule {name:?} of queue {:?}", self.change.action(), self.name)
+            }
             Change::Keep(_) | Change::Token(_) => {
                 write!(f, "{} {}", self.change.action(), self.name)
             }
@@ -87,7 +96,7 @@ fn fields(of: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 /// The fields of `new` that `old` has otherwise.
-fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value)> {
+pub(super) fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value)> {
     let differing = fields(new).filter(|(name, value)| old[name] != **value);
     differing.map(|(name, value)| (name.clone(), old[name].clone(), value.clone())).collect()
 }
@@ -122,6 +131,7 @@ impl File {
         #[serde(deny_unknown_fields)]
         struct Written<Q> {
             queues: Option<Q>,
+            schedules: Option<Schedules>,
             #[serde(default)]
             limits: Map<String, Value>,
             #[serde(default)]
@@ -136,7 +146,7 @@ impl File {
             }
             serde_json::from_str(text).map_err(|error| json::told(text.as_bytes(), &error))
         }
-        let Written { queues: pairs, limits, rates, tokens } =
+        let Written { queues: pairs, schedules, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
         let mut queues = BTreeMap::new();
         for (name, settings) in pairs.map(|of| of.0).unwrap_or_default() {
@@ -150,11 +160,19 @@ impl File {
                 return Err(wrong("it is in the file twice".to_owned()));
             }
         }
+        for (queue, all) in schedules.iter().flatten() {
+            for (name, definition) in all {
+                let name = QueueName::new(name).map_err(|error| error.to_string())?;
+                plimsoll_broker::broker::check_schedule(&name, definition).map_err(|why| {
+                    format!("schedule {:?} of queue {queue:?}: {why}", name.as_str())
+                })?;
+            }
+        }
         for (grant, number) in tokens.iter().zip(1..) {
             grant.check_fields().map_err(|error| format!("token {number}: {error}"))?;
         }
         let tokens = serde_json::from_value(json!(tokens)).map_err(|error| error.to_string())?;
-        Ok(Self { queues, limits, rates, tokens })
+        Ok(Self { queues, schedules, limits, rates, tokens })
     }
 
     /// `now` has the limits and rates in force. Those named in `live` would not outlast a restart.

@@ -77,7 +77,7 @@ impl Unique {
         };
         // A redriven letter is older than the message that it would replace.
         let replaces = now.state.settings().when_duplicate == WhenDuplicate::Replace
-            && message.moved_from.is_none();
+            && message.moved_from.is_none_or(|(from, _)| from == crate::timetable::ORIGIN);
         let has_expired = || {
             let stands = now.state.stands(old.seq, old.place(), &shard.frame());
             old.until_ms <= shard.time.boot_ms() && stands.is_some_and(|of| of.expires())

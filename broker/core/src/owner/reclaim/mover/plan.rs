@@ -163,6 +163,7 @@ fn items_of(
     let runtime = shard.queues.get(&queue).filter(|runtime| runtime.newer.is_none());
     // Dead letters may have to be looked for, even if they were consumed.
     let whole_from = runtime.map_or(Offset(0), |runtime| runtime.expected_from(band));
+    let whole_from = whole_from.min(shard.state.marked_from(queue, band));
     let state = shard.state.queue(queue);
     let pin = runtime.and_then(|runtime| runtime.pin.upgrade());
     slots.map(move |(offset, slot)| {

@@ -1,0 +1,38 @@
+//! What an owner is asked about schedules.
+
+use super::ReplyTo;
+use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, ScheduleView, Seq};
+use crate::name::QueueName;
+use std::sync::Arc;
+
+/// A schedule, and why it cannot publish. What of that may be told depends on who asks.
+pub(crate) type Shown = (ScheduleView, Option<Fault>);
+
+/// Those with a name are answered with none if there is no such schedule.
+#[derive(Debug)]
+pub(crate) enum ScheduleCommand {
+    /// With the tenant that sets it. Also answered with the definition that it had.
+    Set(QueueName, Box<ScheduleDefinition>, Option<Arc<str>>, ReplyTo<Replaced>),
+    /// With so many next times.
+    Show(QueueName, usize, ReplyTo<Option<Shown>>),
+    Pause(QueueName, bool, ReplyTo<Option<Shown>>),
+    Delete(QueueName, ReplyTo<Option<Shown>>),
+    Run(QueueName, ReplyTo<Option<Seq>>),
+    /// With `true`, of all queues of the shard.
+    List(ScheduleSelection, bool, ReplyTo<Vec<Shown>>),
+}
+
+pub(crate) type Replaced = (Shown, Option<ScheduleDefinition>);
+
+impl ScheduleCommand {
+    pub(in crate::owner) fn refuse(self, fault: Fault) {
+        match self {
+            Self::Set(.., answer) => drop(answer.send(Err(fault))),
+            Self::Show(.., answer) | Self::Pause(.., answer) | Self::Delete(_, answer) => {
+                drop(answer.send(Err(fault)))
+            }
+            Self::Run(_, answer) => drop(answer.send(Err(fault))),
+            Self::List(.., answer) => drop(answer.send(Err(fault))),
+        }
+    }
+}

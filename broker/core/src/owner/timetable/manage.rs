@@ -1,0 +1,202 @@
+//! Sets, shows, pauses and deletes schedules.
+
+use super::{Sink, Timetables};
+use crate::api::{
+    Fault, QueueId, SCHEDULES_MAX, ScheduleDefinition, ScheduleRun, ScheduleSelection, ScheduleView,
+};
+use crate::name::QueueName;
+use crate::owner::command::{Replaced, ScheduleCommand, Shown};
+use crate::owner::shard::Shard;
+use crate::throttle::check_order;
+use crate::timetable::{Change, Progress, Run, Schedule, Times, size};
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The most bytes of all schedules of a shard. They are in memory, and in each snapshot.
+const SHARD_BYTES: usize = 16 << 20;
+/// The most runs on request that wait in one queue.
+const ASKED_MAX: usize = 1_000;
+/// So many next times are in the response to a change.
+const NEXT: usize = 5;
+
+fn check_room(
+    shard: &Shard<impl Sink>,
+    queue: QueueId,
+    name: &QueueName,
+    definition: &ScheduleDefinition,
+) -> Result<(), Fault> {
+    let old = shard.state.schedule(queue, name).map(|of| size(name, &of.definition));
+    let count = shard.state.timetable(queue).map_or(0, |of| of.schedules.len());
+    let more = size(name, definition).saturating_sub(old.unwrap_or(0));
+    let bytes: usize = shard.state.timetables().map(|(_, of)| of.bytes).sum();
+    let why = if old.is_none() && count >= SCHEDULES_MAX {
+        format!("a queue has at most {SCHEDULES_MAX} schedules")
+    } else if more > 0 && bytes + more > SHARD_BYTES {
+        format!("the schedules of a shard take at most {} MiB", SHARD_BYTES >> 20)
+    } else {
+        return Ok(());
+    };
+    Err(Fault::Invalid(why.into()))
+}
+
+impl Timetables {
+    pub(crate) fn command(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        command: ScheduleCommand,
+    ) {
+        if !shard.queues.contains_key(&queue) {
+            return command.refuse(shard.no_queue(queue));
+        }
+        match command {
+            ScheduleCommand::Set(name, definition, tenant, answer) => {
+                let set = self.set(shard, queue, &name, *definition, tenant);
+                shard.answer_when_durable(answer, set);
+            }
+            ScheduleCommand::Show(name, next, answer) => {
+                drop(answer.send(Ok(self.show(shard, queue, &name, next))))
+            }
+            ScheduleCommand::Pause(name, paused, answer) => {
+                let progress = shard.state.schedule(queue, &name).map(|of| of.progress);
+                if let Some(progress) = progress.filter(|of| of.paused != paused) {
+                    // Times that pass in a pause are not missed.
+                    let done_ms =
+                        progress.done_ms.max(if paused { 0 } else { shard.time.wall_ms() });
+                    let progress = Progress { paused, done_ms, ..progress };
+                    self.change(shard, queue, &name, Change::Progress(name.clone(), progress));
+                }
+                let shown = self.show(shard, queue, &name, NEXT);
+                shard.answer_when_durable(answer, Ok(shown));
+            }
+            ScheduleCommand::Delete(name, answer) => {
+                let shown = self.show(shard, queue, &name, 0);
+                if shown.is_some() {
+                    self.change(shard, queue, &name, Change::Delete(name.clone()));
+                }
+                shard.answer_when_durable(answer, Ok(shown));
+            }
+            ScheduleCommand::Run(name, answer) => {
+                if shard.state.schedule(queue, &name).is_none() {
+                    return drop(answer.send(Ok(None)));
+                }
+                let asked = &mut self.busy.entry(queue).or_default().asked;
+                if asked.len() >= ASKED_MAX {
+                    let why = format!("{ASKED_MAX} runs of the queue's schedules wait already");
+                    return drop(answer.send(Err(Fault::Unavailable(why.into()))));
+                }
+                asked.push((name, answer));
+                self.advance(shard, queue);
+            }
+            ScheduleCommand::List(selection, of_all, answer) => {
+                drop(answer.send(Ok(self.list(shard, (!of_all).then_some(queue), &selection))))
+            }
+        }
+        self.set_timer(shard);
+    }
+
+    fn change(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        name: &QueueName,
+        change: Change,
+    ) {
+        shard.change_timetable(queue, change);
+        self.busy.entry(queue).and_modify(|busy| drop(busy.failed.remove(name)));
+        self.place(shard, queue, name);
+    }
+
+    fn set(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        name: &QueueName,
+        definition: ScheduleDefinition,
+        tenant: Option<Arc<str>>,
+    ) -> Result<Replaced, Fault> {
+        check_room(shard, queue, name, &definition)?;
+        let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
+        check_order(&runtime.meta.settings, &definition.message.of_run(name, Some(0))?)?;
+        let old = shard.state.schedule(queue, name).cloned();
+        let mut progress = old.as_ref().map(|of| of.progress).unwrap_or_default();
+        let times = |of: &ScheduleDefinition| (of.cron.clone(), of.time_zone.clone(), of.every_ms);
+        // Programs set their schedules at each start. That must not skip what is due.
+        if old.as_ref().is_none_or(|old| times(&old.definition) != times(&definition)) {
+            progress.done_ms = progress.done_ms.max(shard.time.wall_ms());
+        }
+        let new = Schedule { definition, tenant, progress };
+        if old.as_ref() != Some(&new) {
+            self.change(shard, queue, name, Change::Set(name.clone(), Box::new(new)));
+        }
+        let shown = self.show(shard, queue, name, NEXT).ok_or_else(|| shard.no_queue(queue))?;
+        Ok((shown, old.map(|of| of.definition)))
+    }
+
+    fn show(
+        &self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        name: &QueueName,
+        next: usize,
+    ) -> Option<Shown> {
+        let mut shown = self.summary(shard, queue, name, next)?;
+        shown.0.message = Some(shard.state.schedule(queue, name)?.definition.message.clone());
+        Some(shown)
+    }
+
+    fn summary(
+        &self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        name: &QueueName,
+        next: usize,
+    ) -> Option<Shown> {
+        let Schedule { definition, progress, .. } = shard.state.schedule(queue, name)?;
+        let times = Times::of(definition).ok().filter(|_| !progress.paused);
+        let times = times.iter().flat_map(|of| of.all_after(progress.done_ms));
+        let run = |run: Run| ScheduleRun {
+            id: run.id.to_string(),
+            due_ms: run.due_ms,
+            published_ms: run.published_ms,
+            unfinished: shard.state.is_unfinished(queue, &run, &shard.frame()),
+        };
+        let view = ScheduleView {
+            queue: shard.queues.get(&queue)?.meta.name.to_string(),
+            name: name.to_string(),
+            cron: definition.cron.clone(),
+            time_zone: definition.time_zone.clone(),
+            every_ms: definition.every_ms,
+            missed: definition.missed,
+            skip_if_unfinished: definition.skip_if_unfinished,
+            message: None,
+            paused: progress.paused,
+            next_ms: times.take(next).collect(),
+            last: progress.last.map(run),
+            skipped_ms: progress.skipped_ms,
+            error: None,
+        };
+        Some((view, self.busy.get(&queue).and_then(|busy| busy.failed.get(name)).cloned()))
+    }
+
+    fn list(
+        &self,
+        shard: &Shard<impl Sink>,
+        only: Option<QueueId>,
+        ScheduleSelection { prefix, after, limit }: &ScheduleSelection,
+    ) -> Vec<Shown> {
+        let all = shard.state.timetables().filter(|(id, _)| only.is_none_or(|only| only == *id));
+        let all = all.filter_map(|(id, of)| Some((&shard.queues.get(&id)?.meta.name, id, of)));
+        let mut all = Vec::from_iter(all.filter(|(queue, ..)| {
+            queue.as_str().starts_with(prefix) && after.as_ref().is_none_or(|of| of.0 <= **queue)
+        }));
+        all.sort_unstable_by_key(|(queue, ..)| *queue);
+        let names = all.into_iter().flat_map(|(queue, id, timetable)| {
+            let after = after.as_ref().filter(|of| of.0 == *queue);
+            let from = after.map_or(Bound::Unbounded, |of| Bound::Excluded(&of.1));
+            let rest = timetable.schedules.range::<QueueName, _>((from, Bound::Unbounded));
+            rest.map(move |(name, _)| (id, name))
+        });
+        names.take(*limit).filter_map(|(id, name)| self.summary(shard, id, name, 1)).collect()
+    }
+}

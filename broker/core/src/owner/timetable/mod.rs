@@ -1,0 +1,137 @@
+//! Schedules: which are due, and their messages, once for each due time.
+//!
+//! A message and the progress of its schedule go to different logs, so the queue's log is the truth. A durable *mark* says where
+//! the queue's logs ended, and keeps what follows from being freed. Then the messages are published, the logs are read from the mark
+//! on, and what is found there becomes the progress. A start, a new leader and a failed write all go on with that same reading.
+
+mod manage;
+mod round;
+
+use super::command::ReplyTo;
+use super::publish;
+use super::shard::Shard;
+use crate::api::{Fault, QueueId, Seq};
+use crate::name::QueueName;
+use crate::timetable::{Schedule, Times};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub(super) use round::Done;
+
+/// The loop's completion type, as this part needs it.
+pub(super) trait Sink: publish::Sink {}
+
+impl<D: publish::Sink> Sink for D {}
+
+/// A run on request.
+type Asked = (QueueName, ReplyTo<Option<Seq>>);
+
+#[derive(Default)]
+pub(super) struct Timetables {
+    /// The next due time of each schedule that waits for it, and the same by time.
+    next: BTreeMap<(QueueId, QueueName), u64>,
+    by_time: BTreeSet<(u64, QueueId, QueueName)>,
+    busy: BTreeMap<QueueId, Busy>,
+    /// Not among the shard's work: a reload waits for that, and a publish may wait for the reload.
+    work: FuturesUnordered<BoxFuture<'static, (QueueId, Done)>>,
+}
+
+/// A queue with something to publish, or with a mark.
+#[derive(Default)]
+struct Busy {
+    /// To be looked at in the next round.
+    due: BTreeSet<QueueName>,
+    /// These are due again at `retry_at`.
+    failed: BTreeMap<QueueName, Fault>,
+    retry_at: Option<Duration>,
+    asked: Vec<Asked>,
+    /// Runs on request that are published, and are answered with their schedule's progress.
+    ran: Vec<(Seq, ReplyTo<Option<Seq>>)>,
+    /// Due times whose publish was confirmed.
+    confirmed: Vec<(QueueName, u64)>,
+    /// Only one step of a queue is under way at a time, also across a reload.
+    is_working: bool,
+}
+
+fn next_time(schedule: &Schedule) -> Option<u64> {
+    // One that this version cannot work out fails as soon as it is looked at, and says why.
+    let next = || {
+        Times::of(&schedule.definition).map_or(Some(0), |of| of.after(schedule.progress.done_ms))
+    };
+    (!schedule.progress.paused).then(next)?
+}
+
+impl Timetables {
+    /// Goes on from what was loaded.
+    pub(super) fn load(&mut self, shard: &mut Shard<impl Sink>) {
+        (self.next, self.by_time) = Default::default();
+        for queue in Vec::from_iter(shard.state.timetables().map(|(queue, _)| queue)) {
+            if planted!("schedule_mark_ignored") {
+                shard.change_timetable(queue, crate::timetable::Change::Mark(None));
+            }
+            self.declare(shard, queue);
+        }
+    }
+
+    /// A queue is served, or has other settings.
+    pub(super) fn declare(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
+        let Some(timetable) = shard.state.timetable(queue) else { return };
+        for name in timetable.schedules.keys() {
+            if !self.next.contains_key(&(queue, name.clone())) {
+                self.place(shard, queue, name);
+            }
+        }
+        self.busy.entry(queue).or_default();
+        shard.next_tick = Duration::ZERO;
+    }
+
+    pub(super) fn remove_queue(&mut self, shard: &Shard<impl Sink>, queue: QueueId) {
+        self.next.retain(|(of, _), _| *of != queue);
+        self.by_time.retain(|(_, of, _)| *of != queue);
+        let Some(Busy { asked, ran, .. }) = self.busy.remove(&queue) else { return };
+        asked.into_iter().for_each(|(_, answer)| drop(answer.send(Err(shard.no_queue(queue)))));
+        ran.into_iter().for_each(|(seq, answer)| drop(answer.send(Ok(Some(seq)))));
+    }
+
+    /// Lets a schedule wait for its next due time, if it has one.
+    fn place(&mut self, shard: &Shard<impl Sink>, queue: QueueId, name: &QueueName) {
+        if let Some(old) = self.next.remove(&(queue, name.clone())) {
+            self.by_time.remove(&(old, queue, name.clone()));
+        }
+        if let Some(at) = shard.state.schedule(queue, name).and_then(next_time) {
+            self.next.insert((queue, name.clone()), at);
+            self.by_time.insert((at, queue, name.clone()));
+        }
+    }
+
+    /// Begins what is due. A change of the wall clock is noticed by the ticks that an idle owner has anyway.
+    pub(super) fn tick(&mut self, shard: &mut Shard<impl Sink>) {
+        let now_ms = shard.time.wall_ms();
+        while self.by_time.first().is_some_and(|(at, ..)| *at <= now_ms)
+            && let Some((_, queue, name)) = self.by_time.pop_first()
+        {
+            self.next.remove(&(queue, name.clone()));
+            self.busy.entry(queue).or_default().due.insert(name);
+        }
+        for queue in Vec::from_iter(self.busy.keys().copied()) {
+            self.advance(shard, queue);
+        }
+        self.set_timer(shard);
+    }
+
+    fn set_timer(&self, shard: &mut Shard<impl Sink>) {
+        let Some((at, ..)) = self.by_time.first() else { return };
+        let wait = Duration::from_millis(at.saturating_sub(shard.time.wall_ms()));
+        shard.next_tick = shard.next_tick.min(shard.time.elapsed().saturating_add(wait));
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.work.is_empty()
+    }
+
+    pub(super) async fn next_done(&mut self) -> Option<(QueueId, Done)> {
+        self.work.next().await
+    }
+}

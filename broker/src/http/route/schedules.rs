@@ -1,0 +1,94 @@
+//! The rows of the table for schedules.
+
+use super::parts::*;
+use super::{Endpoint, Field, Route, RouteMethod, Success};
+use crate::api::{FaultKind, ScheduleDefinition, SchedulePage, ScheduleRan, ScheduleView};
+use crate::http::error::Code;
+
+const AFTER: Field = field("after", "The value of `next` from the page before.");
+const PAGE: &[Success] = &[ok("A page of them.", json(schema!(SchedulePage)))];
+const ONE: Success = ok("The schedule.", json(schema!(ScheduleView)));
+
+pub(super) const ALL: Route = Route {
+    errors: &[Code::Fault(FaultKind::Unavailable)],
+    ..get(
+        "/api/v1/schedules",
+        Endpoint::Schedules,
+        "Lists the schedules of all queues.",
+        &[field("queue", "Only the queues whose names begin like this."), AFTER, LIMIT],
+        PAGE,
+    )
+};
+
+pub(super) const OF_QUEUE: Route = get(
+    "/api/v1/queues/{queue}/schedules",
+    Endpoint::QueueSchedules,
+    "Lists the schedules of a queue.",
+    &[AFTER, LIMIT],
+    PAGE,
+);
+
+pub(super) const SHOW: Route = Route {
+    errors: &[Code::NoSchedule],
+    ..get(
+        "/api/v1/queues/{queue}/schedules/{name}",
+        Endpoint::Schedule,
+        "Shows a schedule with its next due times.",
+        &[number("next", "How many due times, 0 to 100; 5 by default.")],
+        &[ONE],
+    )
+};
+
+pub(super) const SET: Route = Route {
+    method: RouteMethod::Put,
+    endpoint: Endpoint::SetSchedule,
+    summary: "Creates or replaces a schedule. It is safe to repeat, and needs the rights `declare` and `publish`.",
+    query: NO_QUERY,
+    body: &[json(schema!(ScheduleDefinition))],
+    successes: &[Success { status: 201, meaning: "It is new.", ..ONE }, ONE],
+    errors: &[
+        Code::Fault(FaultKind::PayloadTooLarge),
+        Code::Fault(FaultKind::HeadersTooLarge),
+        Code::Fault(FaultKind::Unknown),
+    ],
+    ..SHOW
+};
+
+pub(super) const DELETE: Route = Route {
+    method: RouteMethod::Delete,
+    endpoint: Endpoint::DeleteSchedule,
+    summary: "Deletes a schedule. Its messages stay.",
+    query: NO_QUERY,
+    errors: &[Code::NoSchedule, Code::Fault(FaultKind::Unknown)],
+    ..SHOW
+};
+
+pub(super) const PAUSE: Route = Route {
+    method: RouteMethod::Post,
+    path: "/api/v1/queues/{queue}/schedules/{name}/pause",
+    endpoint: Endpoint::PauseSchedule,
+    summary: "Pauses a schedule.",
+    ..DELETE
+};
+
+pub(super) const RESUME: Route = Route {
+    path: "/api/v1/queues/{queue}/schedules/{name}/resume",
+    endpoint: Endpoint::ResumeSchedule,
+    summary: "Lets a schedule go on with its first due time from now.",
+    ..PAUSE
+};
+
+pub(super) const RUN: Route = Route {
+    path: "/api/v1/queues/{queue}/schedules/{name}/run",
+    endpoint: Endpoint::RunSchedule,
+    summary: "Publishes a schedule's message now, even if it is paused or its last one is unfinished.",
+    successes: &[Success { status: 201, ..ok("It is stored.", json(schema!(ScheduleRan))) }],
+    errors: &[
+        Code::NoSchedule,
+        Code::Fault(FaultKind::PayloadTooLarge),
+        Code::Fault(FaultKind::Limited),
+        Code::Fault(FaultKind::Full),
+        Code::Fault(FaultKind::Unknown),
+    ],
+    ..PAUSE
+};

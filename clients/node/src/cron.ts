@@ -1,0 +1,95 @@
+// Schedules: messages that the broker publishes by a cron expression, or at an interval.
+
+import { refuseUnknown } from './errors.js'
+import { hasCode, type Operations } from './operations.js'
+import type { Line, PublishOptions } from './options.js'
+import { camelCase, type Fields, requestFields } from './values.js'
+
+export interface ScheduleOptions extends Omit<PublishOptions, 'key' | 'delayMs' | 'at'> {
+  /** Five fields, or six with the second in front. Give this or `everyMs`. */
+  cron?: string
+  /** The zone of `cron`, such as Europe/Berlin; UTC by default. */
+  timeZone?: string
+  everyMs?: number
+  /** Which due times are published of those that are more than a minute late. */
+  missed?: 'latest' | 'all' | 'skip'
+  /** Skips a due time while the last message is ready, delayed or in flight. */
+  skipIfUnfinished?: boolean
+}
+
+/** A schedule as the HTTP API shows it, with names in camel case. Times are Unix milliseconds. */
+export interface ScheduleStatus {
+  queue: string
+  name: string
+  cron: string | null
+  timeZone: string | null
+  everyMs: number | null
+  missed: 'latest' | 'all' | 'skip'
+  skipIfUnfinished: boolean
+  message: (Pick<ScheduleOptions, keyof ScheduleOptions & keyof PublishOptions> & { payload?: string; payloadBase64?: string }) | null
+  paused: boolean
+  nextMs: number[]
+  last: { id: string; dueMs: number | null; publishedMs: number; unfinished: boolean } | null
+  skippedMs: number | null
+  error: string | null
+}
+
+function path(queue: Operations, ...name: [string] | []): string {
+  if (name.some((one) => !one || one === '.' || one === '..')) throw new TypeError('the name of a schedule must not be empty, "." or ".."')
+  return `/api/v1/queues/${[queue.name, 'schedules', ...name].map(encodeURIComponent).join('/')}`
+}
+
+function read({ message, last, ...rest }: Fields): ScheduleStatus {
+  return camelCase({ ...rest, message: message && camelCase(message), last: last && camelCase(last) })
+}
+
+export async function ask(queue: Operations, method: string, name: string, below = '', body?: string): Promise<ScheduleStatus> {
+  return read(await queue.send({ method, path: path(queue, name) + below, body, resultField: 'name', lane: 'other' }))
+}
+
+export async function put(
+  queue: Operations,
+  name: string,
+  options: ScheduleOptions,
+  write: (options: PublishOptions) => Line,
+): Promise<ScheduleStatus> {
+  const { cron, timeZone, everyMs, missed, skipIfUnfinished, ...rest } = options
+  const { headers, contentType, correlationId, priority, ttlMs, fairnessKey, ...unknown } = rest
+  refuseUnknown(unknown)
+  const message = { ...(JSON.parse(write(rest).text) as Fields), idempotency_key: undefined }
+  const body = JSON.stringify({ ...requestFields({ cron, timeZone, everyMs, missed, skipIfUnfinished }), message })
+  try {
+    return await ask(queue, 'PUT', name, '', body)
+  } catch (error) {
+    if (!hasCode(error, 'QUEUE_NOT_FOUND') || !queue.createsQueue) throw error
+  }
+  await queue.createIfMissing()
+  return ask(queue, 'PUT', name, '', body)
+}
+
+export async function list(queue: Operations): Promise<ScheduleStatus[]> {
+  const found: ScheduleStatus[] = []
+  for (let after = ''; ;) {
+    const request = { method: 'GET', path: `${path(queue)}?limit=1000${after}`, resultField: 'schedules', lane: 'other' } as const
+    const { schedules, next } = await queue.send<{ schedules: Fields[]; next: string | null }>(request)
+    found.push(...schedules.map(read))
+    if (!next) return found
+    after = `&after=${encodeURIComponent(next)}`
+  }
+}
+
+export async function run(queue: Operations, name: string): Promise<string> {
+  // A second try could publish a second message.
+  const request = { method: 'POST', path: `${path(queue, name)}/run`, resultField: 'id', lane: 'other' } as const
+  return (await queue.send<{ id: string }>(request, { repeatable: false })).id
+}
+
+export async function remove(queue: Operations, name: string): Promise<boolean> {
+  try {
+    await ask(queue, 'DELETE', name)
+    return true
+  } catch (error) {
+    if (hasCode(error, 'SCHEDULE_NOT_FOUND')) return error.outcomeUnknown
+    throw error
+  }
+}

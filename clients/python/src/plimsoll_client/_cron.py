@@ -1,0 +1,89 @@
+"""Schedules: messages that the broker publishes by a cron expression, or at an interval."""
+
+import json
+from collections.abc import Mapping
+from typing import Any, Literal, TypedDict, cast
+from urllib.parse import quote, urlencode
+
+from ._errors import PlimsollError
+from ._io import now_ms
+from ._operations import Operations
+from ._options import Line, PublishOptions, refuse_unknown
+from ._retry import Retry
+from ._transport import Request
+from ._values import Duration, encode_request, request_fields
+
+TIMES = ("cron", "time_zone", "every_ms", "missed", "skip_if_unfinished")
+
+
+class ScheduleOptions(TypedDict, total=False):
+    cron: str | None
+    """Five fields, or six with the second in front. Give this or `every_ms`."""
+    time_zone: str | None
+    """The zone of `cron`, such as Europe/Berlin; UTC by default."""
+    every_ms: Duration | None
+    missed: Literal["latest", "all", "skip"]
+    """Which due times are published of those that are more than a minute late."""
+    skip_if_unfinished: bool
+    """Skips a due time while the last message is ready, delayed or in flight."""
+    headers: Mapping[str, str] | None
+    content_type: str | None
+    correlation_id: str | None
+    priority: int | None
+    ttl_ms: Duration | None
+    fairness_key: str | None
+
+
+def message_options(options: ScheduleOptions) -> PublishOptions:
+    refuse_unknown(options, ScheduleOptions.__optional_keys__)
+    return cast(PublishOptions, {name: value for name, value in options.items() if name not in TIMES})
+
+
+def _path(queue: Operations, name: str | None = None) -> str:
+    if name in ("", ".", ".."):
+        raise ValueError('the name of a schedule must not be empty, "." or ".."')
+    return f"/api/v1/queues/{quote(queue.name, safe='')}/schedules" + ("" if name is None else f"/{quote(name, safe='')}")
+
+
+async def put(queue: Operations, name: str, line: Line, options: ScheduleOptions) -> dict[str, Any]:
+    message = json.loads(line.data)
+    del message["idempotency_key"]
+    times = request_fields({field: options.get(field) for field in TIMES})
+    request = Request(_path(queue, name), encode_request({**times, "message": message}), "name", "PUT")
+    try:
+        return await queue.send(request)
+    except PlimsollError as error:
+        if error.code != "QUEUE_NOT_FOUND" or not queue._defaults:
+            raise
+    await queue.create_if_missing()
+    return await queue.send(request)
+
+
+async def ask(queue: Operations, method: str, name: str, below: str) -> dict[str, Any]:
+    return await queue.send(Request(_path(queue, name) + below, b"", "name", method))
+
+
+async def list_all(queue: Operations) -> list[dict[str, Any]]:
+    found, after = [], None
+    while True:
+        query = urlencode(request_fields({"limit": 1_000, "after": after}))
+        page = await queue.send(Request(f"{_path(queue)}?{query}", b"", "schedules", "GET"))
+        found += page["schedules"]
+        if not (after := page["next"]):
+            return found
+
+
+async def run(queue: Operations, name: str) -> str:
+    # A second try could publish a second message.
+    retry = Retry(queue._client._timeout_ms, now_ms(), repeatable=False)
+    return str((await queue.transport.send(Request(f"{_path(queue, name)}/run", b"", "id"), retry)).fields["id"])
+
+
+async def delete(queue: Operations, name: str) -> bool:
+    try:
+        await ask(queue, "DELETE", name, "")
+    except PlimsollError as error:
+        if error.code != "SCHEDULE_NOT_FOUND":
+            raise
+        return error.outcome_unknown
+    return True

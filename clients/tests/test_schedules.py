@@ -1,0 +1,36 @@
+"""Schedules."""
+
+from case import Case
+
+
+class Schedules(Case):
+    def test_a_schedule_is_set_shown_paused_run_and_deleted(self):
+        name, times = "a/ü ?%", {"cron": "0 3 29 2 *", "time_zone": "Asia/Tokyo", "missed": "all", "skip_if_unfinished": True}
+        _, shown, paused, ran, listed, resumed, deleted, again, missing, wrong, unknown = self.calls(
+            ["set_schedule", name, "one\ntwo", {**times, "headers": {"a_b": "c"}, "priority": 7}],
+            ["schedule", name, 2, {}],
+            ["pause_schedule", name, {}],
+            ["run_schedule", name, {}],
+            ["schedules", {}],
+            ["resume_schedule", name, {}],
+            ["delete_schedule", name, {}],
+            ["delete_schedule", name, {}],
+            ["run_schedule", name, {}],
+            ["set_schedule", name, "", {"cron": "often"}],
+            ["set_schedule", name, "", {"every_ms": 1000, "delay_ms": 5}],
+        )
+        shown = {field.replace("_", "").lower(): value for field, value in shown["value"].items()}
+        self.assertHas(shown, name=name, timezone="Asia/Tokyo", missed="all", skipifunfinished=True)
+        self.assertEqual([at % 86_400_000 for at in shown["nextms"]], [18 * 3_600_000] * 2)
+        self.assertEqual([paused["value"]["paused"], resumed["value"]["paused"], deleted["value"], again["value"]], [True, False, True, False])
+        self.assertEqual([one["last"]["id"] for one in listed["value"]], [ran["value"]])
+        self.assertEqual([missing["code"], wrong["code"], "mistake" in unknown], ["SCHEDULE_NOT_FOUND", "INVALID_REQUEST", True])
+        [message] = self.ask("GET", "/messages")["messages"]
+        self.assertHas(message, payload="one\ntwo", priority=7, headers={"a_b": "c", "plimsoll-schedule": name})
+
+    def test_a_scheduled_job_creates_its_queue_and_runs(self):
+        self.ask("DELETE")
+        self.calls(["schedule_job", "sum", "add", {"x": 2, "y": 3}, {"every_ms": 1000}], settings={})
+        self.start("jobs")
+        self.until_queue("totals.acked", 1)
+        self.assertHas(self.ask("GET", "/messages/1/result"), result=5)
