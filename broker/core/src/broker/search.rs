@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// A step begins no further window after so many messages, bytes or windows.
+/// A step begins no further round of windows after so many messages, bytes or windows.
 const STEP_MESSAGES: u64 = 250_000;
 const STEP_BYTES: u64 = 256 << 20;
 const STEP_WINDOWS: usize = 128;
@@ -170,10 +170,12 @@ impl Broker {
         threads: usize,
     ) -> Result<Found, Fault> {
         let (mut found, mut reading, mut next) = (Found::default(), VecDeque::new(), Some(from));
-        let (mut messages, mut bytes, mut windows) = (0, 0, 0);
+        let (mut messages, mut bytes, mut windows, mut begun) = (0, 0, 0, 0);
         loop {
+            // A step ends with a full round, so that no thread waits for the last window.
             while reading.len() < threads
-                && (messages < STEP_MESSAGES && bytes < STEP_BYTES && windows < STEP_WINDOWS)
+                && windows < STEP_WINDOWS
+                && (messages < STEP_MESSAGES && bytes < STEP_BYTES || begun % threads != 0)
                 && let Some(from) = next
             {
                 // First, so that a window is read as soon as the owner has named it.
@@ -182,7 +184,7 @@ impl Broker {
                 let window = self.look(name, ask).await?;
                 (next, windows) = (window.as_ref().map(|window| window.end), windows + 1);
                 if let Some(window) = window.filter(|window| window.messages > 0) {
-                    messages += window.messages;
+                    (messages, begun) = (messages + window.messages, begun + 1);
                     let wish = Arc::clone(wish);
                     reading.push_back(on_thread(thread, move || (window.read)(&wish)));
                 }

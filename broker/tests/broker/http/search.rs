@@ -1,7 +1,9 @@
 //! Finding a job: lists, searches, running one now, stack traces, and dead messages by error.
 
 use super::outcomes::HARD;
+use broker_tests::common::{disk, on_disk};
 use broker_tests::served::Served;
+use plimsoll_broker::broker::Broker;
 use serde_json::{Value, json};
 use testkit::asynchronous::until;
 
@@ -153,6 +155,40 @@ async fn steps_meet_each_message_once_across_lanes_holes_and_windows() {
     }
     assert_eq!(search(&served, "state=in_flight&limit=1000").await.len(), held);
     assert_eq!(search(&served, "state=ready&limit=1000").await.len(), left.len() - held);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_found_across_files_also_after_its_own_was_freed() {
+    // Its files have 64 KiB.
+    let broker = Broker::start(on_disk(&disk(1).process())).await.unwrap();
+    let served = Served::over(broker, tempfile::tempdir().unwrap(), |_| {});
+    served.declare("jobs").await;
+    served.publish("jobs", "needle").await.is(201, "");
+    receive(&served, 1).await;
+    for _ in 0..10 {
+        publish(&served, vec![json!({ "payload": "x".repeat(4_000) }); 20]).await;
+    }
+    served.publish("jobs", "needle").await.is(201, "");
+    let both = "1 in_flight, 202 ready";
+    assert_eq!(states(&served, "text=needle").await, both);
+    assert_eq!(served.get("/queue/jobs/search?text=needle").await["scanned"], 202);
+    let mut left = 200;
+    while left > 0 {
+        let receipts = Vec::from_iter(
+            receive(&served, left.min(20)).await.iter().map(|of| of["receipt"].clone()),
+        );
+        left -= receipts.len();
+        served
+            .ask_as("", "POST /queue/jobs/ack", &json!({ "receipts": receipts }).to_string())
+            .await
+            .is(200, "");
+    }
+    until("the first message is in the side log", async || {
+        assert_eq!(states(&served, "text=needle").await, both);
+        served.show("jobs").await["bytes_on_disk"].as_u64().unwrap() <= 6 * (64 << 10)
+    })
+    .await;
+    assert_eq!(states(&served, "text=needle").await, both);
 }
 
 #[tokio::test(flavor = "multi_thread")]
