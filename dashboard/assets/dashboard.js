@@ -178,7 +178,7 @@ function markStale(why) {
 
 function whyRefused(status) {
   if (status === 401) return "Your session has ended.";
-  if (status === 404) return "This queue does not exist any more.";
+  if (status === 404) return "What this page shows does not exist any more.";
   return `The broker cannot answer (status ${status}).`;
 }
 
@@ -251,10 +251,9 @@ function onKey(event) {
     moveToRow(event.key === "j" ? 1 : -1);
   } else if (event.key === "/") {
     event.preventDefault();
-    const filter = one("input[type=search]");
+    const filter = one("main input[type=search]") ?? one("#search input[type=search]");
     filter?.focus();
     filter?.select();
-    if (location.pathname === `${BASE}/ui/`) location.assign(`${BASE}/ui/queues#filter`);
   }
 }
 
@@ -303,7 +302,6 @@ document.addEventListener("submit", guardForm);
 window.addEventListener("pageshow", () => (sentAt = -Infinity));
 one("#theme")?.addEventListener("submit", switchTheme);
 prefersDark.addEventListener("change", redrawCharts);
-if (location.hash === "#filter") one("input[type=search]")?.focus();
 // A reload should neither repeat the notice nor create a second token.
 if (one("#notice, #token") && address) history.replaceState(null, "", address);
 if (window.uPlot) all(".chart").forEach(createChart);

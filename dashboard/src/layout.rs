@@ -2,6 +2,7 @@
 
 use crate::format::joined;
 use crate::health::Health;
+use crate::pages::search;
 use crate::params::url;
 use crate::text::{line, visible};
 use crate::view::View;
@@ -118,6 +119,7 @@ fn header(view: &View, address: &str) -> Markup {
                 }
             }
             div.viewer {
+                @if is_known && view.path != "/ui/search" { (search::in_header(view)) }
                 // Only the browser knows the system's theme, so the style sheet hides one button.
                 form #theme method="post" action=(url("/ui/theme", &[("next", address)])) {
                     button.plain name="theme" value="dark" { "Dark" span.unseen { " theme" } }

@@ -18,6 +18,10 @@ pub(crate) fn text(query: &Params) -> Option<String> {
             format!("Redrove {messages}. Others could not move, or time ran out. They stay dead.")
         }
         "cancelled" => format!("Message {number} was deleted."),
+        "run" => format!("Message {number} is ready now."),
+        "not-waiting" => {
+            format!("Message {number} was not waiting for a time. Nothing was changed.")
+        }
         "deleted" => "The queue was deleted.".to_owned(),
         "revoked" => "The token was revoked.".to_owned(),
         "draining" => format!("Node {number} is draining."),

@@ -60,6 +60,10 @@ pub(crate) fn queue_page(name: &str) -> String {
     url("/ui/queue", &[("name", name)])
 }
 
+pub(crate) fn message_page(queue: &str, id: &str) -> String {
+    url("/ui/message", &[("name", queue), ("id", id)])
+}
+
 /// Where to go after a form: only ever to a page of this dashboard.
 pub(crate) fn own_page(wanted: &str) -> &str {
     let path = wanted.split('?').next().unwrap_or_default();

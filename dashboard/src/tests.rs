@@ -1,11 +1,13 @@
 //! Pages against an API that is made up. The tests in `tests/browser` use a real broker.
 
 mod cluster;
+mod jobs;
 
 use crate::{Api, Dashboard, format, params, prefix, time};
 use bytes::Bytes;
 use http::{Request, Response};
-use plimsoll_broker::api::{Moved, Purged};
+use percent_encoding::percent_decode_str;
+use plimsoll_broker::api::{DeadGroups, Found, Moved, Purged};
 use plimsoll_broker::broker::ClusterView;
 use plimsoll_broker::http::responses::*;
 use plimsoll_broker::service::HistoryResponse;
@@ -61,7 +63,11 @@ fn answer(grant: &Value, path: &str) -> Value {
             let dead = full::<DeadOut>(json!({ "id": "2", "error": MARKUP }));
             json!({ "total": 1, "matching": 1, "dead": [dead] })
         }
-        _ => json!(QueueResponse::default()),
+        "groups" => json!(DeadGroups::default()),
+        "search" => json!(Found::default()),
+        name => {
+            full::<QueueResponse>(json!({ "name": percent_decode_str(name).decode_utf8_lossy() }))
+        }
     }
 }
 
@@ -116,8 +122,11 @@ fn users_text_stays_text() {
         let page = Viewer::admin().get(&params::queue_page(MARKUP)).await;
         assert!(!page.contains("<img"));
         let shown = "&lt;img src=x&gt;&quot;<span class=\"escape\">\\u{202e}</span>";
-        // The name four times, and the consumer, the header's name and value, payload and error.
-        assert_eq!(page.matches(shown).count(), 9);
+        // The name three times, and the consumer, the header's name and value, and the payload.
+        assert_eq!(page.matches(shown).count(), 7);
+        let dead = Viewer::admin().get(&format!("{}&state=dead", params::queue_page(MARKUP))).await;
+        // The name twice, and the error.
+        assert_eq!((dead.contains("<img"), dead.matches(shown).count()), (false, 3));
     });
 }
 
@@ -237,6 +246,10 @@ fn viewers_at_once_wait_for_one_renderer_that_reads_no_message() {
         }
         assert_eq!((viewer.calls("/explain"), viewer.calls("/history?after=")), (1, 1));
         assert_eq!(viewer.calls("/messages") + viewer.calls("/dead"), 0);
+        for address in ["queue?name=a&state=ready", "queue?name=a&state=dead", "search?q=a"] {
+            viewer.get(&format!("/ui/{address}&live")).await;
+        }
+        assert_eq!(viewer.calls("/search") + viewer.calls("/dead"), 0);
     });
 }
 

@@ -50,3 +50,9 @@ pub(crate) fn moment(ms: u64) -> Markup {
     let text = utc(ms);
     html! { time datetime={ (text) "Z" } { (text) } }
 }
+
+/// `in 5 min`, or `2 h ago`.
+pub(crate) fn relative(ms: u64, now_ms: u64) -> String {
+    let time = crate::format::duration(ms.abs_diff(now_ms));
+    if ms > now_ms { format!("in {time}") } else { format!("{time} ago") }
+}

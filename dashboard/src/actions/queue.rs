@@ -7,7 +7,7 @@ use crate::response::redirect;
 use crate::text::visible;
 use crate::view::View;
 use http::{Method, StatusCode};
-use plimsoll_broker::api::{Moved, Purged};
+use plimsoll_broker::api::{FoundState, Moved, Purged, RunNow};
 use plimsoll_broker::http::responses::{CancelledResponse, LinesResponse};
 use serde_json::{Map, Value, json};
 
@@ -40,6 +40,7 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
         "redrive" => (Method::POST, "/redrive".into(), json!({ "filter": filter(&view.query)? })),
         "redrive-one" => (Method::POST, "/redrive".into(), json!({ "ids": [id] })),
         "redrive-all" => (Method::POST, "/redrive".into(), json!({ "all": true })),
+        "run" => (Method::POST, format!("/messages/{}/run", segment(id)), Value::Null),
         "cancel" => (Method::DELETE, format!("/messages/{}", segment(id)), Value::Null),
         "delete" => (Method::DELETE, String::new(), Value::Null),
         _ => return Err(Problem::no_page()),
@@ -50,6 +51,13 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
         "resume" => done(name, "resumed", ""),
         "purge" | "purge-dead" => done(name, "purged", &parse::<Purged>(&said)?.purged.to_string()),
         "cancel" => done(name, "cancelled", &parse::<CancelledResponse>(&said)?.id),
+        // Not to the message's page, which is gone as soon as a worker has finished it.
+        "run" => match parse(&said)? {
+            RunNow { id, was: FoundState::Delayed | FoundState::Retrying } => {
+                done(name, "run", &id)
+            }
+            RunNow { id, .. } => done(name, "not-waiting", &id),
+        },
         "delete" => Ok(redirect("/ui/queues?done=deleted")),
         _ => {
             let Moved { redriven, stay, more, .. } = parse(&said)?;
@@ -79,6 +87,9 @@ fn filter(query: &Params) -> Result<Value, Problem> {
         if !query.get(name).is_empty() {
             filter[name] = query.get(name).into();
         }
+    }
+    if query.has("group") {
+        filter["group"] = query.get("group").into();
     }
     Ok(filter)
 }

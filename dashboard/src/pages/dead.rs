@@ -1,21 +1,40 @@
 //! The dead messages of a queue, their filter, and what can be done with those that it shows.
 
 use super::controls::{action, typed};
-use super::message;
 use super::parts::{shown, table};
+use super::{message, states};
 use crate::client::{Answer, Problem};
 use crate::format::{bytes, count, counted};
-use crate::params::{queue_api, queue_page, url};
+use crate::params::{queue_api, segment, url};
 use crate::text::line;
 use crate::time::{self, moment};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
+use plimsoll_broker::api::FoundState;
 use plimsoll_broker::http::responses::DeadResponse;
 
 const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
 /// The fields of the filter in the page's address.
 const FIELDS: [&str; 4] = ["error", "reason", "since", "until"];
+
+pub(super) fn is_filtered(view: &View) -> bool {
+    group(view).is_some() || FIELDS.iter().any(|field| !view.query.get(field).is_empty())
+}
+
+/// The empty group is that of messages without an error. The API takes it only beside a reason.
+fn group(view: &View) -> Option<&str> {
+    let (group, reason) = (view.query.get("group"), view.query.get("reason"));
+    (!group.is_empty() || view.query.has("group") && !reason.is_empty()).then_some(group)
+}
+
+/// Adds a group to an address that has a query.
+pub(super) fn in_group(address: String, group: Option<&str>) -> String {
+    match group {
+        Some(group) => format!("{address}&group={}", segment(group)),
+        None => address,
+    }
+}
 
 /// Adds the filter to an address as the API takes it. The list and its buttons get the same one.
 fn filtered(view: &View, address: &str) -> Result<String, Problem> {
@@ -30,10 +49,8 @@ fn filtered(view: &View, address: &str) -> Result<String, Problem> {
     // view was not seen, and no button may touch it.
     let until = read("until")?.map_or(u64::MAX, |ms| ms + 999).min(view.now_ms).to_string();
     let (error, reason) = (view.query.get("error"), view.query.get("reason"));
-    Ok(url(
-        address,
-        &[("error", error), ("reason", reason), ("since_ms", &since), ("until_ms", &until)],
-    ))
+    let fields = [("error", error), ("reason", reason), ("since_ms", &since), ("until_ms", &until)];
+    Ok(in_group(url(address, &fields), group(view)))
 }
 
 pub(super) async fn render(view: &View, name: &str) -> Markup {
@@ -42,7 +59,7 @@ pub(super) async fn render(view: &View, name: &str) -> Markup {
         Ok(path) => view.client.get(&path).await,
         Err(problem) => Err(problem),
     };
-    let is_filtered = FIELDS.iter().any(|field| !view.query.get(field).is_empty());
+    let is_filtered = is_filtered(view);
     let has_none = said.as_ref().is_ok_and(|said| said.total == 0);
     html! {
         section #dead.card {
@@ -62,6 +79,11 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
     html! {
         form.fields action="/ui/queue#dead" role="search" {
             input type="hidden" name="name" value=(name);
+            input type="hidden" name="state" value="dead";
+            @if let Some(group) = group(view) {
+                input type="hidden" name="group" value=(group);
+                p.wide { @if group.is_empty() { "Only those without an error" } @else { "Only the group " strong { (line(group)) } } }
+            }
             label { "Error contains" input type="search" name="error" value=(value("error")) aria-keyshortcuts="/"; }
             label {
                 "Reason"
@@ -73,7 +95,7 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
             label { "Died from (UTC)" input type="datetime-local" step="1" name="since" value=(value("since")); }
             label { "Died until (UTC)" input type="datetime-local" step="1" name="until" value=(value("until")); }
             button { "Filter" }
-            @if is_filtered { a href={ (queue_page(name)) "#dead" } { "Show all" } }
+            @if is_filtered { a href={ (states::tab(name, FoundState::Dead)) "#dead" } { "Show all" } }
         }
     }
 }
@@ -81,12 +103,12 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
 fn list(view: &View, name: &str, said: &DeadResponse) -> Markup {
     let total = said.total;
     let matching = said.matching.unwrap_or(total);
-    let first = url(&queue_page(name), &FIELDS.map(|field| (field, view.query.get(field))));
+    let fields = FIELDS.map(|field| (field, view.query.get(field)));
+    let first = in_group(url(&states::tab(name, FoundState::Dead), &fields), group(view));
     let rows = html! {
         @for dead in &said.dead {
-            @let id = &dead.id;
             tr {
-                th scope="row" { @if view.may(Right::Consume) { (message::link(name, id)) } @else { (id) } }
+                th scope="row" { (message::link(view, name, &dead.id)) }
                 td { (moment(dead.died_ms)) }
                 td { (dead.reason) }
                 td.number { (dead.attempts) }

@@ -1,11 +1,12 @@
 //! Messages with their payloads: the next ones of a queue, and one on its own page.
 
 use super::controls::action;
+use super::diagnosis;
 use super::parts::queue_link;
 use crate::client::Problem;
 use crate::format::{bytes, count, counted};
 use crate::layout::Page;
-use crate::params::{queue_api, segment, url};
+use crate::params::{message_page, queue_api, segment, url};
 use crate::text::{block, line, start};
 use crate::time::moment;
 use crate::view::View;
@@ -22,8 +23,9 @@ pub(super) const TITLE: &str = "Message";
 const IN_LIST: usize = 400;
 const ON_PAGE: usize = 32_768;
 
-pub(super) fn link(queue: &str, id: &str) -> Markup {
-    html! { a href=(url("/ui/message", &[("name", queue), ("id", id)])) { (id) } }
+/// Only for a viewer who may read the message.
+pub(super) fn link(view: &View, queue: &str, id: &str) -> Markup {
+    html! { @if view.may(Right::Consume) { a href=(message_page(queue, id)) { (id) } } @else { (id) } }
 }
 
 pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Markup {
@@ -36,7 +38,7 @@ pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Mark
             @for message in messages {
                 article.message {
                     p.quiet {
-                        "Message " (link(name, &message.id)) " · " (moment(message.published_ms))
+                        "Message " (link(view, name, &message.id)) " · " (moment(message.published_ms))
                         " · priority " (message.priority)
                         @for (name, value) in &*message.headers.0 { " · " (line(name)) ": " (line(start(value, 80))) }
                     }
@@ -79,14 +81,21 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let one: OneMessageResponse<'_> = match view.client.get(&path).await {
         Err(problem) if problem.status == StatusCode::NOT_FOUND => {
             let outcome: OutcomeResponse = view.client.get(&format!("{path}/result")).await?;
-            return outcome.how.is_some().then(|| finished(name, id, &outcome)).ok_or(problem);
+            outcome.how.as_ref().ok_or(problem)?;
+            let failure = diagnosis::failure(view, name, id, outcome.error.as_deref()).await;
+            return Ok(finished(name, id, &outcome, &failure));
         }
         message => message?,
     };
     let (state, message) = (&*one.state, &one.message);
+    let error = one.error.as_deref().or_else(|| message.dead_letter.as_ref()?.error.as_deref());
+    let failure = diagnosis::failure(view, name, id, error).await;
+    let waiting = diagnosis::waiting(view, name, &one).await;
     let to = |what| url(&action(name, what), &[("id", id)]);
     let content = html! {
         h1 { "Message " (line(id)) " of " (queue_link(name)) }
+        (waiting)
+        (failure)
         section.card { dl.pairs { (facts(&one)) } }
         section.card { h2 { "Payload" } (payload(message, ON_PAGE)) }
         @if view.may(Right::Declare) && state != "in_flight" {
@@ -102,24 +111,24 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     Ok(Page::new(TITLE, content))
 }
 
-fn finished(name: &str, id: &str, outcome: &OutcomeResponse) -> Page {
+fn finished(name: &str, id: &str, outcome: &OutcomeResponse, failure: &Markup) -> Page {
     let result = outcome.result.as_ref().map(|result| result.get());
     let content = html! {
         h1 { "Message " (line(id)) " of " (queue_link(name)) }
         section.card { dl.pairs {
-            (text("Outcome", outcome.how.as_deref()))
-            (text("Attempts", Some(&outcome.attempts.to_string())))
-            (text("Consumer", outcome.consumer.as_deref()))
-            (text("Reason of death", outcome.reason.as_deref()))
-            (text("Last error", outcome.error.as_deref()))
+            (fact("Outcome", outcome.how.as_deref()))
+            (fact("Attempts", Some(&outcome.attempts.to_string())))
+            (fact("Consumer", outcome.consumer.as_deref()))
+            (fact("Reason of death", outcome.reason.as_deref()))
             (time("Finished", outcome.at_ms))
         } }
+        (failure)
         @if let Some(result) = result { section #result.card { h2 { "Result" } (block(result)) } }
     };
     Page::new(TITLE, content)
 }
 
-fn text(label: &str, text: Option<&str>) -> Markup {
+pub(super) fn fact(label: &str, text: Option<&str>) -> Markup {
     html! { @if let Some(text) = text { dt { (label) } dd { (line(text)) } } }
 }
 
@@ -138,16 +147,17 @@ fn pairs(label: &str, pairs: Option<&PairsOut<'_>>) -> Markup {
 
 fn facts(one: &OneMessageResponse<'_>) -> Markup {
     let message = &one.message;
+    let is_retrying = matches!(&*one.state, "ready" | "delayed") && message.attempts > Some(0);
+    let state = if is_retrying { "retrying".to_owned() } else { one.state.replace('_', " ") };
     html! {
-        (text("State", Some(&one.state)))
-        (text("Attempts", Some(&message.attempts.unwrap_or(0).to_string())))
-        (text("Consumer", one.consumer.as_deref()))
-        (text("Reason of death", one.reason.as_deref()))
-        (text("Last error", one.error.as_deref()))
-        (text("Priority", Some(&message.priority.to_string())))
-        (text("Content type", message.content_type.as_deref()))
-        (text("Correlation id", message.correlation_id.as_deref()))
-        (text("Fairness key", message.fairness_key.as_deref()))
+        (fact("State", Some(&state)))
+        (fact("Attempts", Some(&message.attempts.unwrap_or(0).to_string())))
+        (fact("Consumer", one.consumer.as_deref()))
+        (fact("Reason of death", one.reason.as_deref()))
+        (fact("Priority", Some(&message.priority.to_string())))
+        (fact("Content type", message.content_type.as_deref()))
+        (fact("Correlation id", message.correlation_id.as_deref()))
+        (fact("Fairness key", message.fairness_key.as_deref()))
         (time("Published", Some(message.published_ms)))
         (time("First delivered", message.first_delivered_ms))
         (time("In this state until", one.until_ms))
@@ -160,7 +170,6 @@ fn facts(one: &OneMessageResponse<'_>) -> Markup {
             dd {
                 (queue_link(&death.queue)) " as message " (death.id) ": " (death.reason) ", after "
                 (counted(death.attempts.into(), "attempt"))
-                @if let Some(error) = &death.error { div { (line(error)) } }
             }
         }
     }

@@ -4,6 +4,8 @@ mod audit;
 mod cluster;
 mod controls;
 mod dead;
+mod diagnosis;
+mod groups;
 pub(crate) mod login;
 mod message;
 mod overview;
@@ -11,7 +13,9 @@ pub(crate) mod parts;
 mod queue;
 mod queue_tables;
 mod queues;
+pub(crate) mod search;
 mod settings;
+mod states;
 mod tenants;
 mod throttles;
 pub(crate) mod tokens;
@@ -38,10 +42,12 @@ pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         "/ui/cluster" => cluster::render(view).await,
         // These stand still while somebody reads them. Only their banner is refreshed.
         "/ui/message" if !view.is_page() => Ok(Page::new(message::TITLE, html! {})),
+        "/ui/search" if !view.is_page() => Ok(Page::new(search::TITLE, html! {})),
         "/ui/audit" if !view.is_page() => Ok(Page::new(audit::TITLE, html! {})),
         "/ui/tokens" if !view.is_page() => Ok(Page::new(tokens::TITLE, html! {})),
         "/ui/settings" if !view.is_page() => Ok(Page::new(settings::TITLE, html! {})),
         "/ui/message" => message::render(view).await,
+        "/ui/search" => search::render(view).await,
         "/ui/audit" => audit::render(view).await,
         "/ui/tokens" => tokens::render(view).await,
         "/ui/settings" => settings::render(view).await,

@@ -1,7 +1,7 @@
 //! Pieces that several pages have.
 
 use crate::client::Answer;
-use crate::format::{bare, count, held, maybe_duration, rate};
+use crate::format::{bare, count, duration, held, maybe_duration, rate};
 use crate::params::{queue_page, url};
 use crate::text::{line, sentence};
 use crate::view::View;
@@ -82,8 +82,20 @@ pub(super) fn pager(address: &str, page: u64, size: u64, total: u64) -> Markup {
 }
 
 /// One reason as the broker gives it.
-pub(super) fn reason(item: &WaitsResponse) -> Markup {
+fn reason(item: &WaitsResponse) -> Markup {
     html! { (badge(item.concern, &item.reason)) " " (sentence(&item.detail)) }
+}
+
+pub(super) fn reasons(items: &[WaitsResponse]) -> Markup {
+    html! {
+        @for item in items {
+            div {
+                (reason(item))
+                @if let Some(ms) = item.ends_in_ms { " " span.quiet { "It may end in " (duration(ms)) "." } }
+            }
+            @if item.reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
+        }
+    }
 }
 
 /// A reason that is no problem has its own name.

@@ -1,63 +1,92 @@
 //! One queue. Why it waits comes first.
 
-use super::parts::{reason, shown, tile};
-use super::{controls, dead, message, queue_tables};
+use super::parts::{reasons, shown, tile};
+use super::{controls, dead, groups, message, queue_tables, states};
 use crate::chart;
 use crate::client::{Answer, Problem};
-use crate::format::{bytes, duration, held, maybe_duration};
+use crate::format::{bytes, held, maybe_duration};
 use crate::layout::Page;
 use crate::params::{queue_api, url};
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::http::responses::{
-    ExplainedResponse, FiguresResponse, QueueHistoryResponse, QueueResponse, WaitsResponse,
-};
+use plimsoll_broker::api::FoundState;
+use plimsoll_broker::http::responses::{ExplainedResponse, QueueHistoryResponse, QueueResponse};
+
+/// The tab of dead messages has all groups.
+const GROUPS_SHOWN: usize = 5;
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let name = view.query.get("name");
     if name.is_empty() {
         return Err(Problem::no_page());
     }
-    let at = |rest: &str| queue_api(name, rest);
-    let queue: QueueResponse = view.client.get(&at("")).await?;
-    let explained = view.client.get(&at("/explain")).await;
-    let history: Answer<QueueHistoryResponse> =
-        view.client.get(&chart::path(view, &at("/history"))).await;
-    let consumers = view.get_if(view.may(Right::Watch), &at("/consumers")).await;
-    let lately = url("/finished?limit=10", &[("queue", name)]);
-    let finished = view.get_if(view.may(Right::Watch), &lately).await;
-    // Messages are read from the disk, so a refresh never asks for them.
-    let next =
-        view.get_if(view.is_page() && view.may(Right::Consume), &at("/messages?max=5")).await;
-    let dead = if view.is_page() && view.sees_lists() {
-        dead::render(view, name).await
-    } else {
-        html! {}
+    let queue: QueueResponse = view.client.get(&queue_api(name, "")).await?;
+    let history = view.client.get(&chart::path(view, &queue_api(name, "/history"))).await;
+    let state = match view.query.get("state") {
+        "" => dead::is_filtered(view).then_some(FoundState::Dead),
+        state => Some(FoundState::named(state).ok_or_else(Problem::no_page)?),
     };
-    let figures = history.as_ref().ok().and_then(|history| history.queue.figures.as_ref());
-    let has_ready = queue.summary.messages.ready > Some(0);
+    // Messages are read from the disk, so a refresh never asks for them.
+    let list = match state {
+        None => return Ok(page(view, &queue, None, &summary(view, &queue, &history).await)),
+        Some(_) if !view.is_page() => html! {},
+        Some(FoundState::Dead) => html! {
+            (groups::render(view, name, usize::MAX).await) (dead::render(view, name).await)
+        },
+        Some(state) => states::list(view, &queue, state).await,
+    };
+    Ok(page(view, &queue, state, &html! { (numbers(&queue, &history)) (list) }))
+}
+
+fn page(view: &View, queue: &QueueResponse, state: Option<FoundState>, tab: &Markup) -> Page {
+    let name = &queue.summary.name;
     let content = html! {
         header #heading.heading data-live {
             h1 { (line(name)) }
             @if view.may(Right::Declare) { (controls::pause(name, queue.summary.paused)) }
         }
+        @if view.is_page() { (states::tabs(view, name, state)) }
+        (tab)
+    };
+    Page::new(name, content)
+}
+
+async fn summary(
+    view: &View,
+    queue: &QueueResponse,
+    history: &Answer<QueueHistoryResponse>,
+) -> Markup {
+    let name = queue.summary.name.as_str();
+    let at = |rest: &str| queue_api(name, rest);
+    let explained = view.client.get(&at("/explain")).await;
+    let consumers = view.get_if(view.may(Right::Watch), &at("/consumers")).await;
+    let lately = url("/finished?limit=10", &[("queue", name)]);
+    let finished = view.get_if(view.may(Right::Watch), &lately).await;
+    let next =
+        view.get_if(view.is_page() && view.may(Right::Consume), &at("/messages?max=5")).await;
+    let groups = if view.is_page() && view.sees_lists() {
+        groups::render(view, name, GROUPS_SHOWN).await
+    } else {
+        html! {}
+    };
+    let has_ready = queue.summary.messages.ready > Some(0);
+    html! {
         div #explain data-live { (shown(Some(&explained), "Why it waits", &|said| explain(said, has_ready))) }
-        dl #numbers.tiles data-live { (numbers(&queue, figures)) }
-        div.columns { (shown(Some(&history), "The chart", &|history| charts(view, history))) }
+        (numbers(queue, history))
+        (groups)
+        div.columns { (shown(Some(history), "The chart", &|history| charts(view, history))) }
         div #consumers data-live { (shown(consumers.as_ref(), "Consumers", &queue_tables::consumers)) }
-        div #throttles data-live { (queue_tables::throttles(view, &queue)) }
+        div #throttles data-live { (queue_tables::throttles(view, queue)) }
         (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
-        (dead)
         div #finished data-live { (shown(finished.as_ref(), "What finished", &queue_tables::finished)) }
         @if view.is_page() {
-            (queue_tables::settings(&queue))
+            (queue_tables::settings(queue))
             @if view.may(Right::Publish) { (controls::send(name)) }
             @if view.may(Right::Declare) { (controls::purge(name)) (controls::delete(name)) }
         }
-    };
-    Ok(Page::new(name, content))
+    }
 }
 
 fn charts(view: &View, history: &QueueHistoryResponse) -> Markup {
@@ -71,18 +100,6 @@ fn charts(view: &View, history: &QueueHistoryResponse) -> Markup {
     html! {
         (chart::render(view, &history.at_ms, "Messages per second", "/s", &rates))
         (chart::render(view, &history.at_ms, "Backlog", "", &[("ready", "Ready", &ready)]))
-    }
-}
-
-pub(super) fn reasons(items: &[WaitsResponse]) -> Markup {
-    html! {
-        @for item in items {
-            div {
-                (reason(item))
-                @if let Some(ms) = item.ends_in_ms { " " span.quiet { "It may end in " (duration(ms)) "." } }
-            }
-            @if item.reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
-        }
     }
 }
 
@@ -111,15 +128,18 @@ fn explain(said: &ExplainedResponse, has_ready: bool) -> Markup {
     }
 }
 
-fn numbers(queue: &QueueResponse, figures: Option<&FiguresResponse>) -> Markup {
+fn numbers(queue: &QueueResponse, history: &Answer<QueueHistoryResponse>) -> Markup {
+    let figures = history.as_ref().ok().and_then(|history| history.queue.figures.as_ref());
     let messages = &queue.summary.messages;
     html! {
-        (tile("Ready", &held(messages.ready)))
-        (tile("Oldest ready", &maybe_duration(figures.and_then(|of| of.oldest_ready_ms))))
-        (tile("In flight", &held(messages.in_flight)))
-        (tile("Delayed", &held(messages.delayed)))
-        (tile("Dead", &held(messages.dead)))
-        (tile("Consumers", &held(figures.map(|of| of.consumers))))
-        (tile("On disk", &bytes(queue.bytes_on_disk)))
+        dl #numbers.tiles data-live {
+            (tile("Ready", &held(messages.ready)))
+            (tile("Oldest ready", &maybe_duration(figures.and_then(|of| of.oldest_ready_ms))))
+            (tile("In flight", &held(messages.in_flight)))
+            (tile("Delayed or retrying", &held(messages.delayed)))
+            (tile("Dead", &held(messages.dead)))
+            (tile("Consumers", &held(figures.map(|of| of.consumers))))
+            (tile("On disk", &bytes(queue.bytes_on_disk)))
+        }
     }
 }

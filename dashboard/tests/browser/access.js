@@ -54,7 +54,7 @@ describe("access", () => {
       await press(page, "Log in");
       await sees(page, "#problem", "unknown");
       await logIn(page, queuePage("shop.orders"), token);
-      await sees(page, "#dead", "broken");
+      await sees(page, "#groups", "broken");
       assert.deepEqual(await buttons(page), []);
       assert.ok(!(await page.content()).includes("job 1"));
       const post = { form: { typed: "private" }, headers: { Origin: broker.url } };
@@ -68,7 +68,7 @@ describe("access", () => {
 
   it("each right with a prefix sees its queues, its buttons, and no error", () =>
     inTab(broker, {}, async (page) => {
-      const declare = ["Pause delivery", "Redrive 1 dead message", "Purge 1 dead message", "Purge messages", "Delete queue"];
+      const declare = ["Pause delivery", "Purge messages", "Delete queue"];
       for (const [right, wanted] of Object.entries({ watch: [], publish: ["Send"], consume: [], declare })) {
         const { token } = await broker.api("POST", "/tokens", { rights: [right], prefix: "shop." });
         await page.setExtraHTTPHeaders({ Authorization: `Bearer ${token}` });
@@ -84,6 +84,21 @@ describe("access", () => {
         assert.deepEqual(await buttons(page), wanted, right);
         assert.equal(await page.locator(".failed").count(), 0, right);
         assert.equal(await page.locator("#next").count(), Number(right === "consume"), right);
+        const tabs = await page.locator(".tabs a").evaluateAll((links) => links.map((link) => link.href));
+        assert.equal(tabs.length, right === "publish" ? 0 : 7, right);
+        let texts = "";
+        for (const tab of tabs) {
+          assert.equal((await page.goto(tab)).status(), 200, tab);
+          texts += await page.innerText("main");
+        }
+        assert.doesNotMatch(texts, /cannot be shown/, right);
+        assert.equal(texts.includes("job 1"), right === "consume", right);
+        assert.equal(texts.includes("Redrive 1 dead message"), right === "declare", right);
+        if (right === "consume") {
+          await page.goto("/ui/search?q=job");
+          await sees(page, "#found", "3 messages found");
+          assert.doesNotMatch(await page.innerText("main"), /private/);
+        }
       }
     }));
 });

@@ -2,5 +2,6 @@
 
 import "./pages.js";
 import "./forms.js";
+import "./jobs.js";
 import "./live.js";
 import "./access.js";

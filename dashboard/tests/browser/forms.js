@@ -59,6 +59,7 @@ describe("forms", () => {
       await broker.declare("mail", payloads(5));
       await broker.reject("mail", ["Timeout after 5 s", "bad address", "a timeout", "no such user"]);
       await page.goto(queuePage("mail"));
+      await page.getByRole("link", { name: "Dead", exact: true }).click();
       await page.getByLabel("Error contains").fill("timeout");
       await press(page, "Filter");
       await sees(page, "#matching", "2 of 4");
@@ -74,6 +75,7 @@ describe("forms", () => {
       const { dead } = await broker.queue("GET", "mail", "/dead");
       assert.deepEqual(dead.map(({ error }) => error), ["no such user", "a later timeout"]);
 
+      await page.getByRole("link", { name: "Dead", exact: true }).click();
       await page.click("#dead tbody a");
       await press(page, "Redrive this message");
       await sees(page, "#notice", "Redrove 1 message");

@@ -12,7 +12,11 @@ const PAGES = [
   ["/ui/?kiosk", "#banner", "Publishes are"],
   ["/ui/queues", "#queues", "3 queues"],
   [queuePage("idle"), "#explain", "Start a worker"],
-  [queuePage(ODD), "#dead", "rejected"],
+  [queuePage(ODD), "#groups", "rejected"],
+  [`${queuePage(ODD)}&state=dead`, "#dead", "rejected"],
+  [`${queuePage(ODD)}&state=ready`, "#messages tbody", "planted"],
+  [`/ui/search?q=${encodeURIComponent(MARKUP)}`, "#found tbody", "planted"],
+  [`/ui/message?name=${encodeURIComponent(ODD)}&id=1`, "#failure pre", "planted"],
   ["/ui/message?name=idle&id=1", "pre", "job 0"],
   ["/ui/throttles", "#throttles tbody", "acme"],
   ["/ui/tenants", "#tenants tbody", "of 5,000"],
@@ -73,8 +77,8 @@ describe("pages", () => {
       await sees(page, "#next pre", `${MARKUP}\\u{202e}`);
       await sees(page, "#next p", `${MARKUP}: ${MARKUP}`);
       await sees(page, "#consumers", MARKUP);
-      await sees(page, "#dead", `${MARKUP}\\u{1b}[31m`);
-      await sees(page, "#finished", MARKUP);
+      await sees(page, "#groups", "planted");
+      await sees(page, "#finished", `${MARKUP}\\u{1b}[31m`);
       await sees(page, "#next", "binary");
       await sees(page, "#next", "Cut after 400 characters");
       assert.equal(await page.locator("#planted, img").count(), 0);

@@ -9,6 +9,11 @@ const [directory, seconds] = [process.argv[2], Number(process.argv[3])];
 const BYTES_MAX = 150_000;
 const THROTTLES = [{ name: "payment-provider", limits: [{ count: 8, per_ms: 900 }] }];
 
+const TRACE = `Traceback (most recent call last):
+  File "shop/tasks.py", line 41, in refund
+    provider.refund(order.payment, order.cents)
+TimeoutError: the provider did not answer in 30 s`;
+
 // Each queue with its publishes a second, and its consumers.
 const SCENE = [
   ["orders", 40, ["orders-1", "orders-2"]],
@@ -40,8 +45,8 @@ async function playSecond(broker, second) {
   }));
 }
 
-async function take(broker, file, address, colorScheme) {
-  const page = await newPage(broker, { viewport: { width: 1180, height: 900 }, colorScheme });
+async function take(broker, file, address, colorScheme, height = 900) {
+  const page = await newPage(broker, { viewport: { width: 1180, height }, colorScheme });
   await page.goto(address);
   // The data is in a scratch directory, whose name would only distract.
   await page.evaluate((scratch) => {
@@ -61,6 +66,10 @@ const broker = await Broker.start();
 try {
   for (const [name] of SCENE) await broker.declare(name);
   await broker.queue("POST", "reports.nightly", "/pause");
+  const refund = { payload: JSON.stringify({ order: 4711, cents: 1250 }), correlation_id: "order-4711" };
+  await broker.declare("refunds", [refund], { retry_delay_ms: 3_600_000, retry_delay_max_ms: 3_600_000 });
+  const [{ receipt }] = (await broker.queue("POST", "refunds", "/receive", { consumer: "billing-1" })).messages;
+  await broker.queue("POST", "refunds", "/nack", { receipt, error: "the provider did not answer in 30 s", trace: TRACE });
   let isOver = false;
   const play = async () => {
     const begun = Date.now();
@@ -73,6 +82,7 @@ try {
     await sleep(seconds * 1000);
     await take(broker, "overview.png", "/ui/", "light");
     await take(broker, "queue.png", queuePage("payments"), "dark");
+    await take(broker, "message.png", "/ui/message?name=refunds&id=1", "light", 700);
   };
   await Promise.all([play(), photograph().finally(() => (isOver = true))]);
 } finally {

@@ -20,6 +20,11 @@ export async function until(what, check) {
   }
 }
 
+/** Saves a screenshot to the directory PLIMSOLL_SHOTS, if that is set. */
+export async function shot(page, name) {
+  if (process.env.PLIMSOLL_SHOTS) await page.screenshot({ path: join(process.env.PLIMSOLL_SHOTS, `${name}.png`) });
+}
+
 export const queuePage = (name) => `/ui/queue?name=${encodeURIComponent(name)}`;
 
 export class Broker {
@@ -76,7 +81,7 @@ export class Broker {
   async reject(name, errors, consumer = "worker") {
     for (const error of errors) {
       const { messages } = await this.queue("POST", name, "/receive", { consumer, wait_ms: PATIENCE_MS });
-      await this.queue("POST", name, "/reject", { receipt: messages[0].receipt, error });
+      await this.queue("POST", name, "/reject", { receipt: messages[0].receipt, error, trace: `${error}\n  at work()` });
     }
   }
 

@@ -1,0 +1,95 @@
+//! Why one message waits, and why it fails.
+
+use super::controls::action;
+use super::parts::{reasons, shown};
+use crate::client::Answer;
+use crate::format::counted;
+use crate::params::{queue_api, segment, url};
+use crate::text::{block, line};
+use crate::time::{moment, relative};
+use crate::view::View;
+use http::StatusCode;
+use maud::{Markup, html};
+use plimsoll_broker::access::Right;
+use plimsoll_broker::api::Trace;
+use plimsoll_broker::http::responses::{ExplainedResponse, OneMessageResponse};
+use plimsoll_broker::service::Concern;
+
+/// Its own reason, and what holds up all messages of its queue.
+pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_>) -> Markup {
+    if one.state == "dead" {
+        return html! {};
+    }
+    let (is_running, is_delayed) = (one.state == "in_flight", one.state == "delayed");
+    let mut explained: Option<Answer<ExplainedResponse>> =
+        view.get_if(!is_running, &queue_api(name, "/explain")).await;
+    if let Some(Ok(said)) = &mut explained {
+        // That messages wait for their time or for a retry says nothing about this one.
+        said.receive.retain(|item| item.concern.is_some_and(|of| of != Concern::Retrying));
+    }
+    let attempts = u64::from(one.message.attempts.unwrap_or(0));
+    let until =
+        html! { @if let Some(ms) = one.until_ms { (moment(ms)) ", " (relative(ms, view.now_ms)) } };
+    let of_queue = |said: &ExplainedResponse| {
+        html! {
+            @if !said.receive.is_empty() {
+                dl.pairs { dt { "In its queue" } dd { (reasons(&said.receive)) } }
+            } @else if !is_delayed {
+                p { "Nothing holds its queue up. It is delivered in its turn." }
+            }
+        }
+    };
+    html! {
+        section #waits.card {
+            h2 { @if is_running { "It is running" } @else { "Why it waits" } }
+            p {
+                @if is_running {
+                    @if let Some(consumer) = &one.consumer { (line(consumer)) } @else { "A consumer" } " has it."
+                    @if one.until_ms.is_some() { " The lease ends at " (until) "." }
+                } @else if !is_delayed {
+                    "It is ready for a consumer."
+                } @else if attempts > 0 {
+                    "After " (counted(attempts, "attempt")) " it waits for the next, at " (until) "."
+                } @else {
+                    "It was published with a delay, which ends at " (until) "."
+                }
+            }
+            (shown(explained.as_ref(), "What holds up its queue", &of_queue))
+            @if is_delayed && view.may(Right::Declare) {
+                form.fields method="post" action=(url(&action(name, "run"), &[("id", &one.message.id)])) { button { "Run now" } }
+            }
+        }
+    }
+}
+
+/// Its last error, and the last stack trace that is kept.
+pub(super) async fn failure(view: &View, name: &str, id: &str, error: Option<&str>) -> Markup {
+    let path = queue_api(name, &format!("/messages/{}/trace", segment(id)));
+    let trace = view.get_if::<Trace>(view.may(Right::Consume), &path).await;
+    let trace = trace.filter(|said| match said {
+        Ok(said) => said.trace.is_some(),
+        Err(problem) => error.is_some() && problem.status != StatusCode::NOT_FOUND,
+    });
+    let stack = |said: &Trace| {
+        html! {
+            p.quiet {
+                "Stack trace"
+                @if let Some(attempt) = said.attempt { " of attempt " (attempt) }
+                @if let Some(consumer) = &said.consumer { " on " (line(consumer)) }
+                @if let Some(ms) = said.at_ms { ", " (moment(ms)) }
+                // A later failure may have come without a trace.
+                @if let Some(own) = said.error.as_deref().filter(|own| Some(*own) != error) { ": " (line(own)) }
+            }
+            (block(said.trace.as_deref().unwrap_or("")))
+        }
+    };
+    html! {
+        @if error.is_some() || trace.is_some() {
+            section #failure.card {
+                h2 { "Why it failed" }
+                @if let Some(error) = error { p { (line(error)) } }
+                (shown(trace.as_ref(), "The stack trace", &stack))
+            }
+        }
+    }
+}

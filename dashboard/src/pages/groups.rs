@@ -1,0 +1,55 @@
+//! Dead messages by error.
+
+use super::parts::{queue_link, shown, table};
+use super::{dead, message, states};
+use crate::format::{count, counted};
+use crate::params::{queue_api, url};
+use crate::time::moment;
+use crate::view::View;
+use maud::{Markup, html};
+use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundState};
+
+/// The `most` largest groups. A queue without dead messages shows nothing.
+pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {
+    let said = view.client.get(&queue_api(name, "/dead/groups")).await;
+    shown(Some(&said), "Dead letters", &|said: &DeadGroups| {
+        let groups = &said.groups[..said.groups.len().min(most)];
+        let others = said.total.saturating_sub(groups.iter().map(|group| group.count).sum());
+        let rows = html! { @for group in groups { (row(view, name, group)) } };
+        html! {
+            @if !groups.is_empty() {
+                section #groups.card {
+                    h2 { "Why messages died " span.quiet { "when the page was loaded" } }
+                    (table("Dead messages by error", &["Error", "Reason", "#Messages", "Last died", "Last message"], &rows))
+                    @if others > 0 { p.quiet { "And " (counted(others, "message")) " in smaller groups." } }
+                    @if said.more { p.quiet { "The queue holds more dead letters than were counted." } }
+                }
+            }
+        }
+    })
+}
+
+fn row(view: &View, name: &str, group: &DeadGroup) -> Markup {
+    let error = if group.group.is_empty() {
+        html! { "No error was given" }
+    } else {
+        states::error(&group.group)
+    };
+    let list = url(&states::tab(name, FoundState::Dead), &[("reason", &group.reason)]);
+    html! {
+        tr {
+            th.words scope="row" {
+                // Letters from other queues are ready here, so the list of dead messages lacks them.
+                @if let Some(queue) = &group.died_in {
+                    (error) div.quiet { "Died in " (queue_link(queue)) }
+                } @else {
+                    a href={ (dead::in_group(list, Some(&group.group))) "#dead" } { (error) }
+                }
+            }
+            td { (group.reason) }
+            td.number { (count(group.count)) }
+            td { (moment(group.last_ms)) }
+            td { (message::link(view, name, &group.id)) }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The tabs of a queue, and the lists of its messages by state.
+
+use super::message;
+use super::parts::{queue_link, shown, table};
+use crate::client::Answer;
+use crate::format::counted;
+use crate::params::{queue_api, queue_page, url};
+use crate::text::{line, start};
+use crate::time::{moment, relative};
+use crate::view::View;
+use maud::{Markup, html};
+use plimsoll_broker::access::Right;
+use plimsoll_broker::api::{Found, FoundMessage, FoundState};
+use plimsoll_broker::http::responses::QueueResponse;
+use std::time::Duration;
+
+pub(super) const STATES: [(FoundState, &str); 6] = [
+    (FoundState::Ready, "Ready"),
+    (FoundState::Delayed, "Delayed"),
+    (FoundState::Retrying, "Retrying"),
+    (FoundState::InFlight, "In flight"),
+    (FoundState::Dead, "Dead"),
+    (FoundState::Finished, "Finished"),
+];
+
+/// The most messages on a page.
+pub(super) const PAGE: usize = 50;
+/// One step of a search reads up to 256 MiB.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The message's own page has the whole error.
+const ERROR_SHOWN: usize = 160;
+
+pub(super) fn tab(name: &str, state: FoundState) -> String {
+    url(&queue_page(name), &[("state", state.name())])
+}
+
+pub(super) fn tabs(view: &View, name: &str, here: Option<FoundState>) -> Markup {
+    html! {
+        @if view.sees_lists() {
+            nav.tabs aria-label="Messages by state" {
+                a href=(queue_page(name)) aria-current=[here.is_none().then_some("page")] { "Summary" }
+                @for (state, label) in STATES {
+                    a href=(tab(name, state)) aria-current=[(here == Some(state)).then_some("page")] { (label) }
+                }
+            }
+        }
+    }
+}
+
+/// Takes one step of a search.
+pub(super) async fn step(
+    view: &View,
+    name: &str,
+    limit: usize,
+    fields: &[(&str, &str)],
+) -> Answer<Found> {
+    let path = url(&queue_api(name, &format!("/search?limit={limit}")), fields);
+    view.client.get_within(STEP_TIMEOUT, &path).await
+}
+
+pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) -> Markup {
+    let (name, after) = (queue.summary.name.as_str(), view.query.get("after"));
+    let found = step(view, name, PAGE, &[("state", state.name()), ("after", after)]).await;
+    let meaning = match state {
+        FoundState::Ready => "Waiting for their first delivery",
+        FoundState::Delayed => "Waiting for the end of their delay",
+        FoundState::Retrying => "Waiting for another attempt",
+        FoundState::InFlight => "With a consumer",
+        FoundState::Dead => "Dead",
+        FoundState::Finished => "Kept outcomes",
+    };
+    let list = |found: &Found| {
+        let rows: Vec<_> = found.messages.iter().map(|message| (name, message)).collect();
+        html! {
+            @if !rows.is_empty() {
+                (messages(view, meaning, &rows, false))
+            } @else if found.next.is_some() {
+                p.quiet { "There is none among these " (counted(found.scanned, "message")) ". Others are still to be looked at." }
+            } @else if state == FoundState::Finished && queue.settings.result_retention_ms == 0 {
+                p.quiet { "This queue keeps no outcomes. Set " code { "result_retention_ms" } " to keep them." }
+            } @else {
+                p.quiet { @if after.is_empty() { "There are none." } @else { "There are no more." } }
+            }
+            (damaged(found.unreadable))
+            nav.pager aria-label="More messages" {
+                @if !after.is_empty() { a href=(tab(name, state)) { "First" } }
+                @if let Some(next) = &found.next { a rel="next" href=(url(&tab(name, state), &[("after", next)])) { "Next" } }
+            }
+        }
+    };
+    html! {
+        section #messages.card {
+            h2 { (meaning) " " span.quiet { "when the page was loaded" } }
+            (shown(Some(&found), "The messages", &list))
+        }
+    }
+}
+
+pub(super) fn damaged(count: u64) -> Markup {
+    html! { @if count > 0 { p { span.badge.soft { "damaged" } " " (counted(count, "message")) " cannot be read." } } }
+}
+
+/// A table of messages, each with the name of its queue.
+pub(super) fn messages(
+    view: &View,
+    caption: &str,
+    rows: &[(&str, &FoundMessage)],
+    names_queue: bool,
+) -> Markup {
+    let has_errors = rows.iter().any(|(_, message)| message.error.is_some());
+    let may_read = view.may(Right::Consume);
+    let heads = [
+        ("Id", true),
+        ("Queue", names_queue),
+        ("State", true),
+        ("#Attempts", true),
+        ("Last error", has_errors),
+        ("Content", may_read),
+    ];
+    let heads: Vec<_> =
+        heads.iter().filter(|(_, is_shown)| *is_shown).map(|(head, _)| *head).collect();
+    let rows = html! {
+        @for (name, message) in rows {
+            tr {
+                th.whole scope="row" { (message::link(view, name, &message.id)) }
+                @if names_queue { td.name { (queue_link(name)) } }
+                td.state { (standing(view, message)) }
+                td.number { (message.attempts) }
+                @if has_errors { td.words { (error(message.error.as_deref().unwrap_or(""))) } }
+                @if may_read {
+                    td.words {
+                        @if let Some(preview) = &message.preview { code { (line(preview)) } }
+                        @if let Some(id) = &message.correlation_id { div.quiet { "Correlation id " (line(id)) } }
+                    }
+                }
+            }
+        }
+    };
+    table(caption, &heads, &rows)
+}
+
+/// The beginning of an error.
+pub(super) fn error(whole: &str) -> Markup {
+    let short = start(whole.lines().next().unwrap_or(""), ERROR_SHOWN);
+    html! { (line(short)) @if short.len() < whole.len() { "…" } }
+}
+
+fn standing(view: &View, message: &FoundMessage) -> Markup {
+    let (level, word) = match (message.state, message.how.as_deref()) {
+        (FoundState::Finished, Some("acked")) => ("ok", "acked"),
+        (FoundState::Dead, _) | (FoundState::Finished, Some("dead")) => ("hard", "dead"),
+        (FoundState::Finished, Some(how)) => ("idle", how),
+        (FoundState::Retrying, _) => ("soft", "retrying"),
+        (FoundState::InFlight, _) => ("idle", "in flight"),
+        (state, _) => ("idle", state.name()),
+    };
+    html! {
+        span class={ "badge " (level) } { (word) } " "
+        @match (message.state, message.until_ms, message.ended_ms) {
+            (FoundState::InFlight, ..) => @if let Some(name) = &message.consumer { "with " (line(name)) },
+            (.., Some(ms)) => (moment(ms)),
+            (_, Some(ms), _) => { "due " (relative(ms, view.now_ms)) },
+            (FoundState::Retrying, ..) => "due now",
+            _ => @if let Some(ms) = message.published_ms { "published " (relative(ms, view.now_ms)) },
+        }
+        @if let Some(queue) = &message.died_in { div.quiet { "Died in " (queue_link(queue)) } }
+    }
+}

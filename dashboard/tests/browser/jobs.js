@@ -1,0 +1,168 @@
+// The questions that people ask about jobs, among many in all states.
+//
+// PLIMSOLL_JOBS says how many there are. With PLIMSOLL_SHOTS, a screenshot of each answer goes to that directory.
+
+import assert from "node:assert/strict";
+import { after, before, describe, it } from "node:test";
+import { Broker, closeBrowser, inTab, press, queuePage, sees, shot } from "./support.js";
+
+const JOBS = Math.max(3_000, Number(process.env.PLIMSOLL_JOBS ?? 0));
+const HOUR_MS = 3_600_000;
+const TRACE = `Traceback (most recent call last):
+  File "shop/tasks.py", line 41, in charge
+    payment = provider.charge(order.card, order.cents)
+  File "shop/provider.py", line 88, in charge
+    raise CardDeclined(response.reason)
+shop.provider.CardDeclined: insufficient funds`;
+
+const job = (order, more) => ({
+  payload: JSON.stringify({ order, cents: 1250, currency: "EUR" }),
+  headers: { customer: "acme" },
+  ...more,
+});
+
+// No other order has 47 in its number.
+let serial = 0;
+const another = () => `A-${(serial++).toString(7)}`;
+
+async function fill(broker, name, count, more) {
+  for (let left = count; left > 0; left -= 1_000) {
+    await broker.publish(name, Array.from({ length: Math.min(left, 1_000) }, () => job(another(), more)));
+  }
+}
+
+/** Receives so many jobs, and settles them with `verb` if there is one. */
+async function work(broker, name, count, verb, said = () => ({})) {
+  for (let left = count; left > 0; ) {
+    const ask = { max: Math.min(left, 32), consumer: "billing-1", lease_ms: HOUR_MS, wait_ms: 10_000 };
+    const { messages } = await broker.queue("POST", name, "/receive", ask);
+    assert.ok(messages.length > 0);
+    left -= messages.length;
+    const receipts = messages.map(({ receipt }) => receipt);
+    if (verb) await broker.queue("POST", name, `/${verb}`, { ...(count === 1 ? { receipt: receipts[0] } : { receipts }), ...said(left) });
+  }
+}
+
+async function setUp(broker) {
+  const settings = { max_queue_depth: 0, max_delayed: 0, max_dead: 0, result_retention_ms: HOUR_MS, retry_delay_ms: HOUR_MS, retry_delay_max_ms: HOUR_MS };
+  for (const name of ["mail", "orders"]) await broker.declare(name, [], settings);
+  const part = Math.floor(JOBS / 20);
+  const timeout = (left) => ({ error: `timeout after ${3000 + left} ms`, trace: "TimeoutError\n  at connect()" });
+  const declined = () => ({ error: "card declined: insufficient funds", trace: TRACE });
+  for (const [verb, said] of [["ack"], ["reject", timeout], ["reject", declined], ["nack", timeout], []]) {
+    await fill(broker, "orders", part);
+    await work(broker, "orders", part, verb, said);
+  }
+  for (const [order, verb, said] of [[4711, "nack", declined], [4712, "ack", () => ({ result: { invoice: "R-4712" } })]]) {
+    await broker.publish("orders", [job(order, { correlation_id: `order-${order}` })]);
+    await work(broker, "orders", 1, verb, said);
+  }
+  await fill(broker, "orders", 3 * part, { delay_ms: HOUR_MS });
+  await fill(broker, "orders", 8 * part);
+  await fill(broker, "mail", JOBS - 16 * part);
+  await broker.publish("mail", [job(4713)]);
+  await broker.queue("POST", "mail", "/pause");
+}
+
+/** Types into the box of the overview. That takes no click. */
+async function ask(page, text) {
+  await page.goto("/ui/");
+  await page.keyboard.type(`/${text}`);
+  await page.keyboard.press("Enter");
+  await sees(page, "#found h2", "found");
+}
+
+const tab = (page, name) => page.locator(".tabs").getByRole("link", { name, exact: true }).click();
+const HIT = "#found tbody th a";
+
+describe(`among ${JOBS} jobs`, () => {
+  after(closeBrowser);
+  let broker;
+  after(() => broker.stop());
+  before(async () => setUp((broker = await Broker.start())));
+  const desk = { viewport: { width: 1280, height: 900 } };
+
+  it("where order 4711 is takes no click, and why it fails and waits takes one", () =>
+    inTab(broker, desk, async (page) => {
+      await ask(page, "4711");
+      await sees(page, "#found h2", /^1 message found among/);
+      await sees(page, "#found tbody tr", /orders.*retrying.*card declined.*"order":4711/);
+      await shot(page, "where");
+      await page.click(HIT);
+      await sees(page, "#failure", "card declined: insufficient funds");
+      await sees(page, "#failure pre", TRACE);
+      await sees(page, "#waits", /After 1 attempt it waits for the next, at .* in \d+ min/);
+      await shot(page, "why-fails");
+    }));
+
+  it("a ready job's page says what holds up its queue, and a finished one's shows its result", () =>
+    inTab(broker, desk, async (page) => {
+      await ask(page, "4713");
+      await page.click(HIT);
+      await sees(page, "#waits", /It is ready.*paused/);
+      await shot(page, "why-waits");
+      await ask(page, "4712");
+      await sees(page, "#found tbody", "acked");
+      await page.click(HIT);
+      await sees(page, "#result", "R-4712");
+      await shot(page, "result");
+    }));
+
+  it("why a queue's jobs die takes one click, and their stack trace two", () =>
+    inTab(broker, desk, async (page) => {
+      await page.goto("/ui/");
+      await shot(page, "overview");
+      await page.locator("#trouble").getByRole("link", { name: "orders", exact: true }).click();
+      await sees(page, "#groups", "timeout after * ms");
+      assert.equal(await page.locator("#groups tbody tr").count(), 2);
+      await shot(page, "queue");
+      await page.click("#groups tr:has-text('card declined') td a");
+      await sees(page, "#failure pre", TRACE);
+    }));
+
+  it("each state has a tab, and long lists and searches go on where they stopped", () =>
+    inTab(broker, { ...desk, javaScriptEnabled: false }, async (page) => {
+      const ids = () => page.locator("tbody th").allTextContents();
+      const turnsPage = async () => {
+        const first = await ids();
+        await page.click("a[rel=next]");
+        await page.waitForURL(/after=/);
+        assert.equal(new Set([...first, ...(await ids())]).size, 100);
+      };
+      await page.goto(queuePage("orders"));
+      const badges = { Ready: "ready", Delayed: "delayed", Retrying: "retrying", "In flight": "in flight", Finished: "acked" };
+      for (const [name, badge] of Object.entries(badges)) {
+        await tab(page, name);
+        await sees(page, ".tabs [aria-current]", name);
+        await page.waitForLoadState();
+        assert.deepEqual(await page.locator("#messages .badge").allTextContents(), Array(50).fill(badge));
+        await shot(page, `tab-${badge.replace(" ", "-")}`);
+        await turnsPage();
+      }
+      await page.goto("/ui/search?q=customer:acme&by=header");
+      await turnsPage();
+      await page.goto("/ui/search?q=order-4711&by=correlation_id&state=dead");
+      await sees(page, "#found h2", /^0 messages found among/);
+    }));
+
+  it("a job runs now, and one group is redriven without the other", () =>
+    inTab(broker, { ...desk, javaScriptEnabled: false }, async (page) => {
+      const before = await broker.counts("orders");
+      await page.goto(queuePage("orders"));
+      await page.getByLabel("Search this queue").last().fill("4711");
+      await page.keyboard.press("Enter");
+      await page.click(HIT);
+      await press(page, "Run now");
+      await sees(page, "#notice", "is ready now");
+      assert.equal((await broker.counts("orders")).delayed, before.delayed - 1);
+
+      await tab(page, "Dead");
+      await page.getByRole("link", { name: "timeout after * ms" }).click();
+      await sees(page, "#dead", "Only the group");
+      await shot(page, "tab-dead");
+      await press(page, `Redrive ${(before.dead / 2).toLocaleString("en")} dead messages`);
+      await sees(page, "#notice", "Redrove");
+      const { groups } = await broker.queue("GET", "orders", "/dead/groups");
+      assert.deepEqual(groups.map(({ group, count }) => [group, count]), [["card declined: insufficient funds", before.dead / 2]]);
+    }));
+});
