@@ -96,6 +96,7 @@ fn header(view: &View, address: &str) -> Markup {
     let links = [
         ("/ui/", "Overview", is_known),
         ("/ui/queues", "Queues", is_known),
+        ("/ui/schedules", "Schedules", is_known),
         ("/ui/tenants", "Tenants", view.sees_node()),
         ("/ui/throttles", "Throttles", view.sees_lists()),
         ("/ui/cluster", "Cluster", view.sees_node()),
@@ -105,6 +106,7 @@ fn header(view: &View, address: &str) -> Markup {
     ];
     let here = match view.path.as_str() {
         "/ui/queue" | "/ui/message" => "/ui/queues",
+        "/ui/schedule" => "/ui/schedules",
         path => path,
     };
     html! {

@@ -23,6 +23,8 @@ pub(crate) fn text(query: &Params) -> Option<String> {
             format!("Message {number} was not waiting for a time. Nothing was changed.")
         }
         "deleted" => "The queue was deleted.".to_owned(),
+        "schedule-paused" => "The schedule was paused.".to_owned(),
+        "schedule-resumed" => "The schedule goes on with its first time from now.".to_owned(),
         "revoked" => "The token was revoked.".to_owned(),
         "draining" => format!("Node {number} is draining."),
         "activated" => format!("Node {number} is active."),

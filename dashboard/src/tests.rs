@@ -7,7 +7,7 @@ use crate::{Api, Dashboard, format, params, prefix, time};
 use bytes::Bytes;
 use http::{Request, Response};
 use percent_encoding::percent_decode_str;
-use plimsoll_broker::api::{DeadGroups, Found, Moved, Purged};
+use plimsoll_broker::api::{DeadGroups, Found, Moved, Purged, SchedulePage};
 use plimsoll_broker::broker::ClusterView;
 use plimsoll_broker::http::responses::*;
 use plimsoll_broker::service::HistoryResponse;
@@ -65,6 +65,7 @@ fn answer(grant: &Value, path: &str) -> Value {
         }
         "groups" => json!(DeadGroups::default()),
         "search" => json!(Found::default()),
+        "schedules" => json!(SchedulePage::default()),
         name => {
             full::<QueueResponse>(json!({ "name": percent_decode_str(name).decode_utf8_lossy() }))
         }

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 mod queue;
+mod schedule;
 
 use crate::client::Problem;
 use crate::params::{Params, own_page};
@@ -28,6 +29,7 @@ pub(crate) async fn run(view: &mut View, form: &Params) -> Outcome {
         "/ui/queues" => queue::declare(view, form).await,
         path => match path.rsplit_once('/') {
             Some(("/ui/queue", action)) => queue::run(view, action, form).await,
+            Some(("/ui/schedule", action)) => schedule::run(view, action).await,
             Some(("/ui/cluster", action)) => cluster::run(view, action, form).await,
             _ => Err(Problem::no_page()),
         },

@@ -13,6 +13,7 @@ pub(crate) mod parts;
 mod queue;
 mod queue_tables;
 mod queues;
+mod schedules;
 pub(crate) mod search;
 mod settings;
 mod states;
@@ -37,6 +38,8 @@ pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         "/ui/" => overview::render(view, health).await,
         "/ui/queues" => queues::render(view).await,
         "/ui/queue" => queue::render(view).await,
+        "/ui/schedules" => schedules::render(view).await,
+        "/ui/schedule" => schedules::one(view).await,
         "/ui/tenants" => tenants::render(view).await,
         "/ui/throttles" => throttles::render(view).await,
         "/ui/cluster" => cluster::render(view).await,

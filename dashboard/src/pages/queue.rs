@@ -1,7 +1,7 @@
 //! One queue. Why it waits comes first.
 
 use super::parts::{reasons, shown, tile};
-use super::{controls, dead, groups, message, queue_tables, states};
+use super::{controls, dead, groups, message, queue_tables, schedules, states};
 use crate::chart;
 use crate::client::{Answer, Problem};
 use crate::format::{bytes, held, maybe_duration};
@@ -71,6 +71,7 @@ async fn summary(
     } else {
         html! {}
     };
+    let schedules = schedules::of_queue(view, name).await;
     let has_ready = queue.summary.messages.ready > Some(0);
     html! {
         div #explain data-live { (shown(Some(&explained), "Why it waits", &|said| explain(said, has_ready))) }
@@ -78,6 +79,7 @@ async fn summary(
         (groups)
         div.columns { (shown(Some(history), "The chart", &|history| charts(view, history))) }
         div #consumers data-live { (shown(consumers.as_ref(), "Consumers", &queue_tables::consumers)) }
+        div #schedules data-live { (schedules) }
         div #throttles data-live { (queue_tables::throttles(view, queue)) }
         (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
         div #finished data-live { (shown(finished.as_ref(), "What finished", &queue_tables::finished)) }

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
-import { Broker, closeBrowser, inTab, payloads, press, queuePage, sees, until } from "./support.js";
+import { Broker, closeBrowser, inTab, payloads, press, queuePage, sees, shot, until } from "./support.js";
 
 describe("forms", () => {
   after(closeBrowser);
@@ -80,6 +80,30 @@ describe("forms", () => {
       await press(page, "Redrive this message");
       await sees(page, "#notice", "Redrove 1 message");
       assert.equal((await broker.counts("mail")).ready, 3);
+    }));
+
+  it("a schedule is paused, runs now, and is resumed", () =>
+    inTab(broker, plain, async (page) => {
+      await broker.declare("reports");
+      const leapDay = { cron: "0 3 29 2 *", time_zone: "Europe/Berlin", message: { payload: "sum up" } };
+      await broker.schedule("PUT", "reports", "leap day", leapDay);
+      await broker.schedule("PUT", "reports", "yearly", { every_ms: 31_536_000_000 });
+      await page.goto("/ui/");
+      await page.getByRole("link", { name: "Schedules", exact: true }).click();
+      await sees(page, "tbody tr", /leap day.*Europe.Berlin.*-02-29 02:00:00/);
+      await press(page, "Pause leap day");
+      await sees(page, "tbody tr", /leap day.*paused/);
+      await press(page, "Run now leap day");
+      await sees(page, "#notice", "Message 1 was stored");
+      await shot(page, "schedules");
+      assert.equal((await broker.queue("GET", "reports", "/messages/1")).payload, "sum up");
+      await page.goto(queuePage("reports"));
+      await page.getByRole("link", { name: "leap day" }).click();
+      await press(page, "Resume leap day");
+      await sees(page, "#notice", "goes on");
+      await sees(page, "#message", "sum up");
+      assert.equal(await page.locator("#times time").count(), 10);
+      await shot(page, "schedule");
     }));
 
   it("purge and delete need the typed name", () =>

@@ -19,6 +19,8 @@ const PAGES = [
   [`/ui/message?name=${encodeURIComponent(ODD)}&id=1`, "#failure pre", "planted"],
   ["/ui/message?name=idle&id=1", "pre", "job 0"],
   ["/ui/throttles", "#throttles tbody", "acme"],
+  ["/ui/schedules", "#schedules tbody", "planted"],
+  [`/ui/schedule?name=idle&schedule=${encodeURIComponent(ODD)}`, "#message", "planted"],
   ["/ui/tenants", "#tenants tbody", "of 5,000"],
   ["/ui/cluster", "#cluster", "in no cluster"],
   ["/ui/audit", "tbody", "declare"],
@@ -35,6 +37,7 @@ describe("pages", () => {
     broker = await Broker.start();
     await broker.api("PATCH", "/rates", { default_tier: "free", tiers: { free: { messages_per_day: 5_000 } } });
     await broker.declare("idle", payloads(3));
+    await broker.schedule("PUT", "idle", ODD, { cron: "0 3 29 2 *", message: { payload: MARKUP, headers: { [MARKUP]: MARKUP } } });
     const odd = { payload: `${MARKUP}\u202e`, headers: { [MARKUP]: MARKUP } };
     await broker.declare(ODD, [odd, odd, { payload_base64: "/wA=" }, { payload: "x".repeat(100_000) }]);
     await broker.reject(ODD, [`${MARKUP}\u001b[31m`], MARKUP);

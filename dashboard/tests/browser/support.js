@@ -85,6 +85,10 @@ export class Broker {
     }
   }
 
+  schedule(method, queue, name, body = undefined) {
+    return this.api(method, `/queues/${encodeURIComponent(queue)}/schedules/${encodeURIComponent(name)}`, body);
+  }
+
   async counts(name) {
     return (await this.queue("GET", name)).messages;
   }
