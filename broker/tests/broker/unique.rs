@@ -4,13 +4,18 @@ use broker_tests::common::{self, name};
 use broker_tests::scene::{DAY, Scene, of, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
 use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Verb};
+use plimsoll_broker::broker::{BrokerOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-async fn unique(mut settings: Value) -> Scene {
-    let scene = Scene::with(json!({}), |_| ()).await;
+async fn unique(settings: Value) -> Scene {
+    unique_on(settings, |_| ()).await
+}
+
+async fn unique_on(mut settings: Value, change: impl FnOnce(&mut BrokerOptions)) -> Scene {
+    let scene = Scene::with(json!({}), change).await;
     (settings["unique_key"], settings["lease_ms"]) =
         (json!([{ "header": "customer" }]), json!(600_000));
     let settings = serde_json::from_value(settings).unwrap();
@@ -83,7 +88,9 @@ async fn each_repeat_starts_the_delay_anew() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_whose_deletion_was_lost_is_completed_by_the_next_start() {
-    let mut scene = unique(json!({ "when_duplicate": "replace" })).await;
+    // In the shard's log, the message would be lost with the deletion.
+    let own_logs = |options: &mut BrokerOptions| options.shard_log = ShardLog::Never;
+    let mut scene = unique_on(json!({ "when_duplicate": "replace" }), own_logs).await;
     scene.publish("a1 b1").await;
     // Faults go by the names that files have after a start.
     scene.crash().await;
@@ -186,10 +193,17 @@ async fn a_publish_that_fails_frees_its_key_and_replaces_nothing() {
     let answers = scene.broker.publish(&scene.queue, vec![of("a2"), of("b1")]).await.unwrap();
     assert!(answers.iter().all(Result::is_err));
     scene.fs.clear_faults();
+    // A shard that loads its state again answers nothing, and pauses between its attempts.
+    let clock = std::sync::Arc::clone(&scene.clock);
+    let ticks = tokio::spawn(async move {
+        loop {
+            clock.advance(Duration::from_millis(50));
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
     let publish = async || scene.broker.publish(&scene.queue, vec![of("b2")]).await;
-    scene
-        .until(Duration::from_millis(200), async || publish().await.is_ok_and(|of| of[0].is_ok()))
-        .await;
+    until("it is stored", async || publish().await.is_ok_and(|of| of[0].is_ok())).await;
+    ticks.abort();
     until("nothing else is stored", async || stored(&scene).await == 3).await;
     assert_eq!(scene.all().await, "a1 c1 b2");
 }

@@ -530,9 +530,9 @@ fn look_ahead(
             Some(Verdict::Ending) if picks.is_empty() => {
                 // A look notes the end, so that one wait serves the whole publish.
                 if let Some(unique) = unique {
-                    job.messages[at..]
-                        .iter()
-                        .for_each(|of| drop(unique.verdict(shard, job.queue, of)));
+                    for later in &job.messages[at..] {
+                        unique.verdict(shard, job.queue, later);
+                    }
                 }
                 return Upcoming::Dying;
             }
