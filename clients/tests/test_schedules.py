@@ -1,6 +1,7 @@
 """Schedules."""
 
 from case import Case
+from testkit import until
 
 
 class Schedules(Case):
@@ -32,5 +33,5 @@ class Schedules(Case):
         self.ask("DELETE")
         self.calls(["schedule_job", "sum", "add", {"x": 2, "y": 3}, {"every_ms": 1000}], settings={})
         self.start("jobs")
-        self.until_queue("totals.acked", 1)
+        until(lambda: self.ask("GET")["totals"]["acked"] > 0)
         self.assertHas(self.ask("GET", "/messages/1/result"), result=5)

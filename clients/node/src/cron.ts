@@ -5,6 +5,8 @@ import { hasCode, type Operations } from './operations.js'
 import type { Line, PublishOptions } from './options.js'
 import { camelCase, type Fields, requestFields } from './values.js'
 
+const MESSAGE_OPTIONS = ['headers', 'contentType', 'correlationId', 'priority', 'ttlMs', 'fairnessKey']
+
 export interface ScheduleOptions extends Omit<PublishOptions, 'key' | 'delayMs' | 'at'> {
   /** Five fields, or six with the second in front. Give this or `everyMs`. */
   cron?: string
@@ -54,8 +56,7 @@ export async function put(
   write: (options: PublishOptions) => Line,
 ): Promise<ScheduleStatus> {
   const { cron, timeZone, everyMs, missed, skipIfUnfinished, ...rest } = options
-  const { headers, contentType, correlationId, priority, ttlMs, fairnessKey, ...unknown } = rest
-  refuseUnknown(unknown)
+  refuseUnknown(Object.fromEntries(Object.entries(rest).filter(([option]) => !MESSAGE_OPTIONS.includes(option))))
   const message = { ...(JSON.parse(write(rest).text) as Fields), idempotency_key: undefined }
   const body = JSON.stringify({ ...requestFields({ cron, timeZone, everyMs, missed, skipIfUnfinished }), message })
   try {

@@ -520,7 +520,7 @@ mod tests {
             r#"{"payload":"a","priority":10}"#,
             r#"{"payload":"a","ttl_ms":0}"#,
             r#"{"payload":"a","ttl_ms":31536000001}"#,
-            r#"{"payload":"a","delay_ms":1296000001}"#,
+            r#"{"payload":"a","delay_ms":31536000001}"#,
             r#"{"payload":"a","fairness_key":""}"#,
             r#"{"payload":"a","idempotency_key":""}"#,
             r#"{"payload":"a"}{"payload":"b"}"#,

@@ -61,15 +61,19 @@ impl Hourly {
     }
 
     async fn until(&self, holds: impl Fn(&Value) -> bool) -> Value {
+        let last = std::cell::RefCell::new(Value::Null);
         until("the schedule gets there", async || {
             self.scene.clock.advance(STEP);
             // A shard that is to be loaded again answers only when its clock has gone on.
             let line = format!("GET {ONE}");
             let shown = tokio::time::timeout(10 * STEP, self.served.ask_as("", &line, "")).await;
-            shown.is_ok_and(|shown| shown.status == 200 && holds(&shown.json()))
+            shown.is_ok_and(|shown| {
+                last.replace(shown.json());
+                shown.status == 200 && holds(&last.borrow())
+            })
         })
         .await;
-        self.served.get(ONE).await
+        last.take()
     }
 
     /// Waits until nothing is due.

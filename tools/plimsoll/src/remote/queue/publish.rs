@@ -75,8 +75,8 @@ struct About {
     /// Time to live: after this, the message is not delivered any more; at most 365d
     #[arg(long, value_name = "TIME", value_parser = duration::within("1ms", "365d"))]
     ttl: Option<Duration>,
-    /// Deliver it only after this time, at most 15d
-    #[arg(long, value_name = "TIME", value_parser = duration::within("0ms", "15d"))]
+    /// Deliver it only after this time, at most 365d
+    #[arg(long, value_name = "TIME", value_parser = duration::within("0ms", "365d"))]
     delay: Option<Duration>,
     /// Messages with different fairness keys take turns, for example one key for each customer
     #[arg(long, value_name = "KEY")]
