@@ -20,6 +20,8 @@ pub enum Concern {
     RateLimited,
     /// A node has no connection left for a new publisher.
     Connections,
+    /// A schedule is due, and its message is refused.
+    Schedule,
     /// A message died in the last hour.
     Dying,
     /// Messages have failed, and wait for another attempt.
@@ -70,6 +72,7 @@ impl Concern {
             "queue_full" => Self::Full,
             "rate_limited" => Self::RateLimited,
             "connections" => Self::Connections,
+            "schedule" => Self::Schedule,
             "dying" => Self::Dying,
             "retrying" | "delayed_cap" => Self::Retrying,
             "no_consumer" => Self::NoConsumer,

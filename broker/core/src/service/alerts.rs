@@ -62,7 +62,7 @@ fn alert_since(concern: Concern, queue: &Figures, now_ms: u64) -> Option<u64> {
         C::Storage | C::Disk | C::Memory | C::Slowed | C::DeadLetters => None,
         // These hold nothing up.
         C::Dying | C::FallingBehind => None,
-        C::Full | C::Retrying | C::Settings => Some(queue.concerned_since_ms),
+        C::Full | C::Schedule | C::Retrying | C::Settings => Some(queue.concerned_since_ms),
         _ => Some(now_ms.saturating_sub(queue.oldest_ready_ms.filter(|ms| *ms >= READY_FOR_MS)?)),
     }
 }

@@ -214,8 +214,8 @@ impl Caller {
             "dead_letter_queue" if !self.grant().covers_all() => {
                 return LETTERS_WAIT.clone_into(sentence);
             }
-            // Another tenant's name, and the node's figures.
-            "rate_limited" | "connections" => Operation::ShowNode,
+            // Another tenant's name, the node's figures, and its storage's errors.
+            "rate_limited" | "connections" | "schedule" => Operation::ShowNode,
             // A consumer's error.
             "retrying" => Operation::ListDead,
             _ => return,

@@ -70,7 +70,9 @@ impl Times {
         let parser = CronParser::builder().year(Year::Disallowed);
         let parsed = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(cron);
         let parsed = parsed.map_err(|why| {
-            invalid(format!("cron {cron:?} cannot be read: {}", why.to_string().escape_debug()))
+            let (why, like) = (why.to_string(), "`30 2 * * *` or `0 9-17 * * MON-FRI`");
+            let why = why.escape_debug();
+            invalid(format!("cron {cron:?} cannot be read ({why}); expected one like {like}"))
         })?;
         // Not the machine's zones: all nodes must agree, and a container may have none.
         let zone = definition.time_zone.as_ref().map_or(Ok(TimeZone::UTC), |name| {

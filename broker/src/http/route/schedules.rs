@@ -82,7 +82,13 @@ pub(super) const RUN: Route = Route {
     path: "/api/v1/queues/{queue}/schedules/{name}/run",
     endpoint: Endpoint::RunSchedule,
     summary: "Publishes a schedule's message now, even if it is paused or its last one is unfinished.",
-    successes: &[Success { status: 201, ..ok("It is stored.", json(schema!(ScheduleRan))) }],
+    successes: &[Success {
+        status: 201,
+        ..ok(
+            "It is stored, or the id is that of an unfinished message with its unique key.",
+            json(schema!(ScheduleRan)),
+        )
+    }],
     errors: &[
         Code::NoSchedule,
         Code::Fault(FaultKind::PayloadTooLarge),

@@ -81,6 +81,19 @@ fn what_holds_messages_up_shows_everywhere() {
 }
 
 #[test]
+fn a_refused_schedule_shows_everywhere_until_it_is_deleted() {
+    let (broker, _dir) = broker("");
+    let (url, schedule) = (broker.url(), "/queues/jobs/schedules/often");
+    let concerns = || ask(url, "GET /queue/jobs/explain", "").json()["concerns"].clone();
+    fill(url, "jobs", json!({ "max_bytes": 20 }), 0);
+    ask(url, &format!("PUT {schedule}"), r#"{"every_ms":1000}"#).has(201);
+    until("it is refused", || concerns() == json!(["schedule"]));
+    shows_everywhere(url, "jobs", "schedule", "schedule", "1 schedule cannot publish");
+    ask(url, &format!("DELETE {schedule}"), "").has(200);
+    until("the reason is gone", || concerns() == json!([]));
+}
+
+#[test]
 fn what_refuses_publishers_shows_everywhere_and_to_each_token_only_its_part() {
     let (broker, _dir) = broker("");
     let url = broker.url();

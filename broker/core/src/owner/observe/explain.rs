@@ -127,6 +127,7 @@ fn explained(
     if let Some(why) = runtime.unwritable() {
         explained.publish.push(Waits { reason: "storage", detail: why, ends_in: None });
     }
+    explained.publish.extend(shard.refused_schedules.get(&queue).cloned());
     let ask =
         Receive { max: 1, wait: Duration::ZERO, lease: None, consumer: None, concurrency: None };
     // Nobody knows that there is no message.

@@ -115,6 +115,8 @@ pub(super) struct Shard<D> {
     pub(super) watched: BTreeSet<QueueId>,
     /// Left for the ticks: queues that may have something to free.
     pub(super) dirty: BTreeSet<QueueId>,
+    /// Why schedules of a queue cannot publish, as of the last tick.
+    pub(super) refused_schedules: BTreeMap<QueueId, crate::api::Waits>,
     pub(super) next_tick: Duration,
     trouble: Trouble,
     announcer: Announcer,
@@ -158,6 +160,7 @@ impl<D: Sink> Shard<D> {
             reported_in_flight: 0,
             unopened: Vec::new(),
             dirty: BTreeSet::new(),
+            refused_schedules: BTreeMap::new(),
             next_tick: Duration::ZERO,
             trouble: Trouble::default(),
             announcer: Announcer::default(),

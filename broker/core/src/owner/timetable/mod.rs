@@ -10,7 +10,8 @@ mod round;
 use super::command::ReplyTo;
 use super::publish;
 use super::shard::Shard;
-use crate::api::{Fault, QueueId, Seq};
+use crate::api::{Fault, QueueId, Seq, Waits};
+use crate::audit::counted;
 use crate::name::QueueName;
 use crate::timetable::{Schedule, Times};
 use futures_util::future::BoxFuture;
@@ -53,6 +54,16 @@ struct Busy {
     confirmed: Vec<(QueueName, u64)>,
     /// Only one step of a queue is under way at a time, also across a reload.
     is_working: bool,
+}
+
+impl Busy {
+    /// What follows the first colon is not for every token.
+    fn refusal(&self) -> Option<Waits> {
+        let (name, fault) = self.failed.first_key_value()?;
+        let count = counted(self.failed.len() as u64, "schedule");
+        let detail = format!("{count} cannot publish: {:?} is refused: {fault}", name.as_str());
+        Some(Waits::new("schedule", detail))
+    }
 }
 
 fn next_time(schedule: &Schedule) -> Option<u64> {
@@ -118,6 +129,8 @@ impl Timetables {
         for queue in Vec::from_iter(self.busy.keys().copied()) {
             self.advance(shard, queue);
         }
+        let refused = self.busy.iter().filter_map(|(queue, busy)| Some((*queue, busy.refusal()?)));
+        shard.refused_schedules = refused.collect();
         self.set_timer(shard);
     }
 

@@ -6,7 +6,7 @@ mod schedules;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::count;
-use crate::remote::queue::warn;
+use crate::remote::queue::{printable, warn};
 use crate::remote::{self, Remote};
 use crate::storage::encoding;
 use clap::{Args, Subcommand};
@@ -234,10 +234,10 @@ fn print(step: &Step, token: Option<String>, as_json: bool) -> Result<(), Failur
         }
         return output::line(line);
     }
-    output::line(step)?;
+    output::line(printable(&step.to_string()))?;
     for (name, was, now) in &step.differs {
         let was = if was.is_null() { String::new() } else { format!("{was} -> ") };
-        output::line(format_args!("  {name}: {was}{now}"))?;
+        output::line(printable(&format!("  {name}: {was}{now}")))?;
     }
     token.map_or(Ok(()), |token| output::line(format_args!("  text: {token}")))
 }

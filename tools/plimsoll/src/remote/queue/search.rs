@@ -66,6 +66,14 @@ impl Search {
         if all.unreadable > 0 {
             output::note(format_args!("{} cannot be read", count(all.unreadable, "message")));
         }
+        if all.messages.is_empty()
+            && let Ok(Some(letters)) = queue.show().await.map(|of| of.settings.dead_letter_queue)
+        {
+            output::note(format_args!(
+                "dead messages move to {}: search there too",
+                printable(&letters)
+            ));
+        }
         let more = all.next.map(|next| format!("; --after {} goes on", printable(&next)));
         let found = count(all.messages.len() as u64, "message");
         output::line(format_args!("{found} found{}", more.unwrap_or_default()))
