@@ -23,7 +23,8 @@ class Schedules(Case):
         shown = {field.replace("_", "").lower(): value for field, value in shown["value"].items()}
         self.assertHas(shown, name=name, timezone="Asia/Tokyo", missed="all", skipifunfinished=True)
         self.assertEqual([at % 86_400_000 for at in shown["nextms"]], [18 * 3_600_000] * 2)
-        self.assertEqual([paused["value"]["paused"], resumed["value"]["paused"], deleted["value"], again["value"]], [True, False, True, False])
+        self.assertEqual([paused["value"]["paused"], resumed["value"]["paused"]], [True, False])
+        self.assertEqual([deleted["value"], again["value"]], [True, False])
         self.assertEqual([one["last"]["id"] for one in listed["value"]], [ran["value"]])
         self.assertEqual([missing["code"], wrong["code"], "mistake" in unknown], ["SCHEDULE_NOT_FOUND", "INVALID_REQUEST", True])
         [message] = self.ask("GET", "/messages")["messages"]
