@@ -7,7 +7,7 @@
 set -Eeuo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly CRATES=(plimsoll plimsoll-cluster plimsoll-broker-core plimsoll-broker plimsoll-client plimsoll-dashboard plimsoll-command)
+readonly CRATES=(plimsoll plimsoll-cluster plimsoll-broker-core plimsoll-broker plimsoll-amqp plimsoll-client plimsoll-dashboard plimsoll-command)
 mkdir -p "${CARGO_TARGET_DIR:-target}"
 CARGO_TARGET_DIR=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 export CARGO_TARGET_DIR

@@ -8,7 +8,7 @@ pub mod http;
 #[doc(inline)]
 pub use plimsoll_broker_core::{
     access, api, boot, broker, dedup, event_loop, failpoints, frames, json, logs, machine, message,
-    name, receipt, script, service, tls,
+    name, receipt, routing, script, service, tls,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "a released name")]

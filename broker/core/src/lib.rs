@@ -30,6 +30,7 @@ mod outcome;
 mod owner;
 mod rates;
 pub mod receipt;
+pub mod routing;
 mod rpc;
 mod schedule;
 pub mod script;

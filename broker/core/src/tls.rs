@@ -290,6 +290,13 @@ impl Certificate {
         Arc::clone(&self.lock().config).into()
     }
 
+    /// The same for a protocol other than HTTP.
+    pub fn acceptor_without_alpn(&self) -> TlsAcceptor {
+        let mut config = (*self.lock().config).clone();
+        config.alpn_protocols.clear();
+        Arc::new(config).into()
+    }
+
     /// Whether it is valid for this name or address.
     pub fn is_for(&self, host: &str) -> bool {
         let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };

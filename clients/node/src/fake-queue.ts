@@ -215,7 +215,7 @@ export class FakeQueue {
 
   #requeue(stored: Stored, delayMs: number): void {
     Object.assign(stored, { state: 'waiting', untilMs: this.#nowMs + delayMs })
-    if (stored.attempts >= this.settings.max_attempts) this.#kill(stored, 'attempts')
+    if (this.settings.max_attempts > 0 && stored.attempts >= this.settings.max_attempts) this.#kill(stored, 'attempts')
   }
 
   #kill(stored: Stored, reason: string): void {

@@ -106,7 +106,8 @@ pub(super) const BROKER: House = House {
         ("tls", &["api"]),
         ("timetable", &["api", "event", "message", "name"]),
         ("backup", &["access", "api", "event", "frames", "message", "name", "timetable"]),
-        ("catalogue", &["access", "api", "logs", "name"]),
+        ("routing", &["api", "name"]),
+        ("catalogue", &["access", "api", "logs", "name", "routing"]),
         ("throttle", &["api", "boot", "event", "logs", "message", "name"]),
         ("state", &["api", "backup", "boot", "event", "name", "throttle", "timetable"]),
         ("schedule", &["api", "event", "state", "throttle"]),
@@ -163,6 +164,7 @@ pub(super) const BROKER: House = House {
                 "owner",
                 "rates",
                 "receipt",
+                "routing",
                 "rpc",
                 "schedule",
                 "script",
@@ -177,7 +179,7 @@ pub(super) const BROKER: House = House {
             "service",
             &[
                 "access", "activity", "api", "backup", "broker", "feed", "json", "machine", "name",
-                "outcome", "rates", "rpc", "tls",
+                "outcome", "rates", "routing", "rpc", "tls",
             ],
         ),
         // What it names, others only reach by a macro.

@@ -100,6 +100,11 @@ impl Keyring {
         self.anonymous.is_valid().then(|| Arc::clone(&self.anonymous))
     }
 
+    /// The principal of what the broker does by itself.
+    pub(crate) fn own(&self) -> Arc<Principal> {
+        Principal::new(Grant::new([Right::Admin]), None, &self.time)
+    }
+
     /// The principal of a request that another node has admitted. If this node knows its token too, a revocation ends it here.
     pub(crate) fn vouched(&self, grant: Grant, digest: Option<Digest>) -> Arc<Principal> {
         let known = match &digest {

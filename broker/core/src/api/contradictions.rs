@@ -26,7 +26,7 @@ impl QueueSettings {
             ));
         }
         let soonest = delay.min(longest).div_ceil(2);
-        if self.max_attempts > 1 && (1..=soonest).contains(&ttl) {
+        if self.max_attempts != 1 && (1..=soonest).contains(&ttl) {
             all.push(format!(
                 "message_ttl_ms ({ttl}) ends before the first retry, for which retry_delay_ms waits at least {soonest} ms"
             ));

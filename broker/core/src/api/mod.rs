@@ -74,6 +74,10 @@ pub const PAYLOAD_MAX: usize = 262_144;
 pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
+/// The header in which AMQP keeps a message's exchange, routing key and properties.
+pub const ENVELOPE_HEADER: &str = "plimsoll-amqp";
+/// That header may have so many bytes, beside [`HEADERS_MAX`].
+pub const ENVELOPE_MAX: usize = 16 << 10;
 /// The most bytes of the result that an ack carries, as JSON.
 pub const RESULT_MAX: usize = 64 << 10;
 /// The most bytes of a script.

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct QueueSettings {
-    /// How often a message is delivered before it is dead, 1 to 1,000.
+    /// How often a message is delivered before it is dead, at most 1,000. 0 for no limit.
     pub max_attempts: u32,
     /// How long a message is leased if the receiver does not say, in milliseconds, 100 to 43,200,000.
     pub lease_ms: u64,
@@ -217,6 +217,11 @@ impl QueueSettings {
         self
     }
 
+    /// Whether a message that was delivered so often gets no further attempt.
+    pub(crate) const fn is_exhausted(&self, attempts: u32) -> bool {
+        self.max_attempts > 0 && attempts >= self.max_attempts
+    }
+
     /// The settings that are left out of JSON at their defaults, with those defaults. Older brokers refuse their names.
     #[must_use]
     pub fn omitted_defaults() -> [(&'static str, Value); 6] {
@@ -250,8 +255,8 @@ impl QueueSettings {
     /// The first field that is out of them.
     pub fn check(&self) -> Result<(), SettingsError> {
         let refuse = |field, reason| Err(SettingsError { field, reason });
-        if !(1..=1_000).contains(&self.max_attempts) {
-            return refuse("max_attempts", "1 to 1000 are allowed");
+        if self.max_attempts > 1_000 {
+            return refuse("max_attempts", "0 to 1000 are allowed");
         }
         let lease = Duration::from_millis(self.lease_ms);
         if !(super::LEASE_MIN..=super::LEASE_MAX).contains(&lease) {

@@ -118,6 +118,12 @@ impl Broker {
         })
         .await
     }
+
+    pub(crate) async fn remove_dead(&self, name: &QueueName, ids: Vec<Seq>) -> Result<(), Fault> {
+        self.look(name, |queue, answer| Command::PurgeDead(queue, Some(ids), answer))
+            .await
+            .map(drop)
+    }
 }
 
 /// As much of an error as is kept. A long one must not keep its message from being given back, so it is cut and not refused.

@@ -232,6 +232,9 @@ impl Inner {
             if let Some((name, _)) = newer.find(|(name, default)| all[*name] != *default) {
                 cluster.check_upgraded(&format!("a queue can have the setting {name}")).await?;
             }
+            if settings.max_attempts == 0 {
+                cluster.check_upgraded("max_attempts can be 0").await?;
+            }
         }
         if let Record::Declare { id, .. } = &record {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;
@@ -267,6 +270,7 @@ impl Inner {
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let troubled = self.registry.find(&name).is_ok_and(|listed| listed.is_troubled());
         let told = self.unlist(&meta);
+        self.forget_queue(&name, false);
         drop(keeper);
         let deleted = match told {
             Ok(told) => answered(told).await,

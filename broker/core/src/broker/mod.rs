@@ -16,6 +16,7 @@ mod options;
 mod outcome;
 mod rates;
 pub(crate) mod restore;
+mod routing;
 mod salvage;
 mod schedules;
 mod search;
@@ -40,6 +41,7 @@ pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatu
 pub use options::BrokerOptions;
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};
+pub(crate) use routing::RoutingError;
 pub use salvage::{Salvage, SalvagedShard};
 pub use schedules::check_schedule;
 pub use stats::BrokerStats;
@@ -106,6 +108,7 @@ struct Inner {
     shards: u8,
     shards_used: u8,
     keeper: tokio::sync::Mutex<declare::Keeper>,
+    topology: std::sync::RwLock<crate::routing::Topology>,
     time: Time,
     stopping: AtomicBool,
     in_flight: Arc<AtomicU64>,

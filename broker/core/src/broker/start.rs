@@ -559,6 +559,7 @@ pub(super) async fn start(
         waits,
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time).into(),
+        topology: keeper.catalogue.topology().clone().into(),
         settings: cluster::Following::new(&options),
         bounds: options.bounds(),
         queues_max: options.queues_max.min(if cluster.is_some() {

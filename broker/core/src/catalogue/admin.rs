@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// A change of tokens, kept limits or kept rates.
+/// A change of tokens, kept limits, kept rates or routing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -21,6 +21,8 @@ pub enum AdminChange {
     Limits(Map<String, Value>),
     /// All kept rates, as a merge patch.
     Rates(Map<String, Value>),
+    /// Durable exchanges, bindings or flags of a queue change.
+    Routing(crate::routing::Change),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +50,8 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens = true,
             AdminChange::Limits(limits) => self.limits.clone_from(limits),
             AdminChange::Rates(rates) => self.rates.clone_from(rates),
+            // The catalogue keeps these apart.
+            AdminChange::Routing(_) => {}
         }
         Ok(())
     }
@@ -60,6 +64,7 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens,
             AdminChange::Limits(limits) => self.limits == *limits,
             AdminChange::Rates(rates) => self.rates == *rates,
+            AdminChange::Routing(_) => true,
         }
     }
 

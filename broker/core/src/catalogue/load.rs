@@ -93,7 +93,7 @@ impl Loader {
                 }
             },
             Record::Carried(change) => match &mut self.pending {
-                Some(pending) => pending.catalogue.admin.apply(&change),
+                Some(pending) => pending.catalogue.apply(&Record::Admin(change)),
                 None => self.loose("a carried record outside of a compaction"),
             },
             Record::End { queues } => match self.pending.take() {

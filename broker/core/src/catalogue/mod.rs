@@ -22,6 +22,7 @@ pub use record::{Format, Id, Newer, QueueMeta, Record, VERSION};
 use crate::api::QueueId;
 use crate::logs;
 use crate::name::QueueName;
+use crate::routing::Topology;
 use plimsoll::Offset;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -50,6 +51,7 @@ pub struct Catalogue {
     newer: BTreeMap<QueueId, Newer>,
     next_id: QueueId,
     admin: Admin,
+    topology: Topology,
 }
 
 impl Catalogue {
@@ -71,7 +73,8 @@ impl Catalogue {
             return Err(Misfit(format!("directory {} comes twice", twice.1)));
         }
         let (by_name, names, newer) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Ok(Self { format, by_name, names, newer, next_id: QueueId(1), admin: Admin::default() })
+        let (admin, topology) = Default::default();
+        Ok(Self { format, by_name, names, newer, next_id: QueueId(1), admin, topology })
     }
 
     /// Reads a catalogue's log from its first record on.
@@ -96,6 +99,10 @@ impl Catalogue {
 
     pub(crate) const fn admin(&self) -> &Admin {
         &self.admin
+    }
+
+    pub(crate) const fn topology(&self) -> &Topology {
+        &self.topology
     }
 
     /// A queue by its name.
@@ -180,8 +187,13 @@ impl Catalogue {
             Record::Delete { id, .. } => {
                 self.newer.remove(id);
                 let name = self.names.remove(id);
+                name.iter().for_each(|name| drop(self.topology.delete_queue(name)));
                 let gone = name.and_then(|name| self.by_name.remove(&name));
                 gone.map(|_| ()).ok_or_else(|| Misfit(format!("there is no queue {id} to delete")))
+            }
+            Record::Admin(AdminChange::Routing(change)) => {
+                self.topology.apply(change.clone());
+                Ok(())
             }
             Record::Admin(change) => self.admin.apply(change),
             Record::Format(_)
@@ -255,7 +267,8 @@ impl Catalogue {
             Record::Queue(queue).with(newer)
         });
         let end = Record::End { queues: self.len() as u64 };
-        let admin = self.admin.changes().map(Record::Carried);
+        let routing = self.topology.changes().map(AdminChange::Routing);
+        let admin = self.admin.changes().chain(routing).map(Record::Carried);
         std::iter::once(begin).chain(queues).chain(admin).chain([end]).collect()
     }
 
@@ -264,6 +277,7 @@ impl Catalogue {
     pub fn wants_compaction(&self, records_since: u64) -> bool {
         // Four times what it writes: the log stays in proportion, and so does the work.
         records_since >= COMPACT_AFTER
-            && records_since / 4 >= (self.len() + self.admin.tokens.len()) as u64
+            && records_since / 4
+                >= (self.len() + self.admin.tokens.len() + self.topology.records()) as u64
     }
 }

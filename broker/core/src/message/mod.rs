@@ -18,8 +18,8 @@ pub use search::Excerpt;
 pub(crate) use search::Matcher;
 
 use crate::api::{
-    Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, PAYLOAD_MAX, QueueId,
-    Seq, StoredMessage, TENANT_MAX, TTL_MAX_MS, Turn,
+    Attributes, Band, DELAY_MAX, ENVELOPE_HEADER, ENVELOPE_MAX, Fault, HEADERS_MAX, KEY_MAX,
+    NewMessage, PAYLOAD_MAX, QueueId, Seq, StoredMessage, TENANT_MAX, TTL_MAX_MS, Turn,
 };
 use bytes::Bytes;
 use fields::{Field, Fields, tag};
@@ -248,7 +248,8 @@ pub fn check_within(message: &NewMessage, payload_max: usize) -> Result<(), Faul
     if len > payload_max {
         return Err(Fault::PayloadTooLarge { len: len as u64, max: payload_max as u64 });
     }
-    let len = message.headers_size();
+    let envelope = message.headers.iter().find(|(name, _)| name == ENVELOPE_HEADER);
+    let len = message.headers_size() - envelope.map_or(0, |(_, of)| of.len().min(ENVELOPE_MAX));
     if len > HEADERS_MAX {
         return Err(Fault::HeadersTooLarge { len: len as u64, max: HEADERS_MAX as u64 });
     }

@@ -28,6 +28,8 @@ pub struct Caller {
     pub(super) address: IpAddr,
     pub(super) is_dashboard: bool,
     pub(super) suggests_names: bool,
+    /// It is the broker itself, and pays no rate.
+    pub(super) is_own: bool,
     /// Another node has logged it in. Its calls go no further.
     pub(super) is_remote: bool,
     /// The node that its last forwarded call went to, or 0.
@@ -68,6 +70,7 @@ impl Caller {
             address,
             is_dashboard: false,
             suggests_names: true,
+            is_own: false,
             is_remote: false,
             leader: 0.into(),
         }
@@ -112,7 +115,7 @@ impl Caller {
     }
 
     /// Waits until its login ends or the service stops, and says which.
-    pub(super) async fn ended(&self) -> Error {
+    pub async fn ended(&self) -> Error {
         tokio::select! {
             biased;
             () = self.principal.ended() => Error::login_ended(),

@@ -28,6 +28,7 @@ mod publish;
 mod queue;
 mod refused;
 mod rights;
+mod routing;
 mod sampler;
 mod schedules;
 mod search;
@@ -63,6 +64,7 @@ pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
 pub use queue::{IfMatch, QueueDetails};
 pub use rights::Operation;
+pub use routing::RoutingRefusal;
 pub use subscribe::{End, Sink, Subscribe, Subscription};
 pub use webhook::Unverified;
 
@@ -177,6 +179,12 @@ impl Service {
     #[must_use]
     pub const fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    /// The connections of all protocols.
+    #[must_use]
+    pub fn connections(&self) -> &Arc<Connections> {
+        &self.options.connections
     }
 
     /// This node's number, if it is in a cluster.

@@ -92,7 +92,7 @@ impl Caller {
     }
 
     pub(super) fn payer(&self) -> Option<Payer> {
-        self.broker().limiter().is_on().then(|| self.account())
+        (self.broker().limiter().is_on() && !self.is_own).then(|| self.account())
     }
 
     /// Begins a request with publishes.

@@ -141,7 +141,7 @@ mod tests {
                 "lease_ms: invalid type: string \"5s\", expected a whole",
             ),
             (json!({ "overflow": "drop-oldest" }), "`drop-oldest`; did you mean `drop_oldest`?"),
-            (json!({ "max_attempts": 0 }), "max_attempts: 1 to 1000 are allowed"),
+            (json!({ "max_attempts": 1_001 }), "max_attempts: 0 to 1000 are allowed"),
             (json!([]), "must be a JSON object"),
             (json!(null), "must be a JSON object"),
         ] {

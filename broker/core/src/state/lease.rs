@@ -37,7 +37,7 @@ impl Queue {
             };
             let place = *place;
             let Some(id) = self.last_delivery(place) else { break };
-            if self.counted(&id) >= self.settings.max_attempts {
+            if self.settings.is_exhausted(self.counted(&id)) {
                 self.update(place, |tracked| tracked.state = State::Exhausted);
                 expired.exhausted.push(id);
             } else {

@@ -118,7 +118,7 @@ impl Queue {
     pub fn end_of(&self, id: &DeliveryId, verb: Verb) -> Option<End> {
         match verb {
             Verb::Ack => Some(End::Acked),
-            Verb::Nack | Verb::NackAfter(_) if self.counted(id) >= self.settings.max_attempts => {
+            Verb::Nack | Verb::NackAfter(_) if self.settings.is_exhausted(self.counted(id)) => {
                 Some(End::Dead(DeadReason::Attempts))
             }
             Verb::Nack | Verb::NackAfter(_) => Some(End::Nacked),

@@ -232,7 +232,8 @@ async fn queues_are_declared_changed_listed_and_deleted() {
     let reply = conn.ask_with("PUT", path, "If-Match: \"1\"\r\n", r#"{"max_attempts":4}"#).await;
     assert_eq!((reply.status, reply.header("etag")), (200, Some("\"2\"")));
     assert_eq!(served.show("jobs").await["settings"]["max_attempts"], 4);
-    for wrong in [r#"{"max_attempts":0}"#, r#"{"attempts":1}"#, "[]", "{", r#"{"lease_ms":-1}"#] {
+    for wrong in [r#"{"max_attempts":1001}"#, r#"{"attempts":1}"#, "[]", "{", r#"{"lease_ms":-1}"#]
+    {
         conn.ask("PUT", "/api/v1/queue/y", wrong).await.is(400, "INVALID_REQUEST");
     }
     for queue in ["a", "b", "c"] {

@@ -179,7 +179,7 @@ class FakeQueue:
 
     def _requeue(self, stored: Stored, delay_ms: float) -> None:
         stored.state, stored.until_ms = "waiting", self._now_ms + delay_ms
-        if stored.attempts >= self.settings["max_attempts"]:
+        if 0 < self.settings["max_attempts"] <= stored.attempts:
             self._kill(stored, "attempts")
 
     def _kill(self, stored: Stored, reason: str) -> None:

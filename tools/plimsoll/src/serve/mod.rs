@@ -1,5 +1,6 @@
 //! `plimsoll serve`: the broker.
 
+mod amqp;
 pub(crate) mod descriptors;
 pub(crate) mod greet;
 pub(crate) mod logging;
@@ -35,7 +36,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// Serve durable work queues over HTTP
+/// Serve durable work queues over HTTP and AMQP
 ///
 /// Creates missing data directories, prints its address to standard output, and logs to standard error. An address beyond
 /// loopback needs a token, and TLS or --plain: see docs/operating/access.md.
@@ -53,6 +54,7 @@ use tokio::time::timeout;
 #[command(after_help = "\
 Examples:
   plimsoll serve
+  plimsoll serve --amqp
   plimsoll serve --data /var/lib/plimsoll-queues --listen 127.0.0.1:8080
   plimsoll serve --listen 0.0.0.0:7272 --tls-cert cert.pem --tls-key key.pem
   plimsoll serve --data /mnt/a/queues --data /mnt/b/queues --settings plimsoll.toml
@@ -215,8 +217,8 @@ struct Greeting {
 
 impl Greeting {
     /// Prints it. Standard output may be full, closed or read by nobody: that keeps nobody from being served.
-    async fn print(self, addresses: &[Listen], broker: &Broker) {
-        let urls: Vec<_> = addresses.iter().map(Listen::url).collect();
+    async fn print(self, addresses: &[Listen], amqp: Vec<String>, broker: &Broker) {
+        let urls: Vec<_> = addresses.iter().map(Listen::url).chain(amqp).collect();
         let address = addresses[0].address;
         let disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
         let disks: Vec<DiskReading> = disks.collect();
@@ -273,8 +275,10 @@ async fn start(
     listener: Listener,
     opening: impl Future<Output = Result<Broker, StartError>>,
     secrets: &Secrets,
+    amqp: &[Listen],
 ) -> Result<(Broker, Server), Failure> {
-    let exposed = listener.addresses().iter().find(|of| !of.is_loopback()).map(|of| of.address);
+    let exposed =
+        listener.addresses().iter().chain(amqp).find(|of| !of.is_loopback()).map(|of| of.address);
     let listening = listener.listen();
     let mut opening = Box::pin(opening);
     let started = match timeout(SHORT_START, &mut opening).await {
@@ -313,10 +317,15 @@ async fn serve(
     event_loop: EventLoop,
 ) -> Result<(), Failure> {
     let mut secrets = Secrets::read(&mut settings)?;
-    let BrokerSettings { broker: options, http, access, cluster, shown, .. } = settings;
+    let BrokerSettings { broker: options, http, mut access, speaks_amqp, cluster, shown, .. } =
+        settings;
+    let mut speaks_amqp = speaks_amqp.into_iter();
+    let for_amqp =
+        Vec::from_iter(access.listen.extract_if(.., |_| speaks_amqp.next() == Some(true)));
     // First: an address that cannot be had is told before anything is made or recovered.
     let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
     let listener = listener.with_pages(move |request, api| dashboard.respond(request, api));
+    let amqp = amqp::bind(&for_amqp)?;
     let cluster = match cluster {
         Some(cluster) => Some(cluster_options(cluster, &mut secrets).await?),
         None => None,
@@ -327,14 +336,17 @@ async fn serve(
     let began = Instant::now();
     let opening = open(options.clone(), cluster, &signal);
     let (mut broker, mut server) =
-        start(listener.clone().showing(shown.clone()), opening, &secrets).await?;
+        start(listener.clone().showing(shown.clone()), opening, &secrets, &for_amqp).await?;
     event_loop.commit_for(broker.nodes());
+    let amqp_urls = amqp.iter().map(plimsoll_amqp::Listener::url).collect();
+    let service = server.service().filter(|_| !amqp.is_empty());
+    let amqp = service.map(|service| plimsoll_amqp::Server::start(amqp, service));
     if crashed && broker.node_number().is_none() {
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
     }
     holders.clone().write(Holder::write).await;
     tell_systemd("READY=1\n");
-    greeting.print(&addresses, &broker).await;
+    greeting.print(&addresses, amqp_urls, &broker).await;
     loop {
         let wanted;
         (secrets, wanted) = tokio::select! {
@@ -346,7 +358,7 @@ async fn serve(
                 }
                 break;
             }
-            read = reload::watch(secrets, &flags, &broker, &hangup) => read,
+            read = reload::watch(secrets, &flags, &broker, &hangup, amqp.is_some()) => read,
         };
         let next = listener.clone().showing(wanted.show_in(&shown));
         let reopening = async {
@@ -357,7 +369,7 @@ async fn serve(
             // A founder waits for nobody, so a signal can wait for it.
             Broker::start_in_cluster(options.clone(), wanted.options).await
         };
-        (broker, server) = match start(next, reopening, &secrets).await {
+        (broker, server) = match start(next, reopening, &secrets, &[]).await {
             Ok((node, server)) => {
                 tracing::info!(node = node.node_number(), "this broker is a node of a cluster");
                 (node, server)
@@ -365,7 +377,7 @@ async fn serve(
             Err(failure) => {
                 let opening = Broker::start(options.clone());
                 let alone =
-                    start(listener.clone().showing(shown.clone()), opening, &secrets).await?;
+                    start(listener.clone().showing(shown.clone()), opening, &secrets, &[]).await?;
                 reload::tell_refusal(&alone.0, &failure);
                 alone
             }
@@ -377,7 +389,11 @@ async fn serve(
     tell_systemd("STOPPING=1\n");
     broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");
-    server.stop().await;
+    tokio::join!(server.stop(), async {
+        if let Some(amqp) = amqp {
+            amqp.stop().await;
+        }
+    });
     // While the directories are still this broker's.
     holders.write(Holder::write_stopped).await;
     broker.stop().await;

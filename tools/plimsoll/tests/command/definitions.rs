@@ -93,7 +93,7 @@ fn a_wrong_file_changes_nothing_and_only_prune_deletes() {
     let before = broker.export();
     for (rest, flags, says) in [
         (r#","z":{"lease":5}}"#, "", r#"queue "z": unknown field `lease`"#),
-        (r#","z":{"max_attempts":0}}"#, "", "1 to 1000"),
+        (r#","z":{"max_attempts":1001}}"#, "", "0 to 1000"),
         (r#","z":[]}"#, "", "expected a JSON object"),
         (r#","a":{}}"#, "", "twice"),
         (r#","z":{"restoring":{"backup":"b","verified":false}}}"#, "", "only the broker sets"),

@@ -119,9 +119,10 @@ fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<C
 
 /// Refuses a broker that has anything, and deletes what its deleted queues have left. The cluster's queues have the same numbers. Blocks.
 fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
-    if !catalogue.is_empty() || *catalogue.admin() != Admin::default() {
+    let has_exchanges = catalogue.topology().records() > 0;
+    if !catalogue.is_empty() || has_exchanges || *catalogue.admin() != Admin::default() {
         return Err(said(
-            "only an empty node can join a cluster, and this one has queues, tokens or kept settings",
+            "only an empty node can join a cluster, and this one has queues, exchanges, tokens or kept settings",
         ));
     }
     let names = engine.logs()?;

@@ -31,6 +31,8 @@ pub(crate) struct BrokerSettings {
     pub(crate) access: AccessOptions,
     /// For each address.
     pub(crate) tls: Vec<Option<TlsFiles>>,
+    /// For each address, whether it speaks AMQP.
+    pub(crate) speaks_amqp: Vec<bool>,
     pub(crate) admin_token_file: Option<PathBuf>,
     pub(crate) cluster: Option<ClusterSettings>,
     pub(crate) shown: Vec<Setting>,
@@ -65,7 +67,7 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     let mut access = access(&mut from)?;
     let has_addresses = from.check_addresses();
     let listeners = (0..from.listeners()).map(|at| listen(&mut from, at, http.listen));
-    let (listen, files): (_, Vec<_>) = listeners.collect::<Result<_, _>>()?;
+    let (listen, files, speaks_amqp): (_, Vec<_>, Vec<_>) = listeners.collect::<Result<_, _>>()?;
     access.listen = listen;
     broker.node.limits = limits(&mut from)?;
     broker.rates = super::rates::take(&mut from)?;
@@ -78,12 +80,20 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
     let (cluster, shown) = (cluster?, from.shown);
+    if let Some(at) = speaks_amqp.iter().position(|is| *is).filter(|_| cluster.is_some()) {
+        let why = format!("listen.{at} is for AMQP, which a node of a cluster does not speak");
+        return Err(Failure::usage(why).with("field", "listen"));
+    } else if !speaks_amqp.contains(&false) {
+        let why = "all listeners are for AMQP; the command and the dashboard need one for HTTP";
+        return Err(Failure::usage(why).with("field", "listen"));
+    }
     Ok(BrokerSettings {
         broker,
         threads,
         http,
         access,
         tls,
+        speaks_amqp,
         admin_token_file,
         cluster,
         shown,
@@ -175,15 +185,24 @@ fn access(from: &mut Layers) -> Result<AccessOptions, Failure> {
 /// `cert`, `key` and `client_ca`.
 type Files = [Option<PathBuf>; 3];
 
-fn listen(from: &mut Layers, at: usize, default: SocketAddr) -> Result<(Listen, Files), Failure> {
+fn listen(
+    from: &mut Layers,
+    at: usize,
+    default: SocketAddr,
+) -> Result<(Listen, Files, bool), Failure> {
     let path = |field| format!("listen.{at}.{field}");
     let what = "an address and a port, such as \"0.0.0.0:7272\"";
     let address = from.text(&path("address"), json!(default), what, |text| address(text).ok())?;
-    from.text(&path("protocol"), json!("http"), "\"http\"", |text| (text == "http").then_some(()))?;
+    let is_amqp = |text: &str| matches!(text, "http" | "amqp").then_some(text == "amqp");
+    let is_amqp = from.text(&path("protocol"), json!("http"), "\"http\" or \"amqp\"", is_amqp)?;
     let mut listen = Listen::new(address.unwrap_or(default));
     listen.plain = from.switch(&path("plain"))?;
     let mut file = |field| from.file(&path(field));
-    Ok((listen, [file("tls.cert")?, file("tls.key")?, file("tls.client_ca")?]))
+    Ok((
+        listen,
+        [file("tls.cert")?, file("tls.key")?, file("tls.client_ca")?],
+        is_amqp == Some(true),
+    ))
 }
 
 fn tls((at, files): (usize, Files)) -> Result<Option<TlsFiles>, Failure> {
@@ -283,7 +302,7 @@ mod tests {
             ("RATES__TIERS__FREE__BURST", "5", "it limits nothing without per_second"),
             ("RATES__TIER__FREE__BURST", "5", "such as [rates.tiers.free]"),
             ("RATES__TENANTS__ACME__TIER", "free", "the section [rates.tenants]"),
-            ("LISTEN__PROTOCOL", "amqp", "expected \"http\""),
+            ("LISTEN__PROTOCOL", "mqtt", "expected \"http\" or \"amqp\""),
             ("ACCESS__TRUSTED_PROXIES", "::1, proxy", "found \"proxy\", expected a network"),
             ("ACCESS__ADMIN_TOKEN", &secret, "did you mean access.admin_token_file?"),
             ("ACCESS__ADMIN_TOKEN_FILE", &secret, "found a secret"),

@@ -6,6 +6,7 @@ use super::{SECTIONS, SettingsFile, is_near};
 use crate::output;
 use crate::output::failure::Failure;
 use clap::Args;
+use plimsoll_broker::http::HttpOptions;
 use plimsoll_broker::json::leaves;
 use serde_json::{Value, json};
 use std::io::ErrorKind;
@@ -23,6 +24,9 @@ pub(crate) struct BrokerFlags {
     /// An address and port to listen on, once for each; port 0 takes any free port [default: 127.0.0.1:7272]
     #[arg(long, value_name = "ADDR", value_parser = address)]
     listen: Vec<SocketAddr>,
+    /// Also speak AMQP 0-9-1, as RabbitMQ does, on this address or on 127.0.0.1:5672. Not in a cluster
+    #[arg(long, value_name = "ADDR", value_parser = address, num_args = 0..=1, default_missing_value = "127.0.0.1:5672")]
+    amqp: Option<SocketAddr>,
     /// Speak TLS on all addresses, with the certificate in this PEM file
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<String>,
@@ -91,7 +95,14 @@ impl BrokerFlags {
         for (path, text) in &self.set {
             layers.set(path, &json!(text), &Source::Flag("--set"));
         }
-        let listeners = layers.listeners().max(self.listen.len());
+        let mut listeners = layers.listeners().max(self.listen.len());
+        if let Some(address) = self.amqp {
+            let amqp = json!({ "address": address, "protocol": "amqp" });
+            layers
+                .set_first_address(&json!(HttpOptions::default().listen), &Source::Flag("--amqp"));
+            layers.set(&format!("listen.{listeners}"), &amqp, &Source::Flag("--amqp"));
+            listeners += 1;
+        }
         let mut set = |flag, path: &str, value: Value| {
             if !value.is_null() {
                 layers.set(path, &value, &Source::Flag(flag));

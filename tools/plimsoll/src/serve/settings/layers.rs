@@ -161,6 +161,15 @@ impl Layers {
         self.given.get(path).map_or(Ok(()), |(_, source)| Err(source.wrong(path, why)))
     }
 
+    /// Gives a single listener its default address, before a second one is added.
+    pub(super) fn set_first_address(&mut self, address: &Value, source: &Source) {
+        if self.listeners() == 1 {
+            self.given
+                .entry("listen.0.address".to_owned())
+                .or_insert((address.clone(), source.clone()));
+        }
+    }
+
     pub(super) fn keep_listeners(&mut self, count: usize) {
         self.given.retain(|path, _| listener(path).is_none_or(|at| at < count));
     }

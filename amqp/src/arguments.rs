@@ -1,0 +1,183 @@
+//! What the arguments of a queue mean. Pure.
+
+use crate::envelope::ttl_ms;
+use crate::exception::{Exception, PRECONDITION};
+use crate::wire::Table;
+use plimsoll_broker_core::api::{Overflow, QueueSettings};
+use plimsoll_broker_core::routing::{ARGUMENTS_MAX, Arguments, QueueFlags};
+use serde_json::Value;
+use std::time::Duration;
+
+const MESSAGE_TTL: &str = "x-message-ttl";
+const EXPIRES: &str = "x-expires";
+const MAX_LENGTH: &str = "x-max-length";
+const MAX_BYTES: &str = "x-max-length-bytes";
+const OVERFLOW: &str = "x-overflow";
+const MAX_PRIORITY: &str = "x-max-priority";
+const DELIVERY_LIMIT: &str = "x-delivery-limit";
+const LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
+const LETTER_KEY: &str = "x-dead-letter-routing-key";
+const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+const QUEUE_TYPE: &str = "x-queue-type";
+
+/// A later declaration that sends one of these must send the same value.
+const COMPARED: [&str; 9] = [
+    MESSAGE_TTL,
+    EXPIRES,
+    MAX_LENGTH,
+    MAX_BYTES,
+    OVERFLOW,
+    MAX_PRIORITY,
+    DELIVERY_LIMIT,
+    LETTER_EXCHANGE,
+    LETTER_KEY,
+];
+
+/// Ten years, as in RabbitMQ.
+const MILLIS_MAX: u64 = 315_360_000_000;
+
+pub(crate) fn arguments(table: &Table) -> Result<Arguments, Exception> {
+    let arguments = Arguments(table.json());
+    let len = arguments.text().len();
+    let why =
+        || format!("the arguments have {len} bytes as JSON; at most {ARGUMENTS_MAX} are allowed");
+    (len <= ARGUMENTS_MAX).then_some(arguments).ok_or_else(|| PRECONDITION.because(why()))
+}
+
+/// The flags of a queue, read for what they ask.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Asked<'a>(pub(crate) &'a QueueFlags);
+
+impl<'a> Asked<'a> {
+    fn get(self, name: &str) -> Option<&'a Value> {
+        self.0.arguments.0.get(name).filter(|value| !value.is_null())
+    }
+
+    fn number(self, name: &str) -> Option<u64> {
+        self.get(name)?.as_u64()
+    }
+
+    fn text(self, name: &str) -> Option<&'a str> {
+        self.get(name)?.as_str()
+    }
+
+    pub(crate) fn expires(self) -> Option<Duration> {
+        self.number(EXPIRES).map(Duration::from_millis)
+    }
+
+    pub(crate) fn consumer_timeout(self) -> Option<Duration> {
+        self.number(CONSUMER_TIMEOUT).map(Duration::from_millis)
+    }
+
+    pub(crate) fn highest_priority(self) -> Option<u8> {
+        self.number(MAX_PRIORITY)?.try_into().ok()
+    }
+
+    /// The exchange, and perhaps another routing key.
+    pub(crate) fn dead_letters(self) -> Option<(&'a str, Option<&'a str>)> {
+        Some((self.text(LETTER_EXCHANGE)?, self.text(LETTER_KEY)))
+    }
+
+    /// Whether a redelivery gets the header `x-delivery-count`.
+    pub(crate) fn counts_deliveries(self) -> bool {
+        self.text(QUEUE_TYPE) == Some("quorum") || self.get(DELIVERY_LIMIT).is_some()
+    }
+
+    /// Users expect the disk to be the only limit that they have not asked for.
+    pub(crate) fn settings(self) -> QueueSettings {
+        let (max_messages, max_bytes) = (self.number(MAX_LENGTH), self.number(MAX_BYTES));
+        let drops =
+            max_messages.or(max_bytes).is_some() && self.text(OVERFLOW) != Some("reject-publish");
+        let (defaults, has_letters) = (QueueSettings::default(), self.dead_letters().is_some());
+        let limit = self.number(DELIVERY_LIMIT).and_then(|limit| u32::try_from(limit).ok());
+        QueueSettings {
+            max_attempts: limit.map_or(0, |limit| limit + 1),
+            max_queue_depth: 0,
+            max_delayed: 0,
+            max_messages: max_messages.unwrap_or(0),
+            max_bytes: max_bytes.unwrap_or(0),
+            overflow: if drops { Overflow::DropOldest } else { Overflow::Reject },
+            message_ttl_ms: self.number(MESSAGE_TTL).map_or(0, ttl_ms),
+            dead_letter_expired: has_letters,
+            max_dead: if has_letters { 0 } else { defaults.max_dead },
+            ..defaults
+        }
+    }
+
+    pub(crate) fn check(self) -> Result<(), Exception> {
+        let refuse =
+            |name: &str, why: &str| Err(PRECONDITION.because(format_args!("{name}: {why}")));
+        for (name, least, most) in [
+            (MESSAGE_TTL, 0, MILLIS_MAX),
+            (EXPIRES, 1, MILLIS_MAX),
+            (CONSUMER_TIMEOUT, 1, MILLIS_MAX),
+            (MAX_LENGTH, 1, i64::MAX.unsigned_abs()),
+            (MAX_BYTES, 1, i64::MAX.unsigned_abs()),
+            (MAX_PRIORITY, 0, 255),
+            (DELIVERY_LIMIT, 0, 999),
+        ] {
+            // The usual way to say that there is no limit.
+            let value = self.get(name).filter(|value| name != DELIVERY_LIMIT || **value != -1);
+            if value
+                .is_some_and(|value| value.as_u64().is_none_or(|of| !(least..=most).contains(&of)))
+            {
+                return refuse(name, &format!("expected a whole number from {least} to {most}"));
+            }
+        }
+        for name in [LETTER_EXCHANGE, LETTER_KEY] {
+            if self
+                .get(name)
+                .is_some_and(|value| value.as_str().is_none_or(|text| text.len() > 255))
+            {
+                return refuse(name, "expected a text of at most 255 bytes");
+            }
+        }
+        for (name, allowed) in
+            [(OVERFLOW, ["drop-head", "reject-publish"]), (QUEUE_TYPE, ["classic", "quorum"])]
+        {
+            if self.get(name).is_some_and(|value| !allowed.iter().any(|one| value == one)) {
+                return refuse(name, &format!("expected {}", allowed.join(" or ")));
+            }
+        }
+        let has_letters = self.dead_letters().is_some();
+        if self.get("x-single-active-consumer").is_some_and(|value| *value != false) {
+            refuse("x-single-active-consumer", "not supported; use an exclusive consumer")
+        } else if self.get("x-throttles").is_some() {
+            refuse(
+                "x-throttles",
+                "use it as an argument of a consumer, or the queue's setting throttles",
+            )
+        } else if !has_letters && self.get(LETTER_KEY).is_some() {
+            refuse(LETTER_KEY, "it needs x-dead-letter-exchange")
+        } else if self.0.in_memory && (has_letters || self.get(DELIVERY_LIMIT).is_some()) {
+            let name = if has_letters { LETTER_EXCHANGE } else { DELIVERY_LIMIT };
+            refuse(name, "not for a queue that is exclusive, or auto-delete and not durable")
+        } else if has_letters && self.settings().overflow == Overflow::DropOldest {
+            refuse(OVERFLOW, "dropped messages cannot be dead-lettered; use reject-publish")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Compares a later declaration with the first one.
+    pub(crate) fn check_same(self, first: Asked<'_>, name: &str) -> Result<(), Exception> {
+        let flags = [
+            ("durable", first.0.durable, self.0.durable),
+            ("auto_delete", first.0.auto_delete, self.0.auto_delete),
+        ];
+        let flags = flags.map(|(flag, is, asked)| (flag, Value::from(is), Value::from(asked)));
+        let sent = COMPARED.into_iter().filter_map(|argument| {
+            Some((
+                argument,
+                first.get(argument).cloned().unwrap_or_default(),
+                self.get(argument)?.clone(),
+            ))
+        });
+        match flags.into_iter().chain(sent).find(|(_, is, asked)| is != asked) {
+            Some((what, is, asked)) => Err(PRECONDITION.because(format_args!(
+                "inequivalent arg '{what}' for queue {name:?}: it is {is}, not {asked}"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! Consumers and `basic.get`.
+
+use super::publish::REPLY_TO;
+use super::settle::{Claim, Delivery, LEASE};
+use super::{Channel, Done};
+use crate::arguments::Asked;
+use crate::envelope::Envelope;
+use crate::exception::{Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing};
+use crate::link::Link;
+use crate::memory::Memory;
+use crate::queues::Place;
+use crate::wire::{self, Consume, Table, Value};
+use futures_util::future::{AbortHandle, abortable};
+use plimsoll_broker_core::api::{Declaration, NewMessage, Receive};
+use plimsoll_broker_core::broker::Received;
+use plimsoll_broker_core::name::{ConsumerName, QueueName};
+use plimsoll_broker_core::routing::QueueFlags;
+use plimsoll_broker_core::service::{Error, Operation};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Nothing more is delivered while the client has not read so many bytes.
+const UNREAD_MAX: u64 = 64 << 10;
+const CONSUMERS_MAX: usize = 1_000;
+/// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
+const WAIT: Duration = Duration::from_secs(10);
+
+/// Where deliveries come from, and how they are made.
+#[derive(Clone)]
+struct Source {
+    queue: QueueName,
+    memory: Option<Arc<Memory>>,
+    no_ack: bool,
+    counts_deliveries: bool,
+    timeout: Option<Duration>,
+    consumer: Option<ConsumerName>,
+    throttles: Option<Declaration>,
+}
+
+struct Consumer {
+    tag: String,
+    source: Source,
+    place: Place,
+    /// Deliveries that it has not settled.
+    holds: usize,
+    fetch: Option<AbortHandle>,
+}
+
+pub(super) enum Fetched {
+    Stored(Received),
+    /// A queue in memory has messages.
+    Filled,
+    Deleted,
+    Failed(Error),
+}
+
+#[derive(Default)]
+pub(super) struct Consumers {
+    all: BTreeMap<u64, Consumer>,
+    count: u64,
+    /// The prefetch of each consumer, and of all together. 0 for no limit.
+    each: u16,
+    together: u16,
+    /// Deliveries that consumers have not settled.
+    hold: usize,
+    /// The consumer of direct replies, and the name of its queue.
+    replies: Option<(u64, String)>,
+}
+
+impl Consumers {
+    pub(super) fn limit(&mut self, count: u16, is_global: bool) {
+        *if is_global { &mut self.together } else { &mut self.each } = count;
+    }
+
+    pub(super) fn reply_queue(&self) -> Option<&str> {
+        self.replies.as_ref().filter(|(id, _)| self.all.contains_key(id)).map(|(_, name)| &**name)
+    }
+
+    /// How many more deliveries a consumer may get.
+    fn credit(&self, consumer: &Consumer) -> usize {
+        let left = |limit: u16, held| match limit {
+            1.. if !consumer.source.no_ack => usize::from(limit).saturating_sub(held),
+            _ => usize::MAX,
+        };
+        left(self.each, consumer.holds).min(left(self.together, self.hold))
+    }
+
+    /// A delivery to this consumer was settled.
+    pub(super) fn release(&mut self, id: u64) {
+        self.hold -= 1;
+        self.all.entry(id).and_modify(|consumer| consumer.holds -= 1);
+    }
+}
+
+impl Source {
+    async fn fetch(&self, link: &Link, max: usize, wait: Duration) -> Fetched {
+        if let Some(memory) = &self.memory {
+            return if wait.is_zero() || memory.filled().await {
+                Fetched::Filled
+            } else {
+                Fetched::Deleted
+            };
+        }
+        let ask = Receive {
+            max,
+            wait,
+            lease: Some(LEASE),
+            consumer: self.consumer.clone(),
+            concurrency: None,
+        };
+        match link.caller.receive(&self.queue, ask, self.throttles.clone()).await {
+            Ok(received) => Fetched::Stored(received),
+            Err(error) => Fetched::Failed(error),
+        }
+    }
+}
+
+/// The consumer argument `x-throttles`: a list as over HTTP, or that as JSON text.
+fn throttles(arguments: &Table, session: &str) -> Result<Option<Declaration>, Exception> {
+    let Some(value) = arguments.get("x-throttles") else { return Ok(None) };
+    let list =
+        value.as_text().map_or_else(|| serde_json::from_value(value.json()), serde_json::from_str);
+    let refuse = |why: String| PRECONDITION.because(format_args!("x-throttles: {why}"));
+    let list = list.map_err(|why| refuse(why.to_string()))?;
+    Declaration::new(Some(session), None, list).map(Some).map_err(|why| refuse(why.to_string()))
+}
+
+impl Channel {
+    fn source(&self, queue: QueueName, no_ack: bool) -> Result<Source, Exception> {
+        let link = &self.link;
+        link.caller.check(Operation::Consume, Some(&queue))?;
+        self.check_exists(&queue)?;
+        let flags = link.queues.flags(&queue).unwrap_or_default();
+        Ok(Source {
+            memory: link.queues.memory(&queue),
+            queue,
+            no_ack,
+            counts_deliveries: Asked(&flags).counts_deliveries(),
+            timeout: Asked(&flags).consumer_timeout(),
+            consumer: ConsumerName::new(&format!("amqp {} channel {}", link.client, self.number))
+                .ok(),
+            throttles: None,
+        })
+    }
+
+    /// Returns the consumer's tag.
+    pub(super) async fn consume(
+        &mut self,
+        Consume { queue, mut tag, no_ack, exclusive, arguments }: Consume,
+    ) -> Result<String, Exception> {
+        let link = Arc::clone(&self.link);
+        if tag.is_empty() {
+            tag = link.queues.service.random_name("amq.ctag-")?;
+        }
+        if self.consumers.all.values().any(|other| other.tag == tag) {
+            return Err(NOT_ALLOWED
+                .because(format_args!("the consumer tag {tag:?} is in use on this channel")));
+        } else if self.consumers.all.len() >= CONSUMERS_MAX {
+            return Err(NOT_ALLOWED
+                .because(format_args!("a channel has at most {CONSUMERS_MAX} consumers")));
+        }
+        self.consumers.count += 1;
+        let id = self.consumers.count;
+        let name = if queue == REPLY_TO {
+            self.open_replies(id, no_ack)?
+        } else {
+            self.queue_name(&queue)?
+        };
+        let mut source = self.source(name, no_ack)?;
+        source.throttles =
+            throttles(&arguments, &format!("amqp {} {} {id}", link.client, self.number))?;
+        match (&source.throttles, &source.memory) {
+            (Some(_), Some(_)) => {
+                return Err(PRECONDITION.because("x-throttles: a queue in memory has none"));
+            }
+            (Some(throttles), None) => {
+                drop(link.caller.declare_throttles(&source.queue, throttles.clone()).await?)
+            }
+            (None, _) => {}
+        }
+        let place = link.queues.join(&source.queue, exclusive)?;
+        self.consumers
+            .all
+            .insert(id, Consumer { tag: tag.clone(), source, place, holds: 0, fetch: None });
+        Ok(tag)
+    }
+
+    /// Makes the queue for this channel's direct replies. Nobody can guess its name, and it needs no right `declare`.
+    fn open_replies(&mut self, consumer: u64, no_ack: bool) -> Result<QueueName, Exception> {
+        if !no_ack || self.consumers.reply_queue().is_some() {
+            return Err(PRECONDITION.because(format_args!(
+                "{REPLY_TO} takes one consumer for each channel, with no-ack"
+            )));
+        }
+        let short = self.link.queues.service.random_name(&format!("{REPLY_TO}."))?;
+        let name = self.link.name(&short)?;
+        self.link.caller.check(Operation::Consume, Some(&name))?;
+        self.create_memory(&name, &QueueFlags::default(), true)?;
+        self.consumers.replies = Some((consumer, short));
+        Ok(name)
+    }
+
+    /// Its deliveries can still be settled.
+    pub(super) async fn cancel(&mut self, tag: &str) {
+        let id =
+            self.consumers.all.iter().find(|(_, consumer)| consumer.tag == tag).map(|(id, _)| *id);
+        if let Some(id) = id {
+            self.remove(id).await;
+        }
+    }
+
+    pub(super) async fn cancel_all(&mut self) {
+        while let Some(&id) = self.consumers.all.keys().next() {
+            self.remove(id).await;
+        }
+    }
+
+    async fn remove(&mut self, id: u64) {
+        let Some(Consumer { source, place, fetch, .. }) = self.consumers.all.remove(&id) else {
+            return;
+        };
+        fetch.iter().for_each(AbortHandle::abort);
+        self.link.queues.leave(&source.queue, place).await;
+        if self.consumers.replies.take_if(|(of, _)| *of == id).is_some() {
+            self.link.queues.delete_memory(&source.queue);
+        }
+        self.disown(&source.queue);
+    }
+
+    pub(super) fn start_fetches(&mut self) {
+        let idle = self.consumers.all.iter().filter(|(_, consumer)| consumer.fetch.is_none());
+        let idle = idle.map(|(id, consumer)| (*id, self.consumers.credit(consumer)));
+        for (id, credit) in Vec::from_iter(idle.filter(|(_, credit)| *credit > 0)) {
+            let Some(consumer) = self.consumers.all.get_mut(&id) else { continue };
+            let (link, source) = (Arc::clone(&self.link), consumer.source.clone());
+            let (fetch, handle) = abortable(async move {
+                link.output.below(UNREAD_MAX).await;
+                let max = credit.min(link.queues.service.bounds().receive_max);
+                let fetched = source.fetch(&link, max, WAIT).await;
+                if matches!(&fetched, Fetched::Failed(error) if is_passing(error)) {
+                    sleep(Duration::from_secs(1)).await;
+                }
+                fetched
+            });
+            consumer.fetch = Some(handle);
+            self.work.push(Box::pin(async move {
+                fetch.await.map_or(Done::Nothing, |of| Done::Fetched(id, of))
+            }));
+        }
+    }
+
+    pub(super) async fn fetched(&mut self, id: u64, fetched: Fetched) -> Result<(), Exception> {
+        let Some(consumer) = self.consumers.all.get(&id) else { return Ok(()) };
+        // Other consumers may have used the room since this one asked.
+        let has_room = self.link.output.is_below(UNREAD_MAX);
+        let credit = if has_room { self.consumers.credit(consumer) } else { 0 };
+        let (tag, source) = (consumer.tag.clone(), consumer.source.clone());
+        let count = match fetched {
+            Fetched::Failed(error) if is_passing(&error) => 0,
+            Fetched::Failed(error) if !is_no_queue(&error) => return Err(error.into()),
+            Fetched::Failed(_) | Fetched::Deleted => {
+                if self.link.terms.takes_cancel {
+                    self.method(wire::CANCEL, |to| to.short(&tag).bit(true));
+                }
+                self.remove(id).await;
+                return Ok(());
+            }
+            fetched => self.deliver(&source, fetched, credit, To::Consumer(id, &tag)),
+        };
+        if let Some(consumer) = self.consumers.all.get_mut(&id) {
+            let held = if source.no_ack { 0 } else { count };
+            (consumer.fetch, consumer.holds) = (None, consumer.holds + held);
+            self.consumers.hold += held;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Exception> {
+        let source = self.source(self.queue_name(queue)?, no_ack)?;
+        self.link.queues.touch(&source.queue);
+        let left = self.ready(&source.queue).await?.saturating_sub(1);
+        self.link.output.drained(UNREAD_MAX).await;
+        let fetched = match source.fetch(&self.link, 1, Duration::ZERO).await {
+            Fetched::Failed(error) => return Err(error.into()),
+            fetched => fetched,
+        };
+        if self.deliver(&source, fetched, 1, To::Get { left }) == 0 {
+            self.method(wire::GET_EMPTY, |to| to.short(""));
+        }
+        Ok(())
+    }
+
+    /// Sends at most so many messages, and says how many. The others stay in their queue.
+    fn deliver(&mut self, source: &Source, fetched: Fetched, max: usize, to: To<'_>) -> usize {
+        let (first, mut end) = (self.unacked.next_tag(), None);
+        let consumer =
+            if let To::Consumer(id, _) = to { Some(id).filter(|_| !source.no_ack) } else { None };
+        let hold = |channel: &mut Self, claim, end: Option<u64>| {
+            let (since, no_ack) = (Instant::now(), source.no_ack);
+            let deadline = source.timeout.map(|timeout| since + timeout);
+            channel.hold(Delivery {
+                claim,
+                consumer,
+                renewed: since,
+                deadline,
+                no_ack,
+                end: end.filter(|_| no_ack),
+            });
+        };
+        if let Fetched::Stored(mut received) = fetched {
+            received.messages.truncate(max);
+            received.hand_off.done_first(received.messages.len());
+            for one in received.messages {
+                end = self.write(source, &one.message.content, one.attempts, to);
+                hold(self, Claim::Stored(source.queue.clone(), one.receipt), end);
+            }
+        } else if let Some(memory) = &source.memory {
+            for _ in 0..max.min(128) {
+                let Some(item) = memory.pop() else { break };
+                end = self.write(source, &item.message, item.deliveries, to);
+                hold(self, Claim::Memory(Arc::clone(memory), Box::new(item)), end);
+                if !self.link.output.is_below(UNREAD_MAX) {
+                    break;
+                }
+            }
+        }
+        let tags = Vec::from_iter(first..self.unacked.next_tag());
+        let count = tags.len();
+        if let Some(end) = end.filter(|_| source.no_ack) {
+            self.ack_when_sent(tags, end);
+        }
+        count
+    }
+
+    fn write(
+        &self,
+        source: &Source,
+        message: &NewMessage,
+        attempts: u32,
+        to: To<'_>,
+    ) -> Option<u64> {
+        let (terms, name) = (&self.link.terms, source.queue.as_str());
+        let mut envelope = Envelope::of(message, name.strip_prefix(&terms.prefix).unwrap_or(name));
+        if source.counts_deliveries && attempts > 1 {
+            let headers = envelope.properties.headers.get_or_insert_default();
+            headers.set("x-delivery-count", Value::integer(i64::from(attempts) - 1));
+        }
+        self.send(|out| {
+            let method = match to {
+                To::Consumer(_, tag) => wire::method(out, self.number, wire::DELIVER).short(tag),
+                To::Get { .. } => wire::method(out, self.number, wire::GET_OK),
+            };
+            let method = method.u64(self.unacked.next_tag()).bit(attempts > 1);
+            let method = method.short(&envelope.exchange).short(&envelope.key);
+            drop(if let To::Get { left } = to { method.u32(left) } else { method });
+            envelope.write(out, self.number, &message.payload, terms.frame_max);
+        })
+    }
+}
+
+/// Who gets a delivery.
+#[derive(Clone, Copy)]
+enum To<'a> {
+    Consumer(u64, &'a str),
+    Get { left: u64 },
+}

@@ -1,0 +1,304 @@
+//! Exchanges, queues and bindings: declared and deleted.
+
+use super::Channel;
+use super::publish::REPLY_TO;
+use crate::arguments::{Asked, arguments};
+use crate::exception::{
+    ACCESS_REFUSED, COMMAND_INVALID, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue,
+    no_exchange,
+};
+use crate::lock;
+use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
+use plimsoll_broker_core::api::FaultKind;
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::{
+    Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
+};
+use plimsoll_broker_core::service::{ErrorKind, Operation, Purge};
+
+fn reserved(name: &str) -> Exception {
+    ACCESS_REFUSED.because(format_args!(
+        "{name:?} belongs to the broker, as do the empty name and all that begin with \"amq.\""
+    ))
+}
+
+/// The kind of an exchange, and whether it delays.
+fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
+    let is_delayed = declare.kind == "x-delayed-message";
+    let inner = declare.arguments.get("x-delayed-type").and_then(Value::as_text);
+    let name = if is_delayed { inner.unwrap_or_default() } else { &declare.kind };
+    let kind = serde_json::from_value(name.into()).map_err(|_| match is_delayed {
+        true => PRECONDITION.because("x-delayed-type: expected direct, fanout, topic or headers"),
+        false => COMMAND_INVALID.because(format_args!(
+            "there is no exchange type {name:?}; expected direct, fanout, topic, headers or x-delayed-message"
+        )),
+    });
+    Ok((kind?, is_delayed))
+}
+
+impl Channel {
+    fn exchange(&self, name: &QueueName) -> Option<Exchange> {
+        self.link.queues.service.topology(|topology| topology.exchange(name))
+    }
+
+    pub(super) async fn declare_exchange(
+        &mut self,
+        declare: DeclareExchange,
+    ) -> Result<(), Exception> {
+        let link = &self.link;
+        if declare.name.is_empty() {
+            return if declare.passive { Ok(()) } else { Err(reserved("")) };
+        }
+        let name = link.name(&declare.name)?;
+        link.caller.check(Operation::Declare, Some(&name))?;
+        if declare.passive {
+            return self.exchange(&name).map(drop).ok_or_else(|| no_exchange(&declare.name));
+        } else if declare.name.starts_with("amq.") && built_in(&declare.name).is_none() {
+            return Err(reserved(&declare.name));
+        }
+        let (kind, delayed) = kind(&declare)?;
+        let alternate = declare.arguments.get("alternate-exchange").and_then(Value::as_text);
+        let alternate =
+            alternate.filter(|name| !name.is_empty()).map(|name| link.name(name)).transpose()?;
+        let DeclareExchange { durable, auto_delete, internal, .. } = declare;
+        let asked = Exchange { kind, durable, auto_delete, internal, delayed, alternate };
+        link.caller.change_routing(Change::Exchange(name.clone(), asked.clone())).await?;
+        let Some(is) = self.exchange(&name) else { return Ok(()) };
+        let differences = [
+            ("type", (is.kind, is.delayed) != (kind, delayed)),
+            ("durable", is.durable != durable),
+            ("auto_delete", is.auto_delete != auto_delete),
+            ("internal", is.internal != internal),
+            ("alternate-exchange", is.alternate != asked.alternate),
+        ];
+        differences.into_iter().find(|(_, differs)| *differs).map_or(Ok(()), |(what, _)| {
+            let is = serde_json::to_string(&is).unwrap_or_default();
+            Err(PRECONDITION.because(format_args!(
+                "inequivalent arg '{what}' for exchange {:?}: it is {is}",
+                declare.name
+            )))
+        })
+    }
+
+    pub(super) async fn delete_exchange(
+        &mut self,
+        short: &str,
+        if_unused: bool,
+    ) -> Result<(), Exception> {
+        if short.is_empty() || short.starts_with("amq.") {
+            return Err(reserved(short));
+        }
+        let (link, name) = (&self.link, self.link.name(short)?);
+        link.caller.check(Operation::Manage, Some(&name))?;
+        if if_unused && link.queues.service.topology(|topology| topology.is_used(&name)) {
+            return Err(PRECONDITION.because(format_args!("exchange {short:?} has bindings")));
+        }
+        Ok(link.caller.change_routing(Change::DeleteExchange(name)).await?)
+    }
+
+    pub(super) async fn bind(&mut self, bind: Bind) -> Result<(), Exception> {
+        let Bind { is_bound, to_exchange, destination, source, mut key, arguments: table } = bind;
+        if source.is_empty() || to_exchange && destination.is_empty() {
+            return Err(reserved(""));
+        }
+        let destination = if to_exchange {
+            Destination::Exchange(self.link.name(&destination)?)
+        } else {
+            if destination.is_empty() && key.is_empty() {
+                key.clone_from(&self.last_queue);
+            }
+            let name = self.queue_name(&destination)?;
+            self.link.caller.check(Operation::Declare, Some(&name))?;
+            self.link.check_owner(&name)?;
+            Destination::Queue(name)
+        };
+        let modes = ["all", "any", "all-with-x", "any-with-x"].map(Some);
+        if table.get("x-match").is_some_and(|mode| !modes.contains(&mode.as_text())) {
+            return Err(
+                PRECONDITION.because("x-match: expected all, any, all-with-x or any-with-x")
+            );
+        }
+        let binding = Binding {
+            source: self.link.name(&source)?,
+            destination,
+            key,
+            arguments: arguments(&table)?,
+        };
+        let change = if is_bound { Change::Bind(binding) } else { Change::Unbind(binding) };
+        Ok(self.link.caller.change_routing(change).await?)
+    }
+
+    /// An empty name stands for the queue that was declared last.
+    pub(super) fn queue_name(&self, name: &str) -> Result<QueueName, Exception> {
+        match if name.is_empty() { &self.last_queue } else { name } {
+            "" => {
+                Err(NOT_FOUND.because("no queue is named, and none was declared on this channel"))
+            }
+            name => Ok(self.link.name(name)?),
+        }
+    }
+
+    /// Also that no other connection owns it.
+    pub(super) fn check_exists(&self, name: &QueueName) -> Result<(), Exception> {
+        let queues = &self.link.queues;
+        if queues.memory(name).is_none() && !queues.service.has_queue(name) {
+            return Err(NOT_FOUND.because(format_args!("there is no queue {:?}", name.as_str())));
+        }
+        self.link.check_owner(name)
+    }
+
+    /// How many messages are ready.
+    pub(super) async fn ready(&mut self, name: &QueueName) -> Result<u64, Exception> {
+        match self.link.queues.memory(name) {
+            Some(memory) => Ok(memory.len()),
+            None => Ok(self.link.caller.show(name).await?.view.summary.counts.ready),
+        }
+    }
+
+    pub(super) fn create_memory(
+        &self,
+        name: &QueueName,
+        flags: &QueueFlags,
+        is_exclusive: bool,
+    ) -> Result<(), Exception> {
+        let is_new = self.link.queues.create_memory(name, Asked(flags), is_exclusive);
+        if is_new
+            .ok_or_else(|| PRECONDITION.because("a broker has at most 100000 queues in memory"))?
+            && is_exclusive
+        {
+            lock(&self.link.owned).insert(name.clone());
+        }
+        Ok(())
+    }
+
+    /// Once an exclusive queue is gone, another connection may take its name.
+    pub(super) fn disown(&self, name: &QueueName) {
+        if self.link.queues.memory(name).is_none() {
+            lock(&self.link.owned).remove(name);
+        }
+    }
+
+    /// Returns the queue's name, its ready messages and its consumers.
+    pub(super) async fn declare_queue(
+        &mut self,
+        declare: DeclareQueue,
+    ) -> Result<(String, u64, u64), Exception> {
+        let queues = std::sync::Arc::clone(&self.link.queues);
+        let short = match &*declare.name {
+            // Clients ask so whether there are direct replies.
+            REPLY_TO => return Ok((declare.name, 0, 1)),
+            "" if declare.passive => self.last_queue.clone(),
+            "" => queues.service.random_name("amq.gen-")?,
+            name => name.to_owned(),
+        };
+        let name = self.queue_name(&short)?;
+        self.link.caller.check(Operation::Declare, Some(&name))?;
+        if short.starts_with(REPLY_TO) && queues.memory(&name).is_some() {
+            return Ok((short, 0, 1));
+        } else if declare.passive {
+            self.check_exists(&name)?;
+        } else {
+            self.create_queue(&name, &declare).await?;
+        }
+        queues.touch(&name);
+        self.last_queue.clone_from(&short);
+        Ok((short, self.ready(&name).await?, queues.consumers(&name)))
+    }
+
+    /// Creates a queue, or compares it with its first declaration.
+    async fn create_queue(
+        &mut self,
+        name: &QueueName,
+        declare: &DeclareQueue,
+    ) -> Result<(), Exception> {
+        let (link, queues) = (&self.link, &self.link.queues);
+        let mut flags = QueueFlags {
+            durable: declare.durable,
+            auto_delete: declare.auto_delete,
+            in_memory: declare.exclusive || declare.auto_delete && !declare.durable,
+            prefix: link.terms.prefix.clone(),
+            arguments: arguments(&declare.arguments)?,
+        };
+        Asked(&flags).check()?;
+        // Dead letters are published without this token, so it must cover where they go.
+        if let Some((exchange, key)) = Asked(&flags).dead_letters() {
+            let first = if exchange.is_empty() { key.unwrap_or_default() } else { exchange };
+            let covered = if first.is_empty() {
+                format!("{}#", flags.prefix)
+            } else {
+                format!("{}{first}", flags.prefix)
+            };
+            link.caller.check(Operation::Declare, Some(&QueueName::new(&covered)?))?;
+        }
+        if queues.memory(name).is_none() && !queues.service.has_queue(name) {
+            if declare.name.starts_with("amq.") {
+                return Err(reserved(&declare.name));
+            }
+            link.caller.check(Operation::Manage, Some(name))?;
+            if flags.in_memory {
+                self.create_memory(name, &flags, declare.exclusive)?;
+            } else if let Err(error) =
+                link.caller.declare(name, Asked(&flags).settings(), Vec::new(), None).await
+                && error.kind != ErrorKind::Fault(FaultKind::OtherSettings)
+            {
+                return Err(error.into());
+            }
+        }
+        link.check_owner(name)?;
+        let memory = queues.memory(name);
+        if memory.as_ref().is_some_and(|of| of.is_exclusive) != declare.exclusive {
+            let is = if declare.exclusive { "is not" } else { "is" };
+            return Err(LOCKED.because(format_args!("queue {:?} {is} exclusive", name.as_str())));
+        }
+        flags.in_memory = memory.is_some();
+        // A queue that was made over HTTP takes the flags of the first declaration that may change it.
+        if link.caller.check(Operation::Manage, Some(name)).is_ok() {
+            link.caller.change_routing(Change::Queue(name.clone(), flags.clone())).await?;
+        }
+        queues
+            .flags(name)
+            .map_or(Ok(()), |first| Asked(&flags).check_same(Asked(&first), name.as_str()))
+    }
+
+    pub(super) async fn purge(&mut self, queue: &str) -> Result<u64, Exception> {
+        let name = self.queue_name(queue)?;
+        self.link.caller.check(Operation::Manage, Some(&name))?;
+        self.check_exists(&name)?;
+        match self.link.queues.memory(&name) {
+            Some(memory) => Ok(memory.purge()),
+            None => Ok(self.link.caller.purge(&name, Purge::Waiting).await?.purged),
+        }
+    }
+
+    /// Says how many messages were ready. A queue that does not exist is no error.
+    pub(super) async fn delete_queue(
+        &mut self,
+        queue: &str,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<u64, Exception> {
+        let (name, link) = (self.queue_name(queue)?, std::sync::Arc::clone(&self.link));
+        link.caller.check(Operation::Manage, Some(&name))?;
+        link.check_owner(&name)?;
+        if self.check_exists(&name).is_err() {
+            return Ok(0);
+        } else if if_unused && link.queues.consumers(&name) > 0 {
+            return Err(
+                PRECONDITION.because(format_args!("queue {:?} has consumers", name.as_str()))
+            );
+        } else if if_empty && self.ready(&name).await? > 0 {
+            return Err(
+                PRECONDITION.because(format_args!("queue {:?} is not empty", name.as_str()))
+            );
+        } else if let Some(count) = link.queues.delete_memory(&name) {
+            self.disown(&name);
+            return Ok(count);
+        }
+        link.queues.forget(&name);
+        match link.caller.delete(&name, None).await {
+            Ok((deleted, _)) => Ok(deleted.messages.ready),
+            Err(error) if is_no_queue(&error) => Ok(0),
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! One channel. Its commands run in order, except that acks never wait behind a publish.
+
+mod consume;
+mod declare;
+mod publish;
+mod settle;
+
+use crate::exception::{COMMAND_INVALID, Exception};
+use crate::link::Link;
+use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Writer};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{Hold, PublishResult};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+/// The memory of a command, until it is done.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) _permit: Option<OwnedSemaphorePermit>,
+    pub(crate) _hold: Hold,
+}
+
+#[derive(Debug)]
+pub(crate) struct Content {
+    pub(crate) publish: Publish,
+    pub(crate) properties: Properties,
+    pub(crate) body: Bytes,
+}
+
+#[derive(Debug)]
+pub(crate) enum Command {
+    Request(Box<Request>, Held),
+    Publish(Box<Content>, Held),
+    /// A publish that was not read.
+    Refuse(Exception, Id, Held),
+    Settle {
+        id: Id,
+        tag: u64,
+        multiple: bool,
+        outcome: Outcome,
+    },
+    /// The client closes the channel. No command follows.
+    Close,
+}
+
+impl Command {
+    /// Whether it must see the channel's earlier publishes and acks.
+    fn waits_for_writes(&self) -> bool {
+        use Method::{DeclareQueue, DeleteQueue, Get, Purge};
+        matches!(self, Self::Request(request, _)
+            if matches!(request.method, DeclareQueue(_) | DeleteQueue { .. } | Purge { .. } | Get { .. }))
+    }
+}
+
+/// Work that has ended.
+enum Done {
+    Published(QueueName, Vec<PublishResult>),
+    Fetched(u64, consume::Fetched),
+    /// The socket has taken the deliveries with these tags, which need no ack.
+    Sent(Vec<u64>),
+    Settled,
+    Tick,
+    Nothing,
+}
+
+struct Channel {
+    link: Arc<Link>,
+    number: u16,
+    waiting: VecDeque<Command>,
+    work: FuturesUnordered<BoxFuture<'static, Done>>,
+    publishes: publish::Publishes,
+    consumers: consume::Consumers,
+    unacked: settle::Unacked,
+    /// What an empty queue name stands for.
+    last_queue: String,
+    /// The broker has closed it, and sends nothing more.
+    has_failed: bool,
+    /// It delivers no more.
+    is_ending: bool,
+}
+
+/// Runs a channel until its commands have ended and all of them are done.
+pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<Command>) {
+    let mut channel = Channel {
+        link,
+        number,
+        waiting: VecDeque::new(),
+        work: FuturesUnordered::new(),
+        publishes: Default::default(),
+        consumers: Default::default(),
+        unacked: Default::default(),
+        last_queue: String::new(),
+        has_failed: false,
+        is_ending: false,
+    };
+    let (mut is_open, mut owes_reply) = (true, false);
+    // Most of a channel's life is waiting, so what runs a command is boxed and not a part of its task.
+    while is_open || !channel.waiting.is_empty() || !channel.is_written() {
+        tokio::select! {
+            Some(done) = channel.work.next() => Box::pin(channel.done(done)).await,
+            first = inbox.recv(), if is_open => {
+                is_open = first.is_some();
+                for command in first.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok())) {
+                    owes_reply |= matches!(command, Command::Close);
+                    channel.take(command);
+                }
+                if !is_open {
+                    Box::pin(channel.end()).await;
+                }
+            }
+            else => break,
+        }
+        Box::pin(channel.advance()).await;
+    }
+    if owes_reply {
+        let id = wire::reply_to(wire::CHANNEL_CLOSE);
+        channel.link.output.send(|out| drop(wire::method(out, number, id)));
+    }
+}
+
+impl Channel {
+    fn is_written(&self) -> bool {
+        self.publishes.is_idle() && self.unacked.is_idle()
+    }
+
+    /// Returns where the frames end, if they are sent.
+    fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
+        (!self.has_failed).then(|| self.link.output.send(write))?
+    }
+
+    fn method(&self, id: Id, fields: impl FnOnce(Writer<'_>) -> Writer<'_>) {
+        self.send(|out| drop(fields(wire::method(out, self.number, id))));
+    }
+
+    fn take(&mut self, command: Command) {
+        match command {
+            Command::Close => {}
+            _ if self.has_failed => {}
+            Command::Settle { id, tag, multiple, outcome } => {
+                if let Err(exception) = self.settle(tag, multiple, outcome) {
+                    // In its turn, so that the publishes before it count.
+                    let held = Held { _permit: None, _hold: Hold::default() };
+                    if !matches!(self.waiting.back(), Some(Command::Refuse(..))) {
+                        self.waiting.push_back(Command::Refuse(exception, id, held));
+                    }
+                }
+            }
+            command => self.waiting.push_back(command),
+        }
+    }
+
+    /// Runs the commands that can run, and starts the work that they need.
+    async fn advance(&mut self) {
+        loop {
+            let is_written = self.is_written();
+            let Some(command) =
+                self.waiting.pop_front_if(|next| is_written || !next.waits_for_writes())
+            else {
+                break;
+            };
+            let (id, result) = match command {
+                Command::Publish(content, held) => (wire::PUBLISH, self.publish(*content, held)),
+                Command::Request(request, _held) => {
+                    (request.id, Box::pin(self.request(*request)).await)
+                }
+                Command::Refuse(exception, id, _held) => (id, Err(exception)),
+                Command::Settle { .. } | Command::Close => continue,
+            };
+            if let Err(exception) = result {
+                Box::pin(self.fail(&exception, id)).await;
+            }
+        }
+        self.start_publishes();
+        self.start_settles();
+        self.start_fetches();
+    }
+
+    async fn request(&mut self, Request { id, method, no_wait }: Request) -> Result<(), Exception> {
+        let reply = |channel: &Self, fields: &dyn Fn(Writer<'_>) -> Writer<'_>| {
+            if !no_wait {
+                channel.method(wire::reply_to(id), fields);
+            }
+            Ok(())
+        };
+        match method {
+            Method::DeclareExchange(declare) => self.declare_exchange(declare).await?,
+            Method::DeleteExchange { name, if_unused } => {
+                self.delete_exchange(&name, if_unused).await?
+            }
+            Method::Bind(bind) => self.bind(bind).await?,
+            Method::DeclareQueue(declare) => {
+                let (name, ready, consumers) = self.declare_queue(declare).await?;
+                return reply(self, &|to| to.short(&name).u32(ready).u32(consumers));
+            }
+            Method::Purge { queue } => {
+                let count = self.purge(&queue).await?;
+                return reply(self, &|to| to.u32(count));
+            }
+            Method::DeleteQueue { queue, if_unused, if_empty } => {
+                let count = self.delete_queue(&queue, if_unused, if_empty).await?;
+                return reply(self, &|to| to.u32(count));
+            }
+            Method::Consume(_) | Method::Get { .. } if self.is_ending => return Ok(()),
+            Method::Consume(consume) => {
+                let tag = self.consume(consume).await?;
+                return reply(self, &|to| to.short(&tag));
+            }
+            Method::Cancel { tag } => {
+                self.cancel(&tag).await;
+                return reply(self, &|to| to.short(&tag));
+            }
+            Method::Get { queue, no_ack } => return self.get(&queue, no_ack).await,
+            Method::Qos { count, global } => self.consumers.limit(count, global),
+            Method::Recover => self.settle(0, true, Outcome::Requeue)?,
+            Method::Confirm => self.publishes.confirm(),
+            Method::Flow => return reply(self, &|to| to.bit(true)),
+            _ => return Err(COMMAND_INVALID.because("the method is not expected on this channel")),
+        }
+        reply(self, &|to| to)
+    }
+
+    async fn done(&mut self, done: Done) {
+        let failure = match done {
+            Done::Published(queue, results) => {
+                self.published(&queue, results).err().map(|why| (why, wire::PUBLISH))
+            }
+            Done::Fetched(consumer, fetched) => {
+                self.fetched(consumer, fetched).await.err().map(|why| (why, (0, 0)))
+            }
+            Done::Tick => self.renew().err().map(|why| (why, (0, 0))),
+            Done::Sent(tags) => return self.sent(&tags),
+            Done::Settled => return self.unacked.settled(),
+            Done::Nothing => None,
+        };
+        if let Some((exception, cause)) = failure {
+            Box::pin(self.fail(&exception, cause)).await;
+        }
+    }
+
+    /// Closes the channel or the connection. Publishes that it has taken are still stored.
+    async fn fail(&mut self, exception: &Exception, cause: Id) {
+        if exception.ends_connection() {
+            self.link.fail(exception, cause);
+        } else if !self.is_ending {
+            self.send(|out| exception.write(out, self.number, cause));
+        } else if cause == wire::PUBLISH {
+            // The client has closed it already, so only the log can tell.
+            tracing::warn!(client = %self.link.client, why = ?exception.text, "a publish over AMQP was refused");
+        }
+        self.has_failed = true;
+        self.waiting.clear();
+        self.end().await;
+    }
+
+    /// Ends its consumers, and gives back what they hold.
+    async fn end(&mut self) {
+        self.is_ending = true;
+        self.give_back();
+        self.cancel_all().await;
+    }
+}
+
+impl Drop for Channel {
+    fn drop(&mut self) {
+        let waiting = self.waiting.iter().filter(|command| matches!(command, Command::Publish(..)));
+        let messages = waiting.count() + self.publishes.len();
+        if messages > 0 {
+            let client = self.link.client;
+            tracing::error!(%client, messages, "unconfirmed publishes are lost: their AMQP connection ended while they had to wait");
+        }
+    }
+}

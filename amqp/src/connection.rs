@@ -1,0 +1,394 @@
+//! One connection: reads its frames, and hands whole commands to a task for each channel.
+
+use crate::channel::{self, Command, Content, Held};
+use crate::exception::{
+    CHANNEL_ERROR, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_IMPLEMENTED, PRECONDITION,
+    RESOURCE_ERROR, UNEXPECTED_FRAME,
+};
+use crate::link::Link;
+use crate::queues::Queues;
+use crate::server::stopped;
+use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
+use crate::{handshake, lock};
+use bytes::{Bytes, BytesMut};
+use plimsoll_broker_core::service::{BudgetPart, Counted, Error, Hold};
+use plimsoll_broker_core::tls::Certificate;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf};
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// How long a client has to answer the close of its connection.
+const LINGER: Duration = Duration::from_secs(2);
+/// How long the publishes of a client that has left are still tried.
+const ORPHANED_MAX: Duration = Duration::from_secs(60);
+/// Reading stops while so many bytes of commands wait.
+const WAITING_MAX: u32 = 1 << 20;
+/// What a command counts as beside its bytes.
+const COMMAND_SIZE: usize = 256;
+/// The most bytes of messages that have begun on the channels and are not complete.
+const INCOMPLETE_MAX: usize = 8 << 20;
+/// Reading also stops while the client has not read so many bytes.
+const UNREAD_MAX: u64 = 8 << 20;
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+pub(crate) type Io = Box<dyn Stream>;
+
+#[derive(Debug)]
+pub(crate) struct Accepted {
+    pub(crate) client: SocketAddr,
+    pub(crate) is_loopback: bool,
+    pub(crate) is_reserved: bool,
+    pub(crate) counted: Counted,
+}
+
+/// Bytes that are read and not parsed yet.
+#[derive(Debug, Default)]
+pub(crate) struct Input {
+    pub(crate) bytes: BytesMut,
+    last_read: usize,
+}
+
+impl Input {
+    /// The buffer follows the traffic, so an idle connection has a small one.
+    pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
+        if self.bytes.is_empty() {
+            self.bytes = BytesMut::new();
+        }
+        self.bytes.reserve((2 * self.last_read).clamp(512, 64 << 10));
+        self.last_read = from.read_buf(&mut self.bytes).await?;
+        if self.last_read == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    }
+}
+
+/// What a channel's next frame must be.
+#[derive(Debug, Default)]
+enum Expected {
+    #[default]
+    Method,
+    Header(Publish),
+    Body(Box<(Publish, Properties)>, Vec<u8>, Size),
+    /// So many more bytes of a message that was refused.
+    Refused(u64),
+}
+
+/// Of a message, as its content header says.
+#[derive(Clone, Copy, Debug)]
+struct Size {
+    body: usize,
+    all: usize,
+}
+
+/// Why no more is read.
+enum End {
+    Gone,
+    /// The client has asked to close.
+    Asked,
+    Failed(Exception, Id),
+}
+
+impl<T: Into<Exception>> From<T> for End {
+    fn from(why: T) -> Self {
+        Self::Failed(why.into(), (0, 0))
+    }
+}
+
+struct Connection {
+    link: Arc<Link>,
+    from: ReadHalf<Io>,
+    input: Input,
+    channels: BTreeMap<u16, (mpsc::Sender<Command>, Expected)>,
+    tasks: JoinSet<()>,
+    waiting: Arc<Semaphore>,
+    incomplete: usize,
+}
+
+pub(crate) async fn serve(
+    stream: TcpStream,
+    tls: Option<Arc<Certificate>>,
+    accepted: Accepted,
+    queues: Arc<Queues>,
+) {
+    let mut input = Input::default();
+    let (seat, evicted) = queues.service.connections().enter(accepted.client.ip());
+    let open = Box::pin(async {
+        let mut io: Io = match tls {
+            Some(tls) => Box::new(tls.acceptor_without_alpn().accept(stream).await.ok()?),
+            None => Box::new(stream),
+        };
+        let opened = handshake::run(&mut io, &mut input, &queues.service, &accepted).await?;
+        Some((io, opened))
+    });
+    let opened = tokio::select! {
+        opened = timeout(HANDSHAKE_MAX, open) => opened.ok().flatten(),
+        Ok(()) = evicted => None,
+        () = stopped(&queues.stopping) => None,
+    };
+    drop(seat);
+    let Some((io, (caller, terms))) = opened else { return };
+    let link = Arc::new(Link {
+        queues,
+        caller,
+        client: accepted.client,
+        terms,
+        output: Default::default(),
+        is_reserved: accepted.is_reserved,
+        owned: Default::default(),
+        failed: Default::default(),
+        blocks: Default::default(),
+    });
+    let (from, to) = tokio::io::split(io);
+    let mut connection = Connection {
+        link: Arc::clone(&link),
+        from,
+        input,
+        channels: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
+        incomplete: 0,
+    };
+    {
+        let quiet = link.terms.heartbeat.map_or(Duration::MAX, |every| every / 2);
+        // After a failed write, what the client has sent can still be read.
+        let write = async {
+            let _ = link.output.run(to, quiet).await;
+            link.output.close(|_| ());
+            sleep(LINGER).await;
+        };
+        tokio::select! {
+            () = write => {}
+            () = connection.run() => {}
+        }
+    }
+    link.output.close(|_| ());
+    connection.release();
+    let Connection { mut tasks, from, .. } = connection;
+    drop(from);
+    let _ = timeout(ORPHANED_MAX, async { while tasks.join_next().await.is_some() {} }).await;
+    // It counts as long as it holds memory.
+    drop(accepted.counted);
+}
+
+impl Connection {
+    /// Ends when the socket may be closed.
+    async fn run(&mut self) {
+        let link = Arc::clone(&self.link);
+        let end = tokio::select! {
+            biased;
+            () = link.failed.notified() => None,
+            () = stopped(&link.queues.stopping) => Some(Error::stopping().into()),
+            error = link.caller.ended() => Some(error.into()),
+            Err(end) = self.read() => Some(end),
+        };
+        self.release();
+        match end {
+            Some(End::Gone) => return,
+            Some(End::Asked) => {
+                // The reply says that all earlier publishes and acks are stored.
+                let tasks = &mut self.tasks;
+                tokio::select! {
+                    () = async { while tasks.join_next().await.is_some() {} } => {}
+                    _ = self.from.read_u8() => return,
+                }
+                link.output.close(|out| {
+                    drop(wire::method(out, 0, wire::reply_to(wire::CONNECTION_CLOSE)))
+                });
+            }
+            Some(End::Failed(exception, cause)) => link.fail(&exception, cause),
+            None => {}
+        }
+        let _ = timeout(LINGER, self.linger()).await;
+    }
+
+    /// Drops what comes, until the client confirms the close or leaves.
+    async fn linger(&mut self) -> io::Result<()> {
+        loop {
+            match Frame::take(&mut self.input.bytes, self.link.terms.frame_max) {
+                Ok(Some(Frame { kind: Kind::Method, channel: 0, payload })) => {
+                    if Request::parse(payload).is_ok_and(|of| matches!(of.method, Method::CloseOk))
+                    {
+                        return Ok(());
+                    }
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => self.input.fill(&mut self.from).await?,
+                Err(_) => self.input.bytes.clear(),
+            }
+        }
+    }
+
+    /// Ends the channels and the exclusive queues.
+    fn release(&mut self) {
+        self.channels.clear();
+        let owned = std::mem::take(&mut *lock(&self.link.owned));
+        owned.iter().for_each(|name| drop(self.link.queues.delete_memory(name)));
+    }
+
+    async fn read(&mut self) -> Result<(), End> {
+        let silence = self.link.terms.heartbeat.map_or(Duration::MAX, |every| every * 2);
+        loop {
+            let frame = Frame::take(&mut self.input.bytes, self.link.terms.frame_max);
+            if let Some(frame) = frame.map_err(|why| FRAME_ERROR.because(why.0))? {
+                Box::pin(self.take(frame)).await?;
+                continue;
+            }
+            let mut filled = pin!(async {
+                self.link.output.drained(UNREAD_MAX).await;
+                self.input.fill(&mut self.from).await
+            });
+            timeout(silence, &mut filled).await.map_err(|_| End::Gone)?.map_err(|_| End::Gone)?;
+        }
+    }
+
+    async fn take(&mut self, Frame { kind, channel, payload }: Frame) -> Result<(), End> {
+        let expected = self.channels.get_mut(&channel).map(|(_, of)| std::mem::take(of));
+        let next = match (kind, expected) {
+            (Kind::Heartbeat, None) if channel == 0 => return Ok(()),
+            (Kind::Method, None | Some(Expected::Method)) => {
+                return self.method(channel, payload).await;
+            }
+            (Kind::Header, Some(Expected::Header(publish))) => {
+                self.header(channel, publish, payload).await?
+            }
+            (Kind::Body, Some(Expected::Body(head, mut body, size)))
+                if body.len() + payload.len() <= size.body =>
+            {
+                body.extend_from_slice(&payload);
+                Expected::Body(head, body, size)
+            }
+            (Kind::Body, Some(Expected::Refused(left))) => {
+                Expected::Refused(left.saturating_sub(payload.len() as u64))
+            }
+            _ => {
+                return Err(UNEXPECTED_FRAME
+                    .because(format_args!("channel {channel} expects another frame"))
+                    .into());
+            }
+        };
+        match next {
+            Expected::Body(head, body, size) if body.len() == size.body => {
+                self.incomplete -= size.all;
+                let ((publish, properties), held) = (*head, self.hold(size.all, true).await);
+                let content = Content { publish, properties, body: body.into() };
+                self.pass(channel, Command::Publish(Box::new(content), held)).await;
+            }
+            Expected::Refused(0) => {}
+            next => self.expect(channel, next),
+        }
+        Ok(())
+    }
+
+    fn expect(&mut self, channel: u16, next: Expected) {
+        if let Some((_, expected)) = self.channels.get_mut(&channel) {
+            *expected = next;
+        }
+    }
+
+    async fn header(
+        &mut self,
+        channel: u16,
+        publish: Publish,
+        payload: Bytes,
+    ) -> Result<Expected, End> {
+        let (len, max) = (payload.len(), self.link.queues.service.bounds().payload_max);
+        let (size, properties) = wire::content_header(payload)?;
+        let Some(body) = usize::try_from(size).ok().filter(|size| *size <= max) else {
+            let why = format!("the message has {size} bytes, and broker.payload_max is {max}");
+            let held = self.hold(0, false).await;
+            self.pass(channel, Command::Refuse(PRECONDITION.because(why), wire::PUBLISH, held))
+                .await;
+            return Ok(Expected::Refused(size));
+        };
+        self.incomplete += body + len;
+        if self.incomplete > INCOMPLETE_MAX {
+            return Err(RESOURCE_ERROR
+                .because("the channels have more than 8 MiB of incomplete messages")
+                .into());
+        }
+        let size = Size { body, all: body + len };
+        Ok(Expected::Body(Box::new((publish, properties)), Vec::with_capacity(body), size))
+    }
+
+    async fn method(&mut self, channel: u16, payload: Bytes) -> Result<(), End> {
+        let (len, is_open) = (payload.len(), self.channels.contains_key(&channel));
+        let request = Request::parse(payload)?;
+        let (id, max) = (request.id, self.link.terms.channel_max);
+        let fail = |exception| Err(End::Failed(exception, id));
+        match request.method {
+            Method::Unsupported(why) => return fail(NOT_IMPLEMENTED.because(why)),
+            Method::Ignored => {}
+            Method::Close if channel == 0 => return Err(End::Asked),
+            _ if channel == 0 || id.0 == 10 => {
+                return fail(COMMAND_INVALID.because("the method is not expected on this channel"));
+            }
+            Method::OpenChannel if is_open || channel > max => {
+                return fail(
+                    CHANNEL_ERROR
+                        .because(format_args!("channel {channel} is open already, or above {max}")),
+                );
+            }
+            Method::OpenChannel => {
+                while self.tasks.try_join_next().is_some() {}
+                let (commands, inbox) = mpsc::channel(256);
+                self.link
+                    .output
+                    .send(|out| drop(wire::method(out, channel, wire::reply_to(id)).long(b"")));
+                self.tasks.spawn(channel::run(Arc::clone(&self.link), channel, inbox));
+                self.channels.insert(channel, (commands, Expected::Method));
+            }
+            // Also after both sides have closed it at once.
+            Method::CloseChannelOk => drop(self.channels.remove(&channel)),
+            _ if !is_open => {
+                return fail(CHANNEL_ERROR.because(format_args!("channel {channel} is not open")));
+            }
+            Method::CloseChannel => {
+                self.pass(channel, Command::Close).await;
+                self.channels.remove(&channel);
+            }
+            Method::Publish(publish) => self.expect(channel, Expected::Header(publish)),
+            // It needs no room, because it never waits behind a publish.
+            Method::Settle { tag, multiple, outcome } => {
+                self.pass(channel, Command::Settle { id, tag, multiple, outcome }).await;
+            }
+            _ => {
+                let held = self.hold(len, false).await;
+                self.pass(channel, Command::Request(Box::new(request), held)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for room for a command. A publish also takes from the memory that all protocols share.
+    async fn hold(&mut self, len: usize, is_publish: bool) -> Held {
+        let size = u32::try_from(len + COMMAND_SIZE).unwrap_or(u32::MAX).min(WAITING_MAX);
+        let permit = Arc::clone(&self.waiting).acquire_many_owned(size).await.ok();
+        let (budget, mut hold, mut blocked) =
+            (self.link.queues.service.budget(), Hold::default(), None);
+        while is_publish
+            && let Err(error) = budget.cover(BudgetPart::Publish, &mut hold, len as u64).await
+        {
+            blocked
+                .get_or_insert_with(|| self.link.block(&self.link.caller.conceal(error).message));
+            sleep(Duration::from_millis(100)).await;
+        }
+        Held { _permit: permit, _hold: hold }
+    }
+
+    async fn pass(&mut self, channel: u16, command: Command) {
+        if let Some((commands, _)) = self.channels.get(&channel) {
+            // Its task outlives this sender.
+            let _ = commands.send(command).await;
+        }
+    }
+}

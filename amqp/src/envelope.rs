@@ -1,0 +1,125 @@
+//! A message as AMQP sees it, and as the broker stores it. Pure.
+//!
+//! Exchange, routing key and properties are kept in one header, so they go wherever the message goes. Headers with a text or a
+//! number are also copied into plain ones, for throttles, scripts, searches and HTTP.
+
+use crate::exception::{Exception, PRECONDITION};
+use crate::wire::{self, Properties, Property, Reader, Table, Value};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use plimsoll_broker_core::api::{
+    Band, ENVELOPE_HEADER, ENVELOPE_MAX, HEADERS_MAX, NewMessage, TTL_MAX_MS,
+};
+
+/// A time to live of 0 is for a consumer that waits already. The message has to last until it is stored and handed over.
+const TTL_OF_ZERO_MS: u64 = 100;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Envelope {
+    pub(crate) exchange: String,
+    pub(crate) key: String,
+    pub(crate) properties: Properties,
+}
+
+/// A time to live within the broker's bounds.
+pub(crate) fn ttl_ms(asked: u64) -> u64 {
+    if asked == 0 { TTL_OF_ZERO_MS } else { asked.min(TTL_MAX_MS) }
+}
+
+impl Envelope {
+    /// The envelope of a stored message. One from another protocol looks as if it was published to `queue` directly.
+    pub(crate) fn of(message: &NewMessage, queue: &str) -> Self {
+        let stored = message.headers.iter().find(|(name, _)| name == ENVELOPE_HEADER);
+        stored.and_then(|(_, text)| Self::decode(text)).unwrap_or_else(|| {
+            let mut properties = Properties::default();
+            let headers = message.headers.iter().filter(|(name, _)| name.len() <= 255);
+            let headers = headers.map(|(name, text)| (name.clone().into(), Value::text(text)));
+            properties.headers = Some(Table(headers.collect()));
+            for (property, text) in [
+                (Property::ContentType, &message.content_type),
+                (Property::CorrelationId, &message.correlation_id),
+            ] {
+                properties
+                    .set(property, text.as_deref().map(str::as_bytes).filter(|of| of.len() <= 255));
+            }
+            properties.set(Property::DeliveryMode, Some(&[2]));
+            properties.set(Property::Priority, Some(&[message.priority.priority()]));
+            Self { exchange: String::new(), key: queue.to_owned(), properties }
+        })
+    }
+
+    /// Anybody may set the header over HTTP, so nothing in it is trusted.
+    fn decode(text: &str) -> Option<Self> {
+        let mut from = Reader(STANDARD.decode(text).ok()?.into());
+        let (exchange, key) = (from.text().ok()?, from.text().ok()?);
+        Some(Self { exchange, key, properties: Properties::parse(from.0).ok()? })
+    }
+
+    /// Its routing key, and those of the headers `CC` and `BCC`.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        let lists =
+            ["CC", "BCC"].into_iter().filter_map(|name| self.properties.header(name)?.as_array());
+        let more = lists.flatten().filter_map(|key| Some(key.as_text()?.to_owned()));
+        std::iter::once(self.key.clone()).chain(more.filter(|key| key.len() <= 255)).collect()
+    }
+
+    /// The priority in a queue with so many.
+    pub(crate) fn priority(&self, highest: Option<u8>) -> Band {
+        let asked = self.properties.get(Property::Priority).map_or(0, |bytes| bytes[0]);
+        highest.and_then(|highest| Band::new(asked.min(highest).min(9))).unwrap_or(Band::DEFAULT)
+    }
+
+    pub(crate) fn message(&self, payload: Bytes) -> Result<NewMessage, Exception> {
+        let Self { exchange, key, properties } = self;
+        let expiration = properties.get(Property::Expiration).map(|text| {
+            let asked = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+            asked.map(ttl_ms).ok_or_else(|| {
+                PRECONDITION.because("expiration must be a whole number of milliseconds")
+            })
+        });
+        let mut message = NewMessage {
+            payload,
+            content_type: properties.text(Property::ContentType).map(str::to_owned),
+            correlation_id: properties.text(Property::CorrelationId).map(str::to_owned),
+            ttl_ms: expiration.transpose()?,
+            ..NewMessage::default()
+        };
+        let mut room = HEADERS_MAX - ENVELOPE_HEADER.len() - message.headers_size();
+        for (name, value) in properties.headers.iter().flat_map(|table| &table.0) {
+            let text = value
+                .as_text()
+                .map(str::to_owned)
+                .or_else(|| Some(value.as_integer()?.to_string()));
+            let name = std::str::from_utf8(name)
+                .ok()
+                .filter(|name| !matches!(*name, "" | ENVELOPE_HEADER));
+            if let Some((name, text)) = name.zip(text)
+                && let Some(left) = room.checked_sub(name.len() + text.len())
+            {
+                room = left;
+                message.headers.push((name.to_owned(), text));
+            }
+        }
+        let mut bytes = Vec::with_capacity(512);
+        wire::put_short(&mut bytes, exchange);
+        wire::put_short(&mut bytes, key);
+        properties.encode(&mut bytes);
+        let (len, max) = (bytes.len(), ENVELOPE_MAX / 4 * 3);
+        if len > max {
+            let why = format!(
+                "properties, exchange and routing key have {len} bytes; at most {max} are allowed"
+            );
+            return Err(PRECONDITION.because(why));
+        }
+        message.headers.push((ENVELOPE_HEADER.to_owned(), STANDARD.encode(bytes)));
+        Ok(message)
+    }
+
+    /// Appends the content header and the body.
+    pub(crate) fn write(&self, out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: usize) {
+        let mut properties = Vec::with_capacity(512);
+        self.properties.encode(&mut properties);
+        wire::content(out, channel, &properties, body, frame_max);
+    }
+}

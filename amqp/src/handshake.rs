@@ -1,0 +1,187 @@
+//! From the protocol header to `connection.open-ok`.
+
+use crate::connection::{Accepted, Input, Io};
+use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_ALLOWED};
+use crate::link::Terms;
+use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
+use bytes::Bytes;
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{Address, Caller, Credentials, Service};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+const FRAME_MIN: u32 = 4_096;
+const FRAME_MAX: u32 = 128 << 10;
+/// Of a frame before the login.
+const FIRST_FRAME_MAX: usize = 16 << 10;
+const CHANNEL_MAX: u16 = 2_047;
+const HEARTBEAT_SECONDS: u16 = 60;
+
+/// Why a client is not let in.
+enum Refused {
+    Gone,
+    With(Exception, Id),
+}
+
+impl From<io::Error> for Refused {
+    fn from(_: io::Error) -> Self {
+        Self::Gone
+    }
+}
+
+fn server_properties() -> Table {
+    let capabilities = [
+        "publisher_confirms",
+        "exchange_exchange_bindings",
+        "basic.nack",
+        "consumer_cancel_notify",
+        "connection.blocked",
+        "authentication_failure_close",
+        "per_consumer_qos",
+        "direct_reply_to",
+    ];
+    Table::of([
+        ("product", Value::text("Plimsoll")),
+        ("version", Value::text(env!("CARGO_PKG_VERSION"))),
+        ("capabilities", Value::table(&Table::of(capabilities.map(|name| (name, Value::truth()))))),
+    ])
+}
+
+/// The user and the password.
+fn credentials(mechanism: &str, response: Bytes) -> Option<(String, String)> {
+    match mechanism {
+        "PLAIN" => {
+            let mut parts = std::str::from_utf8(&response).ok()?.splitn(3, '\0').skip(1);
+            Some((parts.next()?.to_owned(), parts.next()?.to_owned()))
+        }
+        "AMQPLAIN" => {
+            let table = Table::parse(response).ok()?;
+            let text = |name| Some(table.get(name)?.as_text()?.to_owned());
+            text("LOGIN").zip(text("PASSWORD"))
+        }
+        _ => None,
+    }
+}
+
+/// What a virtual host puts before names, if a token with the prefix `covered` has any use for it.
+fn prefix(vhost: &str, covered: &str) -> Result<String, Exception> {
+    let prefix = match vhost.strip_prefix('/').unwrap_or(vhost) {
+        "" => return Ok(String::new()),
+        name => format!("{name}/"),
+    };
+    if let Err(bad) = QueueName::new(&prefix) {
+        return Err(NOT_ALLOWED.because(format_args!("vhost {:?}: {}", bad.name, bad.reason)));
+    }
+    if !prefix.starts_with(covered) && !covered.starts_with(&prefix) {
+        let why =
+            format!("the token covers only names that begin with {covered:?}, not vhost {vhost:?}");
+        return Err(NOT_ALLOWED.because(why));
+    }
+    Ok(prefix)
+}
+
+async fn send(io: &mut Io, write: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+    let mut out = Vec::new();
+    write(&mut out);
+    io.write_all(&out).await?;
+    io.flush().await
+}
+
+async fn next(io: &mut Io, input: &mut Input) -> Result<Request, Refused> {
+    loop {
+        let frame = Frame::take(&mut input.bytes, FIRST_FRAME_MAX);
+        match frame.map_err(|why| Refused::With(FRAME_ERROR.because(why.0), (0, 0)))? {
+            None => input.fill(io).await?,
+            Some(Frame { kind: Kind::Heartbeat, .. }) => {}
+            Some(Frame { kind: Kind::Method, channel: 0, payload }) => {
+                return Request::parse(payload).map_err(|why| Refused::With(why.into(), (0, 0)));
+            }
+            Some(_) => return Err(out_of_turn((0, 0))),
+        }
+    }
+}
+
+fn out_of_turn(id: Id) -> Refused {
+    Refused::With(COMMAND_INVALID.because("the connection is not open yet"), id)
+}
+
+async fn negotiate(
+    io: &mut Io,
+    input: &mut Input,
+    service: &Arc<Service>,
+    address: Address,
+) -> Result<(Caller, Terms), Refused> {
+    let mut header = [0; 8];
+    io.read_exact(&mut header).await?;
+    if header != *wire::PROTOCOL {
+        send(io, |out| out.extend(wire::PROTOCOL)).await?;
+        return Err(Refused::Gone);
+    }
+    send(io, |out| {
+        let start = wire::method(out, 0, wire::CONNECTION_START).raw(&[0, 9]);
+        start.long(&server_properties().encode()).long(b"PLAIN AMQPLAIN").long(b"en_US");
+    })
+    .await?;
+
+    let Request { id, method, .. } = next(io, input).await?;
+    let Method::StartOk { properties, mechanism, response } = method else {
+        return Err(out_of_turn(id));
+    };
+    let refuse = |why: &str| Refused::With(ACCESS_REFUSED.because(why), id);
+    let (user, password) = credentials(&mechanism, response)
+        .ok_or_else(|| refuse("expected a login by PLAIN or AMQPLAIN"))?;
+    let caller = service.login(Credentials::Token(password.as_bytes()), address);
+    let caller = caller.map_err(|why| refuse(&format!("the password must be a token: {why}")))?;
+    send(io, |out| {
+        let tune = wire::method(out, 0, wire::CONNECTION_TUNE);
+        tune.u16(CHANNEL_MAX).u32(FRAME_MAX.into()).u16(HEARTBEAT_SECONDS);
+    })
+    .await?;
+
+    let Request { id, method, .. } = next(io, input).await?;
+    let Method::TuneOk { channel_max, frame_max, heartbeat } = method else {
+        return Err(out_of_turn(id));
+    };
+    if (1..FRAME_MIN).contains(&frame_max) {
+        return Err(Refused::With(NOT_ALLOWED.because("frame_max is at least 4096"), id));
+    }
+
+    let Request { id, method, .. } = next(io, input).await?;
+    let Method::Open { vhost } = method else { return Err(out_of_turn(id)) };
+    let capabilities = properties.get("capabilities").and_then(Value::as_table).unwrap_or_default();
+    let takes = |name| capabilities.get(name).is_some_and(|value| value.json() == true);
+    let terms = Terms {
+        user,
+        prefix: prefix(&vhost, &caller.grant().prefix).map_err(|why| Refused::With(why, id))?,
+        // Zero leaves the limit to the broker.
+        frame_max: if frame_max == 0 { FRAME_MAX } else { frame_max.min(FRAME_MAX) } as usize,
+        channel_max: if channel_max == 0 { CHANNEL_MAX } else { channel_max.min(CHANNEL_MAX) },
+        heartbeat: (heartbeat > 0).then(|| Duration::from_secs(heartbeat.into())),
+        takes_blocked: takes("connection.blocked"),
+        takes_cancel: takes("consumer_cancel_notify"),
+    };
+    send(io, |out| drop(wire::method(out, 0, wire::reply_to(id)).short(""))).await?;
+    Ok((caller.without_suggestions(), terms))
+}
+
+/// None if the client has left or was refused.
+pub(crate) async fn run(
+    io: &mut Io,
+    input: &mut Input,
+    service: &Arc<Service>,
+    accepted: &Accepted,
+) -> Option<(Caller, Terms)> {
+    let address = Address { client: accepted.client.ip(), is_loopback: accepted.is_loopback };
+    match negotiate(io, input, service, address).await {
+        Ok(opened) => return Some(opened),
+        Err(Refused::Gone) => {}
+        Err(Refused::With(exception, cause)) => {
+            send(io, |out| exception.write(out, 0, cause)).await.ok()?;
+            // Unread bytes would reset the connection before the client has read why.
+            while !matches!(next(io, input).await.ok()?.method, Method::CloseOk) {}
+        }
+    }
+    None
+}

@@ -1,0 +1,24 @@
+//! AMQP 0-9-1 for one broker, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
+
+mod arguments;
+mod channel;
+mod connection;
+mod dead_letters;
+mod envelope;
+mod exception;
+mod handshake;
+mod link;
+mod memory;
+mod output;
+mod queues;
+mod server;
+#[doc(hidden)]
+pub mod wire;
+
+pub use server::{Listener, Server};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}

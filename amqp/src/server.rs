@@ -1,0 +1,111 @@
+//! Accepts connections.
+
+use crate::connection::{self, Accepted};
+use crate::queues::Queues;
+use plimsoll_broker_core::service::Service;
+use plimsoll_broker_core::tls::Certificate;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+/// How long a stop waits for publishes and acks that were read already.
+const STOP_WAIT: Duration = Duration::from_secs(10);
+
+/// An address that is taken. Connections wait until it is served.
+#[derive(Debug)]
+pub struct Listener {
+    socket: TcpListener,
+    address: SocketAddr,
+    tls: Option<Arc<Certificate>>,
+}
+
+impl Listener {
+    /// Takes an address. With a certificate it speaks TLS only. Beyond loopback every login needs a token.
+    ///
+    /// # Errors
+    /// What the system refuses.
+    pub fn bind(address: SocketAddr, tls: Option<Arc<Certificate>>) -> io::Result<Self> {
+        // Left to the kernel, a connection could hold megabytes of deliveries that nobody reads.
+        const BUFFER: u32 = 128 << 10;
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.set_recv_buffer_size(BUFFER)?;
+        socket.set_send_buffer_size(BUFFER)?;
+        socket.bind(address)?;
+        Ok(Self { address: socket.local_addr()?, socket: socket.listen(1024)?, tls })
+    }
+
+    /// Its URL, with the port that it got.
+    #[must_use]
+    pub fn url(&self) -> String {
+        format!("{}://{}", if self.tls.is_some() { "amqps" } else { "amqp" }, self.address)
+    }
+}
+
+/// Serves AMQP until it is stopped.
+#[derive(Debug)]
+pub struct Server {
+    queues: Arc<Queues>,
+    listeners: JoinSet<()>,
+}
+
+impl Server {
+    /// Serves a broker that is in no cluster.
+    #[must_use]
+    pub fn start(listeners: Vec<Listener>, service: &Arc<Service>) -> Self {
+        let queues = Queues::start(service);
+        let listeners = listeners.into_iter().map(|of| accept(of, Arc::clone(&queues))).collect();
+        Self { queues, listeners }
+    }
+
+    /// Closes all connections, and gives their unacknowledged messages back. Call it while the broker still runs.
+    pub async fn stop(self) {
+        self.queues.stopping.send_replace(true);
+        self.listeners.join_all().await;
+    }
+}
+
+pub(crate) async fn stopped(stopping: &watch::Sender<bool>) {
+    let _ = stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
+}
+
+async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>) {
+    let (mut tasks, connections) = (JoinSet::new(), queues.service.connections());
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = stopped(&queues.stopping) => break,
+            Some(_) = tasks.join_next() => continue,
+            accepted = socket.accept() => accepted,
+        };
+        let Ok((stream, client)) = accepted else {
+            // Out of descriptors, or the client has left already.
+            sleep(Duration::from_millis(20)).await;
+            continue;
+        };
+        let (counted, count) = connections.count();
+        let made_room = connections.are_many() && connections.make_room();
+        if made_room {
+            // Lets that connection close before more descriptors are taken.
+            tokio::task::yield_now().await;
+        } else if count > connections.max() {
+            continue;
+        }
+        let accepted = Accepted {
+            client,
+            is_loopback: address.ip().to_canonical().is_loopback(),
+            is_reserved: connections.are_many() && !made_room,
+            counted,
+        };
+        let _ = stream.set_nodelay(true);
+        tasks.spawn(connection::serve(stream, tls.clone(), accepted, Arc::clone(&queues)));
+    }
+    drop(socket);
+    let _ = timeout(STOP_WAIT, async { while tasks.join_next().await.is_some() {} }).await;
+    tasks.shutdown().await;
+}

@@ -1,0 +1,212 @@
+//! Frames as bytes. Pure. Lengths are checked against what has arrived before anything is allocated.
+
+mod methods;
+mod properties;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use methods::*;
+pub use properties::{Properties, Property};
+pub use table::{Table, Value};
+
+use bytes::{Buf, Bytes, BytesMut};
+
+pub const PROTOCOL: &[u8; 8] = b"AMQP\0\0\x09\x01";
+/// Type, channel and length in front, and the end marker.
+pub const OVERHEAD: usize = 8;
+const END: u8 = 0xce;
+const BASIC: u16 = 60;
+
+/// Bytes that break the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Malformed(pub &'static str);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Method = 1,
+    Header = 2,
+    Body = 3,
+    Heartbeat = 8,
+}
+
+#[derive(Debug)]
+pub struct Frame {
+    pub kind: Kind,
+    pub channel: u16,
+    pub payload: Bytes,
+}
+
+impl Frame {
+    /// Takes the first frame, if all of it is there. It may have `max` bytes in all.
+    pub fn take(from: &mut BytesMut, max: usize) -> Result<Option<Self>, Malformed> {
+        let Some(mut head) = from.get(..7) else { return Ok(None) };
+        let kind = match head.get_u8() {
+            1 => Kind::Method,
+            2 => Kind::Header,
+            3 => Kind::Body,
+            8 => Kind::Heartbeat,
+            _ => return Err(Malformed("a frame has an unknown type")),
+        };
+        let (channel, len) = (head.get_u16(), head.get_u32() as usize);
+        if len > max - OVERHEAD {
+            return Err(Malformed("a frame is larger than frame_max"));
+        }
+        match from.get(7 + len) {
+            None => Ok(None),
+            Some(&END) => {
+                let payload = from.split_to(len + OVERHEAD).freeze().slice(7..7 + len);
+                Ok(Some(Self { kind, channel, payload }))
+            }
+            Some(_) => Err(Malformed("a frame lacks its end marker")),
+        }
+    }
+}
+
+/// Reads the fields of a payload.
+#[derive(Clone, Debug)]
+pub struct Reader(pub Bytes);
+
+impl Reader {
+    pub fn bytes(&mut self, len: usize) -> Result<Bytes, Malformed> {
+        let short = Malformed("a field is longer than its frame");
+        (len <= self.0.len()).then(|| self.0.split_to(len)).ok_or(short)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        let bytes = *self.0.first_chunk().ok_or(Malformed("a frame ends within a field"))?;
+        self.0.advance(N);
+        Ok(bytes)
+    }
+
+    pub fn u8(&mut self) -> Result<u8, Malformed> {
+        self.array().map(u8::from_be_bytes)
+    }
+
+    pub fn u16(&mut self) -> Result<u16, Malformed> {
+        self.array().map(u16::from_be_bytes)
+    }
+
+    pub fn u32(&mut self) -> Result<u32, Malformed> {
+        self.array().map(u32::from_be_bytes)
+    }
+
+    pub fn u64(&mut self) -> Result<u64, Malformed> {
+        self.array().map(u64::from_be_bytes)
+    }
+
+    /// Flags that share one byte, the lowest bit first.
+    fn bits<const N: usize>(&mut self) -> Result<[bool; N], Malformed> {
+        self.u8().map(|byte| std::array::from_fn(|at| byte >> at & 1 == 1))
+    }
+
+    pub fn short(&mut self) -> Result<Bytes, Malformed> {
+        self.u8().and_then(|len| self.bytes(len.into()))
+    }
+
+    pub fn long(&mut self) -> Result<Bytes, Malformed> {
+        self.u32().and_then(|len| self.bytes(len as usize))
+    }
+
+    pub fn text(&mut self) -> Result<String, Malformed> {
+        String::from_utf8(self.short()?.to_vec()).map_err(|_| Malformed("a name is not UTF-8"))
+    }
+
+    pub fn table(&mut self) -> Result<Table, Malformed> {
+        Table::parse(self.long()?)
+    }
+}
+
+/// The size of the body and the properties, from a content header.
+pub fn content_header(payload: Bytes) -> Result<(u64, Properties), Malformed> {
+    let mut from = Reader(payload);
+    let (class, _weight, size) = (from.u16()?, from.u16()?, from.u64()?);
+    if class != BASIC {
+        return Err(Malformed("only the class basic has content"));
+    }
+    Ok((size, Properties::parse(from.0)?))
+}
+
+/// Appends a short string. A longer text is cut between two characters.
+pub fn put_short(out: &mut Vec<u8>, text: &str) {
+    put_short_bytes(out, &text.as_bytes()[..text.floor_char_boundary(255)]);
+}
+
+fn put_short_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    let len = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
+    out.push(len);
+    out.extend_from_slice(&bytes[..len.into()]);
+}
+
+fn put_long(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+/// Appends a frame. It is complete when this is dropped.
+#[derive(Debug)]
+pub struct Writer<'a> {
+    out: &'a mut Vec<u8>,
+    start: usize,
+}
+
+pub fn frame(out: &mut Vec<u8>, kind: Kind, channel: u16) -> Writer<'_> {
+    out.push(kind as u8);
+    out.extend(channel.to_be_bytes());
+    out.extend([0; 4]);
+    Writer { start: out.len(), out }
+}
+
+pub fn method(out: &mut Vec<u8>, channel: u16, (class, method): Id) -> Writer<'_> {
+    frame(out, Kind::Method, channel).u16(class).u16(method)
+}
+
+/// Appends the frames that follow a method with content.
+pub fn content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], frame_max: usize) {
+    frame(out, Kind::Header, channel).u16(BASIC).u16(0).u64(body.len() as u64).raw(properties);
+    for part in body.chunks(frame_max - OVERHEAD) {
+        frame(out, Kind::Body, channel).raw(part);
+    }
+}
+
+impl Writer<'_> {
+    pub fn raw(self, bytes: &[u8]) -> Self {
+        self.out.extend_from_slice(bytes);
+        self
+    }
+
+    pub fn bit(self, value: bool) -> Self {
+        self.raw(&[value.into()])
+    }
+
+    pub fn u16(self, value: u16) -> Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    /// Counts stop at the largest number.
+    pub fn u32(self, value: u64) -> Self {
+        self.raw(&u32::try_from(value).unwrap_or(u32::MAX).to_be_bytes())
+    }
+
+    pub fn u64(self, value: u64) -> Self {
+        self.raw(&value.to_be_bytes())
+    }
+
+    pub fn short(self, text: &str) -> Self {
+        put_short(self.out, text);
+        self
+    }
+
+    pub fn long(self, bytes: &[u8]) -> Self {
+        put_long(self.out, bytes);
+        self
+    }
+}
+
+impl Drop for Writer<'_> {
+    fn drop(&mut self) {
+        let len = u32::try_from(self.out.len() - self.start).unwrap_or(u32::MAX);
+        self.out[self.start - 4..self.start].copy_from_slice(&len.to_be_bytes());
+        self.out.push(END);
+    }
+}

@@ -1,0 +1,130 @@
+//! Changes of exchanges and bindings. The catalogue has the durable ones. Publishes read a copy, which has the others too.
+
+use super::declare::Keeper;
+use super::{Broker, Inner, detached, in_time};
+use crate::api::Fault;
+use crate::catalogue::{AdminChange, Record};
+use crate::name::QueueName;
+use crate::routing::{Change, Destination, ENTRIES_MAX, Topology};
+use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+
+/// Why a change was not made.
+#[derive(Debug)]
+pub(crate) enum RoutingError {
+    /// A binding names an exchange that does not exist.
+    NoExchange(QueueName),
+    /// Anything else.
+    Other(Box<Fault>),
+}
+
+impl From<Fault> for RoutingError {
+    fn from(fault: Fault) -> Self {
+        Self::Other(Box::new(fault))
+    }
+}
+
+impl Broker {
+    pub(crate) fn topology(&self) -> RwLockReadGuard<'_, Topology> {
+        self.inner.topology.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A change that is not durable waits for no disk.
+    pub(crate) async fn change_routing(&self, change: Change) -> Result<(), RoutingError> {
+        let inner = Arc::clone(&self.inner);
+        let work = async move {
+            let made = inner.change_routing(change).await;
+            Ok(match made {
+                Ok(unused) => {
+                    inner.delete_unused(unused).await;
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            })
+        };
+        in_time(self.inner.answer_max, detached(work)).await?
+    }
+
+    /// Forgets a queue in memory, with its bindings.
+    pub(crate) fn forget_queue(&self, name: &QueueName) {
+        self.inner.forget_queue(name, true);
+    }
+}
+
+impl Inner {
+    fn topology(&self) -> RwLockWriteGuard<'_, Topology> {
+        self.topology.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A queue in memory may have the name of a stored one, and hides it. Each is forgotten by itself.
+    pub(super) fn forget_queue(self: &Arc<Self>, name: &QueueName, in_memory: bool) {
+        let mut topology = self.topology();
+        if topology.queue(name).is_some_and(|of| of.in_memory) != in_memory {
+            return;
+        }
+        let (unused, inner) = (topology.delete_queue(name), Arc::clone(self));
+        if !unused.is_empty() {
+            tokio::spawn(async move { inner.delete_unused(unused).await });
+        }
+    }
+
+    fn check_routing(&self, topology: &Topology, change: &Change) -> Result<(), RoutingError> {
+        let exchange = |name: &QueueName| {
+            topology.exchange(name).map(drop).ok_or_else(|| RoutingError::NoExchange(name.clone()))
+        };
+        if self.cluster.is_some() {
+            return Err(Fault::Invalid("a cluster has no exchanges".into()).into());
+        }
+        match change {
+            Change::Exchange(..) | Change::Bind(_) if topology.entries() >= ENTRIES_MAX => {
+                let why = format!("a broker has at most {ENTRIES_MAX} exchanges and bindings");
+                return Err(Fault::Invalid(why.into()).into());
+            }
+            Change::Queue(name, flags) if !flags.in_memory => drop(self.registry.find(name)?),
+            Change::Bind(binding) => {
+                exchange(&binding.source)?;
+                match &binding.destination {
+                    Destination::Exchange(name) => exchange(name)?,
+                    Destination::Queue(name) if topology.queue(name).is_some() => {}
+                    Destination::Queue(name) => drop(self.registry.find(name)?),
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the auto-delete exchanges that have lost their last binding.
+    async fn change_routing(&self, change: Change) -> Result<Vec<QueueName>, RoutingError> {
+        let mut keeper = None::<tokio::sync::MutexGuard<'_, Keeper>>;
+        loop {
+            {
+                let mut topology = self.topology();
+                if topology.has(&change) {
+                    return Ok(Vec::new());
+                }
+                self.check_routing(&topology, &change)?;
+                if !topology.is_durable(&change) {
+                    return Ok(topology.apply(change));
+                }
+            }
+            // What is durable changes only under the catalogue's lock, so the checks are made again with it.
+            let Some(keeper) = &mut keeper else {
+                keeper = Some(self.current().await?);
+                continue;
+            };
+            let record = Record::Admin(AdminChange::Routing(change.clone()));
+            self.stuck.write(&self.time, keeper, &record).await?;
+            return Ok(self.topology().apply(change));
+        }
+    }
+
+    async fn delete_unused(&self, mut unused: Vec<QueueName>) {
+        while let Some(name) = unused.pop() {
+            if !self.topology().is_used(&name) {
+                // If that fails, it only stays.
+                let deleted = self.change_routing(Change::DeleteExchange(name)).await;
+                unused.extend(deleted.unwrap_or_default());
+            }
+        }
+    }
+}

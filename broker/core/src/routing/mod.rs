@@ -1,0 +1,296 @@
+//! Exchanges and bindings: which queues get a message. Pure.
+
+mod route;
+#[cfg(test)]
+mod tests;
+
+pub use route::Route;
+
+use crate::api::is_default;
+use crate::name::QueueName;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most exchanges and bindings of a broker, together.
+pub const ENTRIES_MAX: usize = 100_000;
+/// The most bytes of the arguments of a queue, an exchange or a binding, as JSON.
+pub const ARGUMENTS_MAX: usize = 2_048;
+
+/// The arguments of a declaration. As JSON, numbers of different widths are equal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arguments(pub BTreeMap<String, Value>);
+
+impl Arguments {
+    /// As JSON.
+    #[must_use]
+    pub fn text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+}
+
+impl Ord for Arguments {
+    fn cmp(&self, other: &Self) -> Ordering {
+        if self == other { Ordering::Equal } else { self.text().cmp(&other.text()) }
+    }
+}
+
+impl PartialOrd for Arguments {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// How an exchange chooses among its bindings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// By an equal key.
+    #[default]
+    Direct,
+    /// It takes all.
+    Fanout,
+    /// By a pattern of words, where `*` stands for one word and `#` for any number.
+    Topic,
+    /// By the message's headers.
+    Headers,
+}
+
+/// An exchange.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Exchange {
+    /// How it routes.
+    pub kind: Kind,
+    /// It is stored.
+    pub durable: bool,
+    /// It goes with its last binding.
+    #[serde(skip_serializing_if = "is_default")]
+    pub auto_delete: bool,
+    /// Only other exchanges may send to it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub internal: bool,
+    /// A message's header may ask for a delay.
+    #[serde(skip_serializing_if = "is_default")]
+    pub delayed: bool,
+    /// It gets what no binding takes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub alternate: Option<QueueName>,
+}
+
+/// What a binding leads to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Destination {
+    /// A queue.
+    Queue(QueueName),
+    /// Another exchange.
+    Exchange(QueueName),
+}
+
+/// A way from an exchange.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Binding {
+    /// The exchange.
+    pub source: QueueName,
+    /// Where it leads.
+    pub destination: Destination,
+    /// A routing key or a pattern.
+    pub key: String,
+    /// What an exchange of the kind `headers` compares.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub arguments: Arguments,
+}
+
+/// How a queue was first declared over AMQP. Later declarations are compared with this and not with its settings, which an operator may change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct QueueFlags {
+    /// As the client said. A queue is stored unless it is `in_memory`.
+    pub durable: bool,
+    /// It goes with its last consumer.
+    #[serde(skip_serializing_if = "is_default")]
+    pub auto_delete: bool,
+    /// The protocol holds its messages, and the catalogue does not know it.
+    #[serde(skip)]
+    pub in_memory: bool,
+    /// What stands before the names in its arguments.
+    #[serde(skip_serializing_if = "is_default")]
+    pub prefix: String,
+    /// As the client sent them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub arguments: Arguments,
+}
+
+/// One change of a [`Topology`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Change {
+    /// Declares an exchange.
+    Exchange(QueueName, Exchange),
+    /// Deletes an exchange with its bindings, in both directions.
+    DeleteExchange(QueueName),
+    /// Notes how a queue was declared.
+    Queue(QueueName, QueueFlags),
+    /// Adds a binding.
+    Bind(Binding),
+    /// Removes a binding.
+    Unbind(Binding),
+}
+
+/// Exchanges, bindings and the flags of queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Topology {
+    exchanges: BTreeMap<QueueName, Exchange>,
+    queues: BTreeMap<QueueName, QueueFlags>,
+    by_source: BTreeMap<QueueName, Keys>,
+    by_destination: BTreeMap<Destination, BTreeSet<Binding>>,
+    bindings: usize,
+}
+
+/// The bindings of one exchange, by key.
+type Keys = BTreeMap<String, BTreeSet<Binding>>;
+
+/// The exchanges that exist behind every prefix.
+#[must_use]
+pub fn built_in(name: &str) -> Option<Exchange> {
+    let kind = match name.rsplit('/').next()? {
+        "amq.direct" => Kind::Direct,
+        "amq.fanout" => Kind::Fanout,
+        "amq.topic" => Kind::Topic,
+        "amq.headers" | "amq.match" => Kind::Headers,
+        _ => return None,
+    };
+    Some(Exchange { kind, durable: true, ..Exchange::default() })
+}
+
+/// Removes a binding from the set at a key, and the set once it is empty.
+fn remove<K: Ord>(from: &mut BTreeMap<K, BTreeSet<Binding>>, key: &K, binding: &Binding) -> bool {
+    let was_there = from.get_mut(key).is_some_and(|set| set.remove(binding));
+    if from.get(key).is_some_and(BTreeSet::is_empty) {
+        from.remove(key);
+    }
+    was_there
+}
+
+impl Topology {
+    /// An exchange, also a built-in one.
+    #[must_use]
+    pub fn exchange(&self, name: &QueueName) -> Option<Exchange> {
+        self.exchanges.get(name).cloned().or_else(|| built_in(name.as_str()))
+    }
+
+    /// None for a queue that was never declared over AMQP.
+    #[must_use]
+    pub fn queue(&self, name: &QueueName) -> Option<&QueueFlags> {
+        self.queues.get(name)
+    }
+
+    /// All queues that were declared over AMQP.
+    pub fn queues(&self) -> impl Iterator<Item = (&QueueName, &QueueFlags)> {
+        self.queues.iter()
+    }
+
+    /// Whether a binding leads from this exchange.
+    #[must_use]
+    pub fn is_used(&self, exchange: &QueueName) -> bool {
+        self.by_source.contains_key(exchange)
+    }
+
+    /// Exchanges and bindings.
+    pub(crate) fn entries(&self) -> usize {
+        self.exchanges.len() + self.bindings
+    }
+
+    /// How many [`changes`](Self::changes) there are.
+    pub(crate) fn records(&self) -> usize {
+        self.entries() + self.queues.len()
+    }
+
+    /// Whether a change would change nothing. The first declaration of an exchange or a queue stays.
+    pub(crate) fn has(&self, change: &Change) -> bool {
+        let is_bound = |binding: &Binding| {
+            self.by_destination.get(&binding.destination).is_some_and(|all| all.contains(binding))
+        };
+        match change {
+            Change::Exchange(name, _) => self.exchange(name).is_some(),
+            Change::DeleteExchange(name) => !self.exchanges.contains_key(name),
+            Change::Queue(name, _) => self.queues.contains_key(name),
+            Change::Bind(binding) => is_bound(binding),
+            Change::Unbind(binding) => !is_bound(binding),
+        }
+    }
+
+    /// Whether a change outlasts a restart. A binding does if both its ends do.
+    pub(crate) fn is_durable(&self, change: &Change) -> bool {
+        let is_durable = |name| self.exchange(name).is_some_and(|of| of.durable);
+        match change {
+            Change::Exchange(_, exchange) => exchange.durable,
+            Change::DeleteExchange(name) => is_durable(name),
+            Change::Queue(_, flags) => !flags.in_memory,
+            Change::Bind(binding) | Change::Unbind(binding) => {
+                is_durable(&binding.source)
+                    && match &binding.destination {
+                        Destination::Queue(name) => self.queue(name).is_none_or(|of| !of.in_memory),
+                        Destination::Exchange(name) => is_durable(name),
+                    }
+            }
+        }
+    }
+
+    /// Returns the auto-delete exchanges that have lost their last binding.
+    pub(crate) fn apply(&mut self, change: Change) -> Vec<QueueName> {
+        match change {
+            Change::Exchange(name, exchange) => drop(self.exchanges.insert(name, exchange)),
+            Change::Queue(name, flags) => drop(self.queues.insert(name, flags)),
+            Change::DeleteExchange(name) => {
+                self.exchanges.remove(&name);
+                let from = self.by_source.get(&name).into_iter().flat_map(Keys::values);
+                for binding in Vec::from_iter(from.flatten().cloned()) {
+                    self.unbind(&binding);
+                }
+                return self.unbind_all(&Destination::Exchange(name));
+            }
+            Change::Bind(binding) => {
+                let keys = self.by_source.entry(binding.source.clone()).or_default();
+                keys.entry(binding.key.clone()).or_default().insert(binding.clone());
+                let to = self.by_destination.entry(binding.destination.clone()).or_default();
+                self.bindings += usize::from(to.insert(binding));
+            }
+            Change::Unbind(binding) => return Vec::from_iter(self.unbind(&binding)),
+        }
+        Vec::new()
+    }
+
+    /// Forgets a queue with its bindings. Returns the same as [`apply`](Self::apply).
+    pub(crate) fn delete_queue(&mut self, name: &QueueName) -> Vec<QueueName> {
+        self.queues.remove(name);
+        self.unbind_all(&Destination::Queue(name.clone()))
+    }
+
+    fn unbind_all(&mut self, destination: &Destination) -> Vec<QueueName> {
+        let all = self.by_destination.get(destination).cloned().unwrap_or_default();
+        all.iter().filter_map(|binding| self.unbind(binding)).collect()
+    }
+
+    fn unbind(&mut self, binding: &Binding) -> Option<QueueName> {
+        remove(&mut self.by_destination, &binding.destination, binding).then_some(())?;
+        self.bindings -= 1;
+        let keys = self.by_source.get_mut(&binding.source)?;
+        remove(keys, &binding.key, binding);
+        keys.is_empty().then_some(())?;
+        self.by_source.remove(&binding.source);
+        self.exchanges.get(&binding.source)?.auto_delete.then(|| binding.source.clone())
+    }
+
+    /// The changes that make it from nothing.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Change> {
+        let exchanges =
+            self.exchanges.iter().map(|(name, of)| Change::Exchange(name.clone(), of.clone()));
+        let queues = self.queues().map(|(name, of)| Change::Queue(name.clone(), of.clone()));
+        let bindings = self.by_destination.values().flatten().cloned().map(Change::Bind);
+        exchanges.chain(queues).chain(bindings)
+    }
+}

@@ -1,0 +1,94 @@
+//! Exchanges and bindings, and what a protocol needs to look after the queues that it has declared. One broker only.
+
+use super::{Caller, Error, Operation, Service, rights};
+use crate::access::Secret;
+use crate::api::Seq;
+use crate::broker::RoutingError;
+use crate::name::QueueName;
+use crate::routing::{Change, Destination, Topology};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+/// Why a change of exchanges or bindings was not made.
+#[derive(Debug)]
+pub enum RoutingRefusal {
+    /// A binding names an exchange that does not exist.
+    NoExchange(QueueName),
+    /// Anything else.
+    Other(Error),
+}
+
+impl From<Error> for RoutingRefusal {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl Service {
+    /// A caller with all rights and no rate, for what a protocol does by itself, such as deleting a queue that has expired.
+    #[must_use]
+    pub fn own_caller(self: &Arc<Self>) -> Caller {
+        let caller = Caller::new(self, self.keyring.own(), Ipv4Addr::LOCALHOST.into());
+        Caller { is_own: true, ..caller.without_suggestions() }
+    }
+
+    /// Looks at exchanges and bindings. Changes wait meanwhile.
+    pub fn topology<T>(&self, look: impl FnOnce(&Topology) -> T) -> T {
+        look(&self.broker.topology())
+    }
+
+    /// Forgets a queue in memory, with its bindings.
+    pub fn forget_queue(&self, name: &QueueName) {
+        self.broker.forget_queue(name);
+    }
+
+    /// Whether the broker has a queue of this name. Reads memory only.
+    #[must_use]
+    pub fn has_queue(&self, name: &QueueName) -> bool {
+        self.broker.totals_of(name).is_ok()
+    }
+
+    /// A name that nobody can guess.
+    ///
+    /// # Errors
+    /// The system has no random bytes.
+    pub fn random_name(&self, prefix: &str) -> Result<String, Error> {
+        Ok(Secret::random(prefix)?.reveal().to_owned())
+    }
+}
+
+impl Caller {
+    /// Changes exchanges or bindings. Repeating what exists needs no right `declare`.
+    ///
+    /// # Errors
+    /// The token does not cover a name, an end of a binding is missing, there are too many, or of storage.
+    pub async fn change_routing(&self, change: Change) -> Result<(), RoutingRefusal> {
+        let (first, second) = match &change {
+            Change::Exchange(name, exchange) => (name, exchange.alternate.as_ref()),
+            Change::DeleteExchange(name) | Change::Queue(name, _) => (name, None),
+            Change::Bind(binding) | Change::Unbind(binding) => {
+                let (Destination::Queue(to) | Destination::Exchange(to)) = &binding.destination;
+                (&binding.source, Some(to))
+            }
+        };
+        let is_repeat = self.broker().topology().has(&change);
+        self.check(if is_repeat { Operation::Declare } else { Operation::Manage }, Some(first))?;
+        second.iter().try_for_each(|name| rights::check_name(self.grant(), name.as_str()))?;
+        if is_repeat {
+            return Ok(());
+        }
+        self.broker().change_routing(change).await.map_err(|error| match error {
+            RoutingError::NoExchange(name) => RoutingRefusal::NoExchange(name),
+            RoutingError::Other(fault) => self.present((*fault).into()).into(),
+        })
+    }
+
+    /// Deletes dead messages of which other queues have copies now. That is no event for the audit log.
+    ///
+    /// # Errors
+    /// As [`Caller::purge`].
+    pub async fn remove_moved(&self, queue: &QueueName, ids: Vec<Seq>) -> Result<(), Error> {
+        self.check(Operation::Manage, Some(queue))?;
+        self.broker().remove_dead(queue, ids).await.map_err(|fault| self.present(fault.into()))
+    }
+}
