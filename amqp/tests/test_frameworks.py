@@ -1,0 +1,90 @@
+"""Real workers of Celery and Dramatiq, which get only a URL."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections import Counter
+
+from case import Case, take
+from celery import Celery, group
+from testkit import DEADLINE_SECONDS, Program, until
+
+
+class Frameworks(Case):
+    def setUp(self):
+        super().setUp()
+        self.done = self.broker.directory / "done"
+        self.done.touch()
+        self.environment = {"BROKER_URL": self.url, "DONE": str(self.done), "C_FORCE_ROOT": "1"}
+
+    def start(self, *arguments):
+        worker = Program(["setsid", sys.executable, "-m", *arguments], self.environment)
+        self.addCleanup(worker.close)
+        self.addCleanup(os.killpg, worker.process.pid, signal.SIGKILL)
+
+    def worker(self, *flags):
+        self.start("celery", "--app=celery_tasks", "worker", "--concurrency=2", "--without-mingle", *flags)
+
+    def app(self, **settings):
+        app = self.enterContext(Celery(broker=self.url, backend="rpc://"))
+        app.conf.update(settings)
+        return app
+
+    def noted(self):
+        return [line.split() for line in self.done.read_text().splitlines()]
+
+    def until_noted(self, numbers):
+        until(lambda: {int(line[0]) for line in self.noted()} >= set(numbers), 4 * DEADLINE_SECONDS)
+
+    def test_celery_calls_waits_retries_groups_pings_and_tells(self):
+        app, events = self.app(), []
+        add = app.signature("celery_tasks.add")
+        with app.connection() as connection:
+            receiver = app.events.Receiver(connection, handlers={"*": lambda event: events.append(event["type"])})
+            listening = receiver.itercapture(timeout=DEADLINE_SECONDS, wakeup=False)
+            self.worker("--task-events", "--hostname=one@host")
+            next(listening)
+            self.assertEqual(add.delay(2, 3).get(DEADLINE_SECONDS), 5)
+            while "task-succeeded" not in events:
+                next(listening)
+        self.assertEqual(add.apply_async((1, 1), countdown=0.5).get(DEADLINE_SECONDS), 2)
+        self.assertEqual(app.send_task("celery_tasks.third_try").get(DEADLINE_SECONDS), 2)
+        self.assertEqual(group(add.clone((nth, nth)) for nth in range(20))().get(DEADLINE_SECONDS), list(range(0, 40, 2)))
+        self.assertEqual(app.control.inspect(["one@host"], timeout=DEADLINE_SECONDS).ping(), {"one@host": {"ok": "pong"}})
+
+    def test_celery_waits_on_a_full_disk_and_loses_nothing_in_a_kill(self):
+        self.use_small_disk()
+        app, sent = self.app(broker_transport_options={"confirm_publish": True}, task_publish_retry_policy={"max_retries": None}), []
+
+        def publish():
+            for number in range(500):
+                app.send_task("celery_tasks.note", (number, "x" * 200_000), ignore_result=True)
+                sent.append(number)
+
+        threading.Thread(target=publish, daemon=True).start()
+        until(lambda: self.broker.ask("GET", "node")["level"] == "hard", 4 * DEADLINE_SECONDS)
+        self.assertLess(len(sent), 330)
+        self.worker()
+        self.until_noted([50])
+        self.restart()
+        self.until_noted(range(500))
+
+    def test_an_operators_throttle_holds_for_celery(self):
+        app, limit = self.app(), {"count": 9, "per_ms": 3_600_000}
+        for number in range(20):
+            app.send_task("celery_tasks.note", (number,), ignore_result=True)
+        only = {"header": "task", "is": ["celery_tasks.note"]}
+        self.broker.ask("PATCH", "queue/celery", throttles=[{"name": "api", "limits": [limit], "only": only}])
+        self.worker()
+        self.assertEqual(app.send_task("celery_tasks.add", (1, 2)).get(DEADLINE_SECONDS), 3)
+        until(lambda: self.queue("celery")["totals"]["acked"] == 10)
+        self.assertEqual(sorted(int(line[0]) for line in self.noted()), list(range(9)))
+
+    def test_dramatiq_runs_delays_retries_and_gives_up(self):
+        send = "from dramatiq_actors import note; note.send('now'); note.send('fails'); note.send_with_options(args=['later'], delay=300)"
+        subprocess.run([sys.executable, "-c", send], env=os.environ | self.environment, check=True)
+        self.start("dramatiq", "dramatiq_actors", "--processes=1", "--threads=2")
+        self.assertIn(b"fails", take(self.channel(), "default.XQ")[2])
+        until(lambda: Counter(line[0] for line in self.noted()) == {"now": 1, "later": 1, "fails": 2})
