@@ -21,6 +21,7 @@ MARK = "<!-- generated -->\n"
 PAGES = {
     "webhooks": r"/webhook/",
     "search": r"/search$|\{id\}/(run|trace)$|/dead/groups$",
+    "amqp": r"/amqp/",
     "schedules": r"/schedules",
     "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",

@@ -18,6 +18,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf};
 use tokio::net::TcpStream;
@@ -138,6 +139,9 @@ pub(crate) async fn serve(
     drop(seat);
     let Some((io, (caller, terms))) = opened else { return };
     let link = Arc::new(Link {
+        number: queues.logins.fetch_add(1, Relaxed),
+        since_ms: queues.service.wall_ms(),
+        channels: Default::default(),
         queues,
         caller,
         client: accepted.client,
@@ -148,6 +152,7 @@ pub(crate) async fn serve(
         failed: Default::default(),
         blocks: Default::default(),
     });
+    lock(&link.queues.links).insert(link.number, Arc::downgrade(&link));
     let (from, to) = tokio::io::split(io);
     let mut connection = Connection {
         link: Arc::clone(&link),
@@ -176,6 +181,9 @@ pub(crate) async fn serve(
     let Connection { mut tasks, from, .. } = connection;
     drop(from);
     let _ = timeout(ORPHANED_MAX, async { while tasks.join_next().await.is_some() {} }).await;
+    // A channel that was still at work may have declared another.
+    tasks.shutdown().await;
+    link.delete_owned();
     // It counts as long as it holds memory.
     drop(accepted.counted);
 }
@@ -231,8 +239,7 @@ impl Connection {
     /// Ends the channels and the exclusive queues.
     fn release(&mut self) {
         self.channels.clear();
-        let owned = std::mem::take(&mut *lock(&self.link.owned));
-        owned.iter().for_each(|name| drop(self.link.queues.delete_memory(name)));
+        self.link.delete_owned();
     }
 
     async fn read(&mut self) -> Result<(), End> {

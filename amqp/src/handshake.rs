@@ -152,8 +152,10 @@ async fn negotiate(
     let Method::Open { vhost } = method else { return Err(out_of_turn(id)) };
     let capabilities = properties.get("capabilities").and_then(Value::as_table).unwrap_or_default();
     let takes = |name| capabilities.get(name).is_some_and(|value| value.json() == true);
+    let name = ["connection_name", "product"].iter().find_map(|of| properties.get(of)?.as_text());
     let terms = Terms {
         user,
+        name: name.unwrap_or_default().chars().take(100).collect(),
         prefix: prefix(&vhost, &caller.grant().prefix).map_err(|why| Refused::With(why, id))?,
         // Zero leaves the limit to the broker.
         frame_max: if frame_max == 0 { FRAME_MAX } else { frame_max.min(FRAME_MAX) } as usize,

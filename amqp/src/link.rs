@@ -2,14 +2,16 @@
 
 use crate::exception::{Exception, LOCKED};
 use crate::lock;
+use crate::memory::Memory;
 use crate::output::Output;
 use crate::queues::Queues;
 use crate::wire::{self, Id};
 use plimsoll_broker_core::name::{BadName, QueueName};
-use plimsoll_broker_core::service::Caller;
-use std::collections::BTreeSet;
+use plimsoll_broker_core::service::{AmqpConnection, Caller};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -17,6 +19,8 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(crate) struct Terms {
     pub(crate) user: String,
+    /// What the client calls itself.
+    pub(crate) name: String,
     /// Stands before every name: the virtual host and a slash, or nothing.
     pub(crate) prefix: String,
     pub(crate) frame_max: usize,
@@ -30,6 +34,7 @@ pub(crate) struct Terms {
 
 #[derive(Debug)]
 pub(crate) struct Link {
+    pub(crate) number: u64,
     pub(crate) queues: Arc<Queues>,
     pub(crate) caller: Caller,
     pub(crate) client: SocketAddr,
@@ -37,12 +42,14 @@ pub(crate) struct Link {
     pub(crate) output: Output,
     /// It has one of the places that are kept for those who do not publish.
     pub(crate) is_reserved: bool,
-    /// Its exclusive queues.
-    pub(crate) owned: Mutex<BTreeSet<QueueName>>,
+    pub(crate) since_ms: u64,
+    pub(crate) channels: AtomicU64,
+    /// Its exclusive queues. One that has expired may have left its name to another connection.
+    pub(crate) owned: Mutex<BTreeMap<QueueName, Weak<Memory>>>,
     /// The broker has closed the connection.
     pub(crate) failed: Notify,
-    /// How many [`Blocked`] there are.
-    pub(crate) blocks: Mutex<usize>,
+    /// How many [`Blocked`] there are, and the reason of the latest.
+    pub(crate) blocks: Mutex<(usize, String)>,
 }
 
 /// While there is one, the client knows that its publishes wait.
@@ -59,9 +66,34 @@ impl Link {
         })
     }
 
+    pub(crate) fn shown(&self) -> AmqpConnection {
+        let blocks = lock(&self.blocks);
+        AmqpConnection {
+            client: self.client.to_string(),
+            name: self.terms.name.clone(),
+            vhost: self.terms.prefix.strip_suffix('/').unwrap_or("/").to_owned(),
+            since_ms: self.since_ms,
+            channels: self.channels.load(Relaxed),
+            blocked: (blocks.0 > 0).then(|| blocks.1.clone()),
+        }
+    }
+
+    /// Whether the queue of this name is one of its exclusive ones.
+    pub(crate) fn owns(&self, name: &QueueName) -> bool {
+        let owned = lock(&self.owned).get(name).and_then(Weak::upgrade);
+        owned.zip(self.queues.memory(name)).is_some_and(|(own, now)| Arc::ptr_eq(&own, &now))
+    }
+
+    pub(crate) fn delete_owned(&self) {
+        let names = Vec::from_iter(lock(&self.owned).keys().cloned());
+        for name in names.iter().filter(|name| self.owns(name)) {
+            self.queues.delete_memory(name);
+        }
+    }
+
     pub(crate) fn check_owner(&self, name: &QueueName) -> Result<(), Exception> {
         let is_exclusive = self.queues.memory(name).is_some_and(|queue| queue.is_exclusive);
-        if is_exclusive && !lock(&self.owned).contains(name) {
+        if is_exclusive && !self.owns(name) {
             let name = name.as_str();
             return Err(
                 LOCKED.because(format_args!("queue {name:?} is exclusive to another connection"))
@@ -79,19 +111,25 @@ impl Link {
 
     pub(crate) fn block(self: &Arc<Self>, why: &str) -> Blocked {
         let mut blocks = lock(&self.blocks);
-        *blocks += 1;
-        if *blocks == 1 && self.terms.takes_blocked {
+        *blocks = (blocks.0 + 1, why.to_owned());
+        if blocks.0 == 1 && self.terms.takes_blocked {
             self.output.send(|out| drop(wire::method(out, 0, wire::CONNECTION_BLOCKED).short(why)));
         }
         Blocked(Arc::clone(self))
     }
 }
 
+impl Drop for Link {
+    fn drop(&mut self) {
+        lock(&self.queues.links).remove(&self.number);
+    }
+}
+
 impl Drop for Blocked {
     fn drop(&mut self) {
         let mut blocks = lock(&self.0.blocks);
-        *blocks -= 1;
-        if *blocks == 0 && self.0.terms.takes_blocked {
+        blocks.0 -= 1;
+        if blocks.0 == 0 && self.0.terms.takes_blocked {
             self.0.output.send(|out| drop(wire::method(out, 0, wire::CONNECTION_UNBLOCKED)));
         }
     }

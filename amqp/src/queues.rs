@@ -4,15 +4,17 @@ use crate::arguments::Asked;
 use crate::dead_letters::DeadLetters;
 use crate::envelope::Envelope;
 use crate::exception::{ACCESS_REFUSED, Exception, no_exchange};
+use crate::link::Link;
 use crate::lock;
 use crate::memory::Memory;
 use crate::wire::Value;
 use plimsoll_broker_core::api::Band;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, QueueFlags, Route};
-use plimsoll_broker_core::service::{Caller, Service};
+use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Service};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
@@ -57,9 +59,33 @@ pub(crate) struct Queues {
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) dead_letters: DeadLetters,
+    /// All connections, numbered by their logins.
+    pub(crate) links: Mutex<BTreeMap<u64, Weak<Link>>>,
+    pub(crate) logins: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
     memory_bytes: Arc<Semaphore>,
     memory_queues: Arc<Semaphore>,
+}
+
+impl Amqp for Queues {
+    fn connections(&self) -> Vec<AmqpConnection> {
+        // The last owner of a link takes this lock.
+        let links = Vec::from_iter(lock(&self.links).values().cloned());
+        links.iter().filter_map(|link| Some(link.upgrade()?.shown())).collect()
+    }
+
+    fn consumers(&self, name: &QueueName) -> u64 {
+        lock(&self.entries).get(name).map_or(0, Entry::consumers) as u64
+    }
+
+    fn adopt_queues(self: Arc<Self>) {
+        let names = self.service.topology(|of| Vec::from_iter(of.queues().map(|of| of.0.clone())));
+        for name in names {
+            if lock(&self.entries).get(&name).is_none_or(|entry| entry.expiry.is_none()) {
+                self.touch(&name);
+            }
+        }
+    }
 }
 
 impl Queues {
@@ -70,13 +96,14 @@ impl Queues {
             own: service.own_caller(),
             stopping: Default::default(),
             dead_letters: Default::default(),
+            links: Default::default(),
+            logins: Default::default(),
             entries: Default::default(),
             memory_bytes: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))),
             memory_queues: Arc::new(Semaphore::new(IN_MEMORY_MAX)),
         });
-        let names =
-            service.topology(|of| Vec::from_iter(of.queues().map(|(name, _)| name.clone())));
-        names.iter().for_each(|name| queues.touch(name));
+        service.set_amqp(Arc::<Self>::downgrade(&queues));
+        Arc::clone(&queues).adopt_queues();
         queues
     }
 
@@ -86,10 +113,6 @@ impl Queues {
 
     pub(crate) fn memory(&self, name: &QueueName) -> Option<Arc<Memory>> {
         Some(Arc::clone(&lock(&self.entries).get(name)?.memory.as_ref()?.0))
-    }
-
-    pub(crate) fn consumers(&self, name: &QueueName) -> u64 {
-        lock(&self.entries).get(name).map_or(0, Entry::consumers) as u64
     }
 
     /// Says whether it is new. None if there are too many.

@@ -4,15 +4,33 @@ import contextlib
 import os
 import signal
 import socket
+import struct
 import subprocess
 import unittest
 from urllib.parse import quote
 
 import pika
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
-from testkit import Broker, clear_environment, until
+from testkit import DEADLINE_SECONDS, Broker, clear_environment, until
 
 clear_environment()
+
+
+def frame(kind, channel, payload):
+    return struct.pack(">BHI", kind, channel, len(payload)) + payload + b"\xce"
+
+
+def method(channel, of):
+    return pika.frame.Method(channel, of).marshal()
+
+
+OPEN = b"".join([
+    b"AMQP\0\0\x09\x01",
+    method(0, pika.spec.Connection.StartOk({}, "PLAIN", "\0guest\0guest")),
+    method(0, pika.spec.Connection.TuneOk(10, 4096, 0)),
+    method(0, pika.spec.Connection.Open("/")),
+    method(1, pika.spec.Channel.Open()),
+])
 
 
 class Case(unittest.TestCase):
@@ -55,6 +73,11 @@ class Case(unittest.TestCase):
         self.addCleanup(close)
         return connection
 
+    def raw(self, sent):
+        raw = socket.create_connection(("127.0.0.1", self.port), DEADLINE_SECONDS)
+        raw.sendall(sent)
+        return raw
+
     def channel(self, *queues, **options):
         """One with confirms, on a connection of its own."""
         channel = self.connect(**options).channel()
@@ -69,6 +92,11 @@ class Case(unittest.TestCase):
             yield
         self.assertEqual(caught.exception.reply_code, code, caught.exception)
         self.assertIn(text, caught.exception.reply_text)
+
+    def command(self, *arguments, code=0):
+        done = subprocess.run([os.environ["PLIMSOLL"], *arguments, "--url", self.broker.url], capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stderr if code else done.stdout
 
     def queue(self, name, path=""):
         return self.broker.ask("GET", f"queue/{quote(name, safe='')}{path}")

@@ -1,49 +1,30 @@
 """Logins, pressure, and clients that break the protocol."""
 
-import socket
 import ssl
 import struct
 import tempfile
 from pathlib import Path
 
 import pika
-from case import Case, drain, pump
+from case import OPEN, Case, drain, frame, method, pump
 from testkit import DEADLINE_SECONDS, make_certificate, until
-
-
-def frame(kind, channel, payload):
-    return struct.pack(">BHI", kind, channel, len(payload)) + payload + b"\xce"
-
-
-def method(channel, of):
-    return pika.frame.Method(channel, of).marshal()
-
-
-OPEN = b"".join([
-    b"AMQP\0\0\x09\x01",
-    method(0, pika.spec.Connection.StartOk({}, "PLAIN", "\0guest\0guest")),
-    method(0, pika.spec.Connection.TuneOk(10, 4096, 0)),
-    method(0, pika.spec.Connection.Open("/")),
-    method(1, pika.spec.Channel.Open()),
-])
 
 
 class Connections(Case):
     def answer(self, sent):
-        with socket.create_connection(("127.0.0.1", self.port), DEADLINE_SECONDS) as raw:
-            raw.sendall(sent + method(0, pika.spec.Connection.CloseOk()))
+        with self.raw(sent + method(0, pika.spec.Connection.CloseOk())) as raw:
             return b"".join(iter(lambda: raw.recv(1 << 16), b""))
 
     def test_a_bad_frame_closes_only_its_own_connection(self):
-        channel, nested = self.channel("a"), {}
+        channel, nested = self.channel("a"), b""
         for _ in range(40):
-            nested = {"a": nested}
+            nested = b"\1aF" + struct.pack(">I", len(nested)) + nested
         for sent, said in [
             (struct.pack(">BHI", 1, 1, 2**32 - 1), b"FRAME_ERROR - a frame is larger"),
             (frame(8, 0, b"")[:-1] + b"\0", b"FRAME_ERROR - a frame lacks"),
             (frame(3, 1, b"body"), b"UNEXPECTED_FRAME"),
             (frame(1, 1, b"\0\x32\0\x0a\0\0\xff"), b"SYNTAX_ERROR"),
-            (method(1, pika.spec.Queue.Declare(arguments=nested)), b"32 deep"),
+            (frame(1, 1, struct.pack(">HHHBBI", 50, 10, 0, 0, 0, len(nested)) + nested), b"32 deep"),
             (method(11, pika.spec.Channel.Open()), b"CHANNEL_ERROR"),
             (method(2, pika.spec.Basic.Qos()), b"channel 2 is not open"),
         ]:
@@ -85,6 +66,9 @@ class Connections(Case):
             channel.basic_publish("", "a", body)
         pump(channel, lambda: events)
         self.assertIn("max_messages", events[0])
+        self.assertIn(f"blocked: {events[0]}", self.command("amqp", "connections"))
+        self.assertIn(b"\nplimsoll_amqp_blocked_connections 1\n", self.broker.send("GET /metrics").body)
+        self.assertIn(b">blocked</span>", self.broker.send("GET /ui/amqp").body)
         channel.basic_consume("a", lambda of, method, _, body: (got.append(body), of.basic_ack(method.delivery_tag)))
         pump(channel, lambda: len(got) == 6 and events[-1] == "unblocked")
         self.assertEqual(got, bodies)

@@ -26,7 +26,7 @@ class Routing(Case):
         self.assertEqual(drain(channel, "b"), [])
 
     def test_a_large_body_passes_a_cycle_of_exchanges_whole(self):
-        channel, body = self.channel("a", "b", frame_max=4096), bytes(range(256)) * 900
+        channel, body = self.channel("a", "b", frame_max=8192), bytes(range(256)) * 900
         for name in "xy":
             channel.exchange_declare(name, "fanout")
         channel.exchange_bind("x", "y")
@@ -110,7 +110,7 @@ class Routing(Case):
         owner.queue_declare("auto", durable=True, auto_delete=True)
         owner.queue_declare("idle", durable=True, arguments={"x-expires": 200})
         owner.basic_consume("auto", print)
-        until(lambda: [queue["name"] for queue in self.broker.ask("GET", "queues")["queues"]] == ["auto"])
+        until(lambda: [queue["name"] for queue in self.broker.ask("GET", "queue")["queues"]] == ["auto"])
         owner.connection.close()
         for name in (exclusive, "auto", "idle"):
             with self.refused(404):

@@ -229,6 +229,40 @@ impl Client {
         self.ask(Ask::new(Lane::Other, Method::PATCH, path, patch.to_string())).await?.read()
     }
 
+    /// Up to 1,000 connections of AMQP, as the HTTP API shows them.
+    ///
+    /// # Errors
+    /// As [`Client::node`].
+    pub async fn amqp_connections(&self) -> Result<Value, Error> {
+        self.get("/api/v1/amqp/connections?limit=1000").await?.read()
+    }
+
+    /// The exchanges and bindings of AMQP, as the HTTP API shows them.
+    ///
+    /// # Errors
+    /// The broker does not answer, or the token has only the right `publish`.
+    pub async fn routing(&self, only_durable: bool) -> Result<Value, Error> {
+        self.get(&format!("/api/v1/amqp/routing?durable={only_durable}")).await?.read()
+    }
+
+    /// Adds such exchanges and bindings. Those that exist stay as they are.
+    ///
+    /// # Errors
+    /// An end of a binding is missing, the broker is in a cluster, or the token lacks the right `admin`.
+    pub async fn add_routing(&self, routing: &Value) -> Result<(), Error> {
+        let path = "/api/v1/amqp/routing/add".to_owned();
+        self.ask(Ask::new(Lane::Other, Method::POST, path, routing.to_string())).await.map(drop)
+    }
+
+    /// Removes such exchanges and bindings.
+    ///
+    /// # Errors
+    /// As [`Client::add_routing`].
+    pub async fn remove_routing(&self, routing: &Value) -> Result<(), Error> {
+        let path = "/api/v1/amqp/routing/remove".to_owned();
+        self.ask(Ask::new(Lane::Other, Method::POST, path, routing.to_string())).await.map(drop)
+    }
+
     /// Each setting with its source.
     ///
     /// # Errors

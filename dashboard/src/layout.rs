@@ -99,6 +99,7 @@ fn header(view: &View, address: &str) -> Markup {
         ("/ui/schedules", "Schedules", is_known),
         ("/ui/tenants", "Tenants", view.sees_node()),
         ("/ui/throttles", "Throttles", view.sees_lists()),
+        ("/ui/amqp", "AMQP", view.sees_lists()),
         ("/ui/cluster", "Cluster", view.sees_node()),
         ("/ui/audit", "Audit", view.may(Right::Watch)),
         ("/ui/tokens", "Tokens", view.may(Right::Admin)),

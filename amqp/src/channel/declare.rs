@@ -14,7 +14,7 @@ use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
 };
-use plimsoll_broker_core::service::{ErrorKind, Operation, Purge};
+use plimsoll_broker_core::service::{Amqp, ErrorKind, Operation, Purge};
 
 fn reserved(name: &str) -> Exception {
     ACCESS_REFUSED.because(format_args!(
@@ -166,14 +166,16 @@ impl Channel {
             .ok_or_else(|| PRECONDITION.because("a broker has at most 100000 queues in memory"))?
             && is_exclusive
         {
-            lock(&self.link.owned).insert(name.clone());
+            let queue = self.link.queues.memory(name);
+            lock(&self.link.owned)
+                .extend(queue.map(|of| (name.clone(), std::sync::Arc::downgrade(&of))));
         }
         Ok(())
     }
 
     /// Once an exclusive queue is gone, another connection may take its name.
     pub(super) fn disown(&self, name: &QueueName) {
-        if self.link.queues.memory(name).is_none() {
+        if !self.link.owns(name) {
             lock(&self.link.owned).remove(name);
         }
     }

@@ -16,6 +16,7 @@ use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::{Hold, PublishResult};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// The memory of a command, until it is done.
@@ -86,6 +87,7 @@ struct Channel {
 
 /// Runs a channel until its commands have ended and all of them are done.
 pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<Command>) {
+    link.channels.fetch_add(1, Relaxed);
     let mut channel = Channel {
         link,
         number,
@@ -249,7 +251,9 @@ impl Channel {
         } else if !self.is_ending {
             self.send(|out| exception.write(out, self.number, cause));
         } else if cause == wire::PUBLISH {
-            // The client has closed it already, so only the log can tell.
+            // The client has closed it already, so only operators can be told.
+            let later = self.waiting.iter().filter(|of| matches!(of, Command::Publish(..)));
+            self.link.queues.service.note_lost(1 + later.count() as u64);
             tracing::warn!(client = %self.link.client, why = ?exception.text, "a publish over AMQP was refused");
         }
         self.has_failed = true;
@@ -267,9 +271,11 @@ impl Channel {
 
 impl Drop for Channel {
     fn drop(&mut self) {
+        self.link.channels.fetch_sub(1, Relaxed);
         let waiting = self.waiting.iter().filter(|command| matches!(command, Command::Publish(..)));
         let messages = waiting.count() + self.publishes.len();
         if messages > 0 {
+            self.link.queues.service.note_lost(messages as u64);
             let client = self.link.client;
             tracing::error!(%client, messages, "unconfirmed publishes are lost: their AMQP connection ended while they had to wait");
         }

@@ -8,7 +8,7 @@ use super::handlers::{self, Call};
 use super::link::Link;
 use super::route::{self, Endpoint, Found};
 use super::watch::{Peer, Running};
-use super::{host, legacy, pages, path};
+use super::{host, legacy, management, pages, path};
 use crate::api::FaultKind;
 use crate::broker::Broker;
 use crate::service::{Budget, Error, Refusal, Service};
@@ -217,6 +217,12 @@ impl Entry {
                 return pages::respond(self, peer, link, parts, body, id).await;
             }
             Found::Nothing => {
+                if let Some(named) = management::named(path).filter(|_| parts.method.is_safe()) {
+                    let caller = self.started().await?.login_basic(link, parts)?;
+                    link.seat.leave();
+                    let query = parts.uri.query().unwrap_or_default();
+                    return Box::pin(management::queues(&caller, named, query)).await;
+                }
                 let message = format!("there is nothing at this path; {}", path::hint(path));
                 return Err(Problem::new(Code::NotFound, message));
             }

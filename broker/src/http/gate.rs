@@ -6,6 +6,8 @@ use super::link::Link;
 use super::pages::FromPage;
 use super::{host, legacy, websocket};
 use crate::service::{Address, Caller, Credentials};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, COOKIE, ORIGIN};
 use http::request::Parts;
@@ -65,6 +67,21 @@ impl Front {
         } else {
             caller
         })
+    }
+
+    /// The same for tools of RabbitMQ, which send the token as the password of basic authentication (RFC 7617).
+    pub(super) fn login_basic(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
+        let password = || {
+            let (scheme, pair) =
+                parts.headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(6)?;
+            let mut pair =
+                STANDARD.decode(pair).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
+            Some(pair.split_off(pair.iter().position(|byte| *byte == b':')? + 1))
+        };
+        let Some(token) = password() else { return self.login(link, parts) };
+        let address =
+            Address { client: self.client(link, parts), is_loopback: link.listen.is_loopback() };
+        Ok(self.service.login(Credentials::Token(&token), address)?)
     }
 
     /// The cookies of a request, if it may use them.

@@ -19,6 +19,7 @@ mod handlers;
 mod host;
 mod legacy;
 mod link;
+mod management;
 #[allow(missing_docs, reason = "public only as `responses`")]
 mod node_view;
 #[cfg(all(test, feature = "schema"))]

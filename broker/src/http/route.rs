@@ -2,6 +2,7 @@
 
 #[macro_use]
 mod parts;
+mod amqp;
 mod backup;
 mod budgets;
 mod cluster;
@@ -101,6 +102,10 @@ pub(super) enum Endpoint {
     PauseSchedule,
     ResumeSchedule,
     RunSchedule,
+    AmqpConnections,
+    Routing,
+    AddRouting,
+    RemoveRouting,
     Node,
     Cluster,
     Drain,

@@ -1,5 +1,6 @@
 //! The pages. Each asks the API, and returns its content.
 
+mod amqp;
 mod audit;
 mod cluster;
 mod controls;
@@ -40,6 +41,7 @@ pub(crate) async fn render(view: &View, health: &Health) -> Result<Page, Problem
         "/ui/queue" => queue::render(view).await,
         "/ui/schedules" => schedules::render(view).await,
         "/ui/schedule" => schedules::one(view).await,
+        "/ui/amqp" => amqp::render(view).await,
         "/ui/tenants" => tenants::render(view).await,
         "/ui/throttles" => throttles::render(view).await,
         "/ui/cluster" => cluster::render(view).await,

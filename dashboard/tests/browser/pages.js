@@ -22,6 +22,7 @@ const PAGES = [
   ["/ui/schedules", "#schedules tbody", "planted"],
   [`/ui/schedule?name=idle&schedule=${encodeURIComponent(ODD)}`, "#message", "planted"],
   ["/ui/tenants", "#tenants tbody", "of 5,000"],
+  ["/ui/amqp", "#bindings tbody", "planted"],
   ["/ui/cluster", "#cluster", "in no cluster"],
   ["/ui/audit", "tbody", "declare"],
   ["/ui/tokens", "main", "has no token"],
@@ -38,6 +39,7 @@ describe("pages", () => {
     await broker.api("PATCH", "/rates", { default_tier: "free", tiers: { free: { messages_per_day: 5_000 } } });
     await broker.declare("idle", payloads(3));
     await broker.schedule("PUT", "idle", ODD, { cron: "0 3 29 2 *", message: { payload: MARKUP, headers: { [MARKUP]: MARKUP } } });
+    await broker.api("POST", "/amqp/routing/add", { exchanges: { [ODD]: {} }, bindings: [{ source: ODD, destination: { queue: "idle" }, key: MARKUP }] });
     const odd = { payload: `${MARKUP}\u202e`, headers: { [MARKUP]: MARKUP } };
     await broker.declare(ODD, [odd, odd, { payload_base64: "/wA=" }, { payload: "x".repeat(100_000) }]);
     await broker.reject(ODD, [`${MARKUP}\u001b[31m`], MARKUP);

@@ -105,8 +105,11 @@ pub(super) const BROKER: House = House {
         ("access", &["api", "boot"]),
         ("tls", &["api"]),
         ("timetable", &["api", "event", "message", "name"]),
-        ("backup", &["access", "api", "event", "frames", "message", "name", "timetable"]),
         ("routing", &["api", "name"]),
+        (
+            "backup",
+            &["access", "api", "event", "frames", "message", "name", "routing", "timetable"],
+        ),
         ("catalogue", &["access", "api", "logs", "name", "routing"]),
         ("throttle", &["api", "boot", "event", "logs", "message", "name"]),
         ("state", &["api", "backup", "boot", "event", "name", "throttle", "timetable"]),

@@ -3,7 +3,9 @@
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::manual;
-use crate::remote::{backup, cluster, definitions, forward, queue, schedule, throttle, token, top};
+use crate::remote::{
+    amqp, backup, cluster, definitions, forward, queue, schedule, throttle, token, top,
+};
 use crate::serve;
 use crate::serve::{ready, settings};
 use crate::storage::{
@@ -52,6 +54,7 @@ enum Command {
     Forward(forward::Forward),
     Top(top::Top),
     Throttle(throttle::Throttle),
+    Amqp(amqp::Amqp),
     Token(token::Token),
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -83,6 +86,7 @@ impl Cli {
             Command::Schedule(schedule) => schedule.run(self.json),
             Command::Forward(forward) => forward.run(self.json),
             Command::Top(top) => top.run(self.json),
+            Command::Amqp(amqp) => amqp.run(self.json),
             Command::Throttle(throttle) => throttle.run(self.json),
             Command::Token(token) => token.run(self.json),
             Command::Cluster(cluster) => cluster.run(self.json),

@@ -22,6 +22,7 @@ pub(super) const ID_MAX: u64 = 1 << 62;
 pub enum Record {
     Head(Head),
     Admin(Admin),
+    Routing(crate::routing::Routing),
     Queue(Box<Queue>),
     Message(Box<Message>),
     Result(Outcome),

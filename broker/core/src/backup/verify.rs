@@ -126,7 +126,7 @@ impl Checker {
         let (after, part) = match record {
             Record::Head(_) => (Part::FirstLine..=Part::FirstLine, Part::Head),
             Record::Admin(_) => (Part::Head..=Part::Head, Part::Queues),
-            Record::Queue(_) => (Part::Head..=Part::Queues, Part::Queues),
+            Record::Routing(_) | Record::Queue(_) => (Part::Head..=Part::Queues, Part::Queues),
             Record::End(_) => (Part::Head..=Part::Contents, Part::End),
             _ => (Part::Queues..=Part::Contents, Part::Contents),
         };
@@ -165,7 +165,7 @@ impl Checker {
                 }
                 self.summary.end = end.clone();
             }
-            Record::Admin(_) | Record::Failed(_) => {}
+            Record::Admin(_) | Record::Routing(_) | Record::Failed(_) => {}
         }
         Ok(())
     }

@@ -82,7 +82,13 @@ pub(super) fn opening(catalogue: &Catalogue, created_ms: u64, prefix: &str) -> V
         limits: admin.limits.clone(),
         rates: admin.rates.clone(),
     });
-    backup::opening(Head::new(created_ms, catalogue.format().broker.to_string()), admin)
+    let head = Head::new(created_ms, catalogue.format().broker.to_string());
+    let (mut out, changes) = (backup::opening(head, admin), catalogue.topology().changes());
+    // So many fit into one request of a restore.
+    for some in Vec::from_iter(changes.filter(|of| of.is_within(prefix))).chunks(50) {
+        backup::put(&mut out, &backup::Record::Routing(some.iter().cloned().collect()), &[]);
+    }
+    out
 }
 
 /// The records of some queues, in the order of a file.

@@ -120,9 +120,7 @@ impl Broker {
     }
 
     pub(crate) async fn remove_dead(&self, name: &QueueName, ids: Vec<Seq>) -> Result<(), Fault> {
-        self.look(name, |queue, answer| Command::PurgeDead(queue, Some(ids), answer))
-            .await
-            .map(drop)
+        self.ask(name, |queue, answer| Command::RemoveMoved(queue, ids, answer)).await.map(drop)
     }
 }
 

@@ -98,7 +98,10 @@ impl Owner {
             }
             Command::Purge(queue, dead, answer) => deliveries.purge(shard, queue, dead, answer),
             Command::PurgeDead(queue, ids, answer) => {
-                dead::purge_dead(shard, queue, ids.as_deref(), answer)
+                dead::purge_dead(shard, queue, ids.as_deref(), true, answer)
+            }
+            Command::RemoveMoved(queue, ids, answer) => {
+                dead::purge_dead(shard, queue, Some(&ids), false, answer)
             }
             Command::AckWithResult(queue, receipt, result, answer) => {
                 shard.set_result(Some(result));

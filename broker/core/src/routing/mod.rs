@@ -1,9 +1,11 @@
 //! Exchanges and bindings: which queues get a message. Pure.
 
+mod listing;
 mod route;
 #[cfg(test)]
 mod tests;
 
+pub use listing::Routing;
 pub use route::Route;
 
 use crate::api::is_default;
@@ -20,6 +22,7 @@ pub const ARGUMENTS_MAX: usize = 2_048;
 
 /// The arguments of a declaration. As JSON, numbers of different widths are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline))]
 pub struct Arguments(pub BTreeMap<String, Value>);
 
 impl Arguments {
@@ -45,6 +48,7 @@ impl PartialOrd for Arguments {
 /// How an exchange chooses among its bindings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ExchangeKind"))]
 pub enum Kind {
     /// By an equal key.
     #[default]
@@ -60,6 +64,7 @@ pub enum Kind {
 /// An exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Exchange {
     /// How it routes.
     pub kind: Kind,
@@ -76,7 +81,23 @@ pub struct Exchange {
     pub delayed: bool,
     /// It gets what no binding takes.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub alternate: Option<QueueName>,
+}
+
+impl Exchange {
+    /// All but its kind, in words.
+    #[must_use]
+    pub fn flags(&self) -> Vec<String> {
+        let all = [
+            (self.durable, "durable"),
+            (self.auto_delete, "auto-delete"),
+            (self.internal, "internal"),
+            (self.delayed, "delayed"),
+        ];
+        let set = all.into_iter().filter(|of| of.0).map(|(_, word)| word.to_owned());
+        set.chain(self.alternate.iter().map(|name| format!("alternate {name}"))).collect()
+    }
 }
 
 /// What a binding leads to.
@@ -92,31 +113,47 @@ pub enum Destination {
 /// A way from an exchange.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Binding {
     /// The exchange.
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
     pub source: QueueName,
-    /// Where it leads.
+    /// `{"queue":NAME}` or `{"exchange":NAME}`.
+    #[cfg_attr(feature = "schema", schemars(with = "BTreeMap<String, String>"))]
     pub destination: Destination,
     /// A routing key or a pattern.
+    #[serde(default)]
     pub key: String,
     /// What an exchange of the kind `headers` compares.
     #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: Arguments,
 }
 
+impl Binding {
+    /// Its key in quotation marks, and its arguments if it has any.
+    #[must_use]
+    pub fn rule(&self) -> String {
+        let arguments = Some(&self.arguments).filter(|of| !of.0.is_empty());
+        format!("{:?} {}", self.key, arguments.map(Arguments::text).unwrap_or_default())
+            .trim_end()
+            .to_owned()
+    }
+}
+
 /// How a queue was first declared over AMQP. Later declarations are compared with this and not with its settings, which an operator may change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueFlags {
     /// As the client said. A queue is stored unless it is `in_memory`.
     pub durable: bool,
     /// It goes with its last consumer.
     #[serde(skip_serializing_if = "is_default")]
     pub auto_delete: bool,
-    /// The protocol holds its messages, and the catalogue does not know it.
-    #[serde(skip)]
+    /// Its messages are in memory, and only AMQP reaches it.
+    #[serde(skip_serializing_if = "is_default")]
     pub in_memory: bool,
-    /// What stands before the names in its arguments.
+    /// Its virtual host and a slash. That stands before the names in its arguments.
     #[serde(skip_serializing_if = "is_default")]
     pub prefix: String,
     /// As the client sent them.
@@ -197,6 +234,11 @@ impl Topology {
     #[must_use]
     pub fn is_used(&self, exchange: &QueueName) -> bool {
         self.by_source.contains_key(exchange)
+    }
+
+    /// How many exchanges there are, and how many bindings.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.exchanges.len(), self.bindings)
     }
 
     /// Exchanges and bindings.

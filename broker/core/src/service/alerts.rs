@@ -18,6 +18,7 @@ impl Service {
         let mut items = self.broker.attention();
         items.extend(self.options.certificates.iter().flat_map(|of| of.attention()));
         items.extend(self.refusals().into_iter().map(Refusing::into_alert));
+        items.extend(self.loss_attention());
         let known = items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect();
         // Many queues take milliseconds: not on a thread that carries publishes.
         let more = tokio::task::spawn_blocking(move || {

@@ -241,6 +241,7 @@ impl Caller {
                 _ => None,
             });
         let has_admin = self.actor().does(self.broker().finish_restore(part.backup, admin)).await?;
+        self.service.amqp().into_iter().for_each(super::Amqp::adopt_queues);
         self.let_peers_catch_up().await;
         Ok(has_admin)
     }

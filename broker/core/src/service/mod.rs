@@ -3,6 +3,7 @@
 
 mod admin;
 mod alerts;
+mod amqp;
 mod backup;
 mod budget;
 mod caller;
@@ -49,6 +50,7 @@ pub use crate::feed::Kind as EventKind;
 pub use crate::outcome::Outcome;
 pub use crate::rates::{Allowance, Budget as RateBudget, Tenant, Tenants};
 pub use admin::{NodeState, limits_tag};
+pub use amqp::{Amqp, AmqpConnection, AmqpConnections};
 pub use backup::Backup;
 pub use budget::{Budget, BudgetPart, Hold};
 pub use caller::Caller;
@@ -113,6 +115,8 @@ pub struct Service {
     refused: refused::Refused,
     lately: lately::Lately,
     subscriptions: subscriptions::Subscriptions,
+    amqp: std::sync::OnceLock<std::sync::Weak<dyn Amqp>>,
+    lost: Mutex<amqp::Lost>,
     history: history::History,
     meter: Arc<Meter>,
     /// Held while limits are changed, so that no change undoes another.
@@ -146,6 +150,8 @@ impl Service {
             refused: Default::default(),
             lately: Default::default(),
             subscriptions: Default::default(),
+            amqp: Default::default(),
+            lost: Default::default(),
             history: Default::default(),
             meter: Arc::new(meter),
             limits: Default::default(),

@@ -16,7 +16,7 @@ pub enum Operation {
     ShowNode,
     /// List dead messages, without their payloads.
     ListDead,
-    /// See throttles and their buckets.
+    /// See throttles and their buckets, and exchanges and their bindings.
     ShowThrottles,
     /// Close or open a bucket.
     HoldBucket,

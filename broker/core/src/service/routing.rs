@@ -5,7 +5,7 @@ use crate::access::Secret;
 use crate::api::Seq;
 use crate::broker::RoutingError;
 use crate::name::QueueName;
-use crate::routing::{Change, Destination, Topology};
+use crate::routing::{Change, Destination, Routing, Topology};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -81,6 +81,60 @@ impl Caller {
             RoutingError::NoExchange(name) => RoutingRefusal::NoExchange(name),
             RoutingError::Other(fault) => self.present((*fault).into()).into(),
         })
+    }
+
+    /// The exchanges and bindings that the token covers.
+    ///
+    /// # Errors
+    /// As [`Caller::check`].
+    pub fn routing(&self, only_durable: bool) -> Result<Routing, Error> {
+        self.check(Operation::ShowThrottles, None)?;
+        let (topology, prefix) = (self.broker().topology(), &self.grant().prefix);
+        let is_wanted =
+            |of: &Change| of.is_within(prefix) && (!only_durable || topology.is_durable(of));
+        Ok(topology.changes().filter(is_wanted).collect())
+    }
+
+    /// Adds what is missing. Only for an administrator, because flags can send dead letters anywhere.
+    ///
+    /// # Errors
+    /// As [`Caller::change_routing`]. What came before stays.
+    pub async fn add_routing(&self, routing: Routing) -> Result<(), Error> {
+        routing.check()?;
+        let added = self.change_all(Vec::from_iter(routing.additions())).await;
+        // A queue must not expire while it is restored.
+        if let Some(amqp) = self.service.amqp()
+            && self.broker().unrestored().await?.is_empty()
+        {
+            amqp.adopt_queues();
+        }
+        added
+    }
+
+    /// Removes bindings and exchanges.
+    ///
+    /// # Errors
+    /// As [`Caller::add_routing`].
+    pub async fn remove_routing(&self, routing: Routing) -> Result<(), Error> {
+        if !routing.queues.is_empty() {
+            return Err(Error::invalid("the flags of a queue go only with the queue"));
+        }
+        let exchanges = routing.exchanges.into_keys().map(Change::DeleteExchange);
+        let all = Vec::from_iter(routing.bindings.into_iter().map(Change::Unbind).chain(exchanges));
+        self.change_all(all).await
+    }
+
+    async fn change_all(&self, changes: Vec<Change>) -> Result<(), Error> {
+        self.check(Operation::Administer, None)?;
+        for change in changes {
+            self.change_routing(change).await.map_err(|refusal| match refusal {
+                RoutingRefusal::NoExchange(name) => {
+                    Error::invalid(format!("there is no exchange {:?}", name.as_str()))
+                }
+                RoutingRefusal::Other(error) => error,
+            })?;
+        }
+        Ok(())
     }
 
     /// Deletes dead messages of which other queues have copies now. That is no event for the audit log.

@@ -1,6 +1,7 @@
 //! What answers each route. Each parses, calls the service, and encodes.
 
 mod access;
+mod amqp;
 mod backup;
 mod cluster;
 mod dead;
@@ -235,6 +236,9 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
         E::Cancel | E::Redrive | E::RunNow => O::Manage,
         E::Schedules | E::QueueSchedules | E::Schedule => O::ShowQueues,
         E::SetSchedule | E::DeleteSchedule | E::RunSchedule => O::Manage,
+        E::AmqpConnections => O::ShowNode,
+        E::Routing => O::ShowThrottles,
+        E::AddRouting | E::RemoveRouting => O::Administer,
         E::PauseSchedule | E::ResumeSchedule => O::Manage,
         E::Drain | E::Activate | E::Leave | E::MoveCopy | E::Settings => O::Administer,
         E::SetLimits | E::SetRates | E::Tokens | E::CreateToken | E::RevokeToken => O::Administer,
@@ -314,6 +318,10 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         | Endpoint::PauseSchedule
         | Endpoint::ResumeSchedule
         | Endpoint::RunSchedule => Box::pin(schedules::one(call, &fields)).await,
+        Endpoint::AmqpConnections
+        | Endpoint::Routing
+        | Endpoint::AddRouting
+        | Endpoint::RemoveRouting => Box::pin(amqp::handle(call, &fields)).await,
         Endpoint::Node => Box::pin(node::show(&call)).await,
         Endpoint::Cluster => Box::pin(cluster::show(&call)).await,
         Endpoint::Drain | Endpoint::Activate | Endpoint::Leave | Endpoint::MoveCopy => {

@@ -2,7 +2,9 @@
 
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
-use super::{Content, Endpoint, Route, RouteMethod, Success, backup, schedules, search, webhook};
+use super::{
+    Content, Endpoint, Route, RouteMethod, Success, amqp, backup, schedules, search, webhook,
+};
 use crate::access::Grant;
 use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
 use crate::frames;
@@ -402,6 +404,10 @@ pub(in crate::http) static ROUTES: &[Route] = &[
     schedules::PAUSE,
     schedules::RESUME,
     schedules::RUN,
+    amqp::CONNECTIONS,
+    amqp::SHOW,
+    amqp::ADD,
+    amqp::REMOVE,
     Route {
         method: RouteMethod::Post,
         path: "/api/v1/queue/{queue}/pause",

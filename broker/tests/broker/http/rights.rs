@@ -6,7 +6,7 @@ use serde_json::json;
 use testkit::asynchronous::until;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-pub(crate) const ALLOWED: [(&str, &str); 15] = [
+pub(crate) const ALLOWED: [(&str, &str); 17] = [
     ("anybody", "Index Health Ready Webhook"),
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
@@ -17,6 +17,8 @@ pub(crate) const ALLOWED: [(&str, &str); 15] = [
     ("wpcd", "Schedules QueueSchedules Schedule"),
     // To set one, `publish` is needed too. Without a body it is refused before that.
     ("d", "SetSchedule DeleteSchedule PauseSchedule ResumeSchedule RunSchedule"),
+    ("w!", "AmqpConnections"),
+    ("wcd", "Routing"),
     ("cd", "Hold"),
     ("p", "Publish PublishToQueues"),
     ("c", "Peek PeekDead Message Receive Stream EndStream Ack AckInQueues Nack Reject Extend"),
@@ -25,7 +27,7 @@ pub(crate) const ALLOWED: [(&str, &str); 15] = [
     (
         "",
         "SetLimits SetRates Settings Tokens CreateToken RevokeToken Drain Activate Leave MoveCopy \
-         Backup CheckRestore Restore FinishRestore AbortRestore",
+         Backup CheckRestore Restore FinishRestore AbortRestore AddRouting RemoveRouting",
     ),
 ];
 

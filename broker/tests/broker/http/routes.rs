@@ -13,6 +13,7 @@ pub(crate) fn body(method: &str, path: &str) -> &'static str {
         "extend" => r#"{"receipts":["x"],"lease_ms":1000}"#,
         "throttles" => r#"{"throttles":[{"name":"a.t","limits":[{"count":99,"per_ms":1}]}]}"#,
         "yearly" if method == "PUT" => r#"{"cron":"@yearly"}"#,
+        "add" | "remove" => r#"{"exchanges":{"a.x":{}}}"#,
         "hold" => r#"{"for_ms":0}"#,
         "redrive" => r#"{"all":true}"#,
         _ if method == "PATCH" && path.contains("/queue/") => r#"{"max_attempts":5}"#,

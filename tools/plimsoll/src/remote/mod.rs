@@ -1,5 +1,6 @@
 //! The subcommands that speak to a running broker, and the options that they share.
 
+pub(crate) mod amqp;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod definitions;

@@ -60,6 +60,8 @@ pub(crate) enum Command {
     Purge(QueueId, bool, ReplyTo<Purged>),
     /// All dead messages, or those with these sorted numbers.
     PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),
+    /// The same for those that have moved to other queues, which is no purge to tell of.
+    RemoveMoved(QueueId, Vec<Seq>, ReplyTo<Purged>),
     AckWithResult(QueueId, String, Arc<str>, ReplyTo<Vec<Settled>>),
     /// Answered when all that was done before is durable.
     WhenDurable(QueueId, ReplyTo<()>),
@@ -99,6 +101,7 @@ impl Command {
             | Self::Redrive(queue, ..)
             | Self::Purge(queue, ..)
             | Self::PurgeDead(queue, ..)
+            | Self::RemoveMoved(queue, ..)
             | Self::AckWithResult(queue, ..)
             | Self::WhenDurable(queue, _)
             | Self::One(queue, ..)
@@ -126,7 +129,9 @@ impl Command {
             Self::Dead(_, _, _, answer) => no(answer, fault),
             Self::PeekDead(_, _, _, answer) => no(answer, fault),
             Self::Redrive(_, _, answer) => no(answer, fault),
-            Self::Purge(_, _, answer) | Self::PurgeDead(.., answer) => no(answer, fault),
+            Self::Purge(_, _, answer)
+            | Self::PurgeDead(.., answer)
+            | Self::RemoveMoved(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
             Self::TakeBack(.., answer) | Self::WhenDurable(_, answer) | Self::Survey(answer) => {
                 no(answer, fault)

@@ -118,6 +118,7 @@ pub(crate) fn purge_dead(
     shard: &mut Shard<impl Sink>,
     queue: QueueId,
     ids: Option<&[Seq]>,
+    is_told: bool,
     answer: ReplyTo<Purged>,
 ) {
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
@@ -128,7 +129,7 @@ pub(crate) fn purge_dead(
     let (mut events, purged) = state.plan_purge_dead_among(queue, ids, shard.time.wall_ms());
     let (audited, announced) = (shard.audited(queue), shard.announcing_purge(queue));
     let then = move |durable: Result<(), Fault>| {
-        if durable.is_ok() {
+        if is_told && durable.is_ok() {
             audited(Action::Purge, &counted(purged, "dead message"));
             announced(purged);
         }

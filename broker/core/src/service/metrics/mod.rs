@@ -3,6 +3,7 @@
 //! A name that misled has a better one beside it, and says so in its `HELP`: dashboards of today go on.
 
 mod activity;
+mod amqp;
 mod broker;
 mod cluster;
 mod process;
@@ -70,6 +71,7 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
     if let Some(cluster) = broker.cluster() {
         cluster::write(&mut text, service, cluster).await;
     }
+    amqp::write(&mut text, service);
     process::write(&mut text, &service.usage().await);
     process::write_allocator(&mut text).await;
     text.single(

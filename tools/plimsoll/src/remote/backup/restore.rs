@@ -9,6 +9,7 @@ use plimsoll::clock::{Clock, SystemClock};
 use plimsoll_broker::api::Band;
 use plimsoll_broker::backup::{CHUNK, Frame, Record, Summary};
 use plimsoll_broker::name::QueueName;
+use plimsoll_broker::routing::{Change, Routing};
 use plimsoll_client::{Advice, Client};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -70,6 +71,7 @@ struct Plan {
     /// The records of these, as they stand in the file.
     admin: Vec<u8>,
     queues: Vec<(QueueName, Vec<u8>)>,
+    routing: Vec<Change>,
     bytes: u64,
     largest: usize,
     messages: u64,
@@ -86,6 +88,10 @@ impl Plan {
                     if options.shift_times { now_ms.saturating_sub(head.created_ms) } else { 0 };
             }
             Some(Record::Admin(_)) if options.queue.is_empty() => self.admin = frame.bytes.to_vec(),
+            Some(Record::Routing(routing)) => {
+                let all = routing.clone().additions();
+                self.routing.extend(all.filter(|of| of.is_within(&options.queue)));
+            }
             Some(Record::Queue(queue)) if is_wanted(&queue.name) => {
                 self.bytes = self.bytes.saturating_add(queue.bytes);
                 self.queues.push((queue.name.clone(), frame.bytes.to_vec()));
@@ -251,7 +257,21 @@ impl Sender<'_> {
         for queue in self.deleted.iter().filter(|_| self.is_stored == Some(false)) {
             self.client.queue(queue.as_str()).delete().await?;
         }
+        self.store_routing().await?;
         Ok(summary)
+    }
+
+    async fn store_routing(&self) -> Result<(), Failure> {
+        let is_left = |of: &&Change| of.queue().is_none_or(|queue| !self.deleted.contains(queue));
+        let all = Vec::from_iter(self.plan.routing.iter().filter(is_left).cloned());
+        if !all.is_empty() && !self.client.cluster().await?["node"].is_null() {
+            output::note("a cluster does not speak AMQP, so exchanges and bindings are left out");
+            return Ok(());
+        }
+        for some in all.chunks(50) {
+            self.client.add_routing(&json!(Routing::from_iter(some.iter().cloned()))).await?;
+        }
+        Ok(())
     }
 }
 

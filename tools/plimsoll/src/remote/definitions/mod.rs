@@ -1,6 +1,7 @@
 //! `plimsoll definitions`: a broker's queues, limits and rates as a file for version control.
 
 mod plan;
+mod routing;
 mod schedules;
 
 use crate::output;
@@ -17,7 +18,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Export the queues, schedules, limits and rates of a running broker as JSON, and apply such a file
+/// Export the queues, schedules, exchanges, limits and rates of a running broker as JSON, and apply such a file
 ///
 /// The file has no messages. docs/operating/definitions.md describes it.
 #[derive(Debug, Subcommand)]
@@ -27,7 +28,7 @@ Examples:
   plimsoll definitions apply definitions.json --dry-run
   plimsoll definitions apply definitions.json")]
 pub(crate) enum Command {
-    /// Print the queues, their schedules, and the persisted limits and rates as sorted JSON
+    /// Print the queues, their schedules, the exchanges, and the persisted limits and rates as sorted JSON
     #[command(after_help = "Example:\n  plimsoll definitions export > definitions.json")]
     Export {
         /// Also print what each token allows, without its text
@@ -48,7 +49,7 @@ pub(crate) struct Apply {
     /// Change nothing; the exit code is 1 if something differs
     #[arg(long)]
     dry_run: bool,
-    /// Delete the queues that the file does not name; they must be empty. If it has schedules, delete all others
+    /// Delete the queues that the file does not name; they must be empty. If it has schedules or exchanges, delete all others
     #[arg(long)]
     prune: bool,
     /// Create the file's tokens that the broker lacks, and print their texts
@@ -118,6 +119,10 @@ async fn export(client: &Client, with_tokens: bool) -> Result<(), Failure> {
     if !schedules.is_empty() {
         file["schedules"] = json!(schedules);
     }
+    let routing = routing::fetch(client).await?;
+    if routing != Default::default() {
+        file["amqp"] = json!(routing);
+    }
     if with_tokens {
         let mut tokens = Vec::from_iter(grants(client).await?.iter().map(plan::written));
         tokens.iter_mut().for_each(Value::sort_all_objects);
@@ -146,9 +151,12 @@ impl Apply {
         }
         let now = queues(client).await?;
         steps.extend(file.plan_queues(&now, self.prune).map_err(wrong)?);
+        let stays = |of: &str| file.queues.contains_key(of) || !self.prune && now.contains_key(of);
+        if let Some(wanted) = &file.amqp {
+            let there = routing::fetch(client).await?;
+            steps.extend(routing::plan(wanted, &there, self.prune, stays).map_err(wrong)?);
+        }
         if let Some(wanted) = &file.schedules {
-            let stays =
-                |of: &str| file.queues.contains_key(of) || !self.prune && now.contains_key(of);
             let there = schedules::fetch(client).await?;
             steps.extend(schedules::plan(wanted, &there, self.prune, stays).map_err(wrong)?);
         }
@@ -209,6 +217,8 @@ async fn take(
         }
         Change::Schedule(name, Some(new)) => drop(queue.set_schedule_json(name, new).await?),
         Change::Schedule(name, None) => drop(queue.delete_schedule(name).await?),
+        Change::Routing(true, routing) => client.add_routing(routing).await?,
+        Change::Routing(false, routing) => client.remove_routing(routing).await?,
         Change::Token(grant) => {
             let made = client.create_token(grant).await?;
             if made.first {

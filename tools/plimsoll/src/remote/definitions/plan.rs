@@ -7,6 +7,7 @@ use plimsoll_broker::access;
 use plimsoll_broker::api::{QueueSettings, Rates, Webhook};
 use plimsoll_broker::json::{self, leaves};
 use plimsoll_broker::name::QueueName;
+use plimsoll_broker::routing::Routing;
 use plimsoll_client::Grant;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -18,8 +19,9 @@ use std::fmt;
 pub(super) struct File {
     /// With all their settings.
     pub(super) queues: BTreeMap<String, Value>,
-    /// None if it has no such section.
+    /// None if it has no such section, as is the next.
     pub(super) schedules: Option<Schedules>,
+    pub(super) amqp: Option<Routing>,
     pub(super) limits: Map<String, Value>,
     pub(super) rates: Map<String, Value>,
     pub(super) tokens: Vec<Grant>,
@@ -42,15 +44,17 @@ pub(super) enum Change {
     Token(Grant),
     /// Sets a schedule of a queue, or deletes it.
     Schedule(String, Option<Value>),
+    /// Adds an exchange, a binding or the flags of a queue, or else removes it.
+    Routing(bool, Value),
 }
 
 impl Change {
     pub(super) const fn action(&self) -> &'static str {
         match self {
             Self::Keep(_) => "persist",
-            Self::Declare(_) => "declare",
+            Self::Declare(_) | Self::Routing(true, _) => "declare",
             Self::Update(..) => "change",
-            Self::Delete | Self::Schedule(_, None) => "delete",
+            Self::Delete | Self::Schedule(_, None) | Self::Routing(false, _) => "delete",
             Self::Schedule(..) => "set",
             Self::Token(_) => "create",
         }
@@ -60,7 +64,7 @@ impl Change {
 /// One request.
 pub(super) struct Step {
     pub(super) change: Change,
-    /// That of a queue, or `limits`, `rates` or `token`.
+    /// That of a queue, or what else it is about.
     pub(super) name: String,
     /// Settings, each with its value before and after.
     pub(super) differs: Vec<(String, Value, Value)>,
@@ -72,7 +76,7 @@ impl fmt::Display for Step {
             Change::Schedule(name, _) => {
                 write!(f, "{} schedule {name:?} of queue {:?}", self.change.action(), self.name)
             }
-            Change::Keep(_) | Change::Token(_) => {
+            Change::Keep(_) | Change::Token(_) | Change::Routing(..) => {
                 write!(f, "{} {}", self.change.action(), self.name)
             }
             _ => write!(f, "{} queue {:?}", self.change.action(), self.name),
@@ -132,6 +136,7 @@ impl File {
         struct Written<Q> {
             queues: Option<Q>,
             schedules: Option<Schedules>,
+            amqp: Option<Routing>,
             #[serde(default)]
             limits: Map<String, Value>,
             #[serde(default)]
@@ -146,7 +151,7 @@ impl File {
             }
             serde_json::from_str(text).map_err(|error| json::told(text.as_bytes(), &error))
         }
-        let Written { queues: pairs, schedules, limits, rates, tokens } =
+        let Written { queues: pairs, schedules, amqp, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
         let mut queues = BTreeMap::new();
         for (name, settings) in pairs.map(|of| of.0).unwrap_or_default() {
@@ -172,7 +177,7 @@ impl File {
             grant.check_fields().map_err(|error| format!("token {number}: {error}"))?;
         }
         let tokens = serde_json::from_value(json!(tokens)).map_err(|error| error.to_string())?;
-        Ok(Self { queues, schedules, limits, rates, tokens })
+        Ok(Self { queues, schedules, amqp, limits, rates, tokens })
     }
 
     /// `now` has the limits and rates in force. Those named in `live` would not outlast a restart.

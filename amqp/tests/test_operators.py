@@ -1,0 +1,94 @@
+"""What operators and their tools see and keep of AMQP."""
+
+import base64
+import json
+import struct
+import tempfile
+from pathlib import Path
+
+import pika
+from case import OPEN, Case, drain, frame, method, take
+from testkit import until
+
+
+class Operators(Case):
+    def declare(self):
+        channel = self.channel("letters", vhost="shop")
+        channel.queue_declare("work", durable=True, arguments={"x-dead-letter-exchange": "failed"})
+        channel.queue_declare("mine", exclusive=True)
+        channel.exchange_declare("failed", "topic", durable=True)
+        channel.exchange_declare("passing")
+        channel.queue_bind("mine", "failed", "#")
+        for key in ["work", *map(str, range(120))]:
+            channel.queue_bind("letters", "failed", key)
+        return channel
+
+    def use_another_broker(self):
+        self.setUp()
+        self.channel("other")
+
+    def assert_dead_letters_move(self):
+        channel = self.channel(vhost="shop")
+        channel.basic_publish("", "work", b"x")
+        channel.basic_reject(take(channel, "work")[0].delivery_tag, requeue=False)
+        self.assertEqual(take(channel, "letters")[2], b"x")
+        self.assertEqual(self.command("amqp", "exchanges").splitlines()[1:], ["shop/failed  topic  durable"])
+        self.assertEqual(len(self.command("amqp", "bindings").splitlines()), 122)
+
+    def file(self):
+        return Path(self.enterContext(tempfile.TemporaryDirectory()), "file")
+
+    def test_a_backup_has_what_is_durable(self):
+        self.declare()
+        self.command("backup", "save", file := self.file())
+        self.use_another_broker()
+        self.command("backup", "restore", file, "--resume", "--queue", "shop/")
+        self.assert_dead_letters_move()
+
+    def test_definitions_have_what_is_durable(self):
+        self.declare()
+        (file := self.file()).write_text(exported := self.command("definitions", "export"))
+        self.use_another_broker()
+        self.channel().exchange_declare("other", durable=True)
+        self.assertIn('delete exchange "other"', self.command("definitions", "apply", file, "--prune"))
+        self.assertEqual(self.command("definitions", "export"), exported)
+        self.assertEqual(self.command("definitions", "apply", file), "nothing differs\n")
+        self.assert_dead_letters_move()
+        for routing, said in [
+            ({"exchanges": {"shop/failed": {"durable": True}}}, "cannot be changed"),
+            ({"bindings": [{"source": "none", "destination": {"queue": "shop/work"}}]}, "its exchange is not in the file"),
+            ({"bindings": [{"source": "amq.topic", "destination": {"queue": "none"}}]}, "its queue is not in the file"),
+        ]:
+            file.write_text(json.dumps({"amqp": routing}))
+            self.assertIn(said, self.command("definitions", "apply", file, code=2))
+
+    def test_flower_and_keda_read_their_queues(self):
+        channel = self.declare()
+        for _ in range(3):
+            channel.basic_publish("", "work", b"x")
+        channel.basic_qos(prefetch_count=1)
+        channel.basic_consume("work", print)
+        until(lambda: self.queue("shop/work")["messages"]["in_flight"])
+        self.broker.token = self.broker.create_token(rights=["admin"])["token"]
+        token = self.broker.create_token(rights=["watch"], prefix="shop/")["token"]
+        self.broker.token = None
+
+        def get(path, password=token):
+            pair = base64.b64encode(f"any:{password}".encode()).decode()
+            return self.broker.send(f"GET /api/queues{path}", headers=f"Authorization: Basic {pair}\r\n")
+
+        expected = {"name": "work", "vhost": "shop", "messages": 3, "messages_ready": 2, "messages_unacknowledged": 1}
+        until(lambda: get("/shop/work").json().items() >= expected.items())
+        self.assertEqual([[of["name"] for of in get(path).json()] for path in ("/shop", "/")], [["letters", "work"], ["shop/letters", "shop/work"]])
+        page = get("/shop?page=1&use_regex=true&pagination=false&name=%5Ew.%2A%24&page_size=100").json()
+        self.assertEqual(([of["messages"] for of in page["items"]], page["page_count"]), ([3], 1))
+        wrong = [get("/shop/wor"), get("/%2F/other"), get("/shop", "guest"), get("/shop?use_regex=true&name=(")]
+        self.assertEqual([response.status for response in wrong], [404, 403, 401, 400])
+
+    def test_a_publish_that_is_refused_after_its_client_has_left_is_an_alert(self):
+        self.broker.ask("PUT", "queue/a", ordering_key=[{"header": "needed"}])
+        publish = method(1, pika.spec.Basic.Publish(routing_key="a")) + frame(2, 1, struct.pack(">HHQH", 60, 0, 0, 0))
+        with self.raw(OPEN + publish + method(0, pika.spec.Connection.Close(200, "", 0, 0))):
+            until(lambda: "amqp_lost" in str(self.broker.ask("GET", "attention")))
+        self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 1\n", self.broker.send("GET /metrics").body)
+        self.assertEqual(drain(self.channel(), "a"), [])

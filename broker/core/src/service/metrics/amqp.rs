@@ -1,0 +1,20 @@
+//! Connections, exchanges and bindings of AMQP.
+
+use super::Text;
+use crate::service::{Service, lock};
+
+pub(super) fn write(text: &mut Text, service: &Service) {
+    let all = service.amqp().map(|of| of.connections()).unwrap_or_default();
+    let blocked = all.iter().filter(|of| of.blocked.is_some()).count();
+    let (exchanges, bindings) = service.broker.topology().counts();
+    for (name, help, value) in [
+        ("amqp_connections", "Connections of AMQP now.", all.len()),
+        ("amqp_blocked_connections", "Those whose publishes have waited for a second.", blocked),
+        ("amqp_exchanges", "Exchanges, without the built-in ones.", exchanges),
+        ("amqp_bindings", "Bindings.", bindings),
+    ] {
+        text.single(name, "gauge", help, value);
+    }
+    let help = "Publishes over AMQP that could not be stored before their clients left.";
+    text.single("amqp_lost_publishes_total", "counter", help, lock(&service.lost).count);
+}

@@ -1,0 +1,94 @@
+//! The connections, exchanges and bindings of AMQP.
+
+use super::parts::{queue_link, table};
+use crate::client::Problem;
+use crate::format::counted;
+use crate::layout::Page;
+use crate::text::{line, sentence};
+use crate::time::relative;
+use crate::view::View;
+use maud::{Markup, html};
+use plimsoll_broker::routing::{Destination, Routing};
+use plimsoll_broker::service::AmqpConnections;
+
+const TITLE: &str = "AMQP";
+const ROWS_MAX: usize = 200;
+
+pub(super) async fn render(view: &View) -> Result<Page, Problem> {
+    let path = format!("/amqp/connections?limit={ROWS_MAX}");
+    let all = view.get_if::<AmqpConnections>(view.sees_node(), &path).await.transpose()?;
+    let mut content = html! { @if let Some(all) = &all { (connections(view, all)) } };
+    // There may be very many bindings, so they are not read again with each refresh.
+    if view.is_page() {
+        let routing: Routing = view.client.get("/amqp/routing").await?;
+        content = html! { h1 { (TITLE) } (content) (exchanges(&routing)) (bindings(&routing)) };
+    }
+    Ok(Page::new(TITLE, content))
+}
+
+/// A table, or why it is short.
+fn list(what: &str, heads: &[&str], total: usize, rows: &Markup) -> Markup {
+    html! {
+        h2 { (counted(total as u64, what)) }
+        @if total > 0 { (table(&format!("The first {ROWS_MAX} {what}s"), heads, rows)) }
+        @if total > ROWS_MAX { p.quiet { code { "plimsoll amqp " (what) "s" } " lists more." } }
+    }
+}
+
+fn connections(view: &View, all: &AmqpConnections) -> Markup {
+    let rows = html! {
+        @for of in &all.connections {
+            tr data-key=(of.client) {
+                th.name scope="row" { (line(&of.client)) }
+                td.name { (line(&of.name)) }
+                td.name { (line(&of.vhost)) }
+                td { (of.channels) }
+                td { (relative(of.since_ms, view.now_ms)) }
+                td.state {
+                    @if let Some(why) = &of.blocked { span.badge.hard { "blocked" } " " (sentence(why)) } @else { "ok" }
+                }
+            }
+        }
+    };
+    let heads = ["Client", "Name", "Virtual host", "Channels", "Opened", "State"];
+    html! {
+        section #connections.card data-live {
+            (list("connection", &heads, all.total.try_into().unwrap_or(usize::MAX), &rows))
+            @if !all.enabled { p.quiet { "This broker does not listen for AMQP. " code { "plimsoll serve --amqp" } " does." } }
+        }
+    }
+}
+
+fn exchanges(all: &Routing) -> Markup {
+    let rows = html! {
+        @for (name, of) in all.exchanges.iter().take(ROWS_MAX) {
+            tr {
+                th.name scope="row" { (line(name.as_str())) }
+                td { (format!("{:?}", of.kind).to_lowercase()) }
+                td { (line(&of.flags().join(", "))) }
+            }
+        }
+    };
+    html! { section #exchanges.card { (list("exchange", &["Name", "Type", "Flags"], all.exchanges.len(), &rows)) } }
+}
+
+fn bindings(all: &Routing) -> Markup {
+    let rows = html! {
+        @for of in all.bindings.iter().take(ROWS_MAX) {
+            tr {
+                th.name scope="row" { (line(of.source.as_str())) }
+                td.name { (line(&of.rule())) }
+                td.name {
+                    @match &of.destination {
+                        Destination::Exchange(name) => { "exchange " (line(name.as_str())) }
+                        Destination::Queue(name) if all.queues.get(name).is_some_and(|of| of.in_memory) => {
+                            (line(name.as_str())) " " span.quiet { "in memory" }
+                        }
+                        Destination::Queue(name) => (queue_link(name.as_str())),
+                    }
+                }
+            }
+        }
+    };
+    html! { section #bindings.card { (list("binding", &["Exchange", "Key", "Destination"], all.bindings.len(), &rows)) } }
+}
