@@ -12,7 +12,8 @@ from testkit import DEADLINE_SECONDS, make_certificate, until
 
 class Connections(Case):
     def answer(self, sent):
-        with self.raw(sent + method(0, pika.spec.Connection.CloseOk())) as raw:
+        """All that the broker says until it closes the socket."""
+        with self.raw(sent) as raw:
             return b"".join(iter(lambda: raw.recv(1 << 16), b""))
 
     def test_a_bad_frame_closes_only_its_own_connection(self):

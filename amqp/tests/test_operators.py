@@ -63,13 +63,13 @@ class Operators(Case):
             self.assertIn(said, self.command("definitions", "apply", file, code=2))
 
     def test_flower_and_keda_read_their_queues(self):
-        channel = self.declare()
+        self.declare()
+        self.broker.token = self.broker.create_token(rights=["admin"])["token"]
+        channel = self.channel(vhost="shop", password=self.broker.token)
         for _ in range(3):
             channel.basic_publish("", "work", b"x")
         channel.basic_qos(prefetch_count=1)
         channel.basic_consume("work", print)
-        until(lambda: self.queue("shop/work")["messages"]["in_flight"])
-        self.broker.token = self.broker.create_token(rights=["admin"])["token"]
         token = self.broker.create_token(rights=["watch"], prefix="shop/")["token"]
         self.broker.token = None
 

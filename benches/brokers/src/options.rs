@@ -23,7 +23,7 @@ pub(crate) struct Options {
     /// Only these rows.
     #[arg(long, value_delimiter = ',', value_name = "ROW", value_parser = ROWS.map(|row| row.id))]
     only: Vec<String>,
-    /// Only these systems: plimsoll (all builds), a build's label, redis, postgres, rabbitmq, nats.
+    /// Only these systems: plimsoll (all builds), a build's label, redis, postgres, rabbitmq, rabbitmq-classic, nats.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     pub(crate) systems: Vec<String>,
     /// Only this way to use clients. [default: both]

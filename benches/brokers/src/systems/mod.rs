@@ -1,5 +1,7 @@
 //! What a system must do to be measured, and which systems there are.
 
+#[cfg(feature = "rabbitmq")]
+mod amqp;
 #[cfg(feature = "nats")]
 mod nats;
 mod plimsoll;
@@ -94,20 +96,24 @@ fn version_of(program: &Path) -> Result<String> {
     Ok(version_in(&String::from_utf8_lossy(&output.stdout)).to_owned())
 }
 
-const PEERS: [&str; 4] = ["redis", "postgres", "rabbitmq", "nats"];
+const PEERS: [&str; 5] = ["redis", "postgres", "rabbitmq", "rabbitmq-classic", "nats"];
 
 fn find_peer(name: &str, nodes: usize) -> Result<Box<dyn System>> {
     match name {
-        "redis" | "postgres" if nodes > 1 => bail!("it is measured with one node only"),
+        "redis" | "postgres" | "rabbitmq-classic" if nodes > 1 => {
+            bail!("it is measured with one node only")
+        }
         #[cfg(feature = "redis")]
         "redis" => redis::find(),
         #[cfg(feature = "postgres")]
         "postgres" => postgres::find(),
         #[cfg(feature = "rabbitmq")]
-        "rabbitmq" => rabbitmq::find(),
+        "rabbitmq" => rabbitmq::find("quorum"),
+        #[cfg(feature = "rabbitmq")]
+        "rabbitmq-classic" => rabbitmq::find("classic"),
         #[cfg(feature = "nats")]
         "nats" => nats::find(),
-        other => bail!("this program was built without the feature {other}"),
+        other => bail!("this program was built without the client for {other}"),
     }
 }
 

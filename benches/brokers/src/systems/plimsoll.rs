@@ -27,6 +27,9 @@ pub(crate) enum Access {
     Token,
     /// With a token, over TLS.
     Tls,
+    /// Over AMQP, with the client that RabbitMQ gets. One node only.
+    #[cfg(feature = "rabbitmq")]
+    Amqp,
 }
 
 impl Access {
@@ -35,6 +38,8 @@ impl Access {
             Self::Open => build.to_owned(),
             Self::Token => format!("{build}+token"),
             Self::Tls => format!("{build}+tls"),
+            #[cfg(feature = "rabbitmq")]
+            Self::Amqp => format!("{build}+amqp"),
         }
     }
 }
@@ -69,9 +74,9 @@ impl Plimsoll {
             plimsoll_client::Client::builder(urls.join(","))
         };
         let client = match self.access {
-            Access::Open => by("http"),
             Access::Token => by("http").token(TOKEN),
             Access::Tls => by("https").token(TOKEN).ca_file(self.secrets.path().join("cert")),
+            _ => by("http"),
         };
         Ok(client.build()?)
     }
@@ -97,7 +102,17 @@ impl System for Plimsoll {
             (|name| self.secrets.path().join(name), |port| format!("127.0.0.1:{port}"));
         for node in 0..server.ports.len() {
             let mut command = server.command(&self.program, node);
-            command.args(["serve", "--listen", &address(server.ports[node])]);
+            match self.access {
+                #[cfg(feature = "rabbitmq")]
+                Access::Amqp => command.args([
+                    "serve",
+                    "--listen",
+                    &address(0),
+                    "--amqp",
+                    &address(server.ports[node]),
+                ]),
+                _ => command.args(["serve", "--listen", &address(server.ports[node])]),
+            };
             if server.ports.len() > 1 {
                 command.args(["--data", &format!("data-{node}")]);
                 command.args(["--cluster", &address(server.cluster_ports[node])]);
@@ -107,7 +122,7 @@ impl System for Plimsoll {
                 server.listens(server.ports[0]).await?;
                 command.args(["--join", &address(server.cluster_ports[0])]);
             }
-            if self.access != Access::Open {
+            if matches!(self.access, Access::Token | Access::Tls) {
                 command.arg("--admin-token-file").arg(file("token"));
             }
             if self.access == Access::Tls {
@@ -123,6 +138,10 @@ impl System for Plimsoll {
     }
 
     async fn connect(&self, ports: &[u16], _: usize) -> Result<Arc<dyn Client>> {
+        #[cfg(feature = "rabbitmq")]
+        if self.access == Access::Amqp {
+            return super::amqp::connect(ports[0], "quorum").await;
+        }
         let client = self.client(ports)?;
         client.queues().await?;
         Ok(Arc::new(client))

@@ -1,25 +1,16 @@
-//! RabbitMQ: quorum queues with publisher confirms, and a channel for each publisher and consumer.
+//! RabbitMQ, with quorum queues or classic ones.
 
-use super::{Client, Consumer, Publisher, System, arrived, version_in};
+use super::{Client, System, amqp, version_in};
 use crate::leaders::{Leader, Leaders};
-use crate::rows::PREFETCH;
 use crate::server::{self, Server, free_ports};
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures_util::future::try_join_all;
-use lapin::options::{BasicAckOptions, QueueDeclareOptions};
-use lapin::types::{AMQPValue, FieldTable, ShortString};
-use lapin::{BasicProperties, Channel, Connection};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::sync::OnceCell;
+use std::sync::Arc;
 
 /// What packages put on the `PATH` is a wrapper of this, which changes to the user of the system's service.
 const UNWRAPPED: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-const PERSISTENT: u8 = 2;
 /// The file in our directory with the port of Erlang's port mapper.
 const MAPPER: &str = "epmd.port";
 
@@ -37,15 +28,16 @@ const PATHS: [(&str, &str); 7] = [
 struct RabbitMq {
     program: PathBuf,
     epmd: PathBuf,
+    queue_type: &'static str,
 }
 
-pub(super) fn find() -> Result<Box<dyn System>> {
+pub(super) fn find(queue_type: &'static str) -> Result<Box<dyn System>> {
     let mut program = server::find("rabbitmq-server")?;
     let real = program.canonicalize()?;
     if real.starts_with("/usr/sbin") || real.ends_with("rabbitmq-script-wrapper") {
         program = UNWRAPPED.into();
     }
-    Ok(Box::new(RabbitMq { program, epmd: server::find("epmd")? }))
+    Ok(Box::new(RabbitMq { program, epmd: server::find("epmd")?, queue_type }))
 }
 
 fn node_name(port: u16) -> String {
@@ -129,9 +121,7 @@ impl System for RabbitMq {
     }
 
     async fn connect(&self, ports: &[u16], _: usize) -> Result<Arc<dyn Client>> {
-        let url = format!("amqp://127.0.0.1:{}/%2f", ports[0]);
-        let connection = Connection::connect(&url, Default::default()).await?;
-        Ok(Arc::new(Connected { connection, admin: OnceCell::new(), channels: Mutex::default() }))
+        amqp::connect(ports[0], self.queue_type).await
     }
 
     async fn replicated(&self, server: &Server, queues: &[String]) -> Result<Leaders> {
@@ -150,119 +140,6 @@ impl System for RabbitMq {
             String::from_utf8_lossy(&output.stderr)
         );
         leaders_in(&String::from_utf8_lossy(&output.stdout), &server.ports, queues)
-    }
-}
-
-struct Connected {
-    connection: Connection,
-    admin: OnceCell<Channel>,
-    /// Kept for `close`.
-    channels: Mutex<Vec<Channel>>,
-}
-
-impl Connected {
-    async fn channel(&self) -> Result<Channel> {
-        let channel = self.connection.create_channel().await?;
-        self.channels.lock().unwrap().push(channel.clone());
-        Ok(channel)
-    }
-
-    async fn admin(&self) -> Result<&Channel> {
-        self.admin.get_or_try_init(|| self.channel()).await
-    }
-
-    /// Returns how many messages are ready.
-    async fn quorum_queue(&self, queue: &str, passive: bool) -> Result<u64> {
-        let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
-        let options = QueueDeclareOptions { passive, ..QueueDeclareOptions::durable() };
-        let queue = self.admin().await?.queue_declare(queue.into(), options, arguments).await?;
-        Ok(queue.message_count().into())
-    }
-}
-
-#[async_trait]
-impl Client for Connected {
-    async fn declare(&self, queue: &str) -> Result<()> {
-        self.quorum_queue(queue, false).await.map(drop)
-    }
-
-    async fn delete(&self, queue: &str) -> Result<()> {
-        self.admin().await?.queue_delete(queue.into(), Default::default()).await?;
-        Ok(())
-    }
-
-    async fn count(&self, queue: &str) -> Result<u64> {
-        self.quorum_queue(queue, true).await
-    }
-
-    async fn publisher(&self, queue: &str) -> Result<Arc<dyn Publisher>> {
-        let channel = self.channel().await?;
-        channel.confirm_select(Default::default()).await?;
-        Ok(Arc::new(Writer { channel, queue: queue.into() }))
-    }
-
-    async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>> {
-        let channel = self.channel().await?;
-        channel.basic_qos(PREFETCH as u16, Default::default()).await?;
-        Ok(Box::new(Reader { channel, queue: queue.into(), stream: None, last: 0 }))
-    }
-
-    async fn close(&self) -> Result<()> {
-        // Acks have no answer, and the last ones may still be on their way to the queue.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let channels = std::mem::take(&mut *self.channels.lock().unwrap());
-        for channel in channels {
-            channel.close(200, "done".into()).await?;
-        }
-        Ok(self.connection.close(200, "done".into()).await?)
-    }
-}
-
-struct Writer {
-    channel: Channel,
-    queue: ShortString,
-}
-
-#[async_trait]
-impl Publisher for Writer {
-    async fn publish(&self, payloads: Vec<Bytes>) -> Result<()> {
-        let sent = payloads.iter().map(|payload| {
-            let properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-            let queue = self.queue.clone();
-            self.channel.basic_publish("".into(), queue, Default::default(), payload, properties)
-        });
-        for confirm in try_join_all(sent).await? {
-            ensure!(confirm.await?.is_ack(), "a publish was refused");
-        }
-        Ok(())
-    }
-}
-
-struct Reader {
-    channel: Channel,
-    queue: ShortString,
-    stream: Option<lapin::Consumer>,
-    last: u64,
-}
-
-#[async_trait]
-impl Consumer for Reader {
-    async fn take(&mut self) -> Result<Vec<Bytes>> {
-        let stream = match &mut self.stream {
-            Some(stream) => stream,
-            none => {
-                let (queue, (tag, options, arguments)) = (self.queue.clone(), Default::default());
-                none.insert(self.channel.basic_consume(queue, tag, options, arguments).await?)
-            }
-        };
-        let taken = arrived(stream).await?;
-        self.last = taken.last().map_or(self.last, |delivery| delivery.delivery_tag);
-        Ok(taken.into_iter().map(|delivery| delivery.data.into()).collect())
-    }
-
-    async fn ack(&mut self) -> Result<()> {
-        Ok(self.channel.basic_ack(self.last, BasicAckOptions { multiple: true }).await?)
     }
 }
 
