@@ -83,6 +83,13 @@ impl<'a> Asked<'a> {
         self.text(QUEUE_TYPE) == Some("quorum") || self.get(DELIVERY_LIMIT).is_some()
     }
 
+    /// Whether it goes with its clients, and needs nothing that only a stored queue has.
+    pub(crate) fn fits_in_memory(self) -> bool {
+        let QueueFlags { exclusive, auto_delete, durable, .. } = *self.0;
+        let needs_store = self.dead_letters().is_some() || self.get(DELIVERY_LIMIT).is_some();
+        (exclusive || auto_delete && !durable) && !needs_store
+    }
+
     /// Users expect the disk to be the only limit that they have not asked for.
     pub(crate) fn settings(self) -> QueueSettings {
         let (max_messages, max_bytes) = (self.number(MAX_LENGTH), self.number(MAX_BYTES));
@@ -149,9 +156,6 @@ impl<'a> Asked<'a> {
             )
         } else if !has_letters && self.get(LETTER_KEY).is_some() {
             refuse(LETTER_KEY, "it needs x-dead-letter-exchange")
-        } else if self.0.in_memory && (has_letters || self.get(DELIVERY_LIMIT).is_some()) {
-            let name = if has_letters { LETTER_EXCHANGE } else { DELIVERY_LIMIT };
-            refuse(name, "not for a queue that is exclusive, or auto-delete and not durable")
         } else if has_letters && self.settings().overflow == Overflow::DropOldest {
             refuse(OVERFLOW, "dropped messages cannot be dead-lettered; use reject-publish")
         } else {

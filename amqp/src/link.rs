@@ -2,16 +2,15 @@
 
 use crate::exception::{Exception, LOCKED};
 use crate::lock;
-use crate::memory::Memory;
 use crate::output::Output;
 use crate::queues::Queues;
 use crate::wire::{self, Id};
 use plimsoll_broker_core::name::{BadName, QueueName};
 use plimsoll_broker_core::service::{AmqpConnection, Caller};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -45,7 +44,7 @@ pub(crate) struct Link {
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
     /// Its exclusive queues. One that has expired may have left its name to another connection.
-    pub(crate) owned: Mutex<BTreeMap<QueueName, Weak<Memory>>>,
+    pub(crate) owned: Mutex<BTreeSet<QueueName>>,
     /// The broker has closed the connection.
     pub(crate) failed: Notify,
     /// How many [`Blocked`] there are, and the reason of the latest.
@@ -80,20 +79,16 @@ impl Link {
 
     /// Whether the queue of this name is one of its exclusive ones.
     pub(crate) fn owns(&self, name: &QueueName) -> bool {
-        let owned = lock(&self.owned).get(name).and_then(Weak::upgrade);
-        owned.zip(self.queues.memory(name)).is_some_and(|(own, now)| Arc::ptr_eq(&own, &now))
+        self.queues.owner(name) == Some(self.number)
     }
 
     pub(crate) fn delete_owned(&self) {
-        let names = Vec::from_iter(lock(&self.owned).keys().cloned());
-        for name in names.iter().filter(|name| self.owns(name)) {
-            self.queues.delete_memory(name);
-        }
+        let names = std::mem::take(&mut *lock(&self.owned));
+        names.into_iter().filter(|name| self.owns(name)).for_each(|name| self.queues.release(name));
     }
 
     pub(crate) fn check_owner(&self, name: &QueueName) -> Result<(), Exception> {
-        let is_exclusive = self.queues.memory(name).is_some_and(|queue| queue.is_exclusive);
-        if is_exclusive && !self.owns(name) {
+        if self.queues.owner(name).is_some_and(|owner| owner != self.number) {
             let name = name.as_str();
             return Err(
                 LOCKED.because(format_args!("queue {name:?} is exclusive to another connection"))

@@ -60,7 +60,6 @@ impl State {
 
 #[derive(Debug)]
 pub(crate) struct Memory {
-    pub(crate) is_exclusive: bool,
     name: QueueName,
     settings: Box<QueueSettings>,
     /// A permit for each byte that all queues in memory may still take.
@@ -70,14 +69,9 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new(
-        name: QueueName,
-        settings: QueueSettings,
-        is_exclusive: bool,
-        shared: Arc<Semaphore>,
-    ) -> Self {
+    pub(crate) fn new(name: QueueName, settings: QueueSettings, shared: Arc<Semaphore>) -> Self {
         let (state, changed) = Default::default();
-        Self { is_exclusive, name, settings: Box::new(settings), shared, state, changed }
+        Self { name, settings: Box::new(settings), shared, state, changed }
     }
 
     /// Says whether the queue has taken the message. The oldest ones make room for it.

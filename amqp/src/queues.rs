@@ -23,13 +23,15 @@ use tokio::time::{Instant, sleep_until};
 /// The most queues in memory.
 const IN_MEMORY_MAX: usize = 100_000;
 
-/// A queue that is in memory, has consumers, or expires.
+/// A queue that is in memory, is exclusive, has consumers, or expires.
 #[derive(Debug, Default)]
 struct Entry {
     memory: Option<(Arc<Memory>, tokio::sync::OwnedSemaphorePermit)>,
     /// It is replaced when the queue is deleted, so that consumers of the old one do not count for a new one.
     consumers: Arc<()>,
     has_exclusive_consumer: bool,
+    /// The number of the connection that it is exclusive to.
+    owner: Option<u64>,
     expiry: Option<AbortHandle>,
 }
 
@@ -81,7 +83,10 @@ impl Amqp for Queues {
     fn adopt_queues(self: Arc<Self>) {
         let names = self.service.topology(|of| Vec::from_iter(of.queues().map(|of| of.0.clone())));
         for name in names {
-            if lock(&self.entries).get(&name).is_none_or(|entry| entry.expiry.is_none()) {
+            // Its connection has ended with an earlier run of the broker.
+            if self.flags(&name).is_some_and(|of| of.exclusive) && self.owner(&name).is_none() {
+                self.release(name);
+            } else if lock(&self.entries).get(&name).is_none_or(|entry| entry.expiry.is_none()) {
                 self.touch(&name);
             }
         }
@@ -115,28 +120,45 @@ impl Queues {
         Some(Arc::clone(&lock(&self.entries).get(name)?.memory.as_ref()?.0))
     }
 
-    /// Says whether it is new. None if there are too many.
+    /// Leaves one as it is that exists already. False if there are too many.
     pub(crate) fn create_memory(
         &self,
         name: &QueueName,
         asked: Asked<'_>,
-        is_exclusive: bool,
-    ) -> Option<bool> {
+        owner: Option<u64>,
+    ) -> bool {
         let mut entries = lock(&self.entries);
         if entries.get(name).is_some_and(|entry| entry.memory.is_some()) {
-            return Some(false);
+            return true;
         }
-        let counted = Arc::clone(&self.memory_queues).try_acquire_owned().ok()?;
-        let memory = Memory::new(
-            name.clone(),
-            asked.settings(),
-            is_exclusive,
-            Arc::clone(&self.memory_bytes),
-        );
+        let Ok(counted) = Arc::clone(&self.memory_queues).try_acquire_owned() else { return false };
+        let memory = Memory::new(name.clone(), asked.settings(), Arc::clone(&self.memory_bytes));
         let mut entry = Entry::default();
-        entry.memory = Some((Arc::new(memory), counted));
+        (entry.memory, entry.owner) = (Some((Arc::new(memory), counted)), owner);
         entries.insert(name.clone(), entry);
-        Some(true)
+        true
+    }
+
+    pub(crate) fn owner(&self, name: &QueueName) -> Option<u64> {
+        lock(&self.entries).get(name)?.owner
+    }
+
+    /// Makes a stored queue exclusive before it is created, unless another connection was quicker.
+    pub(crate) fn claim(&self, name: &QueueName, owner: u64) {
+        lock(&self.entries).entry(name.clone()).or_default().owner.get_or_insert(owner);
+    }
+
+    /// Ends a queue whose owner has left. One in memory is gone at once.
+    pub(crate) fn release(self: &Arc<Self>, name: QueueName) {
+        if self.delete_memory(&name).is_some() {
+            return;
+        }
+        // It may have been deleted over HTTP, and be another queue by now.
+        if !self.flags(&name).is_some_and(|flags| flags.exclusive) {
+            return self.forget(&name);
+        }
+        let queues = Arc::clone(self);
+        tokio::spawn(async move { queues.delete(&name).await });
     }
 
     /// Says how many messages it had. None if there is no such queue in memory.
@@ -156,10 +178,10 @@ impl Queues {
     async fn delete(&self, name: &QueueName) {
         // Consumers that leave because the broker stops will be back.
         if self.delete_memory(name).is_none() && !*self.stopping.borrow() {
-            self.forget(name);
             if let Err(error) = self.own.delete(name, None).await {
                 tracing::debug!(queue = %name, %error, "an unused queue was not deleted");
             }
+            self.forget(name);
         }
     }
 
@@ -198,7 +220,9 @@ impl Queues {
 
     fn drop_unused(&self, name: &QueueName) {
         let mut entries = lock(&self.entries);
-        if entries.get(name).is_some_and(|entry| entry.consumers() == 0 && entry.memory.is_none()) {
+        let is_unused =
+            |of: &Entry| of.consumers() == 0 && of.memory.is_none() && of.owner.is_none();
+        if entries.get(name).is_some_and(is_unused) {
             entries.remove(name);
         }
     }

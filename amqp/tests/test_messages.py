@@ -114,6 +114,18 @@ class Messages(Case):
         self.restart()
         self.assertEqual(take(self.channel(), "letters")[1].headers["x-first-death-reason"], "delivery_limit")
 
+    def test_an_exclusive_queue_with_dead_letters_is_stored_until_its_connection_ends(self):
+        arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "letters", "x-message-ttl": 1}
+        for end in (lambda channel: channel.connection.close(), lambda _: self.restart()):
+            channel = self.channel("letters")
+            channel.queue_declare("mine", exclusive=True, arguments=arguments)
+            self.fill(channel, "mine", 1)
+            self.assertEqual(take(channel, "letters")[2], b"0")
+            with self.refused(405):
+                self.channel().basic_get("mine")
+            end(channel)
+            until(lambda: self.broker.send("GET /api/v1/queue/mine").status == 404)
+
     def test_a_consumers_throttle_holds_messages_back(self):
         channel, got = self.channel("a"), []
         self.fill(channel, "a", 5)

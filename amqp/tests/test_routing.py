@@ -97,7 +97,7 @@ class Routing(Case):
             (406, "broker.payload_max", lambda of: of.basic_publish("", "a", bytes(300_000))),
             (406, "at most 12288", lambda of: of.basic_publish("", "a", b"", BasicProperties(headers={"a": "x" * 13_000}))),
             (406, "unknown delivery tag", lambda of: (of.basic_ack(7), of.basic_qos())),
-            (503, "exchange type", lambda of: of.exchange_declare("y", "x-random")),
+            (406, "exchange type", lambda of: of.exchange_declare("y", "x-random")),
             (540, "transactions", lambda of: of.tx_select()),
         ]:
             with self.subTest(text), self.refused(code, text):

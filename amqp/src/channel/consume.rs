@@ -197,7 +197,7 @@ impl Channel {
         let short = self.link.queues.service.random_name(&format!("{REPLY_TO}."))?;
         let name = self.link.name(&short)?;
         self.link.caller.check(Operation::Consume, Some(&name))?;
-        self.create_memory(&name, &QueueFlags::default(), true)?;
+        self.create_memory(&name, &QueueFlags { exclusive: true, ..QueueFlags::default() })?;
         self.consumers.replies = Some((consumer, short));
         Ok(name)
     }

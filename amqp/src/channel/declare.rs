@@ -4,8 +4,7 @@ use super::Channel;
 use super::publish::REPLY_TO;
 use crate::arguments::{Asked, arguments};
 use crate::exception::{
-    ACCESS_REFUSED, COMMAND_INVALID, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue,
-    no_exchange,
+    ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
 use crate::lock;
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
@@ -29,7 +28,7 @@ fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
     let name = if is_delayed { inner.unwrap_or_default() } else { &declare.kind };
     let kind = serde_json::from_value(name.into()).map_err(|_| match is_delayed {
         true => PRECONDITION.because("x-delayed-type: expected direct, fanout, topic or headers"),
-        false => COMMAND_INVALID.because(format_args!(
+        false => PRECONDITION.because(format_args!(
             "there is no exchange type {name:?}; expected direct, fanout, topic, headers or x-delayed-message"
         )),
     });
@@ -159,17 +158,12 @@ impl Channel {
         &self,
         name: &QueueName,
         flags: &QueueFlags,
-        is_exclusive: bool,
     ) -> Result<(), Exception> {
-        let is_new = self.link.queues.create_memory(name, Asked(flags), is_exclusive);
-        if is_new
-            .ok_or_else(|| PRECONDITION.because("a broker has at most 100000 queues in memory"))?
-            && is_exclusive
-        {
-            let queue = self.link.queues.memory(name);
-            lock(&self.link.owned)
-                .extend(queue.map(|of| (name.clone(), std::sync::Arc::downgrade(&of))));
+        let owner = flags.exclusive.then_some(self.link.number);
+        if !self.link.queues.create_memory(name, Asked(flags), owner) {
+            return Err(PRECONDITION.because("a broker has at most 100000 queues in memory"));
         }
+        lock(&self.link.owned).extend(owner.map(|_| name.clone()));
         Ok(())
     }
 
@@ -217,11 +211,13 @@ impl Channel {
         let mut flags = QueueFlags {
             durable: declare.durable,
             auto_delete: declare.auto_delete,
-            in_memory: declare.exclusive || declare.auto_delete && !declare.durable,
+            exclusive: declare.exclusive,
+            in_memory: false,
             prefix: link.terms.prefix.clone(),
             arguments: arguments(&declare.arguments)?,
         };
         Asked(&flags).check()?;
+        flags.in_memory = Asked(&flags).fits_in_memory();
         // Dead letters are published without this token, so it must cover where they go.
         if let Some((exchange, key)) = Asked(&flags).dead_letters() {
             let first = if exchange.is_empty() { key.unwrap_or_default() } else { exchange };
@@ -237,8 +233,12 @@ impl Channel {
                 return Err(reserved(&declare.name));
             }
             link.caller.check(Operation::Manage, Some(name))?;
+            if flags.exclusive && !flags.in_memory {
+                queues.claim(name, link.number);
+                lock(&link.owned).insert(name.clone());
+            }
             if flags.in_memory {
-                self.create_memory(name, &flags, declare.exclusive)?;
+                self.create_memory(name, &flags)?;
             } else if let Err(error) =
                 link.caller.declare(name, Asked(&flags).settings(), Vec::new(), None).await
                 && error.kind != ErrorKind::Fault(FaultKind::OtherSettings)
@@ -248,7 +248,7 @@ impl Channel {
         }
         link.check_owner(name)?;
         let memory = queues.memory(name);
-        if memory.as_ref().is_some_and(|of| of.is_exclusive) != declare.exclusive {
+        if link.owns(name) != declare.exclusive {
             let is = if declare.exclusive { "is not" } else { "is" };
             return Err(LOCKED.because(format_args!("queue {:?} {is} exclusive", name.as_str())));
         }
@@ -297,6 +297,7 @@ impl Channel {
             return Ok(count);
         }
         link.queues.forget(&name);
+        self.disown(&name);
         match link.caller.delete(&name, None).await {
             Ok((deleted, _)) => Ok(deleted.messages.ready),
             Err(error) if is_no_queue(&error) => Ok(0),

@@ -168,6 +168,7 @@ impl Channel {
             let (id, result) = match command {
                 Command::Publish(content, held) => (wire::PUBLISH, self.publish(*content, held)),
                 Command::Request(request, _held) => {
+                    self.send_acks();
                     (request.id, Box::pin(self.request(*request)).await)
                 }
                 Command::Refuse(exception, id, _held) => (id, Err(exception)),
@@ -177,6 +178,7 @@ impl Channel {
                 Box::pin(self.fail(&exception, id)).await;
             }
         }
+        self.send_acks();
         self.start_publishes();
         self.start_settles();
         self.start_fetches();
@@ -246,6 +248,7 @@ impl Channel {
 
     /// Closes the channel or the connection. Publishes that it has taken are still stored.
     async fn fail(&mut self, exception: &Exception, cause: Id) {
+        self.send_acks();
         if exception.ends_connection() {
             self.link.fail(exception, cause);
         } else if !self.is_ending {

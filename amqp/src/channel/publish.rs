@@ -52,6 +52,8 @@ pub(super) struct Publishes {
     lines: BTreeMap<QueueName, Line>,
     /// The lines of which no batch is under way.
     startable: Vec<QueueName>,
+    /// The numbers of stored publishes whose acks are yet to be sent.
+    acks: Vec<u64>,
 }
 
 impl Publishes {
@@ -93,6 +95,14 @@ fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdi
         None if has_confirm => Verdict::Nack,
         None => Verdict::TryAgain(PATIENCE),
     }
+}
+
+/// The acks for these numbers, each with its flag `multiple`. None spans a nacked publish, or the first undecided one.
+fn together(tags: &mut [u64], undecided: Option<u64>) -> impl Iterator<Item = (u64, bool)> {
+    tags.sort_unstable();
+    let is_run =
+        move |one: &u64, next: &u64| one + 1 == *next && undecided.is_none_or(|of| *next < of);
+    tags.chunk_by(is_run).map(|run| (run[run.len() - 1], run.len() > 1))
 }
 
 async fn store(
@@ -197,7 +207,7 @@ impl Channel {
         Ok(())
     }
 
-    fn answer(&self, pending: &Pending) {
+    fn answer(&mut self, pending: &Pending) {
         if let Some((envelope, body)) = pending.mandatory.as_deref().filter(|_| !pending.is_routed)
         {
             self.send(|out| {
@@ -207,10 +217,20 @@ impl Channel {
                 envelope.write(out, self.number, body, self.link.terms.frame_max);
             });
         }
-        if let Some(tag) = pending.tag {
-            self.method(if pending.is_refused { wire::NACK } else { wire::ACK }, |to| {
-                to.u64(tag).bit(false)
-            });
+        match pending.tag {
+            Some(tag) if pending.is_refused => self.method(wire::NACK, |to| to.u64(tag).bit(false)),
+            tag => self.publishes.acks.extend(tag),
+        }
+    }
+
+    pub(super) fn send_acks(&mut self) {
+        if self.publishes.acks.is_empty() {
+            return;
+        }
+        let undecided = self.publishes.pending.values().find_map(|pending| pending.tag);
+        let mut acks = std::mem::take(&mut self.publishes.acks);
+        for (tag, multiple) in together(&mut acks, undecided) {
+            self.method(wire::ACK, |to| to.u64(tag).bit(multiple));
         }
     }
 
@@ -279,6 +299,12 @@ impl Channel {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn acks_are_joined_only_before_the_first_undecided_publish() {
+        let acks = Vec::from_iter(together(&mut [9, 2, 1, 4, 8, 5, 6], Some(7)));
+        assert_eq!(acks, [(2, true), (6, true), (8, false), (9, false)]);
+    }
 
     #[test]
     fn only_a_publish_with_a_confirm_is_ever_given_up() {

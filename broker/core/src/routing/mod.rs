@@ -150,6 +150,9 @@ pub struct QueueFlags {
     /// It goes with its last consumer.
     #[serde(skip_serializing_if = "is_default")]
     pub auto_delete: bool,
+    /// It goes with the connection that has declared it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exclusive: bool,
     /// Its messages are in memory, and only AMQP reaches it.
     #[serde(skip_serializing_if = "is_default")]
     pub in_memory: bool,
