@@ -10,7 +10,7 @@
 # behind its language is saved as that file, or must equal the repository's file at that path. A block `sh` starts the broker.
 #
 # EXAMPLES names the folder of built examples, if that is not beside the program.
-# Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx.
+# Needs curl with HTTP/2, wrk, python3, and once PyPI for httpx and Celery.
 source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [--write]}")
 EXAMPLES=$(realpath -e "${EXAMPLES:-${PLIMSOLL%/*}/examples}") || fail "run cargo build --workspace --examples, or set EXAMPLES"
@@ -112,7 +112,8 @@ def masked(lines):
 
 
 def options(page):
-    print(*re.findall(r"^```sh\nplimsoll serve(.*)\n```", open(page, encoding="utf-8").read(), re.M))
+    found = re.findall(r"^```sh\nplimsoll serve(.*)\n```", open(page, encoding="utf-8").read(), re.M)
+    print(*(line.replace("--amqp", "--amqp 127.0.0.1:0") for line in found))
 
 
 def files(page, url):
@@ -126,7 +127,7 @@ def files(page, url):
         elif file:
             assert re.fullmatch(r"[a-z_]+\.[a-z]+", file), file
             with open(file, "w", encoding="utf-8") as out:
-                out.write("\n".join(lines).replace(SHOWN, url) + "\n")
+                out.write("\n".join(lines).replace(SHOWN, url).replace("127.0.0.1:5672", os.environ["AMQP"]) + "\n")
         else:
             starts = language == "sh" and len(lines) == 1 and lines[0].startswith("plimsoll serve")
             assert starts or language == "console", f"nothing runs the block {lines[0]}"
@@ -187,7 +188,7 @@ PYTHON
 
 mkdir "$SCRATCH/bin"
 ln -s "$PLIMSOLL" "$SCRATCH/bin/plimsoll"
-export ROOT EXAMPLES PYTHONPATH=$ROOT/clients/python/src PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
+export ROOT EXAMPLES AMQP=none PYTHONPATH=$ROOT/clients/python/src PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 
 # The engine's guide has only Rust, which runs as doctests.
 for page in "$ROOT"/docs/guides/*.md; do
@@ -200,6 +201,7 @@ for page in "$ROOT"/docs/guides/*.md; do
     python3 -B ../page.py files "$page" http://127.0.0.1:7272
     # shellcheck disable=SC2046 # The options are words without blanks.
     serve "$PLIMSOLL" $(python3 -B ../page.py options "$page")
+    [[ ! $greeting =~ amqp://([0-9.:]+) ]] || AMQP=${BASH_REMATCH[1]}
     level=$(curl -fsS "$url/api/v1/node" | sed -n 's/.*"stopping":[a-z]*,"level":"\([a-z]*\)".*/\1/p')
     [[ $level == ok ]] || fail "level ${level:-?} for $SCRATCH: the page begins at level ok; set TMPDIR to a disk with space"
 

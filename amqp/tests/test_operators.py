@@ -79,7 +79,8 @@ class Operators(Case):
 
         expected = {"name": "work", "vhost": "shop", "messages": 3, "messages_ready": 2, "messages_unacknowledged": 1}
         until(lambda: get("/shop/work").json().items() >= expected.items())
-        self.assertEqual([[of["name"] for of in get(path).json()] for path in ("/shop", "/")], [["letters", "work"], ["shop/letters", "shop/work"]])
+        names = [[of["name"] for of in get(path).json()] for path in ("/shop", "/")]
+        self.assertEqual(names, [["letters", "work"], ["shop/letters", "shop/work"]])
         page = get("/shop?page=1&use_regex=true&pagination=false&name=%5Ew.%2A%24&page_size=100").json()
         self.assertEqual(([of["messages"] for of in page["items"]], page["page_count"]), ([3], 1))
         wrong = [get("/shop/wor"), get("/%2F/other"), get("/shop", "guest"), get("/shop?use_regex=true&name=(")]

@@ -21,8 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Nothing more is delivered while the client has not read so many bytes.
+/// No more messages are asked for while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 64 << 10;
+/// Those that were asked for before go back only beyond this, because that costs as much as a delivery.
+const UNREAD_CEILING: u64 = 1 << 20;
 const CONSUMERS_MAX: usize = 1_000;
 /// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
 const WAIT: Duration = Duration::from_secs(10);
@@ -254,7 +256,7 @@ impl Channel {
     pub(super) async fn fetched(&mut self, id: u64, fetched: Fetched) -> Result<(), Exception> {
         let Some(consumer) = self.consumers.all.get(&id) else { return Ok(()) };
         // Other consumers may have used the room since this one asked.
-        let has_room = self.link.output.is_below(UNREAD_MAX);
+        let has_room = self.link.output.is_below(UNREAD_CEILING);
         let credit = if has_room { self.consumers.credit(consumer) } else { 0 };
         let (tag, source) = (consumer.tag.clone(), consumer.source.clone());
         let count = match fetched {

@@ -39,9 +39,10 @@ struct Running {
 impl Running {
     async fn start(found: Found, dir: &Path, nodes: usize, proof: bool) -> Result<(Self, About)> {
         let syncs = if proof { Some(prove::syncs(&found.system, dir, nodes).await?) } else { None };
-        // A peer's cluster is measured all the same, and the results say what it lacks.
+        // A peer's cluster or classic queue is measured all the same, and the results say what it lacks.
         if let Some(lack) = syncs.as_ref().and_then(prove::Syncs::lack)
             && (nodes == 1 || !found.peer)
+            && found.name != systems::CLASSIC
         {
             bail!("not durable: {lack}");
         }

@@ -96,11 +96,13 @@ fn version_of(program: &Path) -> Result<String> {
     Ok(version_in(&String::from_utf8_lossy(&output.stdout)).to_owned())
 }
 
-const PEERS: [&str; 5] = ["redis", "postgres", "rabbitmq", "rabbitmq-classic", "nats"];
+/// It confirms before it syncs, so it is measured only on request.
+pub(crate) const CLASSIC: &str = "rabbitmq-classic";
+const PEERS: [&str; 5] = ["redis", "postgres", "rabbitmq", CLASSIC, "nats"];
 
 fn find_peer(name: &str, nodes: usize) -> Result<Box<dyn System>> {
     match name {
-        "redis" | "postgres" | "rabbitmq-classic" if nodes > 1 => {
+        "redis" | "postgres" | CLASSIC if nodes > 1 => {
             bail!("it is measured with one node only")
         }
         #[cfg(feature = "redis")]
@@ -110,7 +112,7 @@ fn find_peer(name: &str, nodes: usize) -> Result<Box<dyn System>> {
         #[cfg(feature = "rabbitmq")]
         "rabbitmq" => rabbitmq::find("quorum"),
         #[cfg(feature = "rabbitmq")]
-        "rabbitmq-classic" => rabbitmq::find("classic"),
+        CLASSIC => rabbitmq::find("classic"),
         #[cfg(feature = "nats")]
         "nats" => nats::find(),
         other => bail!("this program was built without the client for {other}"),
@@ -164,7 +166,9 @@ pub(crate) fn choose(
             add(&way.label(label), plimsoll::at(path.clone(), way));
         }
     }
-    for name in PEERS.into_iter().filter(|name| wanted(name)) {
+    for name in
+        PEERS.into_iter().filter(|name| wanted(name) && (*name != CLASSIC || !only.is_empty()))
+    {
         add(name, find_peer(name, nodes));
     }
     Ok((found, missing))

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu.
+#
+#   scripts/check-amqp.sh PROGRAM
+#
+# Needs python3 3.11 or later, openssl, and at first pip's registry. The test of a full disk needs root.
+# shellcheck source=../tools/testkit/shell/testkit.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
+PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM}")
+readonly VENV=$TOOLS/amqp LIST=$ROOT/amqp/tests/requirements.txt
+export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$ROOT/tools/testkit/python SKIPPED=$TARGET/skipped.txt
+
+# Only kombu's source package has its tests.
+install_clients() {
+    python3 -m venv "$VENV" && "$VENV/bin/pip" install --requirement "$LIST" &&
+        "$VENV/bin/pip" download --no-deps --no-binary kombu --dest "$VENV" "$(grep '^kombu' "$LIST")" &&
+        mkdir "$VENV/kombu" && tar -xf "$VENV"/kombu-*.tar.gz -C "$VENV/kombu" --strip-components 1 --wildcards '*/t/*'
+}
+install_once "$VENV" "$VENV $(cksum <"$LIST")" install_clients || fail "the packages of $LIST need python3-venv, and pip's registry"
+
+# The tests mostly wait, so their files run side by side.
+declare -A running=()
+cd "$ROOT/amqp/tests"
+for file in test_*.py; do
+    timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" >"$SCRATCH/$file.log" 2>&1 &
+    running[$file]=$!
+done
+
+code=0
+serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
+[[ $greeting =~ amqp://127.0.0.1:([0-9]+) ]] || fail "no address for AMQP in $greeting"
+cd "$VENV/kombu"
+# The tests that are left out connect to a port that is not the broker's.
+RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=${BASH_REMATCH[1]} timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \
+    -c /dev/null --rootdir . -p no:cacheprovider t/integration/test_py_amqp.py -k 'not test_failed and not Failover' || code=1
+stop TERM
+
+for file in "${!running[@]}"; do
+    wait "${running[$file]}" || code=1
+    sed "s/^/$file: /" "$SCRATCH/$file.log"
+done
+((code == 0)) || fail "see the tests above"
