@@ -74,6 +74,12 @@ impl Memory {
         Self { name, settings: Box::new(settings), shared, state, changed }
     }
 
+    fn warn(&self, state: &mut State) {
+        if !std::mem::replace(&mut state.has_warned, true) {
+            tracing::warn!(queue = %self.name, "a queue in memory is full, and drops messages");
+        }
+    }
+
     /// Says whether the queue has taken the message. The oldest ones make room for it.
     pub(crate) fn push(&self, message: NewMessage) -> bool {
         let (mut state, size) = (lock(&self.state), message.size());
@@ -85,6 +91,7 @@ impl Memory {
         };
         while is_over(state.expire(), max_messages, max_bytes) {
             if overflow == Overflow::Reject || state.pop().is_none() {
+                self.warn(&mut state);
                 return false;
             }
         }
@@ -94,9 +101,7 @@ impl Memory {
             if let Some(memory) = memory.filter(|_| !is_over(&state, MESSAGES_MAX, BYTES_MAX)) {
                 break memory;
             }
-            if !std::mem::replace(&mut state.has_warned, true) {
-                tracing::warn!(queue = %self.name, "a queue in memory is full, and drops messages");
-            }
+            self.warn(&mut state);
             if state.pop().is_none() {
                 return false;
             }

@@ -86,10 +86,14 @@ class Operators(Case):
         wrong = [get("/shop/wor"), get("/%2F/other"), get("/shop", "guest"), get("/shop?use_regex=true&name=(")]
         self.assertEqual([response.status for response in wrong], [404, 403, 401, 400])
 
-    def test_a_publish_that_is_refused_after_its_client_has_left_is_an_alert(self):
+    def test_a_refused_publish_whose_client_cannot_be_told_is_an_alert(self):
         self.broker.ask("PUT", "queue/a", ordering_key=[{"header": "needed"}])
         publish = method(1, pika.spec.Basic.Publish(routing_key="a")) + frame(2, 1, struct.pack(">HHQH", 60, 0, 0, 0))
         with self.raw(OPEN + publish + method(0, pika.spec.Connection.Close(200, "", 0, 0))):
             until(lambda: "amqp_lost" in str(self.broker.ask("GET", "attention")))
-        self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 1\n", self.broker.send("GET /metrics").body)
-        self.assertEqual(drain(self.channel(), "a"), [])
+        channel = self.connect().channel()
+        channel.queue_declare("mine", exclusive=True, arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
+        for body in (b"0", b"1"):
+            channel.basic_publish("", "mine", body)
+        self.assertEqual([drain(channel, "a"), drain(channel, "mine")], [[], [b"0"]])
+        self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 2\n", self.broker.send("GET /metrics").body)

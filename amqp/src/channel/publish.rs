@@ -190,7 +190,10 @@ impl Channel {
             let copy = NewMessage { priority, ..copy };
             if let Some(memory) = link.queues.memory(&queue) {
                 pending.is_routed = true;
-                pending.is_refused |= !memory.push(copy);
+                if !memory.push(copy) {
+                    pending.is_refused = true;
+                    link.queues.service.note_lost(pending.tag.is_none().into());
+                }
                 continue;
             }
             pending.copies_left += 1;

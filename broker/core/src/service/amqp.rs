@@ -75,8 +75,10 @@ impl Service {
 
     /// Counts publishes that are lost although their client was not told.
     pub fn note_lost(&self, messages: u64) {
-        let mut lost = super::lock(&self.lost);
-        *lost = Lost { count: lost.count + messages, last_ms: self.wall_ms() };
+        if messages > 0 {
+            let mut lost = super::lock(&self.lost);
+            *lost = Lost { count: lost.count + messages, last_ms: self.wall_ms() };
+        }
     }
 
     pub(super) fn loss_attention(&self) -> Option<AttentionItem> {
@@ -88,7 +90,7 @@ impl Service {
             queue: None,
             since_ms: last_ms,
             detail: format!(
-                "publishes over AMQP could not be stored before their clients left: {count} since the start; the log names the clients"
+                "publishes over AMQP were not stored, and their clients could not be told: {count} since the start; the log says more"
             ),
         })
     }
