@@ -3,7 +3,7 @@
 
 use crate::arguments::Asked;
 use crate::envelope::Envelope;
-use crate::exception::{is_no_queue, is_passing};
+use crate::exception::is_passing;
 use crate::lock;
 use crate::queues::{Queues, Target};
 use crate::server::stopped;
@@ -13,6 +13,7 @@ use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::QueueFlags;
 use plimsoll_broker_core::service::{Error, EventKind, Hold};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -115,6 +116,7 @@ fn wake(queues: &Arc<Queues>, name: &QueueName, since_ms: u64) {
 async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Error> {
     let (filter, mut after) =
         (DeadFilter { since_ms: Some(since_ms), ..DeadFilter::default() }, None);
+    let mut stays = None;
     while let Some(flags) = queues.flags(name) {
         let filter = (since_ms > 0).then(|| filter.clone());
         let (page, _) = queues.own.dead(name, filter, after, PAGE).await?.result?;
@@ -125,10 +127,13 @@ async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Er
         for dead in &page.dead {
             // An operator may have redriven or deleted it.
             let Ok(view) = queues.own.message(name, dead.seq).await else { continue };
-            let Some((message, targets)) =
-                letter(queues, name, &flags, dead, &view.message.content)
-            else {
-                continue;
+            let (message, targets) = match letter(queues, name, &flags, dead, &view.message.content)
+            {
+                Ok(letter) => letter,
+                Err(why) => {
+                    stays = Some(why);
+                    continue;
+                }
             };
             bytes += message.size();
             for (target, priority) in targets {
@@ -143,7 +148,7 @@ async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Er
             }
         }
         for (target, copies) in copies {
-            store(queues, &target, copies, &mut moved).await?;
+            stays = store(queues, (name, &target), copies, &mut moved).await?.or(stays);
         }
         let moved =
             Vec::from_iter(moved.into_iter().filter_map(|(seq, is_whole)| is_whole.then_some(seq)));
@@ -154,19 +159,32 @@ async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Er
             break;
         }
     }
+    // Only a look at all of them shows that none stays.
+    let has_seen_all = since_ms == 0 || queues.own.show(name).await?.view.summary.counts.dead == 0;
+    if stays.is_some() || has_seen_all {
+        queues.service.note_letters_wait(name, stays);
+    }
     Ok(())
 }
 
 /// Waits until a queue has taken these copies or cannot ever. Notes for each original whether all its copies so far are stored.
+/// Returns why one is not.
 async fn store(
     queues: &Queues,
-    target: &QueueName,
+    (source, target): (&QueueName, &QueueName),
     mut copies: Vec<(Seq, NewMessage)>,
     moved: &mut BTreeMap<Seq, bool>,
-) -> Result<(), Error> {
-    let mut note = |seq, is_stored| *moved.entry(seq).or_insert(true) &= is_stored;
+) -> Result<Option<String>, Error> {
+    let (mut stays, mut waits) = (None, None);
+    let refused = |why: &dyn Display| format!("queue {:?} refuses them: {why}", target.as_str());
+    let mut note = |seq, refusal: Option<String>| {
+        *moved.entry(seq).or_insert(true) &= refusal.is_none();
+        stays = refusal.or(stays.take());
+    };
     if let Some(memory) = queues.memory(target) {
-        copies.drain(..).for_each(|(seq, message)| note(seq, memory.push(message)));
+        copies.drain(..).for_each(|(seq, message)| {
+            note(seq, (!memory.push(message)).then(|| refused(&"it is full")))
+        });
     }
     while !copies.is_empty() {
         let messages = copies.iter().map(|(_, message)| message.clone()).collect();
@@ -175,45 +193,58 @@ async fn store(
         let mut results =
             results.unwrap_or_else(|error| vec![Err(error); copies.len()]).into_iter();
         copies.retain(|(seq, _)| match results.next() {
-            Some(Err(error)) if is_no_queue(&error) => false,
-            Some(Err(error)) if is_passing(&error) => true,
+            Some(Err(error)) if is_passing(&error) => {
+                waits = Some(refused(&error));
+                true
+            }
             result => {
-                note(*seq, result.is_some_and(|result| result.is_ok()));
+                note(*seq, result.and_then(Result::err).map(|error| refused(&error)));
                 false
             }
         });
         if !copies.is_empty() {
+            queues.service.note_letters_wait(source, waits.take());
             tokio::select! {
                 () = sleep(Duration::from_secs(1)) => {}
                 () = stopped(&queues.stopping) => return Err(Error::stopping()),
             }
         }
     }
-    Ok(())
+    Ok(stays)
 }
 
-/// The copy of a dead message, and where it goes. None if it stays.
+/// The copy of a dead message, and where it goes. Or why it stays.
 fn letter(
     queues: &Queues,
     name: &QueueName,
     flags: &QueueFlags,
     dead: &DeadMessage,
     message: &NewMessage,
-) -> Option<(NewMessage, Vec<Target>)> {
+) -> Result<(NewMessage, Vec<Target>), String> {
     let short = |name: &QueueName| {
         name.as_str().strip_prefix(&flags.prefix).unwrap_or(name.as_str()).to_owned()
     };
-    let (exchange, key) = Asked(flags).dead_letters()?;
+    let (exchange, key) =
+        Asked(flags).dead_letters().ok_or("the queue has no dead-letter exchange")?;
     let mut envelope = Envelope::of(message, &short(name));
-    let deaths = note_death(&mut envelope, &short(name), dead)?;
+    let deaths =
+        note_death(&mut envelope, &short(name), dead).ok_or("a dead message cannot be read")?;
     exchange.clone_into(&mut envelope.exchange);
     if let Some(key) = key {
         key.clone_into(&mut envelope.key);
         envelope.properties.headers.iter_mut().for_each(|headers| headers.remove("CC"));
     }
-    let (mut targets, _) = queues.route(&flags.prefix, &envelope).ok()?;
+    let (mut targets, _) = queues.route(&flags.prefix, &envelope).map_err(|why| why.text)?;
+    targets
+        .retain(|(target, _)| queues.memory(target).is_some() || queues.service.has_queue(target));
+    if targets.is_empty() {
+        return Err(format!("exchange {exchange:?} has no route for the key {:?}", envelope.key));
+    }
     targets.retain(|(target, _)| !is_endless(&deaths, &short(target)));
-    Some((envelope.message(message.payload.clone()).ok()?, targets))
+    if targets.is_empty() {
+        return Err("they would go round a cycle in which nobody rejects them".to_owned());
+    }
+    Ok((envelope.message(message.payload.clone()).map_err(|why| why.text)?, targets))
 }
 
 fn text<'a>(death: &'a Table, name: &str) -> Option<&'a str> {

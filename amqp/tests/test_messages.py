@@ -109,10 +109,25 @@ class Messages(Case):
         channel.queue_declare("a", durable=True, arguments={"x-dead-letter-exchange": "amq.fanout", "x-delivery-limit": 0})
         self.fill(channel, "a", 1)
         channel.basic_nack(take(channel, "a")[0].delivery_tag)
-        until(lambda: self.queue("a")["messages"]["dead"] == 1)
+        until(lambda: "has no route" in str(self.queue("a", "/explain")["dead_letters"]))
+        self.assertIn("has no route", str(self.broker.ask("GET", "attention")))
+        with self.refused(406, "not empty"):
+            self.channel().queue_delete("a", if_empty=True)
         channel.queue_bind("letters", "amq.fanout")
         self.restart()
         self.assertEqual(take(self.channel(), "letters")[1].headers["x-first-death-reason"], "delivery_limit")
+
+    def test_a_dead_letter_waits_for_a_full_queue_and_says_so(self):
+        channel = self.channel()
+        channel.queue_declare("full", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
+        channel.queue_declare("a", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "full", "x-message-ttl": 1})
+        self.fill(channel, "a", 2)
+        until(lambda: "max_messages" in str(self.queue("a", "/explain")["dead_letters"]))
+        for body in (b"0", b"1"):
+            method, _, got = take(channel, "full")
+            channel.basic_ack(method.delivery_tag)
+            self.assertEqual(got, body)
+        until(lambda: not self.queue("a", "/explain")["dead_letters"])
 
     def test_an_exclusive_queue_with_dead_letters_is_stored_until_its_connection_ends(self):
         arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "letters", "x-message-ttl": 1}

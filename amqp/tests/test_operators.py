@@ -86,7 +86,7 @@ class Operators(Case):
         wrong = [get("/shop/wor"), get("/%2F/other"), get("/shop", "guest"), get("/shop?use_regex=true&name=(")]
         self.assertEqual([response.status for response in wrong], [404, 403, 401, 400])
 
-    def test_a_refused_publish_whose_client_cannot_be_told_is_an_alert(self):
+    def test_a_refused_publish_whose_client_may_not_know_is_an_alert(self):
         self.broker.ask("PUT", "queue/a", ordering_key=[{"header": "needed"}])
         publish = method(1, pika.spec.Basic.Publish(routing_key="a")) + frame(2, 1, struct.pack(">HHQH", 60, 0, 0, 0))
         with self.raw(OPEN + publish + method(0, pika.spec.Connection.Close(200, "", 0, 0))):
@@ -97,3 +97,6 @@ class Operators(Case):
             channel.basic_publish("", "mine", body)
         self.assertEqual([drain(channel, "a"), drain(channel, "mine")], [[], [b"0"]])
         self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 2\n", self.broker.send("GET /metrics").body)
+        channel.basic_publish("", "a", bytes(300_000))
+        until(lambda: "broker.payload_max" in self.broker.program.log())
+        self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 3\n", self.broker.send("GET /metrics").body)

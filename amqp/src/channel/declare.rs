@@ -154,6 +154,17 @@ impl Channel {
         }
     }
 
+    /// Delayed messages count, and dead ones that wait for their exchange.
+    async fn is_empty(&mut self, name: &QueueName) -> Result<bool, Exception> {
+        if let Some(memory) = self.link.queues.memory(name) {
+            return Ok(memory.len() == 0);
+        }
+        let counts = self.link.caller.show(name).await?.view.summary.counts;
+        let flags = self.link.queues.flags(name).unwrap_or_default();
+        let has_letters = counts.dead > 0 && Asked(&flags).dead_letters().is_some();
+        Ok(counts.ready + counts.delayed == 0 && !has_letters)
+    }
+
     pub(super) fn create_memory(
         &self,
         name: &QueueName,
@@ -288,7 +299,7 @@ impl Channel {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} has consumers", name.as_str()))
             );
-        } else if if_empty && self.ready(&name).await? > 0 {
+        } else if if_empty && !self.is_empty(&name).await? {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} is not empty", name.as_str()))
             );

@@ -139,10 +139,17 @@ impl Channel {
         self.send(|out| drop(fields(wire::method(out, self.number, id))));
     }
 
+    /// The protocol wants all commands dropped that follow an error.
+    fn discard(&self, command: &Command) {
+        if matches!(command, Command::Publish(..)) && !self.publishes.has_confirms() {
+            self.link.queues.service.note_lost(1);
+        }
+    }
+
     fn take(&mut self, command: Command) {
         match command {
             Command::Close => {}
-            _ if self.has_failed => {}
+            _ if self.has_failed => self.discard(&command),
             Command::Settle { id, tag, multiple, outcome } => {
                 if let Err(exception) = self.settle(tag, multiple, outcome) {
                     // In its turn, so that the publishes before it count.
@@ -253,14 +260,14 @@ impl Channel {
             self.link.fail(exception, cause);
         } else if !self.is_ending {
             self.send(|out| exception.write(out, self.number, cause));
-        } else if cause == wire::PUBLISH {
-            // The client has closed it already, so only operators can be told.
-            let later = self.waiting.iter().filter(|of| matches!(of, Command::Publish(..)));
-            self.link.queues.service.note_lost(1 + later.count() as u64);
+        }
+        // Without confirms a client may leave before it reads why, so operators are told too.
+        if cause == wire::PUBLISH && (self.is_ending || !self.publishes.has_confirms()) {
+            self.link.queues.service.note_lost(1);
             tracing::warn!(client = %self.link.client, why = ?exception.text, "a publish over AMQP was refused");
         }
+        std::mem::take(&mut self.waiting).iter().for_each(|command| self.discard(command));
         self.has_failed = true;
-        self.waiting.clear();
         self.end().await;
     }
 

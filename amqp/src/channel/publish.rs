@@ -61,6 +61,10 @@ impl Publishes {
         self.last_tag.get_or_insert(0);
     }
 
+    pub(super) const fn has_confirms(&self) -> bool {
+        self.last_tag.is_some()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }

@@ -567,7 +567,8 @@ impl Broker {
     /// Queues whose dead letters wait, why, and since when in Unix milliseconds. Reads memory only and never waits.
     #[must_use]
     pub fn waiting_letters(&self) -> Vec<(QueueName, String, u64)> {
-        let queues = self.inner.registry.with_letters().into_iter();
+        let queues =
+            self.inner.registry.with_letters().into_iter().chain(self.declared_over_amqp());
         let waits = |(name, queue): (QueueName, Arc<Listed>)| {
             queue.letters.waits().map(|(since, why)| (name, why, since))
         };

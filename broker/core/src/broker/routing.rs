@@ -5,6 +5,7 @@ use super::{Broker, Inner, detached, in_time};
 use crate::api::Fault;
 use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
+use crate::owner::Listed;
 use crate::routing::{Change, Destination, ENTRIES_MAX, Topology};
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 
@@ -42,6 +43,21 @@ impl Broker {
             })
         };
         in_time(self.inner.answer_max, detached(work)).await?
+    }
+
+    /// The stored queues that may have a dead-letter exchange in place of a dead-letter queue.
+    pub(super) fn declared_over_amqp(&self) -> Vec<(QueueName, Arc<Listed>)> {
+        let names = Vec::from_iter(self.topology().queues().map(|(name, _)| name.clone()));
+        let found = names
+            .into_iter()
+            .filter_map(|of| Some((of.clone(), self.inner.registry.find(&of).ok()?)));
+        found.filter(|(_, queue)| queue.letters.to().is_none()).collect()
+    }
+
+    pub(crate) fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {
+        if let Ok(queue) = self.inner.registry.find(name) {
+            queue.letters.wait(why, self.inner.time.wall_ms());
+        }
     }
 
     /// Forgets a queue in memory, with its bindings.

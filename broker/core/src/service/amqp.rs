@@ -50,7 +50,7 @@ pub struct AmqpConnections {
     pub connections: Vec<AmqpConnection>,
 }
 
-/// Publishes without confirms that could not be stored, and whose clients could not be told.
+/// Publishes without confirms that could not be stored, and whose clients may not know that.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lost {
     pub(super) count: u64,
@@ -73,7 +73,7 @@ impl Service {
         self.broker.time().wall_ms()
     }
 
-    /// Counts publishes that are lost although their client was not told.
+    /// Counts publishes that are lost although their client may not know.
     pub fn note_lost(&self, messages: u64) {
         if messages > 0 {
             let mut lost = super::lock(&self.lost);
@@ -90,7 +90,7 @@ impl Service {
             queue: None,
             since_ms: last_ms,
             detail: format!(
-                "publishes over AMQP were not stored, and their clients could not be told: {count} since the start; the log says more"
+                "publishes over AMQP were not stored, and their clients may not know: {count} since the start; the log says more"
             ),
         })
     }

@@ -42,6 +42,11 @@ impl Service {
         self.broker.forget_queue(name);
     }
 
+    /// Says why dead messages of a queue do not reach their exchange, or that they do. Explanations and alerts show it.
+    pub fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {
+        self.broker.note_letters_wait(name, why);
+    }
+
     /// Whether the broker has a queue of this name. Reads memory only.
     #[must_use]
     pub fn has_queue(&self, name: &QueueName) -> bool {

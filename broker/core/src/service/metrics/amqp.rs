@@ -15,6 +15,6 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     ] {
         text.single(name, "gauge", help, value);
     }
-    let help = "Publishes over AMQP that were not stored, and whose clients could not be told.";
+    let help = "Publishes over AMQP that were not stored, and whose clients may not know that.";
     text.single("amqp_lost_publishes_total", "counter", help, lock(&service.lost).count);
 }
