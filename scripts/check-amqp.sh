@@ -32,7 +32,8 @@ serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
 cd "$VENV/kombu"
 # The tests that are left out connect to a port that is not the broker's.
 RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=${BASH_REMATCH[1]} timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \
-    -c /dev/null --rootdir . -p no:cacheprovider t/integration/test_py_amqp.py -k 'not test_failed and not Failover' || code=1
+    -c /dev/null -o 'python_classes=test_*' --rootdir . -p no:cacheprovider t/integration/test_py_amqp.py \
+    -k 'not test_failed and not Failover' || code=1
 stop TERM
 
 for file in "${!running[@]}"; do
