@@ -42,6 +42,14 @@ impl Ticket {
         self.first
     }
 
+    /// After a failed commit: how many of the first records are durable all the same, and stay in the log. A batch that goes on
+    /// in a new segment is committed in parts. Await `&mut ticket` to keep the ticket for this.
+    #[must_use]
+    pub fn durable_before_failure(&self) -> u64 {
+        let failure = self.epoch.failure.get();
+        failure.map_or(0, |failure| failure.durable.0.saturating_sub(self.first.0).min(self.count))
+    }
+
     /// Has one of the node's committers commit it, without waiting: the caller can get the next batch ready meanwhile. Does
     /// nothing if that is under way.
     pub fn start(&self) {

@@ -372,3 +372,35 @@ async fn a_key_counts_as_long_as_the_setting_says_over_restarts_too() {
         broker.stop().await;
     }
 }
+
+/// A batch that goes on in a new file is committed in two parts.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_part_of_a_batch_counts_as_stored_if_only_the_second_fails() {
+    let (mut split, payload) = (0, "x".repeat(10_000));
+    for (before, delay_ms) in (1..6).flat_map(|before| [(before, 0), (before, 1)]) {
+        let (fs, queue) = (disk(1), name("orders"));
+        let broker = Broker::start(common::in_own_logs(&fs)).await.unwrap();
+        declare(&broker, &queue).await;
+        let one = |nth: usize| NewMessage { delay_ms, ..keyed(&nth.to_string(), &payload) };
+        broker.publish(&queue, (0..before).map(one).collect()).await.unwrap();
+        fs.inject(Bad::nth(OpKind::Sync, 1, What::Errno(5)).on("queue/"));
+        let answers =
+            broker.publish(&queue, (before..before + 3).map(one).collect()).await.unwrap();
+        fs.clear_faults();
+        split += usize::from(answers[0].is_ok() && answers[2].is_err());
+        for nth in 0..before + 3 {
+            until("a repeat", async || publish(&broker, &queue, one(nth)).await.ok()).await;
+        }
+        let mut got = Vec::new();
+        while got.len() < before + 3 {
+            got.extend(receive(&broker, &queue, 32, SOON).await);
+        }
+        for delivered in &got {
+            ack(&broker, &queue, &delivered.receipt).await;
+        }
+        let view = broker.show(&queue).await.unwrap();
+        assert_eq!((got.len(), view.summary.counts.stored(), view.bytes), (before + 3, 0, 0));
+        broker.stop().await;
+    }
+    assert!(split > 0, "no batch was split");
+}

@@ -339,7 +339,7 @@ async fn disk(seed: u64) -> Vec<String> {
                 _ = all => {}
                 // Nobody hears from a dead process.
                 () = died => hands.iter().for_each(tokio::task::AbortHandle::abort),
-                () = tokio::time::sleep(Duration::from_secs(20)) => {
+                () = tokio::time::sleep(testkit::LONG_PATIENCE) => {
                     hold(&known).fault(format!("life {life}: work did not end"));
                     hands.iter().for_each(tokio::task::AbortHandle::abort);
                 }

@@ -164,6 +164,14 @@ impl Ticket {
         }
     }
 
+    /// A replicated append fails as a whole, and its shard is loaded again.
+    pub(crate) fn durable_before_failure(&self) -> u64 {
+        match self {
+            Self::Local(ticket) => ticket.durable_before_failure(),
+            Self::Replicated(_) => 0,
+        }
+    }
+
     /// A replicated append is on its way as soon as it is staged.
     pub(crate) fn start(&self) {
         if let Self::Local(ticket) = self {

@@ -5,7 +5,7 @@ use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::owner::command::{Held, ReplyTo};
 use crate::owner::shard::Amount;
 use plimsoll::permit::Permit;
-use plimsoll::{NewRecord, Offset};
+use plimsoll::{Appended, NewRecord, Offset};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -138,6 +138,18 @@ impl Part {
     pub(super) fn amount(&self, messages: &[NewMessage]) -> Amount {
         let sizes = self.picks.iter().map(|pick| messages[pick.index].size());
         Amount { messages: self.picks.len() as u64, bytes: sizes.sum() }
+    }
+
+    /// Takes its first messages out, as a part of their own. None if there are none.
+    pub(super) fn split_first(&mut self, of: Appended, messages: &[NewMessage]) -> Option<Self> {
+        let count = usize::try_from(of.count).ok().filter(|count| *count > 0)?;
+        let picks = self.picks.drain(..count).collect();
+        Some(Self {
+            band: self.band,
+            picks,
+            total: self.total - self.amount(messages).bytes,
+            first: of.first,
+        })
     }
 
     /// The same, if they have a delay.

@@ -29,7 +29,8 @@ pub(super) enum Append {
 pub(crate) enum NotStored {
     /// Nothing of it was written.
     Append(AppendError),
-    Commit(CommitError),
+    /// With the first messages, which are durable all the same.
+    Commit(CommitError, Appended),
 }
 
 /// What became of each part of a chunk.
@@ -140,9 +141,15 @@ impl Publishes {
     ) {
         let parts = std::mem::take(&mut chunk.parts);
         for (mut part, result) in parts.into_iter().zip(results) {
-            if let (true, Err(NotStored::Commit(error))) = (chunk.is_shared, &result) {
-                shard.after_journal(After::Lost(error.to_string()));
-            }
+            let stored = match &result {
+                Err(NotStored::Commit(error, _)) if chunk.is_shared => {
+                    shard.after_journal(After::Lost(error.to_string()));
+                    None
+                }
+                // The log goes on behind them, so they will be delivered. Their keys and their delays must count.
+                Err(NotStored::Commit(_, stored)) => part.split_first(*stored, &chunk.job.messages),
+                _ => None,
+            };
             let fault = match result {
                 Ok(done) if chunk.is_shared => {
                     if let Some(lane) = shard.lane(chunk.job.queue, part.band) {
@@ -163,12 +170,19 @@ impl Publishes {
                     AppendError::Permit(_) | AppendError::WrongOffset { .. },
                 )) => None,
                 Err(NotStored::Append(error)) => Some(append_fault(error)),
-                Err(NotStored::Commit(error)) => Some(match error.outcome {
+                Err(NotStored::Commit(error, _)) => Some(match error.outcome {
                     Outcome::NotWritten => Fault::Unavailable(error.to_string().into()),
                     Outcome::Unknown => Fault::Unknown(error.reason.to_string().into()),
                 }),
             };
             self.release(shard, &chunk.job, &part);
+            if let Some(stored) = stored {
+                if let Some(lane) = shard.lane(chunk.job.queue, part.band) {
+                    lane.total = if lane.flying == 0 { stored.total } else { lane.total };
+                    lane.flying += 1;
+                }
+                chunk.parts.push(stored);
+            }
             if let Some(fault) = fault {
                 if let Fault::Unavailable(why) | Fault::Unknown(why) = &fault {
                     shard.log_failed(chunk.job.queue, part.band, why.to_string());
@@ -318,7 +332,10 @@ async fn settle(number: u64, staged: Vec<Result<Ticket, AppendError>>, chunk: Ch
                 let first = std::mem::ManuallyDrop::new(ticket).expected_offset();
                 Ok(Appended { first, count: 1 })
             }
-            Ok(ticket) => ticket.await.map_err(NotStored::Commit),
+            Ok(mut ticket) => (&mut ticket).await.map_err(|error| {
+                let (first, count) = (ticket.expected_offset(), ticket.durable_before_failure());
+                NotStored::Commit(error, Appended { first, count })
+            }),
             Err(error) => Err(NotStored::Append(error)),
         });
     }
