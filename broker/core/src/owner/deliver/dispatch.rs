@@ -216,7 +216,11 @@ impl Deliveries {
             return;
         }
         let (unreadable, lacks_a_log) = (runtime.unreadable.clone(), runtime.lacks_a_log());
-        let held_back = self.held_back(shard, queue);
+        // A bucket may have opened since the messages were looked at.
+        let has_throttles = shard.state.queue(queue).is_some_and(Queue::has_throttles);
+        let opening = (has_throttles && !reading && unreadable.is_none())
+            .then_some((NoMessages::Throttled, Some(Duration::ZERO)));
+        let held_back = self.held_back(shard, queue).or(opening);
         for waiter in late {
             let allowed = match waiter.wanted() {
                 0 => Err(NoMessages::Concurrency),

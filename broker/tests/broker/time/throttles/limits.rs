@@ -174,3 +174,25 @@ async fn t9_t11_a_start_keeps_the_counts_that_only_another_queues_limit_needs() 
     scene.crash().await;
     assert_eq!(scene.after(WINDOW).await, "");
 }
+
+/// The real clock moves between the look for messages and the look for the reason.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_whose_bucket_is_just_opening_is_not_called_empty() {
+    use broker_tests::common::{ask, disk, message, name, on_disk};
+    let broker = plimsoll_broker::broker::Broker::start(on_disk(&disk(1))).await.unwrap();
+    let (queue, mut left) = (name("work"), 100);
+    let limits = serde_json::json!([{ "count": 1, "per_ms": 10 }]);
+    let each = serde_json::json!({ "name": "each", "key": [{ "header": "of" }], "limits": limits });
+    let settings = serde_json::from_value(serde_json::json!({ "throttles": [each] })).unwrap();
+    broker.declare(&queue, settings, None).await.unwrap();
+    let mut one = message("x");
+    one.headers.push(("of".into(), "acme".into()));
+    broker.publish(&queue, vec![one; left]).await.unwrap();
+    while left > 0 {
+        let mut got = broker.receive(&queue, ask(1, std::time::Duration::ZERO)).await.unwrap();
+        assert_ne!(got.why, Some(plimsoll_broker::api::NoMessages::Empty), "{left} are ready");
+        got.hand_off.done();
+        left -= got.messages.len();
+    }
+    broker.stop().await;
+}

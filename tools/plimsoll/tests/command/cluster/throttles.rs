@@ -27,6 +27,21 @@ fn take(nodes: &Nodes, queue: &str, max: usize) -> Vec<Value> {
     receipts
 }
 
+/// Until so many different messages have come. An election on a busy machine may lose a response, so leases are short.
+fn consume(nodes: &Nodes, queue: &str, count: usize) {
+    let mut ids = std::collections::BTreeSet::new();
+    until("all messages", || {
+        let ask = r#"{"max":32,"lease_ms":5000}"#;
+        let got = nodes.ask(3, &format!("POST /queue/{queue}/receive"), ask).json();
+        for message in got["messages"].as_array().into_iter().flatten() {
+            ids.insert(message["id"].to_string());
+            let receipts = json!({ "receipts": [message["receipt"]] }).to_string();
+            nodes.ask(3, &format!("POST /queue/{queue}/ack"), &receipts);
+        }
+        ids.len() == count
+    });
+}
+
 fn bucket(nodes: &Nodes, key: &str) -> Value {
     let node = nodes.alive().last().unwrap();
     nodes.ask(node, &format!("GET /throttle/api/bucket?key={key}"), "").has(200).json()
@@ -139,7 +154,7 @@ fn many_keys_below_one_shared_total_are_all_delivered() {
     std::thread::scope(|scope| {
         for queue in ["a", "b"] {
             let nodes = &nodes;
-            scope.spawn(move || assert_eq!(take(nodes, queue, 100).len(), 100));
+            scope.spawn(move || consume(nodes, queue, 100));
         }
     });
 }
