@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu.
+# Runs amqp/tests, which use pika, Celery and Dramatiq, the integration suite of kombu, and the tests of lapin.
 #
 #   scripts/check-amqp.sh PROGRAM
 #
-# Needs python3 3.11 or later, openssl, and at first pip's registry. The test of a full disk needs root.
+# Needs python3 3.11 or later, openssl, and at first the registries of pip and cargo. The tests of full disks need root.
 # shellcheck source=../tools/testkit/shell/testkit.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM}")
@@ -18,6 +18,21 @@ install_clients() {
 }
 install_once "$VENV" "$VENV $(cksum <"$LIST")" install_clients || fail "the packages of $LIST need python3-venv, and pip's registry"
 
+# The tests in lapin's package, in a crate of their own, with the versions that the benchmark uses.
+readonly LAPIN=$TOOLS/lapin BENCH=$ROOT/benches/brokers
+lapin_tests() {
+    cargo test --quiet --manifest-path "$LAPIN/Cargo.toml" --target-dir "$LAPIN/target" "$@"
+}
+install_lapin() {
+    local manifest
+    manifest=$(cargo metadata --format-version 1 --locked --filter-platform "$(rustc --print host-tuple)" \
+        --manifest-path "$BENCH/Cargo.toml" | grep -o '"manifest_path":"[^"]*/lapin-[^"]*' | cut -d '"' -f 4) &&
+        mkdir -p "$LAPIN/tests" && cp "$BENCH/Cargo.lock" "$LAPIN" && cp "$ROOT/amqp/tests/lapin.toml" "$LAPIN/Cargo.toml" &&
+        cp "${manifest%/*}"/tests/{connection,publisher_confirms,channel_closed_by_broker,tokio}.rs "$LAPIN/tests" && lapin_tests --no-run
+}
+export CARGO_PROFILE_DEV_DEBUG=false
+install_once "$LAPIN" "$(cat "$BENCH/Cargo.lock" "$ROOT/amqp/tests/lapin.toml" | cksum)" install_lapin || fail "lapin's tests need cargo's registry"
+
 # The tests mostly wait, so their files run side by side.
 declare -A running=()
 cd "$ROOT/amqp/tests"
@@ -29,9 +44,11 @@ done
 code=0
 serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
 [[ $greeting =~ amqp://127.0.0.1:([0-9]+) ]] || fail "no address for AMQP in $greeting"
+readonly PORT=${BASH_REMATCH[1]}
+AMQP_ADDR=amqp://127.0.0.1:$PORT/%2f lapin_tests || code=1
 cd "$VENV/kombu"
 # The tests that are left out connect to a port that is not the broker's.
-RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=${BASH_REMATCH[1]} timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \
+RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=$PORT timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \
     -c /dev/null -o 'python_classes=test_*' --rootdir . -p no:cacheprovider t/integration/test_py_amqp.py \
     -k 'not test_failed and not Failover' || code=1
 stop TERM

@@ -3,8 +3,10 @@
 use crate::envelope::ttl_ms;
 use crate::exception::{Exception, PRECONDITION};
 use crate::wire::Table;
-use plimsoll_broker_core::api::{Overflow, QueueSettings};
+use plimsoll_broker_core::api::{Overflow, QueueSettings, QueueThrottle};
 use plimsoll_broker_core::routing::{ARGUMENTS_MAX, Arguments, QueueFlags};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -18,10 +20,12 @@ const DELIVERY_LIMIT: &str = "x-delivery-limit";
 const LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const LETTER_KEY: &str = "x-dead-letter-routing-key";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+pub(crate) const THROTTLES: &str = "x-throttles";
 const QUEUE_TYPE: &str = "x-queue-type";
 
 /// A later declaration that sends one of these must send the same value.
-const COMPARED: [&str; 9] = [
+const COMPARED: [&str; 10] = [
+    THROTTLES,
     MESSAGE_TTL,
     EXPIRES,
     MAX_LENGTH,
@@ -42,6 +46,12 @@ pub(crate) fn arguments(table: &Table) -> Result<Arguments, Exception> {
     let why =
         || format!("the arguments have {len} bytes as JSON; at most {ARGUMENTS_MAX} are allowed");
     (len <= ARGUMENTS_MAX).then_some(arguments).ok_or_else(|| PRECONDITION.because(why()))
+}
+
+/// A list of throttles as over HTTP, or that as JSON text.
+pub(crate) fn throttles<T: DeserializeOwned>(value: &Value) -> Result<Vec<T>, Exception> {
+    let list = value.as_str().map_or_else(|| Vec::deserialize(value), serde_json::from_str);
+    list.map_err(|why| PRECONDITION.because(format_args!("{THROTTLES}: {why}")))
 }
 
 /// The flags of a queue, read for what they ask.
@@ -78,6 +88,10 @@ impl<'a> Asked<'a> {
         Some((self.text(LETTER_EXCHANGE)?, self.text(LETTER_KEY)))
     }
 
+    fn throttles(self) -> Result<Vec<QueueThrottle>, Exception> {
+        self.get(THROTTLES).map_or(Ok(Vec::new()), throttles)
+    }
+
     /// Whether a redelivery gets the header `x-delivery-count`.
     pub(crate) fn counts_deliveries(self) -> bool {
         self.text(QUEUE_TYPE) == Some("quorum") || self.get(DELIVERY_LIMIT).is_some()
@@ -86,7 +100,8 @@ impl<'a> Asked<'a> {
     /// Whether it goes with its clients, and needs nothing that only a stored queue has.
     pub(crate) fn fits_in_memory(self) -> bool {
         let QueueFlags { exclusive, auto_delete, durable, .. } = *self.0;
-        let needs_store = self.dead_letters().is_some() || self.get(DELIVERY_LIMIT).is_some();
+        let needs_store = self.dead_letters().is_some()
+            || self.get(DELIVERY_LIMIT).or(self.get(THROTTLES)).is_some();
         (exclusive || auto_delete && !durable) && !needs_store
     }
 
@@ -107,6 +122,7 @@ impl<'a> Asked<'a> {
             message_ttl_ms: self.number(MESSAGE_TTL).map_or(0, ttl_ms),
             dead_letter_expired: has_letters,
             max_dead: if has_letters { 0 } else { defaults.max_dead },
+            throttles: self.throttles().unwrap_or_default(),
             ..defaults
         }
     }
@@ -149,11 +165,8 @@ impl<'a> Asked<'a> {
         let has_letters = self.dead_letters().is_some();
         if self.get("x-single-active-consumer").is_some_and(|value| *value != false) {
             refuse("x-single-active-consumer", "not supported; use an exclusive consumer")
-        } else if self.get("x-throttles").is_some() {
-            refuse(
-                "x-throttles",
-                "use it as an argument of a consumer, or the queue's setting throttles",
-            )
+        } else if let Err(why) = QueueThrottle::check_all(&self.throttles()?) {
+            refuse(THROTTLES, &why)
         } else if !has_letters && self.get(LETTER_KEY).is_some() {
             refuse(LETTER_KEY, "it needs x-dead-letter-exchange")
         } else if has_letters && self.settings().overflow == Overflow::DropOldest {

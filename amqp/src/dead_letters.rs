@@ -5,13 +5,13 @@ use crate::arguments::Asked;
 use crate::envelope::Envelope;
 use crate::exception::is_passing;
 use crate::lock;
-use crate::queues::{Queues, Target};
+use crate::queues::{Queues, Site, Target};
 use crate::server::stopped;
 use crate::wire::{Property, Table, Value};
 use plimsoll_broker_core::api::{DeadFilter, DeadMessage, DeadReason, NewMessage, Seq};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::QueueFlags;
-use plimsoll_broker_core::service::{Error, EventKind, Hold};
+use plimsoll_broker_core::service::{Error, EventKind};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, Once};
@@ -58,12 +58,7 @@ async fn listen(queues: &Arc<Queues>) {
     loop {
         let (listener, until) =
             (queues.own.listen(&[EventKind::Dead], "").await, Instant::now() + ALL_EVERY);
-        let all = queues.service.topology(|topology| {
-            let with_letters =
-                topology.queues().filter(|(_, flags)| Asked(flags).dead_letters().is_some());
-            Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
-        });
-        all.iter().for_each(|name| wake(queues, name, 0));
+        wake_all(queues);
         while let Ok(listener) = &listener
             && let Ok(Ok(events)) = timeout_at(until, listener.next()).await
         {
@@ -85,10 +80,20 @@ async fn listen(queues: &Arc<Queues>) {
     }
 }
 
+pub(crate) fn wake_all(queues: &Arc<Queues>) {
+    let all = queues.service.topology(|topology| {
+        let with_letters =
+            topology.queues().filter(|(_, flags)| Asked(flags).dead_letters().is_some());
+        Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
+    });
+    all.iter().for_each(|name| wake(queues, name, 0));
+}
+
 fn wake(queues: &Arc<Queues>, name: &QueueName, since_ms: u64) {
-    if !queues
-        .service
-        .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
+    if !queues.service.leads(name)
+        || !queues
+            .service
+            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
     {
         return;
     }
@@ -117,7 +122,7 @@ async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Er
     let (filter, mut after) =
         (DeadFilter { since_ms: Some(since_ms), ..DeadFilter::default() }, None);
     let mut stays = None;
-    while let Some(flags) = queues.flags(name) {
+    while let Some(flags) = queues.flags(name).filter(|_| queues.service.leads(name)) {
         let filter = (since_ms > 0).then(|| filter.clone());
         let (page, _) = queues.own.dead(name, filter, after, PAGE).await?.result?;
         let (mut copies, mut moved) =
@@ -181,21 +186,17 @@ async fn store(
         *moved.entry(seq).or_insert(true) &= refusal.is_none();
         stays = refusal.or(stays.take());
     };
-    if let Some(memory) = queues.memory(target) {
-        copies.drain(..).for_each(|(seq, message)| {
-            note(seq, (!memory.push(message)).then(|| refused(&"it is full")))
-        });
-    }
     while !copies.is_empty() {
         let messages = copies.iter().map(|(_, message)| message.clone()).collect();
-        let results =
-            queues.own.publish(&queues.own.bill(), target, messages, Hold::default()).await;
-        let mut results =
-            results.unwrap_or_else(|error| vec![Err(error); copies.len()]).into_iter();
+        let mut results = queues.store(&queues.own, target, messages).await.into_iter();
         copies.retain(|(seq, _)| match results.next() {
             Some(Err(error)) if is_passing(&error) => {
                 waits = Some(refused(&error));
                 true
+            }
+            Some(Ok(false)) => {
+                note(*seq, Some(refused(&"it is full")));
+                false
             }
             result => {
                 note(*seq, result.and_then(Result::err).map(|error| refused(&error)));
@@ -235,8 +236,9 @@ fn letter(
         envelope.properties.headers.iter_mut().for_each(|headers| headers.remove("CC"));
     }
     let (mut targets, _) = queues.route(&flags.prefix, &envelope).map_err(|why| why.text)?;
-    targets
-        .retain(|(target, _)| queues.memory(target).is_some() || queues.service.has_queue(target));
+    targets.retain(|(target, _)| {
+        !matches!(queues.site(target), Site::Stored) || queues.service.has_queue(target)
+    });
     if targets.is_empty() {
         return Err(format!("exchange {exchange:?} has no route for the key {:?}", envelope.key));
     }

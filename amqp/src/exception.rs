@@ -29,11 +29,13 @@ pub(crate) const INTERNAL_ERROR: Code = Code(541, "INTERNAL_ERROR");
 pub(crate) struct Exception {
     pub(crate) code: Code,
     pub(crate) text: String,
+    /// The same request may succeed later.
+    pub(crate) is_passing: bool,
 }
 
 impl Code {
     pub(crate) fn because(self, why: impl Display) -> Exception {
-        Exception { code: self, text: format!("{} - {why}", self.1) }
+        Exception { code: self, text: format!("{} - {why}", self.1), is_passing: false }
     }
 }
 
@@ -71,7 +73,7 @@ impl From<Error> for Exception {
             _ if is_passing(&error) => INTERNAL_ERROR,
             _ => PRECONDITION,
         };
-        code.because(error)
+        Self { is_passing: is_passing(&error), ..code.because(error) }
     }
 }
 

@@ -1,7 +1,9 @@
 //! From the protocol header to `connection.open-ok`.
 
 use crate::connection::{Accepted, Input, Io};
-use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_ALLOWED};
+use crate::exception::{
+    ACCESS_REFUSED, COMMAND_INVALID, Exception, FORCED, FRAME_ERROR, NOT_ALLOWED, is_passing,
+};
 use crate::link::Terms;
 use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
 use bytes::Bytes;
@@ -132,6 +134,10 @@ async fn negotiate(
     let refuse = |why: &str| Refused::With(ACCESS_REFUSED.because(why), id);
     let (user, password) = credentials(&mechanism, response)
         .ok_or_else(|| refuse("expected a login by PLAIN or AMQPLAIN"))?;
+    // Before the login, because a node that was away may know tokens that are revoked.
+    service.check_amqp().await.map_err(|error| {
+        Refused::With(if is_passing(&error) { FORCED } else { NOT_ALLOWED }.because(error), id)
+    })?;
     let caller = service.login(Credentials::Token(password.as_bytes()), address);
     let caller = caller.map_err(|why| refuse(&format!("the password must be a token: {why}")))?;
     send(io, |out| {

@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 for one broker, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
+//! AMQP 0-9-1, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
 
 mod arguments;
 mod channel;
@@ -7,8 +7,10 @@ mod dead_letters;
 mod envelope;
 mod exception;
 mod handshake;
+mod lifetime;
 mod link;
 mod memory;
+mod nodes;
 mod output;
 mod queues;
 mod server;

@@ -1,6 +1,6 @@
 //! What the channels of one connection share.
 
-use crate::exception::{Exception, LOCKED};
+use crate::exception::{Exception, LOCKED, NOT_FOUND};
 use crate::lock;
 use crate::output::Output;
 use crate::queues::Queues;
@@ -68,6 +68,7 @@ impl Link {
     pub(crate) fn shown(&self) -> AmqpConnection {
         let blocks = lock(&self.blocks);
         AmqpConnection {
+            node: self.queues.node,
             client: self.client.to_string(),
             name: self.terms.name.clone(),
             vhost: self.terms.prefix.strip_suffix('/').unwrap_or("/").to_owned(),
@@ -87,8 +88,29 @@ impl Link {
         names.into_iter().filter(|name| self.owns(name)).for_each(|name| self.queues.release(name));
     }
 
+    /// Also if another node has only just declared it.
+    pub(crate) async fn exists(&self, name: &QueueName) -> Result<bool, Exception> {
+        if self.queues.exists(name, false).await? {
+            return Ok(true);
+        }
+        self.queues.service.catch_up().await?;
+        Ok(self.queues.exists(name, false).await?)
+    }
+
+    /// Also that no other connection owns it.
+    pub(crate) async fn check_exists(&self, name: &QueueName) -> Result<(), Exception> {
+        if !self.exists(name).await? {
+            return Err(NOT_FOUND.because(format_args!("there is no queue {:?}", name.as_str())));
+        }
+        self.check_owner(name)
+    }
+
     pub(crate) fn check_owner(&self, name: &QueueName) -> Result<(), Exception> {
-        if self.queues.owner(name).is_some_and(|owner| owner != self.number) {
+        if self
+            .queues
+            .owner(name)
+            .map_or_else(|| self.queues.is_owned_elsewhere(name), |owner| owner != self.number)
+        {
             let name = name.as_str();
             return Err(
                 LOCKED.because(format_args!("queue {name:?} is exclusive to another connection"))

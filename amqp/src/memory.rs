@@ -1,15 +1,23 @@
 //! A queue in memory, for messages that matter only while their consumer is connected. It works on a full disk.
 
 use crate::lock;
-use plimsoll_broker_core::api::{NewMessage, Overflow, QueueSettings};
+use crate::nodes::Settlement;
+use plimsoll_broker_core::api::{NewMessage, Overflow, QueueSettings, Verb};
 use plimsoll_broker_core::name::QueueName;
+use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+/// After a crash, unacknowledged messages are ready again within this time.
+pub(crate) const LEASE: Duration = Duration::from_secs(20);
+/// How often leases are looked at.
+const LEASE_CHECK: Duration = Duration::from_secs(1);
+/// Another node gets no more messages at once when it has so many bytes.
+const LENT_BYTES: u64 = 256 << 10;
 const MESSAGES_MAX: u64 = 10_000;
 const BYTES_MAX: u64 = 16 << 20;
 /// What a message counts as in the shared memory, beside its bytes.
@@ -27,9 +35,20 @@ pub(crate) struct Item {
     _memory: OwnedSemaphorePermit,
 }
 
+/// A delivery to a consumer on another node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Lent {
+    pub(crate) message: NewMessage,
+    pub(crate) deliveries: u32,
+    pub(crate) receipt: String,
+}
+
 #[derive(Debug, Default)]
 struct State {
     ready: BTreeMap<Place, Item>,
+    /// By receipt, each with the end of its lease.
+    lent: BTreeMap<String, (Item, Instant)>,
+    leases_checked: Option<Instant>,
     bytes: u64,
     arrivals: u64,
     is_deleted: bool,
@@ -50,6 +69,12 @@ impl State {
 
     /// Messages expire when they are first in line.
     fn expire(&mut self) -> &mut Self {
+        if !self.lent.is_empty() && self.leases_checked.is_none_or(|at| at.elapsed() >= LEASE_CHECK)
+        {
+            let now = *self.leases_checked.insert(Instant::now());
+            let ended = Vec::from_iter(self.lent.extract_if(.., |_, (_, end)| *end <= now));
+            ended.into_iter().for_each(|(_, (item, _))| self.insert(item));
+        }
         let has_expired = |item: &Item| item.expires.is_some_and(|at| at <= Instant::now());
         while self.ready.values().next().is_some_and(has_expired) {
             self.pop();
@@ -116,6 +141,47 @@ impl Memory {
         true
     }
 
+    pub(crate) fn push_all(&self, messages: Vec<NewMessage>) -> Vec<bool> {
+        messages.into_iter().map(|message| self.push(message)).collect()
+    }
+
+    /// Leases messages to another node. They stay here, in case that node fails.
+    pub(crate) fn lend(&self, max: usize, next_id: impl Fn() -> u64) -> Vec<Lent> {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        while all.len() < max
+            && bytes < LENT_BYTES
+            && let Some(item) = self.pop()
+        {
+            let (message, receipt) = (item.message.clone(), next_id().to_string());
+            bytes += message.size();
+            all.push(Lent { message, deliveries: item.deliveries, receipt: receipt.clone() });
+            lock(&self.state).lent.insert(receipt, (item, Instant::now() + LEASE));
+        }
+        if !all.is_empty() {
+            // Those who wait must look at the leases from now on.
+            self.changed.notify_waiters();
+        }
+        all
+    }
+
+    pub(crate) fn settle(&self, settlement: Settlement, receipts: &[String]) {
+        let mut state = lock(&self.state);
+        for receipt in receipts {
+            let Some((item, _)) = state.lent.remove(receipt) else { continue };
+            match settlement {
+                Settlement::As(Verb::Ack | Verb::Reject) => {}
+                Settlement::As(Verb::Nack | Verb::NackAfter(_)) => state.insert(item),
+                Settlement::As(Verb::Extend(lease)) => {
+                    drop(state.lent.insert(receipt.clone(), (item, Instant::now() + lease)))
+                }
+                Settlement::Unsent => {
+                    state.insert(Item { deliveries: item.deliveries - 1, ..item })
+                }
+            }
+        }
+        self.changed.notify_waiters();
+    }
+
     pub(crate) fn pop(&self) -> Option<Item> {
         let item = lock(&self.state).expire().pop()?;
         Some(Item { deliveries: item.deliveries.saturating_add(1), ..item })
@@ -131,16 +197,21 @@ impl Memory {
         lock(&self.state).expire().ready.len() as u64
     }
 
+    pub(crate) fn is_deleted(&self) -> bool {
+        lock(&self.state).is_deleted
+    }
+
     /// Waits for a message. False once the queue is deleted.
     pub(crate) async fn filled(&self) -> bool {
         loop {
             let changed = self.changed.notified();
-            if lock(&self.state).is_deleted {
+            if self.is_deleted() {
                 return false;
             } else if self.len() > 0 {
                 return true;
             }
-            changed.await;
+            let has_leases = !lock(&self.state).lent.is_empty();
+            let _ = timeout(if has_leases { LEASE_CHECK } else { Duration::MAX }, changed).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! What all connections know of queues: those in memory, who consumes them, and when they are deleted without being asked.
+//! What all connections know of queues: where they are, who owns them, and who consumes them.
 
 use crate::arguments::Asked;
 use crate::dead_letters::DeadLetters;
@@ -7,19 +7,24 @@ use crate::exception::{ACCESS_REFUSED, Exception, no_exchange};
 use crate::link::Link;
 use crate::lock;
 use crate::memory::Memory;
+use crate::nodes::{Question, Usage};
+use crate::server::stopped;
 use crate::wire::Value;
-use plimsoll_broker_core::api::Band;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use plimsoll_broker_core::api::{Band, Fault, NewMessage};
 use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::routing::{Exchange, QueueFlags, Route};
-use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Service};
+use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
+use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Service};
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
+/// The queue of a channel's direct replies goes by this name.
+pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The most queues in memory.
 const IN_MEMORY_MAX: usize = 100_000;
 
@@ -32,18 +37,31 @@ struct Entry {
     has_exclusive_consumer: bool,
     /// The number of the connection that it is exclusive to.
     owner: Option<u64>,
-    expiry: Option<AbortHandle>,
+    /// In a cluster, with `memory` or `owner`. It counts once the queue's flags have it too.
+    host: Option<Host>,
+    is_recorded: bool,
+    has_had_remote_consumer: bool,
+    /// Its task, and the queue's last use.
+    expiry: Option<(AbortHandle, Instant)>,
 }
 
 impl Entry {
-    fn consumers(&self) -> usize {
-        Arc::strong_count(&self.consumers) - 1
+    fn consumers(&self) -> u64 {
+        Arc::strong_count(&self.consumers) as u64 - 1
+    }
+
+    fn is_unused(&self) -> bool {
+        self.consumers() == 0
+            && self.memory.is_none()
+            && self.owner.is_none()
+            && self.expiry.is_none()
     }
 }
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.expiry.iter().for_each(AbortHandle::abort);
+        self.expiry.iter().for_each(|(task, _)| task.abort());
+        self.memory.iter().for_each(|(memory, _)| _ = memory.delete());
     }
 }
 
@@ -51,12 +69,24 @@ impl Drop for Entry {
 #[derive(Debug)]
 pub(crate) struct Place(Arc<()>);
 
+/// Where a queue has its messages.
+#[derive(Clone, Debug)]
+pub(crate) enum Site {
+    /// Or nowhere.
+    Stored,
+    Here(Arc<Memory>),
+    /// In the memory of this other node.
+    There(u32),
+}
+
 /// A queue that gets a copy of a message, and its priority there.
 pub(crate) type Target = (QueueName, Band);
 
 #[derive(Debug)]
 pub(crate) struct Queues {
     pub(crate) service: Arc<Service>,
+    /// This node's number in its cluster.
+    pub(crate) node: Option<u32>,
     /// For what no client asks.
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
@@ -64,6 +94,11 @@ pub(crate) struct Queues {
     /// All connections, numbered by their logins.
     pub(crate) links: Mutex<BTreeMap<u64, Weak<Link>>>,
     pub(crate) logins: AtomicU64,
+    /// Held while the queues of nodes that have gone are removed.
+    pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
+    listens: bool,
+    started: Instant,
+    ids: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
     memory_bytes: Arc<Semaphore>,
     memory_queues: Arc<Semaphore>,
@@ -71,33 +106,38 @@ pub(crate) struct Queues {
 
 impl Amqp for Queues {
     fn connections(&self) -> Vec<AmqpConnection> {
-        // The last owner of a link takes this lock.
-        let links = Vec::from_iter(lock(&self.links).values().cloned());
-        links.iter().filter_map(|link| Some(link.upgrade()?.shown())).collect()
+        self.all_links().iter().map(|link| link.shown()).collect()
     }
 
-    fn consumers(&self, name: &QueueName) -> u64 {
-        lock(&self.entries).get(name).map_or(0, Entry::consumers) as u64
+    fn listens(&self) -> bool {
+        self.listens
+    }
+
+    fn consumers(&self) -> BTreeMap<QueueName, u64> {
+        let entries = lock(&self.entries);
+        let consumed = entries.iter().filter(|(_, entry)| entry.consumers() > 0);
+        consumed.map(|(name, entry)| (name.clone(), entry.consumers())).collect()
+    }
+
+    fn answer(self: Arc<Self>, question: Bytes) -> BoxFuture<'static, std::io::Result<Vec<u8>>> {
+        Box::pin(async { Ok(self.reply(question).await?) })
     }
 
     fn adopt_queues(self: Arc<Self>) {
-        let names = self.service.topology(|of| Vec::from_iter(of.queues().map(|of| of.0.clone())));
-        for name in names {
-            // Its connection has ended with an earlier run of the broker.
-            if self.flags(&name).is_some_and(|of| of.exclusive) && self.owner(&name).is_none() {
-                self.release(name);
-            } else if lock(&self.entries).get(&name).is_none_or(|entry| entry.expiry.is_none()) {
-                self.touch(&name);
-            }
-        }
+        self.adopt();
     }
 }
 
 impl Queues {
-    pub(crate) fn start(service: &Arc<Service>) -> Arc<Self> {
+    pub(crate) fn start(service: &Arc<Service>, listens: bool) -> Arc<Self> {
         let bytes = usize::try_from(service.budget().max() / 2).unwrap_or(usize::MAX);
         let queues = Arc::new(Self {
             service: Arc::clone(service),
+            node: service.node_number(),
+            removing: Default::default(),
+            listens,
+            started: Instant::now(),
+            ids: (service.wall_ms() * 1_000).into(),
             own: service.own_caller(),
             stopping: Default::default(),
             dead_letters: Default::default(),
@@ -108,8 +148,130 @@ impl Queues {
             memory_queues: Arc::new(Semaphore::new(IN_MEMORY_MAX)),
         });
         service.set_amqp(Arc::<Self>::downgrade(&queues));
-        Arc::clone(&queues).adopt_queues();
+        if queues.node.is_none() {
+            queues.adopt();
+            return queues;
+        }
+        let own = Arc::clone(&queues);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = stopped(&own.stopping) => {}
+                () = Arc::clone(&own).follow() => {}
+            }
+        });
         queues
+    }
+
+    pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
+        // The last owner of a link takes this lock.
+        let links = Vec::from_iter(lock(&self.links).values().cloned());
+        links.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// A number that this node has not given before, also in an earlier run.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.ids.fetch_add(1, Relaxed)
+    }
+
+    fn new_host(&self) -> Option<Host> {
+        self.node.map(|node| Host { node, id: self.next_id() })
+    }
+
+    /// As the cluster has recorded it.
+    pub(crate) fn host(&self, name: &QueueName) -> Option<Host> {
+        self.service.topology(|of| of.queue(name)?.host)
+    }
+
+    /// The start of a name for direct replies. In a cluster it has this node's number, so that the queue needs no record.
+    pub(crate) fn reply_prefix(&self) -> String {
+        self.node.map_or_else(|| format!("{REPLY_TO}."), |node| format!("{REPLY_TO}.{node}."))
+    }
+
+    pub(crate) fn site(&self, name: &QueueName) -> Site {
+        if let Some(memory) = self.memory(name) {
+            return Site::Here(memory);
+        }
+        let Some(this) = self.node else { return Site::Stored };
+        let of_replies = || {
+            name.as_str().split_once(REPLY_TO)?.1.strip_prefix('.')?.split_once('.')?.0.parse().ok()
+        };
+        let node = self.service.topology(|of| match of.queue(name) {
+            Some(flags) => flags.host.filter(|_| flags.in_memory).map(|host| host.node),
+            None => of_replies(),
+        });
+        node.filter(|node| *node != this).map_or(Site::Stored, Site::There)
+    }
+
+    /// Whether a connection of another node owns a queue.
+    pub(crate) fn is_owned_elsewhere(&self, name: &QueueName) -> bool {
+        self.node.is_some()
+            && match self.flags(name) {
+                Some(flags) => {
+                    flags.exclusive && flags.host.is_some_and(|host| Some(host.node) != self.node)
+                }
+                None => matches!(self.site(name), Site::There(_)),
+            }
+    }
+
+    /// For each message, whether the queue has taken it. Only one in memory says no.
+    pub(crate) async fn store(
+        &self,
+        caller: &Caller,
+        name: &QueueName,
+        messages: Vec<NewMessage>,
+    ) -> Vec<Result<bool, Error>> {
+        let (count, mut site) = (messages.len(), self.site(name));
+        // Another node may only just have declared it.
+        if matches!(site, Site::Stored) && self.node.is_some() && !self.service.has_queue(name) {
+            if let Err(error) = self.service.catch_up().await {
+                return vec![Err(error); count];
+            }
+            site = self.site(name);
+        }
+        let taken = match site {
+            Site::Here(memory) => Ok(memory.push_all(messages)),
+            Site::There(node) => self.store_there(node, name, messages).await,
+            Site::Stored => {
+                match caller.publish(&caller.bill(), name, messages, Hold::default()).await {
+                    Ok(results) => return results.into_iter().map(|of| of.map(|_| true)).collect(),
+                    Err(error) => Err(error),
+                }
+            }
+        };
+        taken.map_or_else(
+            |error| vec![Err(error); count],
+            |taken| taken.into_iter().map(Ok).collect(),
+        )
+    }
+
+    async fn store_there(
+        &self,
+        node: u32,
+        name: &QueueName,
+        messages: Vec<NewMessage>,
+    ) -> Result<Vec<bool>, Error> {
+        let host = self.host(name).filter(|host| host.node == node);
+        if let Some(taken) = self.ask(node, name, Question::Publish(messages)).await? {
+            return Ok(taken);
+        } else if let Some(host) = host {
+            // Or a node that has only paused would go on with a queue that lacks confirmed messages.
+            self.remove_orphan(name, host).await?;
+        }
+        Err(Fault::NoQueue(name.clone()).into())
+    }
+
+    pub(crate) fn usage_here(&self, name: &QueueName) -> Usage {
+        let entries = lock(&self.entries);
+        let entry = entries.get(name);
+        let used = entry.and_then(|of| of.expiry.as_ref()).map_or(self.started, |(_, used)| *used);
+        Usage {
+            consumers: entry.map_or(0, Entry::consumers),
+            has_exclusive_consumer: entry
+                .is_some_and(|of| of.has_exclusive_consumer && of.consumers() > 0),
+            idle: used.elapsed(),
+            host: entry.and_then(|of| of.host),
+            ready: entry.and_then(|of| of.memory.as_ref()).map(|(memory, _)| memory.len()),
+        }
     }
 
     pub(crate) fn flags(&self, name: &QueueName) -> Option<QueueFlags> {
@@ -134,7 +296,8 @@ impl Queues {
         let Ok(counted) = Arc::clone(&self.memory_queues).try_acquire_owned() else { return false };
         let memory = Memory::new(name.clone(), asked.settings(), Arc::clone(&self.memory_bytes));
         let mut entry = Entry::default();
-        (entry.memory, entry.owner) = (Some((Arc::new(memory), counted)), owner);
+        (entry.memory, entry.owner, entry.host) =
+            (Some((Arc::new(memory), counted)), owner, self.new_host());
         entries.insert(name.clone(), entry);
         true
     }
@@ -145,28 +308,34 @@ impl Queues {
 
     /// Makes a stored queue exclusive before it is created, unless another connection was quicker.
     pub(crate) fn claim(&self, name: &QueueName, owner: u64) {
-        lock(&self.entries).entry(name.clone()).or_default().owner.get_or_insert(owner);
+        let mut entries = lock(&self.entries);
+        let entry = entries.entry(name.clone()).or_default();
+        if entry.owner.is_none() {
+            (entry.owner, entry.host) = (Some(owner), self.new_host());
+        }
     }
 
-    /// Ends a queue whose owner has left. One in memory is gone at once.
-    pub(crate) fn release(self: &Arc<Self>, name: QueueName) {
-        if self.delete_memory(&name).is_some() {
-            return;
+    /// The cluster has flags of a queue now. If another node's declaration came first, this one's is dropped.
+    pub(crate) fn note_recorded(&self, name: &QueueName) {
+        let mut entries = lock(&self.entries);
+        let Some(entry) = entries.get_mut(name).filter(|of| of.host.is_some()) else { return };
+        entry.is_recorded = true;
+        if entry.host != self.host(name) {
+            entries.remove(name);
         }
-        // It may have been deleted over HTTP, and be another queue by now.
-        if !self.flags(&name).is_some_and(|flags| flags.exclusive) {
-            return self.forget(&name);
-        }
-        let queues = Arc::clone(self);
-        tokio::spawn(async move { queues.delete(&name).await });
+    }
+
+    /// Drops the queues that the cluster has deleted while it did not hear this node.
+    pub(crate) fn drop_replaced(&self) {
+        lock(&self.entries)
+            .retain(|name, entry| !entry.is_recorded || entry.host == self.host(name));
     }
 
     /// Says how many messages it had. None if there is no such queue in memory.
     pub(crate) fn delete_memory(&self, name: &QueueName) -> Option<u64> {
         let mut entries = lock(&self.entries);
         let count = entries.get(name)?.memory.as_ref()?.0.delete();
-        entries.remove(name);
-        self.service.forget_queue(name);
+        self.service.forget_queue(name, entries.remove(name)?.host);
         Some(count)
     }
 
@@ -175,84 +344,88 @@ impl Queues {
         lock(&self.entries).remove(name);
     }
 
-    async fn delete(&self, name: &QueueName) {
-        // Consumers that leave because the broker stops will be back.
-        if self.delete_memory(name).is_none() && !*self.stopping.borrow() {
-            if let Err(error) = self.own.delete(name, None).await {
-                tracing::debug!(queue = %name, %error, "an unused queue was not deleted");
-            }
-            self.forget(name);
-        }
-    }
-
-    /// A queue was declared or used. The time until it expires begins again.
-    pub(crate) fn touch(self: &Arc<Self>, name: &QueueName) {
-        let Some(flags) = self.flags(name) else { return };
-        if Asked(&flags).dead_letters().is_some() {
-            self.dead_letters.watch(self);
-        }
-        if let Some(after) = Asked(&flags).expires() {
-            let task = tokio::spawn(Arc::clone(self).expire(name.clone(), after)).abort_handle();
-            let old = lock(&self.entries).entry(name.clone()).or_default().expiry.replace(task);
-            old.iter().for_each(AbortHandle::abort);
-        }
-    }
-
-    async fn expire(self: Arc<Self>, name: QueueName, after: Duration) {
-        let mut at = Instant::now() + after;
-        let flags = loop {
-            sleep_until(at).await;
-            let flags = self.flags(&name);
-            let has_letters = flags.as_ref().is_some_and(|of| Asked(of).dead_letters().is_some());
-            if !has_letters || !self.dead_letters.is_moving(&name) {
-                break flags;
-            }
-            at = Instant::now() + Duration::from_millis(100);
-        };
-        // It may have been deleted over HTTP, and be another queue by now.
-        if flags.is_none_or(|flags| Asked(&flags).expires().is_none()) {
-            self.drop_unused(&name);
-        } else if self.consumers(&name) == 0 {
-            // The deletion ends this task.
-            tokio::spawn(async move { self.delete(&name).await });
-        }
-    }
-
-    fn drop_unused(&self, name: &QueueName) {
+    /// Replaces the task that waits for a queue's expiry.
+    pub(crate) fn set_expiry(
+        &self,
+        name: &QueueName,
+        wait: impl Future<Output = ()> + Send + 'static,
+    ) {
         let mut entries = lock(&self.entries);
-        let is_unused =
-            |of: &Entry| of.consumers() == 0 && of.memory.is_none() && of.owner.is_none();
-        if entries.get(name).is_some_and(is_unused) {
+        let (used, expiry) = (Instant::now(), &mut entries.entry(name.clone()).or_default().expiry);
+        expiry
+            .replace((tokio::spawn(wait).abort_handle(), used))
+            .iter()
+            .for_each(|(old, _)| old.abort());
+    }
+
+    /// That task calls this when it ends.
+    pub(crate) fn end_expiry(&self, name: &QueueName) {
+        let mut entries = lock(&self.entries);
+        let Some(entry) = entries.get_mut(name) else { return };
+        entry.expiry.take_if(|(task, _)| task.id() == tokio::task::id());
+        if entry.is_unused() {
             entries.remove(name);
         }
     }
 
-    pub(crate) fn join(&self, name: &QueueName, is_exclusive: bool) -> Result<Place, Exception> {
-        let mut entries = lock(&self.entries);
-        let entry = entries.entry(name.clone()).or_default();
-        if entry.consumers() > 0 && (is_exclusive || entry.has_exclusive_consumer) {
-            let name = name.as_str();
-            return Err(ACCESS_REFUSED.because(format_args!(
-                "queue {name:?} has a consumer, and one of the two is exclusive"
-            )));
-        }
-        entry.has_exclusive_consumer = is_exclusive;
-        Ok(Place(Arc::clone(&entry.consumers)))
+    pub(crate) fn lacks_expiry(&self, name: &QueueName) -> bool {
+        lock(&self.entries).get(name).is_none_or(|entry| entry.expiry.is_none())
     }
 
-    pub(crate) async fn leave(self: &Arc<Self>, name: &QueueName, Place(place): Place) {
-        let was_last = {
-            let (entries, place) = (lock(&self.entries), place);
-            let entry = entries.get(name).filter(|entry| Arc::ptr_eq(&entry.consumers, &place));
-            drop(place);
-            entry.is_some_and(|entry| entry.consumers() == 0)
-        };
-        if was_last && self.flags(name).is_some_and(|flags| flags.auto_delete) {
-            self.delete(name).await;
-        } else if was_last {
-            self.drop_unused(name);
-            self.touch(name);
+    pub(crate) fn note_remote_consumer(&self, name: &QueueName) {
+        lock(&self.entries)
+            .get_mut(name)
+            .into_iter()
+            .for_each(|of| of.has_had_remote_consumer = true);
+    }
+
+    pub(crate) fn consumed_from_elsewhere(&self) -> Vec<QueueName> {
+        let entries = lock(&self.entries);
+        entries
+            .iter()
+            .filter(|(_, of)| of.has_had_remote_consumer)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Of two consumers that join on different nodes at once, at least one sees the other.
+    pub(crate) async fn join(
+        &self,
+        name: &QueueName,
+        is_exclusive: bool,
+    ) -> Result<Place, Exception> {
+        let conflicts = |of: Usage| of.consumers > 0 && (is_exclusive || of.has_exclusive_consumer);
+        if let Some(place) = self.join_here(name, is_exclusive) {
+            if !conflicts(self.usage_elsewhere(name).await) {
+                return Ok(place);
+            }
+            self.vacate(name, place);
         }
+        let name = name.as_str();
+        Err(ACCESS_REFUSED.because(format_args!(
+            "queue {name:?} has a consumer, and one of the two is exclusive"
+        )))
+    }
+
+    fn join_here(&self, name: &QueueName, is_exclusive: bool) -> Option<Place> {
+        let mut entries = lock(&self.entries);
+        let entry = entries.entry(name.clone()).or_default();
+        (entry.consumers() == 0 || !is_exclusive && !entry.has_exclusive_consumer).then(|| {
+            entry.has_exclusive_consumer = is_exclusive;
+            Place(Arc::clone(&entry.consumers))
+        })
+    }
+
+    /// Says whether that was the last consumer on this node.
+    pub(crate) fn vacate(&self, name: &QueueName, Place(place): Place) -> bool {
+        let mut entries = lock(&self.entries);
+        let entry = entries.get(name).filter(|entry| Arc::ptr_eq(&entry.consumers, &place));
+        drop(place);
+        let was_last = entry.is_some_and(|entry| entry.consumers() == 0);
+        if entry.is_some_and(Entry::is_unused) {
+            entries.remove(name);
+        }
+        was_last
     }
 
     /// Where a message goes in the virtual host with this prefix. Also gives the exchange, unless that is the default one.

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 /// How long a stop waits for publishes and acks that were read already.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 
-/// An address that is taken. Connections wait until it is served.
-#[derive(Debug)]
+/// An address that is taken until the last clone is dropped. Connections wait until it is served.
+#[derive(Clone, Debug)]
 pub struct Listener {
-    socket: TcpListener,
+    socket: Arc<TcpListener>,
     address: SocketAddr,
     tls: Option<Arc<Certificate>>,
 }
@@ -37,7 +37,7 @@ impl Listener {
         socket.set_recv_buffer_size(BUFFER)?;
         socket.set_send_buffer_size(BUFFER)?;
         socket.bind(address)?;
-        Ok(Self { address: socket.local_addr()?, socket: socket.listen(1024)?, tls })
+        Ok(Self { address: socket.local_addr()?, socket: socket.listen(1024)?.into(), tls })
     }
 
     /// Its URL, with the port that it got.
@@ -55,10 +55,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Serves a broker that is in no cluster.
+    /// Each node of a cluster needs one, even without listeners: it moves the dead letters of the queues that it leads.
     #[must_use]
     pub fn start(listeners: Vec<Listener>, service: &Arc<Service>) -> Self {
-        let queues = Queues::start(service);
+        let queues = Queues::start(service, !listeners.is_empty());
         let listeners = listeners.into_iter().map(|of| accept(of, Arc::clone(&queues))).collect();
         Self { queues, listeners }
     }

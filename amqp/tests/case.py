@@ -1,12 +1,15 @@
 """The base of all tests: a broker that speaks AMQP. PLIMSOLL is its program."""
 
 import contextlib
+import itertools
 import os
 import signal
 import socket
 import struct
 import subprocess
+import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 import pika
@@ -14,6 +17,8 @@ from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
 from testkit import DEADLINE_SECONDS, Broker, clear_environment, until
 
 clear_environment()
+# For what takes elections, or the time after which a silent node counts as gone.
+LONG = 4 * DEADLINE_SECONDS
 
 
 def frame(kind, channel, payload):
@@ -35,14 +40,20 @@ OPEN = b"".join([
 
 class Case(unittest.TestCase):
     def setUp(self):
-        # This keeps the port while the broker is down.
-        port = self.enterContext(socket.socket())
-        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        port.bind(("127.0.0.1", 0))
-        self.port = port.getsockname()[1]
+        self.port = self.free_port()
         self.url = f"amqp://guest:guest@127.0.0.1:{self.port}/"
         self.broker = Broker(flags=self.flags())
         self.addCleanup(self.broker.close)
+
+    def free_port(self):
+        """It stays ours while the broker is down."""
+        port = self.enterContext(socket.socket())
+        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        port.bind(("127.0.0.1", 0))
+        return port.getsockname()[1]
+
+    def next_port(self):
+        return self.port
 
     def flags(self):
         return ["--amqp", f"127.0.0.1:{self.port}"]
@@ -53,18 +64,20 @@ class Case(unittest.TestCase):
         self.broker.program.close()
         self.broker.start()
 
-    def use_small_disk(self):
-        data = self.broker.directory / "data"
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", data], check=False).returncode:
+    def mount(self, data, size):
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", data], check=False).returncode:
             with open(os.environ["SKIPPED"], "a") as skipped:
                 print(f"SKIPPED {self.id()}: a tmpfs cannot be mounted", file=skipped)
             self.skipTest("a tmpfs cannot be mounted")
         self.addCleanup(subprocess.run, ["umount", "--lazy", data], check=True)
+
+    def use_small_disk(self):
+        self.mount(self.broker.directory / "data", "64m")
         self.restart()
 
-    def connect(self, vhost="/", password="guest", **options):
+    def connect(self, vhost="/", password="guest", port=None, **options):
         credentials = pika.PlainCredentials("guest", password)
-        connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.port, vhost, credentials, **options))
+        connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port or self.next_port(), vhost, credentials, **options))
 
         def close():
             with contextlib.suppress(pika.exceptions.AMQPError):
@@ -100,6 +113,69 @@ class Case(unittest.TestCase):
 
     def queue(self, name, path=""):
         return self.broker.ask("GET", f"queue/{quote(name, safe='')}{path}")
+
+
+class Cluster(Case):
+    """Three nodes. Each new connection goes to the next one that runs, unless it names a port."""
+
+    def setUp(self):
+        self.ports, addresses = [self.free_port() for _ in range(3)], [f"127.0.0.1:{self.free_port()}" for _ in range(3)]
+        self.turns, self.nodes = itertools.cycle(range(3)), []
+        self.addCleanup(lambda nodes=self.nodes: [node.close() for node in nodes])
+        self.url = ";".join(f"amqp://guest:guest@127.0.0.1:{port}/" for port in self.ports)
+        secret = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        secret.write(b"0123456789abcdef" * 2)
+        for port, address in zip(self.ports, addresses, strict=True):
+            flags = ["--amqp", f"127.0.0.1:{port}", "--cluster", address, "--secret-file", secret.name, *self.flags()]
+            self.nodes.append(Broker(flags=flags + (["--join", addresses[0]] if self.nodes else []), prepare=self.prepare))
+        self.wait_until_whole()
+
+    def flags(self):
+        return []
+
+    def prepare(self, data):
+        """Before a node first starts."""
+
+    def wait_until_whole(self):
+        def is_whole(view):
+            copies = [[copy["voter"] and not copy["trouble"] for copy in shard["copies"]] for shard in view["shards"] if not shard["moving"]]
+            return len(view["meta"]["voters"]) == 3 and copies == [[True] * 3] * 8
+
+        until(lambda: all(node.send("GET /readyz").status == 200 and is_whole(node.ask("GET", "cluster")) for node in self.nodes), LONG)
+
+    def runs(self, nth):
+        return self.nodes[nth].program.process.poll() is None
+
+    @property
+    def broker(self):
+        return self.nodes[next(filter(self.runs, range(3)))]
+
+    def next_port(self):
+        return self.ports[next(filter(self.runs, self.turns))]
+
+    def leader(self, queue):
+        """The index of the node that leads a queue."""
+        here = []
+
+        def leads(nth):
+            response = self.nodes[nth].send(f"GET /api/v1/queue/{queue}")
+            return response.status == 200 and b"plimsoll-owner" not in response.head
+
+        until(lambda: here.extend(filter(leads, filter(self.runs, range(3)))) or here)
+        return here[0]
+
+    def kill(self, nth):
+        self.nodes[nth].program.close()
+
+    def restart(self, how=signal.SIGKILL):
+        for node in self.nodes:
+            node.program.process.send_signal(how)
+        for node in self.nodes:
+            node.program.exit_code()
+            node.program.close()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Broker.start, self.nodes))
+        self.wait_until_whole()
 
 
 def drain(channel, queue):

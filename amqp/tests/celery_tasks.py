@@ -2,6 +2,7 @@
 
 import os
 import time
+from urllib.request import urlopen
 
 from celery import Celery
 
@@ -25,3 +26,8 @@ def third_try(self):
 def note(number, _filler=""):
     with open(os.environ["DONE"], "a") as done:
         print(number, time.time(), file=done)
+
+
+@app.task(ignore_result=True)
+def call(url):
+    urlopen(url).close()

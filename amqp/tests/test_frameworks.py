@@ -7,12 +7,12 @@ import sys
 import threading
 from collections import Counter
 
-from case import Case, take
+from case import LONG, Case, take
 from celery import Celery, group
 from testkit import DEADLINE_SECONDS, Program, until
 
 
-class Frameworks(Case):
+class Workers(Case):
     def setUp(self):
         super().setUp()
         self.done = self.broker.directory / "done"
@@ -36,8 +36,10 @@ class Frameworks(Case):
         return [line.split() for line in self.done.read_text().splitlines()]
 
     def until_noted(self, numbers):
-        until(lambda: {int(line[0]) for line in self.noted()} >= set(numbers), 4 * DEADLINE_SECONDS)
+        until(lambda: {int(line[0]) for line in self.noted()} >= set(numbers), LONG)
 
+
+class Frameworks(Workers):
     def test_celery_calls_waits_retries_groups_pings_and_tells(self):
         app, events = self.app(), []
         add = app.signature("celery_tasks.add")
@@ -64,7 +66,7 @@ class Frameworks(Case):
                 sent.append(number)
 
         threading.Thread(target=publish, daemon=True).start()
-        until(lambda: self.broker.ask("GET", "node")["level"] == "hard", 4 * DEADLINE_SECONDS)
+        until(lambda: self.broker.ask("GET", "node")["level"] == "hard", LONG)
         self.assertLess(len(sent), 330)
         self.worker()
         self.until_noted([50])
@@ -81,6 +83,16 @@ class Frameworks(Case):
         self.assertEqual(app.send_task("celery_tasks.add", (1, 2)).get(DEADLINE_SECONDS), 3)
         until(lambda: self.queue("celery")["totals"]["acked"] == 10)
         self.assertEqual(sorted(int(line[0]) for line in self.noted()), list(range(9)))
+
+    def test_a_countdown_waits_in_the_broker_if_the_queue_names_its_header(self):
+        app = self.app(broker_transport_options={"confirm_publish": True})
+        self.channel("celery")
+        self.broker.ask("PATCH", "queue/celery", delay_header="eta")
+        for number, more in enumerate([{"countdown": 3_600}, {"countdown": 10**9}, {"countdown": -5}, {"eta": "soon"}, {}]):
+            app.send_task("celery_tasks.note", (number,), ignore_result=True, **more)
+        counts = self.queue("celery")["messages"]
+        self.assertEqual((counts["delayed"], counts["ready"]), (2, 3))
+        self.assertIn("ordering_key", self.command("queue", "declare", "b", "delay_header=eta", 'ordering_key=["fairness_key"]', code=2))
 
     def test_dramatiq_runs_delays_retries_and_gives_up(self):
         send = "from dramatiq_actors import note; note.send('now'); note.send('fails'); note.send_with_options(args=['later'], delay=300)"

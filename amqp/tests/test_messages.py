@@ -74,9 +74,17 @@ class Messages(Case):
     def test_a_deleted_queue_cancels_its_consumers(self):
         channel, cancelled = self.channel("a"), []
         channel.add_on_cancel_callback(cancelled.append)
+        channel.basic_qos(prefetch_count=1)
         channel.basic_consume("a", print)
+        for name, flags in [("full", {"durable": True}), ("full in memory", {"auto_delete": True})]:
+            self.channel().queue_declare(name, **flags)
+            self.fill(channel, name, 1)
+            got = []
+            channel.basic_consume(name, lambda *all, got=got: got.append(all))
+            pump(channel, lambda got=got: got)
+            self.channel().queue_delete(name)
         self.broker.ask("DELETE", "queue/a")
-        pump(channel, lambda: cancelled)
+        pump(channel, lambda: len(cancelled) == 3)
 
     def test_priorities_and_lengths(self):
         channel = self.channel()
@@ -148,3 +156,12 @@ class Messages(Case):
         channel.basic_consume("a", lambda *all: got.append(all[3]), auto_ack=True, arguments={"x-throttles": throttles})
         pump(channel, lambda: len(got) >= 2 and "throttled" in self.queue("a", "/explain")["concerns"])
         self.assertEqual(got, [b"0", b"1"])
+
+    def test_a_queues_throttle_is_its_setting(self):
+        channel, throttles = self.channel(), '[{"name":"api","limits":[{"count":2,"per_ms":3600000}]}]'
+        channel.queue_declare("a", auto_delete=True, arguments={"x-throttles": throttles})
+        self.fill(channel, "a", 3)
+        self.assertEqual(drain(channel, "a"), [b"0", b"1"])
+        for name, other, said in [("a", throttles.replace("2", "3"), "inequivalent"), ("b", throttles.replace("2", "0"), "x-throttles")]:
+            with self.refused(406, said):
+                self.channel().queue_declare(name, auto_delete=True, arguments={"x-throttles": other})

@@ -1,25 +1,25 @@
 //! Consumers and `basic.get`.
 
-use super::publish::REPLY_TO;
-use super::settle::{Claim, Delivery, LEASE};
-use super::{Channel, Done};
-use crate::arguments::Asked;
+use super::settle::{Claim, Delivery};
+use super::{Channel, Done, RETRY};
+use crate::arguments::{Asked, THROTTLES, throttles};
 use crate::envelope::Envelope;
 use crate::exception::{Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing};
 use crate::link::Link;
-use crate::memory::Memory;
-use crate::queues::Place;
+use crate::memory::{LEASE, Lent};
+use crate::nodes::Question;
+use crate::queues::{Place, REPLY_TO, Site};
 use crate::wire::{self, Consume, Table, Value};
-use futures_util::future::{AbortHandle, abortable};
-use plimsoll_broker_core::api::{Declaration, NewMessage, Receive};
+use plimsoll_broker_core::api::{Declaration, Delivered, NewMessage, Receive};
 use plimsoll_broker_core::broker::Received;
 use plimsoll_broker_core::name::{ConsumerName, QueueName};
-use plimsoll_broker_core::routing::QueueFlags;
+use plimsoll_broker_core::routing::{Host, QueueFlags};
 use plimsoll_broker_core::service::{Error, Operation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// No more messages are asked for while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 64 << 10;
@@ -29,11 +29,15 @@ const CONSUMERS_MAX: usize = 1_000;
 /// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
 const WAIT: Duration = Duration::from_secs(10);
 
+/// A receive on another node is not dropped before it is so old. Its answer may be on its way, and would wait for the end of its leases.
+const ANSWER_WAIT: Duration = Duration::from_millis(100);
+
 /// Where deliveries come from, and how they are made.
 #[derive(Clone)]
 struct Source {
     queue: QueueName,
-    memory: Option<Arc<Memory>>,
+    site: Site,
+    host: Option<Host>,
     no_ack: bool,
     counts_deliveries: bool,
     timeout: Option<Duration>,
@@ -47,12 +51,15 @@ struct Consumer {
     place: Place,
     /// Deliveries that it has not settled.
     holds: usize,
-    fetch: Option<AbortHandle>,
+    /// Dropping it ends the receive that is under way.
+    fetch: Option<oneshot::Sender<()>>,
 }
 
 pub(super) enum Fetched {
     Stored(Received),
-    /// A queue in memory has messages.
+    /// From the memory of another node.
+    Lent(Vec<Lent>),
+    /// A queue in this node's memory has messages.
     Filled,
     Deleted,
     Failed(Error),
@@ -61,6 +68,8 @@ pub(super) enum Fetched {
 #[derive(Default)]
 pub(super) struct Consumers {
     all: BTreeMap<u64, Consumer>,
+    /// Those that are cancelled, until their last receive has ended.
+    leaving: BTreeMap<u64, Source>,
     count: u64,
     /// The prefetch of each consumer, and of all together. 0 for no limit.
     each: u16,
@@ -74,6 +83,10 @@ pub(super) struct Consumers {
 impl Consumers {
     pub(super) fn limit(&mut self, count: u16, is_global: bool) {
         *if is_global { &mut self.together } else { &mut self.each } = count;
+    }
+
+    pub(super) fn are_leaving(&self) -> bool {
+        !self.leaving.is_empty()
     }
 
     pub(super) fn reply_queue(&self) -> Option<&str> {
@@ -97,13 +110,70 @@ impl Consumers {
 }
 
 impl Source {
+    /// As far as this node knows.
+    fn is_deleted(&self, link: &Link) -> bool {
+        match &self.site {
+            Site::Stored => !link.queues.service.has_queue(&self.queue),
+            Site::Here(memory) => memory.is_deleted(),
+            Site::There(_) => link.queues.host(&self.queue) != self.host,
+        }
+    }
+
+    fn is_remote(&self, link: &Link) -> bool {
+        match self.site {
+            Site::Stored => !link.queues.service.leads(&self.queue),
+            Site::Here(_) => false,
+            Site::There(_) => true,
+        }
+    }
+
+    /// The next messages for a consumer. None if it has left.
+    async fn next(
+        &self,
+        link: &Link,
+        credit: usize,
+        mut left: oneshot::Receiver<()>,
+    ) -> Option<Fetched> {
+        tokio::select! {
+            biased;
+            _ = &mut left => return None,
+            () = link.output.below(UNREAD_MAX) => {}
+        }
+        let (max, begun) = (credit.min(link.queues.service.bounds().receive_max), Instant::now());
+        let fetch = async {
+            let fetched = self.fetch(link, max, WAIT).await;
+            if matches!(&fetched, Fetched::Failed(error) if is_passing(error)) {
+                sleep(RETRY).await;
+            }
+            fetched
+        };
+        let left = async {
+            let _ = left.await;
+            if self.is_remote(link) {
+                sleep_until(begun + ANSWER_WAIT).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            fetched = fetch => Some(fetched),
+            () = left => None,
+        }
+    }
+
     async fn fetch(&self, link: &Link, max: usize, wait: Duration) -> Fetched {
-        if let Some(memory) = &self.memory {
-            return if wait.is_zero() || memory.filled().await {
-                Fetched::Filled
-            } else {
-                Fetched::Deleted
-            };
+        match &self.site {
+            Site::Here(memory) if wait.is_zero() || memory.filled().await => {
+                return Fetched::Filled;
+            }
+            Site::Here(_) => return Fetched::Deleted,
+            Site::There(node) => {
+                let lent =
+                    link.queues.ask(*node, &self.queue, Question::Receive { max, wait }).await;
+                return lent.map_or_else(Fetched::Failed, |lent| {
+                    lent.map_or(Fetched::Deleted, Fetched::Lent)
+                });
+            }
+            Site::Stored => {}
         }
         let ask = Receive {
             max,
@@ -119,24 +189,21 @@ impl Source {
     }
 }
 
-/// The consumer argument `x-throttles`: a list as over HTTP, or that as JSON text.
-fn throttles(arguments: &Table, session: &str) -> Result<Option<Declaration>, Exception> {
-    let Some(value) = arguments.get("x-throttles") else { return Ok(None) };
-    let list =
-        value.as_text().map_or_else(|| serde_json::from_value(value.json()), serde_json::from_str);
-    let refuse = |why: String| PRECONDITION.because(format_args!("x-throttles: {why}"));
-    let list = list.map_err(|why| refuse(why.to_string()))?;
-    Declaration::new(Some(session), None, list).map(Some).map_err(|why| refuse(why.to_string()))
+fn declaration(arguments: &Table, session: &str) -> Result<Option<Declaration>, Exception> {
+    let Some(value) = arguments.get(THROTTLES) else { return Ok(None) };
+    let declaration = Declaration::new(Some(session), None, throttles(&value.json())?);
+    declaration.map(Some).map_err(|why| PRECONDITION.because(format_args!("{THROTTLES}: {why}")))
 }
 
 impl Channel {
-    fn source(&self, queue: QueueName, no_ack: bool) -> Result<Source, Exception> {
+    async fn source(&mut self, queue: QueueName, no_ack: bool) -> Result<Source, Exception> {
         let link = &self.link;
         link.caller.check(Operation::Consume, Some(&queue))?;
-        self.check_exists(&queue)?;
+        link.check_exists(&queue).await?;
         let flags = link.queues.flags(&queue).unwrap_or_default();
         Ok(Source {
-            memory: link.queues.memory(&queue),
+            site: link.queues.site(&queue),
+            host: flags.host,
             queue,
             no_ack,
             counts_deliveries: Asked(&flags).counts_deliveries(),
@@ -170,19 +237,19 @@ impl Channel {
         } else {
             self.queue_name(&queue)?
         };
-        let mut source = self.source(name, no_ack)?;
+        let mut source = self.source(name, no_ack).await?;
         source.throttles =
-            throttles(&arguments, &format!("amqp {} {} {id}", link.client, self.number))?;
-        match (&source.throttles, &source.memory) {
-            (Some(_), Some(_)) => {
+            declaration(&arguments, &format!("amqp {} {} {id}", link.client, self.number))?;
+        match (&source.throttles, &source.site) {
+            (Some(_), Site::Here(_) | Site::There(_)) => {
                 return Err(PRECONDITION.because("x-throttles: a queue in memory has none"));
             }
-            (Some(throttles), None) => {
+            (Some(throttles), Site::Stored) => {
                 drop(link.caller.declare_throttles(&source.queue, throttles.clone()).await?)
             }
             (None, _) => {}
         }
-        let place = link.queues.join(&source.queue, exclusive)?;
+        let place = link.queues.join(&source.queue, exclusive).await?;
         self.consumers
             .all
             .insert(id, Consumer { tag: tag.clone(), source, place, holds: 0, fetch: None });
@@ -196,7 +263,7 @@ impl Channel {
                 "{REPLY_TO} takes one consumer for each channel, with no-ack"
             )));
         }
-        let short = self.link.queues.service.random_name(&format!("{REPLY_TO}."))?;
+        let short = self.link.queues.service.random_name(&self.link.queues.reply_prefix())?;
         let name = self.link.name(&short)?;
         self.link.caller.check(Operation::Consume, Some(&name))?;
         self.create_memory(&name, &QueueFlags { exclusive: true, ..QueueFlags::default() })?;
@@ -219,11 +286,31 @@ impl Channel {
         }
     }
 
+    /// Its queue is gone.
+    async fn dismiss(&mut self, id: u64, tag: &str) {
+        if self.link.terms.takes_cancel {
+            self.method(wire::CANCEL, |to| to.short(tag).bit(true));
+        }
+        self.remove(id).await;
+    }
+
+    /// A consumer without credit asks its queue nothing, so it would not hear of its deletion.
+    pub(super) async fn dismiss_stranded(&mut self) {
+        let stranded = self
+            .consumers
+            .all
+            .iter()
+            .filter(|(_, of)| of.fetch.is_none() && of.source.is_deleted(&self.link));
+        for (id, tag) in Vec::from_iter(stranded.map(|(id, of)| (*id, of.tag.clone()))) {
+            self.dismiss(id, &tag).await;
+        }
+    }
+
     async fn remove(&mut self, id: u64) {
         let Some(Consumer { source, place, fetch, .. }) = self.consumers.all.remove(&id) else {
             return;
         };
-        fetch.iter().for_each(AbortHandle::abort);
+        self.consumers.leaving.extend(fetch.map(|_| (id, source.clone())));
         self.link.queues.leave(&source.queue, place).await;
         if self.consumers.replies.take_if(|(of, _)| *of == id).is_some() {
             self.link.queues.delete_memory(&source.queue);
@@ -237,23 +324,26 @@ impl Channel {
         for (id, credit) in Vec::from_iter(idle.filter(|(_, credit)| *credit > 0)) {
             let Some(consumer) = self.consumers.all.get_mut(&id) else { continue };
             let (link, source) = (Arc::clone(&self.link), consumer.source.clone());
-            let (fetch, handle) = abortable(async move {
-                link.output.below(UNREAD_MAX).await;
-                let max = credit.min(link.queues.service.bounds().receive_max);
-                let fetched = source.fetch(&link, max, WAIT).await;
-                if matches!(&fetched, Fetched::Failed(error) if is_passing(error)) {
-                    sleep(Duration::from_secs(1)).await;
-                }
-                fetched
-            });
-            consumer.fetch = Some(handle);
+            let (fetch, left) = oneshot::channel();
+            consumer.fetch = Some(fetch);
             self.work.push(Box::pin(async move {
-                fetch.await.map_or(Done::Nothing, |of| Done::Fetched(id, of))
+                Done::Fetched(id, source.next(&link, credit, left).await)
             }));
         }
     }
 
-    pub(super) async fn fetched(&mut self, id: u64, fetched: Fetched) -> Result<(), Exception> {
+    pub(super) async fn fetched(
+        &mut self,
+        id: u64,
+        fetched: Option<Fetched>,
+    ) -> Result<(), Exception> {
+        let left = self.consumers.leaving.remove(&id);
+        self.consumers.all.entry(id).and_modify(|consumer| consumer.fetch = None);
+        let Some(fetched) = fetched else { return Ok(()) };
+        if let Some(source) = left {
+            self.deliver(&source, fetched, 0, To::Consumer(id, ""));
+            return Ok(());
+        }
         let Some(consumer) = self.consumers.all.get(&id) else { return Ok(()) };
         // Other consumers may have used the room since this one asked.
         let has_room = self.link.output.is_below(UNREAD_CEILING);
@@ -263,24 +353,21 @@ impl Channel {
             Fetched::Failed(error) if is_passing(&error) => 0,
             Fetched::Failed(error) if !is_no_queue(&error) => return Err(error.into()),
             Fetched::Failed(_) | Fetched::Deleted => {
-                if self.link.terms.takes_cancel {
-                    self.method(wire::CANCEL, |to| to.short(&tag).bit(true));
-                }
-                self.remove(id).await;
+                self.dismiss(id, &tag).await;
                 return Ok(());
             }
             fetched => self.deliver(&source, fetched, credit, To::Consumer(id, &tag)),
         };
         if let Some(consumer) = self.consumers.all.get_mut(&id) {
             let held = if source.no_ack { 0 } else { count };
-            (consumer.fetch, consumer.holds) = (None, consumer.holds + held);
+            consumer.holds += held;
             self.consumers.hold += held;
         }
         Ok(())
     }
 
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Exception> {
-        let source = self.source(self.queue_name(queue)?, no_ack)?;
+        let source = self.source(self.queue_name(queue)?, no_ack).await?;
         self.link.queues.touch(&source.queue);
         let left = self.ready(&source.queue).await?.saturating_sub(1);
         self.link.output.drained(UNREAD_MAX).await;
@@ -311,14 +398,36 @@ impl Channel {
                 end: end.filter(|_| no_ack),
             });
         };
-        if let Fetched::Stored(mut received) = fetched {
-            received.messages.truncate(max);
-            received.hand_off.done_first(received.messages.len());
-            for one in received.messages {
-                end = self.write(source, &one.message.content, one.attempts, to);
-                hold(self, Claim::Stored(source.queue.clone(), one.receipt), end);
+        let origin = (
+            source.queue.clone(),
+            if let Site::There(node) = source.site { Some(node) } else { None },
+        );
+        let leased = match fetched {
+            Fetched::Stored(mut received) => {
+                // This node's are undone when the rest is dropped.
+                if !received.hand_off.is_final() {
+                    received.messages.truncate(max);
+                    received.hand_off.done_first(received.messages.len());
+                }
+                let lent = |one: Delivered| Lent {
+                    message: one.message.content,
+                    deliveries: one.attempts,
+                    receipt: one.receipt,
+                };
+                received.messages.into_iter().map(lent).collect()
             }
-        } else if let Some(memory) = &source.memory {
+            Fetched::Lent(all) => all,
+            _ => Vec::new(),
+        };
+        for (nth, Lent { message, deliveries, receipt }) in leased.into_iter().enumerate() {
+            if nth < max {
+                end = self.write(source, &message, deliveries, to);
+                hold(self, Claim::Leased(origin.clone(), receipt), end);
+            } else {
+                self.unacked.unsent(origin.clone(), receipt);
+            }
+        }
+        if let Site::Here(memory) = &source.site {
             for _ in 0..max.min(128) {
                 let Some(item) = memory.pop() else { break };
                 end = self.write(source, &item.message, item.deliveries, to);

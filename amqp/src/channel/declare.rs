@@ -1,19 +1,20 @@
 //! Exchanges, queues and bindings: declared and deleted.
 
 use super::Channel;
-use super::publish::REPLY_TO;
 use crate::arguments::{Asked, arguments};
 use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
 use crate::lock;
+use crate::nodes::Question;
+use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
 use plimsoll_broker_core::api::FaultKind;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
 };
-use plimsoll_broker_core::service::{Amqp, ErrorKind, Operation, Purge};
+use plimsoll_broker_core::service::{ErrorKind, Operation, Purge};
 
 fn reserved(name: &str) -> Exception {
     ACCESS_REFUSED.because(format_args!(
@@ -108,6 +109,8 @@ impl Channel {
             }
             let name = self.queue_name(&destination)?;
             self.link.caller.check(Operation::Declare, Some(&name))?;
+            // A queue that has ended with its node must not get the binding.
+            self.link.queues.exists(&name, false).await?;
             self.link.check_owner(&name)?;
             Destination::Queue(name)
         };
@@ -137,27 +140,18 @@ impl Channel {
         }
     }
 
-    /// Also that no other connection owns it.
-    pub(super) fn check_exists(&self, name: &QueueName) -> Result<(), Exception> {
-        let queues = &self.link.queues;
-        if queues.memory(name).is_none() && !queues.service.has_queue(name) {
-            return Err(NOT_FOUND.because(format_args!("there is no queue {:?}", name.as_str())));
-        }
-        self.link.check_owner(name)
-    }
-
     /// How many messages are ready.
     pub(super) async fn ready(&mut self, name: &QueueName) -> Result<u64, Exception> {
-        match self.link.queues.memory(name) {
-            Some(memory) => Ok(memory.len()),
+        match self.link.queues.ready_in_memory(name).await? {
+            Some(ready) => Ok(ready),
             None => Ok(self.link.caller.show(name).await?.view.summary.counts.ready),
         }
     }
 
     /// Delayed messages count, and dead ones that wait for their exchange.
     async fn is_empty(&mut self, name: &QueueName) -> Result<bool, Exception> {
-        if let Some(memory) = self.link.queues.memory(name) {
-            return Ok(memory.len() == 0);
+        if let Some(ready) = self.link.queues.ready_in_memory(name).await? {
+            return Ok(ready == 0);
         }
         let counts = self.link.caller.show(name).await?.view.summary.counts;
         let flags = self.link.queues.flags(name).unwrap_or_default();
@@ -200,16 +194,17 @@ impl Channel {
         };
         let name = self.queue_name(&short)?;
         self.link.caller.check(Operation::Declare, Some(&name))?;
-        if short.starts_with(REPLY_TO) && queues.memory(&name).is_some() {
+        if short.starts_with(REPLY_TO) && queues.ready_in_memory(&name).await?.is_some() {
             return Ok((short, 0, 1));
         } else if declare.passive {
-            self.check_exists(&name)?;
+            self.link.check_exists(&name).await?;
         } else {
             self.create_queue(&name, &declare).await?;
         }
         queues.touch(&name);
         self.last_queue.clone_from(&short);
-        Ok((short, self.ready(&name).await?, queues.consumers(&name)))
+        let (ready, usage) = tokio::join!(self.ready(&name), queues.usage(&name));
+        Ok((short, ready?, usage.consumers))
     }
 
     /// Creates a queue, or compares it with its first declaration.
@@ -224,6 +219,7 @@ impl Channel {
             auto_delete: declare.auto_delete,
             exclusive: declare.exclusive,
             in_memory: false,
+            host: None,
             prefix: link.terms.prefix.clone(),
             arguments: arguments(&declare.arguments)?,
         };
@@ -239,7 +235,7 @@ impl Channel {
             };
             link.caller.check(Operation::Declare, Some(&QueueName::new(&covered)?))?;
         }
-        if queues.memory(name).is_none() && !queues.service.has_queue(name) {
+        if !queues.exists(name, true).await? {
             if declare.name.starts_with("amq.") {
                 return Err(reserved(&declare.name));
             }
@@ -257,16 +253,25 @@ impl Channel {
                 return Err(error.into());
             }
         }
-        link.check_owner(name)?;
-        let memory = queues.memory(name);
-        if link.owns(name) != declare.exclusive {
+        let check_owner = || {
+            link.check_owner(name)?;
             let is = if declare.exclusive { "is not" } else { "is" };
-            return Err(LOCKED.because(format_args!("queue {:?} {is} exclusive", name.as_str())));
-        }
-        flags.in_memory = memory.is_some();
+            let locked =
+                || LOCKED.because(format_args!("queue {:?} {is} exclusive", name.as_str()));
+            (link.owns(name) == declare.exclusive).then_some(()).ok_or_else(locked)
+        };
+        check_owner()?;
+        (flags.in_memory, flags.host) =
+            (queues.memory(name).is_some(), queues.usage_here(name).host);
         // A queue that was made over HTTP takes the flags of the first declaration that may change it.
         if link.caller.check(Operation::Manage, Some(name)).is_ok() {
-            link.caller.change_routing(Change::Queue(name.clone(), flags.clone())).await?;
+            let recorded =
+                link.caller.change_routing(Change::Queue(name.clone(), flags.clone())).await;
+            if recorded.is_ok() || flags.in_memory {
+                queues.note_recorded(name);
+            }
+            recorded?;
+            check_owner()?;
         }
         queues
             .flags(name)
@@ -276,10 +281,13 @@ impl Channel {
     pub(super) async fn purge(&mut self, queue: &str) -> Result<u64, Exception> {
         let name = self.queue_name(queue)?;
         self.link.caller.check(Operation::Manage, Some(&name))?;
-        self.check_exists(&name)?;
-        match self.link.queues.memory(&name) {
-            Some(memory) => Ok(memory.purge()),
-            None => Ok(self.link.caller.purge(&name, Purge::Waiting).await?.purged),
+        self.link.check_exists(&name).await?;
+        match self.link.queues.site(&name) {
+            Site::Here(memory) => Ok(memory.purge()),
+            Site::There(node) => {
+                Ok(self.link.queues.ask(node, &name, Question::Purge).await?.unwrap_or(0))
+            }
+            Site::Stored => Ok(self.link.caller.purge(&name, Purge::Waiting).await?.purged),
         }
     }
 
@@ -292,10 +300,11 @@ impl Channel {
     ) -> Result<u64, Exception> {
         let (name, link) = (self.queue_name(queue)?, std::sync::Arc::clone(&self.link));
         link.caller.check(Operation::Manage, Some(&name))?;
-        link.check_owner(&name)?;
-        if self.check_exists(&name).is_err() {
+        if !link.exists(&name).await? {
             return Ok(0);
-        } else if if_unused && link.queues.consumers(&name) > 0 {
+        }
+        link.check_owner(&name)?;
+        if if_unused && link.queues.usage(&name).await.consumers > 0 {
             return Err(
                 PRECONDITION.because(format_args!("queue {:?} has consumers", name.as_str()))
             );
@@ -306,6 +315,8 @@ impl Channel {
         } else if let Some(count) = link.queues.delete_memory(&name) {
             self.disown(&name);
             return Ok(count);
+        } else if let Site::There(node) = link.queues.site(&name) {
+            return Ok(link.queues.ask(node, &name, Question::Delete).await?.unwrap_or(0));
         }
         link.queues.forget(&name);
         self.disown(&name);

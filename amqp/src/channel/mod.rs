@@ -13,11 +13,17 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::service::{Hold, PublishResult};
+use plimsoll_broker_core::service::Hold;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::time::{Instant, sleep};
+
+/// A failover is only a pause. What fails for now is tried again after so long, and for so long.
+const RETRY: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// The memory of a command, until it is done.
 #[derive(Debug)]
@@ -60,13 +66,14 @@ impl Command {
 
 /// Work that has ended.
 enum Done {
-    Published(QueueName, Vec<PublishResult>),
-    Fetched(u64, consume::Fetched),
+    Published(QueueName, Vec<publish::PublishResult>),
+    Fetched(u64, Option<consume::Fetched>),
     /// The socket has taken the deliveries with these tags, which need no ack.
     Sent(Vec<u64>),
-    Settled,
+    /// With what is to be tried again.
+    Settled(settle::Outbox),
     Tick,
-    Nothing,
+    Paused,
 }
 
 struct Channel {
@@ -77,6 +84,11 @@ struct Channel {
     publishes: publish::Publishes,
     consumers: consume::Consumers,
     unacked: settle::Unacked,
+    /// Since when the first of those commands fails, and whether it waits for its next try.
+    failing_since: Option<Instant>,
+    is_paused: bool,
+    /// So many of them came before this node last caught up with its cluster.
+    caught_up_for: usize,
     /// What an empty queue name stands for.
     last_queue: String,
     /// The broker has closed it, and sends nothing more.
@@ -96,6 +108,9 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         publishes: Default::default(),
         consumers: Default::default(),
         unacked: Default::default(),
+        failing_since: None,
+        is_paused: false,
+        caught_up_for: 0,
         last_queue: String::new(),
         has_failed: false,
         is_ending: false,
@@ -127,7 +142,7 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
 
 impl Channel {
     fn is_written(&self) -> bool {
-        self.publishes.is_idle() && self.unacked.is_idle()
+        self.publishes.is_idle() && self.unacked.is_idle() && !self.consumers.are_leaving()
     }
 
     /// Returns where the frames end, if they are sent.
@@ -165,7 +180,7 @@ impl Channel {
 
     /// Runs the commands that can run, and starts the work that they need.
     async fn advance(&mut self) {
-        loop {
+        while !self.is_paused {
             let is_written = self.is_written();
             let Some(command) =
                 self.waiting.pop_front_if(|next| is_written || !next.waits_for_writes())
@@ -173,14 +188,17 @@ impl Channel {
                 break;
             };
             let (id, result) = match command {
-                Command::Publish(content, held) => (wire::PUBLISH, self.publish(*content, held)),
-                Command::Request(request, _held) => {
+                Command::Publish(content, held) => {
+                    (wire::PUBLISH, self.publish(*content, held).await)
+                }
+                Command::Request(request, held) => {
                     self.send_acks();
-                    (request.id, Box::pin(self.request(*request)).await)
+                    (request.id, Box::pin(self.try_request(request, held)).await)
                 }
                 Command::Refuse(exception, id, _held) => (id, Err(exception)),
                 Command::Settle { .. } | Command::Close => continue,
             };
+            self.caught_up_for = self.caught_up_for.saturating_sub(1);
             if let Err(exception) = result {
                 Box::pin(self.fail(&exception, id)).await;
             }
@@ -191,6 +209,26 @@ impl Channel {
         self.start_fetches();
     }
 
+    /// In a cluster, one that fails for now goes back to the head of the line. Acks and deliveries go on meanwhile.
+    async fn try_request(&mut self, request: Box<Request>, held: Held) -> Result<(), Exception> {
+        let again = self.link.queues.node.map(|_| request.clone());
+        let (result, since) =
+            (self.request(*request).await, self.failing_since.take().unwrap_or_else(Instant::now));
+        let has_time = since.elapsed() < RETRY_MAX && !*self.link.queues.stopping.borrow();
+        let Some(again) =
+            again.filter(|_| has_time && result.as_ref().is_err_and(|why| why.is_passing))
+        else {
+            return result;
+        };
+        (self.failing_since, self.is_paused) = (Some(since), true);
+        self.waiting.push_front(Command::Request(again, held));
+        self.work.push(Box::pin(async {
+            sleep(RETRY).await;
+            Done::Paused
+        }));
+        Ok(())
+    }
+
     async fn request(&mut self, Request { id, method, no_wait }: Request) -> Result<(), Exception> {
         let reply = |channel: &Self, fields: &dyn Fn(Writer<'_>) -> Writer<'_>| {
             if !no_wait {
@@ -198,6 +236,12 @@ impl Channel {
             }
             Ok(())
         };
+        use Method::{Bind, DeclareExchange, DeclareQueue, DeleteExchange};
+        if matches!(method, DeclareExchange(_) | DeleteExchange { .. } | DeclareQueue(_) | Bind(_))
+        {
+            // They write nothing if this node has the result already.
+            self.link.queues.service.catch_up().await?;
+        }
         match method {
             Method::DeclareExchange(declare) => self.declare_exchange(declare).await?,
             Method::DeleteExchange { name, if_unused } => {
@@ -223,6 +267,11 @@ impl Channel {
             }
             Method::Cancel { tag } => {
                 self.cancel(&tag).await;
+                while self.consumers.are_leaving()
+                    && let Some(done) = self.work.next().await
+                {
+                    self.done(done).await;
+                }
                 return reply(self, &|to| to.short(&tag));
             }
             Method::Get { queue, no_ack } => return self.get(&queue, no_ack).await,
@@ -243,10 +292,13 @@ impl Channel {
             Done::Fetched(consumer, fetched) => {
                 self.fetched(consumer, fetched).await.err().map(|why| (why, (0, 0)))
             }
-            Done::Tick => self.renew().err().map(|why| (why, (0, 0))),
+            Done::Tick => {
+                self.dismiss_stranded().await;
+                self.renew().err().map(|why| (why, (0, 0)))
+            }
             Done::Sent(tags) => return self.sent(&tags),
-            Done::Settled => return self.unacked.settled(),
-            Done::Nothing => None,
+            Done::Settled(again) => return self.unacked.settled(again),
+            Done::Paused => return self.is_paused = false,
         };
         if let Some((exception, cause)) = failure {
             Box::pin(self.fail(&exception, cause)).await;

@@ -4,11 +4,12 @@ use super::{Channel, Content, Done, Held};
 use crate::envelope::Envelope;
 use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, is_no_queue, is_passing};
 use crate::link::{Blocked, Link};
+use crate::queues::{REPLY_TO, Site};
 use crate::wire::{self, Property, Publish};
 use bytes::Bytes;
-use plimsoll_broker_core::api::{Fault, NewMessage};
+use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage};
 use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::service::{Error, Hold, Operation, PublishResult, Refusal};
+use plimsoll_broker_core::service::{Error, ErrorKind, Operation, Refusal};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +19,11 @@ use tokio::time::{Instant, sleep};
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Any other confirmed publish is nacked after so long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The queue of a channel's direct replies goes by this name.
-pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+/// Between two tries while a queue has no leader.
+const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
+
+/// False if a queue in memory has refused the message.
+pub(super) type PublishResult = Result<bool, Error>;
 
 /// A publish of which some copies are not stored yet.
 struct Pending {
@@ -78,6 +82,7 @@ impl Publishes {
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Stored,
+    Dropped,
     NoQueue,
     Nack,
     TryAgain(Duration),
@@ -87,7 +92,12 @@ enum Verdict {
 
 /// A publish without confirms is never given up, because nothing could tell its client.
 fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdict {
-    let Err(error) = result else { return Verdict::Stored };
+    let error = match result {
+        Ok(true) => return Verdict::Stored,
+        Ok(false) => return Verdict::Dropped,
+        Err(error) => error,
+    };
+    let is_not_stored = error.kind == ErrorKind::Fault(FaultKind::Unavailable);
     match error.refusal {
         Some(Refusal { reason, retry_after }) => {
             let most = if reason == "queue_full" { PATIENCE } else { WAIT_MAX };
@@ -96,6 +106,7 @@ fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdi
         }
         None if is_no_queue(error) => Verdict::NoQueue,
         None if !is_passing(error) => Verdict::Fail,
+        None if is_not_stored && waited < WAIT_MAX => Verdict::TryAgain(FAILOVER_PAUSE),
         None if has_confirm => Verdict::Nack,
         None => Verdict::TryAgain(PATIENCE),
     }
@@ -109,17 +120,16 @@ fn together(tags: &mut [u64], undecided: Option<u64>) -> impl Iterator<Item = (u
     tags.chunk_by(is_run).map(|run| (run[run.len() - 1], run.len() > 1))
 }
 
-async fn store(
-    link: &Link,
-    queue: &QueueName,
-    messages: Vec<NewMessage>,
-) -> Result<Vec<PublishResult>, Error> {
+async fn store(link: &Link, queue: &QueueName, messages: Vec<NewMessage>) -> Vec<PublishResult> {
     if link.is_reserved && link.queues.service.connections().are_many() {
         let why = "too many connections are open, and the last ones are kept for consumers";
         let refusal = Some(Refusal { reason: "connections", retry_after: PATIENCE });
-        return Err(Error { refusal, ..Fault::Unavailable(why.into()).into() });
+        return vec![
+            Err(Error { refusal, ..Fault::Unavailable(why.into()).into() });
+            messages.len()
+        ];
     }
-    link.caller.publish(&link.caller.bill(), queue, messages, Hold::default()).await
+    link.queues.store(&link.caller, queue, messages).await
 }
 
 impl Channel {
@@ -149,14 +159,25 @@ impl Channel {
         Ok(Envelope { exchange, key, properties })
     }
 
-    pub(super) fn publish(
+    pub(super) async fn publish(
         &mut self,
         Content { publish, properties, body }: Content,
         held: Held,
     ) -> Result<(), Exception> {
         let (link, is_mandatory) = (Arc::clone(&self.link), publish.mandatory);
         let mut envelope = self.envelope(publish, properties)?;
-        let (targets, exchange) = link.queues.route(&link.terms.prefix, &envelope)?;
+        let mut routed = link.queues.route(&link.terms.prefix, &envelope);
+        let is_refused =
+            routed.as_ref().map_or(true, |(targets, _)| is_mandatory && targets.is_empty());
+        if is_refused && link.queues.node.is_some() && self.caught_up_for == 0 {
+            // Another node may only just have made the exchange or the binding.
+            while link.queues.service.catch_up().await.is_err() {
+                sleep(FAILOVER_PAUSE).await;
+            }
+            self.caught_up_for = self.waiting.len() + 1;
+            routed = link.queues.route(&link.terms.prefix, &envelope);
+        }
+        let (targets, exchange) = routed?;
         if exchange.as_ref().is_some_and(|exchange| exchange.internal) {
             return Err(ACCESS_REFUSED
                 .because(format_args!("exchange {:?} is internal", envelope.exchange)));
@@ -170,7 +191,7 @@ impl Channel {
         }
         for (queue, _) in &targets {
             link.caller.check(Operation::Publish, Some(queue))?;
-            if message.delay_ms > 0 && link.queues.memory(queue).is_some() {
+            if message.delay_ms > 0 && !matches!(link.queues.site(queue), Site::Stored) {
                 return Err(PRECONDITION.because(format_args!(
                     "queue {:?} is in memory, and takes no delay",
                     queue.as_str()
@@ -251,9 +272,8 @@ impl Channel {
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                let count = messages.len();
                 let results = store(&link, &queue, messages).await;
-                Done::Published(queue, results.unwrap_or_else(|error| vec![Err(error); count]))
+                Done::Published(queue, results)
             }));
         }
     }
@@ -283,7 +303,12 @@ impl Channel {
             }
             pending.copies_left -= 1;
             pending.is_routed |= verdict != Verdict::NoQueue;
-            pending.is_refused |= matches!(verdict, Verdict::Nack | Verdict::Fail);
+            pending.is_refused |=
+                matches!(verdict, Verdict::Dropped | Verdict::Nack | Verdict::Fail);
+            self.link
+                .queues
+                .service
+                .note_lost((verdict == Verdict::Dropped && pending.tag.is_none()).into());
             failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
             if pending.copies_left == 0
                 && let Some(pending) = self.publishes.pending.remove(&number)
@@ -325,6 +350,9 @@ mod tests {
             (refused("disk"), true, 60, Verdict::Nack),
             (refused("queue_full"), true, 1, Verdict::Nack),
             (refused("queue_full"), false, 9_999, Verdict::TryAgain(PATIENCE)),
+            (Err(Error::starting()), true, 59, Verdict::TryAgain(FAILOVER_PAUSE)),
+            (Err(Error::starting()), true, 60, Verdict::Nack),
+            (Ok(false), false, 0, Verdict::Dropped),
             (unknown(), true, 0, Verdict::Nack),
             (unknown(), false, 9_999, Verdict::TryAgain(PATIENCE)),
             (Err(Fault::Invalid("no key".into()).into()), false, 0, Verdict::Fail),

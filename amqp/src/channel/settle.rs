@@ -1,8 +1,9 @@
 //! Deliveries that wait for their acks. AMQP knows no leases, so the channel renews them for as long as it lives.
 
-use super::{Channel, Done};
-use crate::exception::{Exception, PRECONDITION};
-use crate::memory::{Item, Memory};
+use super::{Channel, Done, RETRY, RETRY_MAX};
+use crate::exception::{Exception, PRECONDITION, is_passing};
+use crate::memory::{Item, LEASE, Memory};
+use crate::nodes::Settlement;
 use crate::wire::Outcome;
 use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Verb};
@@ -12,14 +13,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// After a crash, unacknowledged messages are ready again within this time.
-pub(super) const LEASE: Duration = Duration::from_secs(20);
 /// How often leases of at least this age are renewed.
 const RENEW: Duration = Duration::from_secs(3);
 
+/// A stored queue, or one in the memory of this other node.
+pub(super) type Origin = (QueueName, Option<u32>);
+
+pub(super) type Outbox = BTreeMap<Origin, Vec<(Settlement, Vec<String>)>>;
+
 pub(super) enum Claim {
     /// With its receipt.
-    Stored(QueueName, String),
+    Leased(Origin, String),
     Memory(Arc<Memory>, Box<Item>),
 }
 
@@ -41,7 +45,8 @@ pub(super) struct Unacked {
     count: u64,
     by_tag: BTreeMap<u64, Delivery>,
     /// Receipts that wait for the request under way, so that many share the next one.
-    outbox: BTreeMap<QueueName, Vec<(Verb, Vec<String>)>>,
+    outbox: Outbox,
+    failing_since: Option<Instant>,
     is_settling: bool,
     is_ticking: bool,
 }
@@ -55,17 +60,25 @@ impl Unacked {
         self.outbox.is_empty() && !self.is_settling
     }
 
-    pub(super) const fn settled(&mut self) {
+    /// What is given up is delivered again when its lease ends.
+    pub(super) fn settled(&mut self, again: Outbox) {
+        let since = self.failing_since.take().unwrap_or_else(Instant::now);
         self.is_settling = false;
+        if !again.is_empty() && since.elapsed() < RETRY_MAX {
+            self.failing_since = Some(since);
+            again.into_iter().for_each(|(origin, batches)| {
+                self.outbox.entry(origin).or_default().extend(batches)
+            });
+        }
+    }
+
+    /// Gives back a delivery that no client has got.
+    pub(super) fn unsent(&mut self, origin: Origin, receipt: String) {
+        post(&mut self.outbox, origin, Settlement::Unsent, receipt);
     }
 }
 
-fn post(
-    outbox: &mut BTreeMap<QueueName, Vec<(Verb, Vec<String>)>>,
-    queue: QueueName,
-    verb: Verb,
-    receipt: String,
-) {
+fn post(outbox: &mut Outbox, queue: Origin, verb: Settlement, receipt: String) {
     let batches = outbox.entry(queue).or_default();
     match batches.iter_mut().find(|(of, receipts)| *of == verb && receipts.len() < SETTLE_MAX) {
         Some((_, receipts)) => receipts.push(receipt),
@@ -99,10 +112,10 @@ impl Channel {
                     "delivery {tag} was not acknowledged within x-consumer-timeout"
                 )));
             }
-            if let Claim::Stored(queue, receipt) = &delivery.claim
+            if let Claim::Leased(queue, receipt) = &delivery.claim
                 && now - delivery.renewed >= RENEW
             {
-                post(outbox, queue.clone(), Verb::Extend(LEASE), receipt.clone());
+                post(outbox, queue.clone(), Settlement::As(Verb::Extend(LEASE)), receipt.clone());
                 delivery.renewed = now;
             }
         }
@@ -164,7 +177,9 @@ impl Channel {
             Outcome::Reject => Verb::Reject,
         };
         match claim {
-            Claim::Stored(queue, receipt) => post(&mut self.unacked.outbox, queue, verb, receipt),
+            Claim::Leased(queue, receipt) => {
+                post(&mut self.unacked.outbox, queue, Settlement::As(verb), receipt)
+            }
             Claim::Memory(queue, item) if outcome == Outcome::Requeue => queue.requeue(*item),
             Claim::Memory(..) => {}
         }
@@ -178,19 +193,29 @@ impl Channel {
         let (queues, outbox) =
             (Arc::clone(&self.link.queues), std::mem::take(&mut self.unacked.outbox));
         self.work.push(Box::pin(async move {
-            // The right was checked at delivery, and messages must go back after a token has ended, too.
-            let requests = outbox.iter().flat_map(|(queue, batches)| {
-                batches
-                    .iter()
-                    .map(|(verb, receipts)| queues.own.settle(queue, *verb, receipts.clone(), None))
-            });
-            // After a failure the lease runs out, and the message is delivered again.
-            for error in
-                join_all(Vec::from_iter(requests)).await.into_iter().filter_map(Result::err)
-            {
+            let batches = outbox
+                .iter()
+                .flat_map(|(origin, batches)| batches.iter().map(move |batch| (origin, batch)));
+            let batches = Vec::from_iter(batches);
+            let requests = batches
+                .iter()
+                .map(|(origin, (how, receipts))| queues.settle(origin, *how, receipts.clone()));
+            let (results, mut again) = (join_all(Vec::from_iter(requests)).await, Outbox::new());
+            for ((origin, batch), result) in batches.into_iter().zip(results) {
+                let Err(error) = result else { continue };
                 tracing::debug!(%error, "deliveries over AMQP were not settled");
+                // A receipt counts once, so a repeat is safe. The next renewal comes by itself.
+                if is_passing(&error)
+                    && !matches!(batch.0, Settlement::As(Verb::Extend(_)))
+                    && !*queues.stopping.borrow()
+                {
+                    again.entry(origin.clone()).or_default().push(batch.clone());
+                }
             }
-            Done::Settled
+            if !again.is_empty() {
+                sleep(RETRY).await;
+            }
+            Done::Settled(again)
         }));
     }
 }

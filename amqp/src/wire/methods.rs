@@ -29,7 +29,7 @@ pub const fn reply_to(id: Id) -> Id {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DeclareExchange {
     pub name: String,
     pub kind: String,
@@ -40,7 +40,7 @@ pub struct DeclareExchange {
     pub arguments: Table,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct DeclareQueue {
     pub name: String,
     pub passive: bool,
@@ -51,7 +51,7 @@ pub struct DeclareQueue {
 }
 
 /// Any of the four methods that bind and unbind.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Bind {
     pub is_bound: bool,
     pub to_exchange: bool,
@@ -61,7 +61,7 @@ pub struct Bind {
     pub arguments: Table,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Consume {
     pub queue: String,
     pub tag: String,
@@ -70,7 +70,7 @@ pub struct Consume {
     pub arguments: Table,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Publish {
     pub exchange: String,
     pub key: String,
@@ -85,7 +85,7 @@ pub enum Outcome {
     Reject,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Method {
     StartOk {
         properties: Table,
@@ -148,7 +148,7 @@ pub enum Method {
 }
 
 /// A method frame.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Request {
     pub id: Id,
     pub method: Method,

@@ -28,6 +28,8 @@ pub(crate) struct Server {
     pub(crate) ports: Vec<u16>,
     /// Where each node listens for the others.
     pub(crate) cluster_ports: Vec<u16>,
+    /// Where each node listens for HTTP, if its clients speak another protocol.
+    pub(crate) http_ports: Vec<u16>,
     /// The signal that ends it at once. Its data is of no use afterwards.
     pub(crate) stop: Signal,
     /// The user and group that it runs as, if not ours.
@@ -78,10 +80,12 @@ impl Server {
         traced: bool,
     ) -> Result<(Self, Arc<dyn Client>)> {
         let dir = TempDir::with_prefix_in("plimsoll-brokers-", within)?;
-        let mut ports = free_ports(2 * nodes)?;
+        let mut ports = free_ports(3 * nodes)?;
+        let http_ports = ports.split_off(2 * nodes);
         let cluster_ports = ports.split_off(nodes);
         let (stop, children) = (Signal::SIGKILL, Vec::new());
-        let mut server = Self { ports, cluster_ports, stop, user: None, traced, children, dir };
+        let mut server =
+            Self { ports, cluster_ports, http_ports, stop, user: None, traced, children, dir };
         system.start(&mut server).await?;
         let begun = Instant::now();
         let client = loop {

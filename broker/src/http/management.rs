@@ -8,6 +8,7 @@ use crate::service::{Caller, Figures, Operation, Order, Selection};
 use percent_encoding::percent_decode_str;
 use regex_lite::RegexBuilder;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const ROOT: &str = "/api/queues";
 const PATTERN_MAX: usize = 256;
@@ -34,19 +35,23 @@ fn number(query: &str, name: &str) -> Result<Option<usize>, Problem> {
 }
 
 /// Unknown counts are an error, because an autoscaler would stop all workers for a 0.
-fn shown(caller: &Caller, of: &Figures, vhost: &str, short: &str) -> Result<Value, Problem> {
+fn shown(
+    consumers: &BTreeMap<QueueName, u64>,
+    of: &Figures,
+    vhost: &str,
+    short: &str,
+) -> Result<Value, Problem> {
     if let Some(why) = &of.summary.trouble {
         return Err(Fault::Unavailable(format!("queue {short:?}: {why}").into()).into());
     }
     let (counts, rate) = (&of.summary.counts, |at: usize| json!({ "rate": of.rates[at] }));
-    let over_amqp = caller.amqp_consumers(&of.summary.name);
     Ok(json!({
         "name": short,
         "vhost": vhost,
         "messages": counts.ready + counts.in_flight,
         "messages_ready": counts.ready,
         "messages_unacknowledged": counts.in_flight,
-        "consumers": if over_amqp > 0 { over_amqp } else { of.consumers },
+        "consumers": consumers.get(&of.summary.name).unwrap_or(&of.consumers),
         "message_stats": { "publish_details": rate(0), "deliver_get_details": rate(1) },
     }))
 }
@@ -70,11 +75,12 @@ pub(super) async fn queues(
     let wanted =
         Selection { prefix: begin, part: String::new(), order: Order::Name, offset: 0, limit };
     let (all, _) = caller.survey(wanted).await?;
+    let consumers = caller.amqp_consumers().await;
     let mut all = all.iter().map(|of| (of, &of.summary.name.as_str()[prefix.len()..]));
     if let Some(name) = name {
         let missing = || Problem::new(Code::NotFound, format!("there is no queue {name:?}"));
         let (of, _) = all.find(|(_, short)| *short == name).ok_or_else(missing)?;
-        return Ok(Answer::json(200, &shown(caller, of, vhost, &name)?));
+        return Ok(Answer::json(200, &shown(&consumers, of, vhost, &name)?));
     }
     let mut pattern = field(query, "name").unwrap_or_default();
     if pattern.len() > PATTERN_MAX {
@@ -85,7 +91,7 @@ pub(super) async fn queues(
     let pattern = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(32 << 10).build();
     let pattern = pattern.map_err(|why| Problem::invalid(format!("name: {why}")))?;
     let found = all.filter(|(_, short)| pattern.is_match(short));
-    let found = found.map(|(of, short)| shown(caller, of, vhost, short));
+    let found = found.map(|(of, short)| shown(&consumers, of, vhost, short));
     let found = found.collect::<Result<Vec<_>, _>>()?;
     let Some(page) = number(query, "page")? else { return Ok(Answer::json(200, &found)) };
     let size = number(query, "page_size")?.unwrap_or(100);

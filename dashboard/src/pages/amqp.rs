@@ -38,8 +38,8 @@ fn list(what: &str, heads: &[&str], total: usize, rows: &Markup) -> Markup {
 fn connections(view: &View, all: &AmqpConnections) -> Markup {
     let rows = html! {
         @for of in &all.connections {
-            tr data-key=(of.client) {
-                th.name scope="row" { (line(&of.client)) }
+            tr data-key=(of.client_and_node()) {
+                th.name scope="row" { (line(&of.client_and_node())) }
                 td.name { (line(&of.name)) }
                 td.name { (line(&of.vhost)) }
                 td { (of.channels) }

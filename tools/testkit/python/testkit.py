@@ -195,7 +195,10 @@ def make_certificate(directory: Path, name: str = "IP:127.0.0.1") -> None:
 class Broker:
     """A broker in a temporary directory. The command is PLIMSOLL unless one is given. A secure one has TLS and needs a token."""
 
-    def __init__(self, *command: str, flags: Sequence[str] = (), secure: bool = False) -> None:
+    def __init__(
+        self, *command: str, flags: Sequence[str] = (), secure: bool = False, prepare: Callable[[Path], None] | None = None
+    ) -> None:
+        """`prepare` gets the path of the data directory before the first start."""
         self._scratch = tempfile.TemporaryDirectory()
         self.directory = Path(self._scratch.name)
         self.token: str | None = None
@@ -210,6 +213,8 @@ class Broker:
         self._command, self._flags = command or [os.environ["PLIMSOLL"]], ["--settings", str(settings), *flags]
         if secure:
             make_certificate(self.directory)
+        if prepare:
+            prepare(self.directory / "data")
         self.start()
         if secure:
             self.token = self.create_token(rights=["admin"])["token"]

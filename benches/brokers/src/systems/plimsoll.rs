@@ -1,7 +1,7 @@
 //! Plimsoll with its defaults, except that a queue's depth has no limit.
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
-use crate::leaders::Leaders;
+use crate::leaders::{Leader, Leaders};
 use crate::rows::PREFETCH;
 use crate::server::{Server, find};
 use anyhow::{Context, Result, ensure};
@@ -10,6 +10,8 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use plimsoll_client::{Delivery, Message, Queue, QueueSettings, Subscription};
 use serde_json::Value;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ pub(crate) enum Access {
     Token,
     /// With a token, over TLS.
     Tls,
-    /// Over AMQP, with the client that RabbitMQ gets. One node only.
+    /// Over AMQP, with the client that RabbitMQ gets.
     #[cfg(feature = "rabbitmq")]
     Amqp,
 }
@@ -66,7 +68,28 @@ pub(super) fn at(program: PathBuf, access: Access) -> Result<Box<dyn System>> {
     Ok(Box::new(Plimsoll { program, access, secrets }))
 }
 
+/// Whether the node at this port leads a queue: it names no other one.
+fn leads(port: u16, queue: &str) -> Result<bool> {
+    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    stream.write_all(
+        format!(
+            "GET /api/v1/queue/{queue} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
+        )
+        .as_bytes(),
+    )?;
+    stream.read_to_string(&mut response)?;
+    Ok(response.starts_with("HTTP/1.1 200") && !response.contains("plimsoll-owner"))
+}
+
 impl Plimsoll {
+    const fn speaks_amqp(&self) -> bool {
+        !matches!(self.access, Access::Open | Access::Token | Access::Tls)
+    }
+
+    fn http_ports<'a>(&self, server: &'a Server) -> &'a [u16] {
+        if self.speaks_amqp() { &server.http_ports } else { &server.ports }
+    }
+
     fn client(&self, ports: &[u16]) -> Result<plimsoll_client::Client> {
         let by = |scheme| {
             let urls: Vec<_> =
@@ -102,17 +125,10 @@ impl System for Plimsoll {
             (|name| self.secrets.path().join(name), |port| format!("127.0.0.1:{port}"));
         for node in 0..server.ports.len() {
             let mut command = server.command(&self.program, node);
-            match self.access {
-                #[cfg(feature = "rabbitmq")]
-                Access::Amqp => command.args([
-                    "serve",
-                    "--listen",
-                    &address(0),
-                    "--amqp",
-                    &address(server.ports[node]),
-                ]),
-                _ => command.args(["serve", "--listen", &address(server.ports[node])]),
-            };
+            command.args(["serve", "--listen", &address(self.http_ports(server)[node])]);
+            if self.speaks_amqp() {
+                command.args(["--amqp", &address(server.ports[node])]);
+            }
             if server.ports.len() > 1 {
                 command.args(["--data", &format!("data-{node}")]);
                 command.args(["--cluster", &address(server.cluster_ports[node])]);
@@ -147,10 +163,16 @@ impl System for Plimsoll {
         Ok(Arc::new(client))
     }
 
-    /// Every queue is in a shard, and the client finds the owners by itself.
-    async fn replicated(&self, server: &Server, _: &[String]) -> Result<Leaders> {
-        in_sync(&self.client(&server.ports)?.cluster().await?, server.ports.len())?;
-        Ok(Leaders::new())
+    /// Every queue is in a shard. The client for HTTP finds the leaders by itself.
+    async fn replicated(&self, server: &Server, queues: &[String]) -> Result<Leaders> {
+        in_sync(&self.client(self.http_ports(server))?.cluster().await?, server.ports.len())?;
+        let leader = |queue: &String| {
+            let node =
+                server.http_ports.iter().position(|port| leads(*port, queue).unwrap_or(false));
+            let port = server.ports[node.with_context(|| format!("{queue} has no leader"))?];
+            Ok((queue.clone(), Leader { publish: port, consume: port }))
+        };
+        queues.iter().filter(|_| self.speaks_amqp()).map(leader).collect()
     }
 }
 

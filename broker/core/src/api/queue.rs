@@ -84,6 +84,9 @@ pub struct QueueSettings {
     /// The parts of the concurrency key. Left out if there are none: then it is the fairness key.
     #[serde(skip_serializing_if = "is_default")]
     pub concurrency_key: Vec<KeyPart>,
+    /// A message without a delay is not delivered before the RFC 3339 time in this header, such as Celery's `eta`. Left out if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay_header: Option<String>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Restoring>,
@@ -145,6 +148,7 @@ impl Default for QueueSettings {
             when_duplicate: WhenDuplicate::Keep,
             max_in_flight_per_key: 0,
             concurrency_key: Vec::new(),
+            delay_header: None,
             restoring: None,
         }
     }
@@ -224,7 +228,7 @@ impl QueueSettings {
 
     /// The settings that are left out of JSON at their defaults, with those defaults. Older brokers refuse their names.
     #[must_use]
-    pub fn omitted_defaults() -> [(&'static str, Value); 6] {
+    pub fn omitted_defaults() -> [(&'static str, Value); 7] {
         let none = || Value::Array(Vec::new());
         [
             ("throttles", none()),
@@ -233,6 +237,7 @@ impl QueueSettings {
             ("when_duplicate", "keep".into()),
             ("max_in_flight_per_key", 0.into()),
             ("concurrency_key", none()),
+            ("delay_header", Value::Null),
         ]
     }
 
@@ -290,6 +295,15 @@ impl QueueSettings {
                 "max_in_flight_per_key",
                 "not with an ordering_key, which allows one message of each key",
             );
+        }
+        match &self.delay_header {
+            Some(name) if !(1..=255).contains(&name.len()) => {
+                return refuse("delay_header", "1 to 255 bytes are allowed");
+            }
+            Some(_) if !self.ordering_key.is_empty() => {
+                return refuse("delay_header", "not with an ordering_key, which allows no delay");
+            }
+            _ => {}
         }
         if QueueThrottle::check_all(&self.throttles).is_err() {
             return refuse("throttles", "they must be within the bounds of a declaration");

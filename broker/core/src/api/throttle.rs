@@ -214,7 +214,11 @@ impl QueueThrottle {
         Throttle { name, key, when_key_missing, limits }
     }
 
-    pub(crate) fn check_all(set: &[Self]) -> Result<(), String> {
+    /// Checks the throttles of one queue.
+    ///
+    /// # Errors
+    /// A sentence that names the throttle and its bound.
+    pub fn check_all(set: &[Self]) -> Result<(), String> {
         Throttle::check_all(&Vec::from_iter(set.iter().map(Self::throttle)))?;
         let fits = |HeaderFilter { header, is }: &HeaderFilter| {
             (1..=super::KEY_MAX).contains(&header.len())

@@ -83,7 +83,7 @@ pub(super) fn opening(catalogue: &Catalogue, created_ms: u64, prefix: &str) -> V
         rates: admin.rates.clone(),
     });
     let head = Head::new(created_ms, catalogue.format().broker.to_string());
-    let (mut out, changes) = (backup::opening(head, admin), catalogue.topology().changes());
+    let (mut out, changes) = (backup::opening(head, admin), catalogue.topology().durable_changes());
     // So many fit into one request of a restore.
     for some in Vec::from_iter(changes.filter(|of| of.is_within(prefix))).chunks(50) {
         backup::put(&mut out, &backup::Record::Routing(some.iter().cloned().collect()), &[]);

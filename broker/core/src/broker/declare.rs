@@ -51,7 +51,14 @@ impl Keeper {
     /// Writes a record and applies it.
     pub(super) async fn write(&mut self, record: &Record) -> Result<(), Fault> {
         match &mut self.agreed {
-            Some(agreed) => agreed.append(vec![record.encode()], false).await?,
+            Some(agreed) => match agreed.append(vec![record.encode()], false).await {
+                // Few large records can fill the journal before a compaction is due.
+                Err(Fault::Invalid(_)) if self.since > 0 => {
+                    self.compact().await;
+                    return Box::pin(self.write(record)).await;
+                }
+                appended => appended?,
+            },
             None => drop(self.append(vec![record.encode()]).await?),
         }
         let applied = self.catalogue.apply(record);
@@ -270,7 +277,7 @@ impl Inner {
         self.stuck.write(&self.time, &mut keeper, &record).await?;
         let troubled = self.registry.find(&name).is_ok_and(|listed| listed.is_troubled());
         let told = self.unlist(&meta);
-        self.forget_queue(&name, false);
+        self.forget_routing(&name, false);
         drop(keeper);
         let deleted = match told {
             Ok(told) => answered(told).await,

@@ -109,6 +109,7 @@ struct Inner {
     shards_used: u8,
     keeper: tokio::sync::Mutex<declare::Keeper>,
     topology: std::sync::RwLock<crate::routing::Topology>,
+    topology_revision: std::sync::atomic::AtomicU64,
     time: Time,
     stopping: AtomicBool,
     in_flight: Arc<AtomicU64>,

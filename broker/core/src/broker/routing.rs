@@ -1,13 +1,15 @@
-//! Changes of exchanges and bindings. The catalogue has the durable ones. Publishes read a copy, which has the others too.
+//! Changes of exchanges and bindings. The catalogue has the durable ones, and in a cluster all. Publishes read a copy that has all.
 
-use super::declare::Keeper;
+use super::cluster::{Cluster, is_overtaken};
 use super::{Broker, Inner, detached, in_time};
 use crate::api::Fault;
 use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
 use crate::owner::Listed;
-use crate::routing::{Change, Destination, ENTRIES_MAX, Topology};
+use crate::routing::{CLUSTER_BYTES_MAX, Change, Destination, ENTRIES_MAX, Host, Topology};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
+use tokio::time::Instant;
 
 /// Why a change was not made.
 #[derive(Debug)]
@@ -29,7 +31,12 @@ impl Broker {
         self.inner.topology.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A change that is not durable waits for no disk.
+    /// It grows when exchanges, bindings or flags may have changed.
+    pub(crate) fn topology_revision(&self) -> u64 {
+        self.inner.topology_revision.load(Relaxed)
+    }
+
+    /// On a single broker, a change that is not durable waits for no disk.
     pub(crate) async fn change_routing(&self, change: Change) -> Result<(), RoutingError> {
         let inner = Arc::clone(&self.inner);
         let work = async move {
@@ -61,23 +68,25 @@ impl Broker {
     }
 
     /// Forgets a queue in memory, with its bindings.
-    pub(crate) fn forget_queue(&self, name: &QueueName) {
-        self.inner.forget_queue(name, true);
+    pub(crate) fn forget_queue(&self, name: &QueueName, host: Option<Host>) {
+        let Some(host) = host else { return self.inner.forget_routing(name, true) };
+        let (broker, change) = (self.clone(), Change::DeleteQueue(name.clone(), host));
+        if !self.topology().has(&change) {
+            // If that fails, whoever meets the record next removes it.
+            tokio::spawn(async move { broker.change_routing(change).await });
+        }
     }
 }
 
 impl Inner {
-    fn topology(&self) -> RwLockWriteGuard<'_, Topology> {
+    pub(super) fn topology(&self) -> RwLockWriteGuard<'_, Topology> {
+        self.topology_revision.fetch_add(1, Relaxed);
         self.topology.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A queue in memory may have the name of a stored one, and hides it. Each is forgotten by itself.
-    pub(super) fn forget_queue(self: &Arc<Self>, name: &QueueName, in_memory: bool) {
-        let mut topology = self.topology();
-        if topology.queue(name).is_some_and(|of| of.in_memory) != in_memory {
-            return;
-        }
-        let (unused, inner) = (topology.delete_queue(name), Arc::clone(self));
+    /// Forgets the flags and bindings of a queue that this node has deleted.
+    pub(super) fn forget_routing(self: &Arc<Self>, name: &QueueName, in_memory: bool) {
+        let (unused, inner) = (self.topology().delete_queue(name, in_memory), Arc::clone(self));
         if !unused.is_empty() {
             tokio::spawn(async move { inner.delete_unused(unused).await });
         }
@@ -87,8 +96,10 @@ impl Inner {
         let exchange = |name: &QueueName| {
             topology.exchange(name).map(drop).ok_or_else(|| RoutingError::NoExchange(name.clone()))
         };
-        if self.cluster.is_some() {
-            return Err(Fault::Invalid("a cluster has no exchanges".into()).into());
+        let adds = matches!(change, Change::Exchange(..) | Change::Queue(..) | Change::Bind(_));
+        if adds && self.cluster.is_some() && topology.bytes() >= CLUSTER_BYTES_MAX {
+            let why = "a cluster has at most 6 MiB of exchanges, bindings and arguments of queues";
+            return Err(Fault::Invalid(why.into()).into());
         }
         match change {
             Change::Exchange(..) | Change::Bind(_) if topology.entries() >= ENTRIES_MAX => {
@@ -111,7 +122,21 @@ impl Inner {
 
     /// Returns the auto-delete exchanges that have lost their last binding.
     async fn change_routing(&self, change: Change) -> Result<Vec<QueueName>, RoutingError> {
-        let mut keeper = None::<tokio::sync::MutexGuard<'_, Keeper>>;
+        let until = Cluster::deadline();
+        loop {
+            match self.try_routing(change.clone()).await {
+                Err(RoutingError::Other(why)) if is_overtaken(&why) && Instant::now() < until => {}
+                done => return done,
+            }
+        }
+    }
+
+    async fn try_routing(&self, change: Change) -> Result<Vec<QueueName>, RoutingError> {
+        let mut keeper = None;
+        if let Some(cluster) = self.cluster() {
+            keeper = Some(self.current().await?);
+            cluster.check_upgraded("there can be exchanges and bindings").await?;
+        }
         loop {
             {
                 let mut topology = self.topology();
@@ -119,7 +144,7 @@ impl Inner {
                     return Ok(Vec::new());
                 }
                 self.check_routing(&topology, &change)?;
-                if !topology.is_durable(&change) {
+                if self.cluster.is_none() && !topology.is_durable(&change) {
                     return Ok(topology.apply(change));
                 }
             }

@@ -560,6 +560,7 @@ pub(super) async fn start(
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time).into(),
         topology: keeper.catalogue.topology().clone().into(),
+        topology_revision: 0.into(),
         settings: cluster::Following::new(&options),
         bounds: options.bounds(),
         queues_max: options.queues_max.min(if cluster.is_some() {

@@ -21,7 +21,7 @@ pub enum AdminChange {
     Limits(Map<String, Value>),
     /// All kept rates, as a merge patch.
     Rates(Map<String, Value>),
-    /// Durable exchanges, bindings or flags of a queue change.
+    /// Exchanges, bindings or flags of a queue change. A single broker writes only durable ones.
     Routing(crate::routing::Change),
 }
 

@@ -187,7 +187,7 @@ impl Catalogue {
             Record::Delete { id, .. } => {
                 self.newer.remove(id);
                 let name = self.names.remove(id);
-                name.iter().for_each(|name| drop(self.topology.delete_queue(name)));
+                name.iter().for_each(|name| drop(self.topology.delete_queue(name, false)));
                 let gone = name.and_then(|name| self.by_name.remove(&name));
                 gone.map(|_| ()).ok_or_else(|| Misfit(format!("there is no queue {id} to delete")))
             }

@@ -31,6 +31,14 @@ pub const VERSION: u8 = 1;
 /// The length of what comes before the fields.
 pub const HEAD_LEN: usize = 18;
 
+/// The delay until the time in a header. None if that is no RFC 3339 time, or has passed.
+pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> Option<u64> {
+    let (_, text) = message.headers.iter().find(|(name, _)| name == header)?;
+    let at_us = u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_microsecond()).ok()?;
+    let left = Duration::from_millis(at_us.div_ceil(1_000).checked_sub(wall_ms)?);
+    left.min(DELAY_MAX).as_millis().try_into().ok()
+}
+
 /// What the broker itself knows of a message, from its headers alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageHead {

@@ -27,9 +27,8 @@ impl Change {
     pub fn is_within(&self, prefix: &str) -> bool {
         let has = |name: &QueueName| name.as_str().starts_with(prefix);
         match self {
-            Self::Exchange(name, _) | Self::DeleteExchange(name) | Self::Queue(name, _) => {
-                has(name)
-            }
+            Self::Exchange(name, _) | Self::DeleteExchange(name) => has(name),
+            Self::Queue(name, _) | Self::DeleteQueue(name, _) => has(name),
             Self::Bind(binding) | Self::Unbind(binding) => {
                 let (Destination::Queue(to) | Destination::Exchange(to)) = &binding.destination;
                 has(&binding.source) && has(to)
@@ -69,8 +68,8 @@ impl Routing {
             "the key of a binding has at most 255 bytes".to_owned()
         } else if self.queues.iter().any(|(name, of)| !name.as_str().starts_with(&of.prefix)) {
             "the name of a queue must begin with its prefix".to_owned()
-        } else if self.queues.values().any(|of| of.in_memory) {
-            "only a client of AMQP can declare a queue in memory".to_owned()
+        } else if self.queues.values().any(|of| of.in_memory || of.host.is_some()) {
+            "only a client of AMQP can declare a queue in memory, or one with a host".to_owned()
         } else {
             return Ok(());
         };
@@ -87,7 +86,7 @@ impl FromIterator<Change> for Routing {
                 Change::Exchange(name, exchange) => drop(all.exchanges.insert(name, exchange)),
                 Change::Queue(name, flags) => drop(all.queues.insert(name, flags)),
                 Change::Bind(binding) => drop(all.bindings.insert(binding)),
-                Change::DeleteExchange(_) | Change::Unbind(_) => {}
+                Change::DeleteExchange(_) | Change::DeleteQueue(..) | Change::Unbind(_) => {}
             }
         }
         all

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most exchanges and bindings of a broker, together.
 pub const ENTRIES_MAX: usize = 100_000;
+/// The most bytes of all exchanges, bindings and flags of a cluster, as JSON. They share one entry of its log with the queues.
+pub const CLUSTER_BYTES_MAX: usize = 6 << 20;
 /// The most bytes of the arguments of a queue, an exchange or a binding, as JSON.
 pub const ARGUMENTS_MAX: usize = 2_048;
 
@@ -140,6 +142,17 @@ impl Binding {
     }
 }
 
+/// The node of a cluster that has a queue in its memory, or the connection that a queue is exclusive to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueHost"))]
+pub struct Host {
+    /// Its number.
+    pub node: u32,
+    /// It tells this queue from earlier ones of the same name on that node.
+    pub id: u64,
+}
+
 /// How a queue was first declared over AMQP. Later declarations are compared with this and not with its settings, which an operator may change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -156,6 +169,9 @@ pub struct QueueFlags {
     /// Its messages are in memory, and only AMQP reaches it.
     #[serde(skip_serializing_if = "is_default")]
     pub in_memory: bool,
+    /// In a cluster, if it is exclusive or in memory. It ends with that node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: Option<Host>,
     /// Its virtual host and a slash. That stands before the names in its arguments.
     #[serde(skip_serializing_if = "is_default")]
     pub prefix: String,
@@ -174,6 +190,8 @@ pub enum Change {
     DeleteExchange(QueueName),
     /// Notes how a queue was declared.
     Queue(QueueName, QueueFlags),
+    /// Deletes a cluster's queue in memory with its bindings, if it still has this host.
+    DeleteQueue(QueueName, Host),
     /// Adds a binding.
     Bind(Binding),
     /// Removes a binding.
@@ -188,6 +206,11 @@ pub struct Topology {
     by_source: BTreeMap<QueueName, Keys>,
     by_destination: BTreeMap<Destination, BTreeSet<Binding>>,
     bindings: usize,
+    bytes: usize,
+}
+
+fn size(name: &str, of: &impl Serialize) -> usize {
+    name.len() + serde_json::to_vec(of).map_or(0, |text| text.len())
 }
 
 /// The bindings of one exchange, by key.
@@ -249,6 +272,11 @@ impl Topology {
         self.exchanges.len() + self.bindings
     }
 
+    /// About what it takes as JSON.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// How many [`changes`](Self::changes) there are.
     pub(crate) fn records(&self) -> usize {
         self.entries() + self.queues.len()
@@ -263,18 +291,22 @@ impl Topology {
             Change::Exchange(name, _) => self.exchange(name).is_some(),
             Change::DeleteExchange(name) => !self.exchanges.contains_key(name),
             Change::Queue(name, _) => self.queues.contains_key(name),
+            Change::DeleteQueue(name, host) => {
+                self.queue(name).is_none_or(|of| !of.in_memory || of.host != Some(*host))
+            }
             Change::Bind(binding) => is_bound(binding),
             Change::Unbind(binding) => !is_bound(binding),
         }
     }
 
-    /// Whether a change outlasts a restart. A binding does if both its ends do.
+    /// Whether a change outlasts the restart of a single broker. A binding does if both its ends do.
     pub(crate) fn is_durable(&self, change: &Change) -> bool {
         let is_durable = |name| self.exchange(name).is_some_and(|of| of.durable);
         match change {
             Change::Exchange(_, exchange) => exchange.durable,
             Change::DeleteExchange(name) => is_durable(name),
             Change::Queue(_, flags) => !flags.in_memory,
+            Change::DeleteQueue(..) => false,
             Change::Bind(binding) | Change::Unbind(binding) => {
                 is_durable(&binding.source)
                     && match &binding.destination {
@@ -288,10 +320,17 @@ impl Topology {
     /// Returns the auto-delete exchanges that have lost their last binding.
     pub(crate) fn apply(&mut self, change: Change) -> Vec<QueueName> {
         match change {
-            Change::Exchange(name, exchange) => drop(self.exchanges.insert(name, exchange)),
-            Change::Queue(name, flags) => drop(self.queues.insert(name, flags)),
+            Change::Exchange(name, exchange) => {
+                self.bytes += size(name.as_str(), &exchange);
+                self.exchanges.insert(name, exchange);
+            }
+            Change::Queue(name, flags) => {
+                self.bytes += size(name.as_str(), &flags);
+                self.queues.insert(name, flags);
+            }
+            Change::DeleteQueue(name, _) => return self.delete_queue(&name, true),
             Change::DeleteExchange(name) => {
-                self.exchanges.remove(&name);
+                self.bytes -= self.exchanges.remove(&name).map_or(0, |of| size(name.as_str(), &of));
                 let from = self.by_source.get(&name).into_iter().flat_map(Keys::values);
                 for binding in Vec::from_iter(from.flatten().cloned()) {
                     self.unbind(&binding);
@@ -302,7 +341,10 @@ impl Topology {
                 let keys = self.by_source.entry(binding.source.clone()).or_default();
                 keys.entry(binding.key.clone()).or_default().insert(binding.clone());
                 let to = self.by_destination.entry(binding.destination.clone()).or_default();
-                self.bindings += usize::from(to.insert(binding));
+                let bytes = size("", &binding);
+                if to.insert(binding) {
+                    (self.bindings, self.bytes) = (self.bindings + 1, self.bytes + bytes);
+                }
             }
             Change::Unbind(binding) => return Vec::from_iter(self.unbind(&binding)),
         }
@@ -310,8 +352,12 @@ impl Topology {
     }
 
     /// Forgets a queue with its bindings. Returns the same as [`apply`](Self::apply).
-    pub(crate) fn delete_queue(&mut self, name: &QueueName) -> Vec<QueueName> {
-        self.queues.remove(name);
+    pub(crate) fn delete_queue(&mut self, name: &QueueName, in_memory: bool) -> Vec<QueueName> {
+        // A queue in memory may have the name of a stored one, and hides it. Each is forgotten by itself.
+        if self.queue(name).is_some_and(|of| of.in_memory) != in_memory {
+            return Vec::new();
+        }
+        self.bytes -= self.queues.remove(name).map_or(0, |of| size(name.as_str(), &of));
         self.unbind_all(&Destination::Queue(name.clone()))
     }
 
@@ -322,12 +368,20 @@ impl Topology {
 
     fn unbind(&mut self, binding: &Binding) -> Option<QueueName> {
         remove(&mut self.by_destination, &binding.destination, binding).then_some(())?;
-        self.bindings -= 1;
+        (self.bindings, self.bytes) = (self.bindings - 1, self.bytes - size("", binding));
         let keys = self.by_source.get_mut(&binding.source)?;
         remove(keys, &binding.key, binding);
         keys.is_empty().then_some(())?;
         self.by_source.remove(&binding.source);
         self.exchanges.get(&binding.source)?.auto_delete.then(|| binding.source.clone())
+    }
+
+    /// Those of its [`changes`](Self::changes) that another broker can take.
+    pub(crate) fn durable_changes(&self) -> impl Iterator<Item = Change> {
+        self.changes().filter(|of| self.is_durable(of)).map(|change| match change {
+            Change::Queue(name, flags) => Change::Queue(name, QueueFlags { host: None, ..flags }),
+            change => change,
+        })
     }
 
     /// The changes that make it from nothing.

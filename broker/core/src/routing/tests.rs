@@ -105,9 +105,9 @@ fn a_cycle_gives_one_copy_and_deletions_leave_nothing() {
     }
     assert_eq!(routed(&topology, "a", "k", &json!({})), "q");
     assert_eq!(routed(&topology, "a", "other", &json!({})), "rest");
-    assert!(topology.delete_queue(&name("q")).is_empty());
+    assert!(topology.delete_queue(&name("q"), false).is_empty());
     assert_eq!(topology.apply(Change::DeleteExchange(name("a"))), [name("b")]);
     topology.apply(Change::DeleteExchange(name("b")));
-    topology.delete_queue(&name("rest"));
+    topology.delete_queue(&name("rest"), false);
     assert_eq!(topology, Topology::default());
 }

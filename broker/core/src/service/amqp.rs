@@ -1,12 +1,17 @@
 //! What the server for AMQP tells operators through the service.
 
+use super::peers::{AMQP_CONNECTIONS, AMQP_CONSUMERS};
 use super::{Caller, Error, Operation, Service};
 use crate::api::AttentionItem;
 use crate::name::QueueName;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 
+pub(super) const AMQP_LOST: &str = "amqp_lost";
 /// Lost publishes are an alert for so long.
 const LOSS_SHOWN_MS: u64 = 3_600_000;
 
@@ -14,8 +19,12 @@ const LOSS_SHOWN_MS: u64 = 3_600_000;
 pub trait Amqp: Debug + Send + Sync {
     /// Those that have logged in.
     fn connections(&self) -> Vec<AmqpConnection>;
-    /// How many consume a queue.
-    fn consumers(&self, queue: &QueueName) -> u64;
+    /// Whether it takes connections. A node of a cluster looks after its queues in any case.
+    fn listens(&self) -> bool;
+    /// The queues that have consumers, and how many.
+    fn consumers(&self) -> BTreeMap<QueueName, u64>;
+    /// Answers what another node has given to [`Service::ask_amqp`]. Fails if the question cannot be read.
+    fn answer(self: Arc<Self>, question: Bytes) -> BoxFuture<'static, std::io::Result<Vec<u8>>>;
     /// Queues have got flags in another way than over AMQP.
     fn adopt_queues(self: Arc<Self>);
 }
@@ -24,6 +33,9 @@ pub trait Amqp: Debug + Send + Sync {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AmqpConnection {
+    /// In a cluster, the node that it is connected to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<u32>,
     /// Its address and port.
     pub client: String,
     /// What it calls itself: its `connection_name`, or else its `product`.
@@ -38,11 +50,20 @@ pub struct AmqpConnection {
     pub blocked: Option<String>,
 }
 
+impl AmqpConnection {
+    /// For a table.
+    #[must_use]
+    pub fn client_and_node(&self) -> String {
+        self.node
+            .map_or_else(|| self.client.clone(), |node| format!("{} on node {node}", self.client))
+    }
+}
+
 /// The connections of AMQP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AmqpConnections {
-    /// Whether the broker listens for AMQP.
+    /// Whether the broker listens for AMQP, or any node of its cluster.
     pub enabled: bool,
     /// How many there are.
     pub total: u64,
@@ -67,6 +88,16 @@ impl Service {
         self.amqp.get()?.upgrade()
     }
 
+    pub(super) fn amqp_connections(&self) -> AmqpConnections {
+        let server = self.amqp().filter(|of| of.listens());
+        let connections = server.as_ref().map(|of| of.connections()).unwrap_or_default();
+        AmqpConnections { enabled: server.is_some(), total: connections.len() as u64, connections }
+    }
+
+    pub(super) fn amqp_consumers(&self) -> BTreeMap<QueueName, u64> {
+        self.amqp().map(|of| of.consumers()).unwrap_or_default()
+    }
+
     /// The broker's time, Unix milliseconds.
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
@@ -84,7 +115,7 @@ impl Service {
     pub(super) fn loss_attention(&self) -> Option<AttentionItem> {
         let Lost { count, last_ms } = *super::lock(&self.lost);
         (count > 0 && self.wall_ms() < last_ms + LOSS_SHOWN_MS).then(|| AttentionItem {
-            reason: "amqp_lost",
+            reason: AMQP_LOST,
             level: "soft",
             device: None,
             queue: None,
@@ -101,20 +132,27 @@ impl Caller {
     ///
     /// # Errors
     /// As [`Caller::check`].
-    pub fn amqp_connections(&self, max: usize) -> Result<AmqpConnections, Error> {
+    pub async fn amqp_connections(&self, max: usize) -> Result<AmqpConnections, Error> {
         self.check(Operation::ShowNode, None)?;
-        let server = self.service.amqp();
-        let mut connections = server.as_ref().map(|of| of.connections()).unwrap_or_default();
-        let total = connections.len() as u64;
-        connections.sort_by_key(|of| (of.blocked.is_none(), of.since_ms));
-        connections.truncate(max);
-        Ok(AmqpConnections { enabled: server.is_some(), total, connections })
+        let mut all = self.service.amqp_connections();
+        for more in self.peers_say::<AmqpConnections>(AMQP_CONNECTIONS).await {
+            (all.enabled, all.total) = (all.enabled || more.enabled, all.total + more.total);
+            all.connections.extend(more.connections);
+        }
+        all.connections.sort_by_key(|of| (of.blocked.is_none(), of.since_ms));
+        all.connections.truncate(max);
+        Ok(all)
     }
 
-    /// How many consume a queue over AMQP. 0 if the token does not cover it.
-    #[must_use]
-    pub fn amqp_consumers(&self, queue: &QueueName) -> u64 {
-        let server = self.service.amqp().filter(|_| self.grant().covers(queue.as_str()));
-        server.map_or(0, |of| of.consumers(queue))
+    /// How many consume each queue over AMQP, as far as the token covers them.
+    pub async fn amqp_consumers(&self) -> BTreeMap<QueueName, u64> {
+        let mut all = self.service.amqp_consumers();
+        let others = self.peers_say::<BTreeMap<QueueName, u64>>(AMQP_CONSUMERS).await;
+        others
+            .into_iter()
+            .flatten()
+            .for_each(|(name, count)| *all.entry(name).or_default() += count);
+        all.retain(|name, _| self.grant().covers(name.as_str()));
+        all
     }
 }

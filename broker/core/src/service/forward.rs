@@ -62,6 +62,8 @@ pub(super) struct Identity<'a> {
     is_page: bool,
     #[serde(default)]
     without_suggestions: bool,
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
+    is_own: bool,
 }
 
 /// Adds the arguments of a call to its packet.
@@ -94,6 +96,7 @@ impl Service {
     pub(super) fn vouched(self: &Arc<Self>, of: Identity<'_>) -> Caller {
         Caller {
             is_remote: true,
+            is_own: of.is_own,
             is_dashboard: of.is_page,
             suggests_names: !of.without_suggestions,
             ..Caller::new(self, self.keyring.vouched(of.grant.into_owned(), of.token), of.network)
@@ -109,6 +112,7 @@ impl Caller {
             network: network_of(self.address),
             is_page: self.is_dashboard,
             without_suggestions: !self.suggests_names,
+            is_own: self.is_own,
         }
     }
 

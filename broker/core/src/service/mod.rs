@@ -23,6 +23,7 @@ mod lobby;
 mod login;
 mod messages;
 mod metrics;
+mod nodes;
 mod pace;
 mod peers;
 mod publish;

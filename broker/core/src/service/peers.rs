@@ -1,5 +1,6 @@
 //! What only all nodes together know. Each is asked, and none is waited for long.
 
+use super::amqp::AMQP_LOST;
 use super::lately::{CONNECTIONS, RATE_LIMITED, Refusing};
 use super::{Caller, Service};
 use crate::activity::Figures;
@@ -27,6 +28,8 @@ pub(super) const FIGURES: &str = "figures";
 pub(super) const CATCHING_UP: &str = "catching-up";
 pub(super) const CATCH_UP: &str = "catch-up";
 pub(super) const ATTENTION: &str = "attention";
+pub(super) const AMQP_CONNECTIONS: &str = "amqp-connections";
+pub(super) const AMQP_CONSUMERS: &str = "amqp-consumers";
 const REFUSALS: &str = "refusals";
 pub(super) const THROTTLES: &str = "throttles";
 
@@ -72,6 +75,8 @@ impl Service {
                 Ok(spawn_blocking(own).await?)
             }
             (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
+            (AMQP_CONNECTIONS, _) => Ok(Packet::of(&self.amqp_connections())),
+            (AMQP_CONSUMERS, _) => Ok(Packet::of(&self.amqp_consumers())),
             (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
             (CATCH_UP, _) => {
                 self.broker.catch_up().await.map_err(io::Error::other)?;
@@ -106,6 +111,13 @@ impl Caller {
         })
     }
 
+    pub(super) async fn peers_say<T: DeserializeOwned + Default>(
+        &self,
+        method: &'static str,
+    ) -> Vec<T> {
+        self.ask_peers(method).await.iter().map(read).collect()
+    }
+
     /// So a client that goes to another node next finds there what it has just changed.
     pub(super) async fn let_peers_catch_up(&self) {
         self.ask_peers(CATCH_UP).await;
@@ -114,7 +126,7 @@ impl Caller {
     async fn peers_lists(&self, method: &'static str) -> Vec<Lists> {
         match self.is_remote {
             true => Vec::new(),
-            false => self.ask_peers(method).await.iter().map(read).collect(),
+            false => self.peers_say(method).await,
         }
     }
 
@@ -122,7 +134,7 @@ impl Caller {
     pub(super) async fn peers_attention(&self) -> Vec<AttentionItem> {
         let all = self.peers_lists(ATTENTION).await.into_iter().flat_map(|of| of.items);
         all.filter(|item| {
-            item.queue.is_some() || [CONNECTIONS, RATE_LIMITED].contains(&item.reason)
+            item.queue.is_some() || [CONNECTIONS, RATE_LIMITED, AMQP_LOST].contains(&item.reason)
         })
         .collect()
     }

@@ -1,11 +1,11 @@
-//! Exchanges and bindings, and what a protocol needs to look after the queues that it has declared. One broker only.
+//! Exchanges and bindings, and what a protocol needs to look after the queues that it has declared.
 
 use super::{Caller, Error, Operation, Service, rights};
 use crate::access::Secret;
 use crate::api::Seq;
 use crate::broker::RoutingError;
 use crate::name::QueueName;
-use crate::routing::{Change, Destination, Routing, Topology};
+use crate::routing::{Change, Destination, Host, Routing, Topology};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -37,9 +37,15 @@ impl Service {
         look(&self.broker.topology())
     }
 
-    /// Forgets a queue in memory, with its bindings.
-    pub fn forget_queue(&self, name: &QueueName) {
-        self.broker.forget_queue(name);
+    /// It grows when exchanges, bindings or flags may have changed.
+    #[must_use]
+    pub fn topology_revision(&self) -> u64 {
+        self.broker.topology_revision()
+    }
+
+    /// Forgets a queue in memory, with its bindings. In a cluster it has a host, and is forgotten a moment later.
+    pub fn forget_queue(&self, name: &QueueName, host: Option<Host>) {
+        self.broker.forget_queue(name, host);
     }
 
     /// Says why dead messages of a queue do not reach their exchange, or that they do. Explanations and alerts show it.
@@ -70,7 +76,9 @@ impl Caller {
     pub async fn change_routing(&self, change: Change) -> Result<(), RoutingRefusal> {
         let (first, second) = match &change {
             Change::Exchange(name, exchange) => (name, exchange.alternate.as_ref()),
-            Change::DeleteExchange(name) | Change::Queue(name, _) => (name, None),
+            Change::DeleteExchange(name)
+            | Change::Queue(name, _)
+            | Change::DeleteQueue(name, _) => (name, None),
             Change::Bind(binding) | Change::Unbind(binding) => {
                 let (Destination::Queue(to) | Destination::Exchange(to)) = &binding.destination;
                 (&binding.source, Some(to))
@@ -85,7 +93,9 @@ impl Caller {
         self.broker().change_routing(change).await.map_err(|error| match error {
             RoutingError::NoExchange(name) => RoutingRefusal::NoExchange(name),
             RoutingError::Other(fault) => self.present((*fault).into()).into(),
-        })
+        })?;
+        self.let_peers_catch_up().await;
+        Ok(())
     }
 
     /// The exchanges and bindings that the token covers.
@@ -95,9 +105,11 @@ impl Caller {
     pub fn routing(&self, only_durable: bool) -> Result<Routing, Error> {
         self.check(Operation::ShowThrottles, None)?;
         let (topology, prefix) = (self.broker().topology(), &self.grant().prefix);
-        let is_wanted =
-            |of: &Change| of.is_within(prefix) && (!only_durable || topology.is_durable(of));
-        Ok(topology.changes().filter(is_wanted).collect())
+        let is_wanted = |of: &Change| of.is_within(prefix);
+        Ok(match only_durable {
+            true => topology.durable_changes().filter(is_wanted).collect(),
+            false => topology.changes().filter(is_wanted).collect(),
+        })
     }
 
     /// Adds what is missing. Only for an administrator, because flags can send dead letters anywhere.
@@ -131,6 +143,7 @@ impl Caller {
 
     async fn change_all(&self, changes: Vec<Change>) -> Result<(), Error> {
         self.check(Operation::Administer, None)?;
+        self.service.catch_up().await?;
         for change in changes {
             self.change_routing(change).await.map_err(|refusal| match refusal {
                 RoutingRefusal::NoExchange(name) => {

@@ -1,7 +1,7 @@
 //! Answers the calls that other nodes forward.
 
 use super::forward::{Identity, REPLACED};
-use super::{Error, ErrorKind, Service, backup, calls, consume, peers, publish, subscribe};
+use super::{Error, ErrorKind, Service, backup, calls, consume, nodes, peers, publish, subscribe};
 use crate::name::QueueName;
 use crate::rpc::{Guard, Handler, Packet, Responder};
 use futures_util::future::BoxFuture;
@@ -46,6 +46,9 @@ impl Service {
         let packet = match (&method[..], &name) {
             (method, None) if method == backup::METHOD.as_bytes() => {
                 Box::pin(backup::serve(&caller, call)).await?
+            }
+            (method, None) if method == nodes::METHOD.as_bytes() => {
+                nodes::serve(self, call).await?
             }
             (method, None) => Box::pin(peers::serve(&caller, method)).await?,
             (b"publish", Some(queue)) => publish::serve(&caller, queue, call).await?,

@@ -10,7 +10,7 @@ pub(super) async fn handle(mut call: Call<'_>, fields: &[(&str, String)]) -> Giv
     let caller = call.caller;
     match call.route.endpoint {
         Endpoint::AmqpConnections => {
-            return Ok(Answer::json(200, &caller.amqp_connections(limit(fields)?)?));
+            return Ok(Answer::json(200, &caller.amqp_connections(limit(fields)?).await?));
         }
         Endpoint::AddRouting => caller.add_routing(call.json().await?).await?,
         Endpoint::RemoveRouting => caller.remove_routing(call.json().await?).await?,

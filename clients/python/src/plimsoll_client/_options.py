@@ -50,6 +50,7 @@ class QueueSettings(TypedDict, total=False):
     when_duplicate: Literal["keep", "replace"]
     max_in_flight_per_key: int
     concurrency_key: Sequence[KeyPart]
+    delay_header: str | None
     webhook: Webhook | None
 
 

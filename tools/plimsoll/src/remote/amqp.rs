@@ -74,7 +74,7 @@ fn connections(all: &AmqpConnections) -> Result<(), Failure> {
     }
     let row = |of: &AmqpConnection| {
         let state = of.blocked.as_ref().map_or("ok".to_owned(), |why| format!("blocked: {why}"));
-        [of.client.clone(), of.name.clone(), of.vhost.clone(), of.channels.to_string(), state]
+        [of.client_and_node(), of.name.clone(), of.vhost.clone(), of.channels.to_string(), state]
     };
     print(["CLIENT", "NAME", "VHOST", "CHANNELS", "STATE"], all.connections.iter().map(row))?;
     output::line(count(all.total, "connection"))

@@ -1,8 +1,8 @@
-//! Takes the addresses for AMQP, under the rules of those for HTTP.
+//! Serves AMQP beside HTTP, and under the same rules for addresses.
 
 use crate::output::failure::{Exit, Failure};
-use plimsoll_amqp::Listener;
-use plimsoll_broker::http::{Listen, ListenError};
+use plimsoll_amqp::{Listener, Server};
+use plimsoll_broker::http::{self, Listen, ListenError};
 
 pub(super) fn bind(addresses: &[Listen]) -> Result<Vec<Listener>, Failure> {
     let bind = |listen: &Listen| {
@@ -16,4 +16,19 @@ pub(super) fn bind(addresses: &[Listen]) -> Result<Vec<Listener>, Failure> {
         })
     };
     addresses.iter().map(bind).collect()
+}
+
+/// A node needs the server even without listeners, for the queues that it leads.
+pub(super) fn start(listeners: &[Listener], http: &http::Server) -> Option<Server> {
+    let service =
+        http.service().filter(|of| !listeners.is_empty() || of.node_number().is_some())?;
+    Some(Server::start(listeners.to_vec(), service))
+}
+
+pub(super) async fn stop_both(http: http::Server, amqp: Option<Server>) {
+    tokio::join!(http.stop(), async {
+        if let Some(amqp) = amqp {
+            amqp.stop().await;
+        }
+    });
 }

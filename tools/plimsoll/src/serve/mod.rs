@@ -325,7 +325,7 @@ async fn serve(
     // First: an address that cannot be had is told before anything is made or recovered.
     let (listener, dashboard) = (Listener::bind_with(http, access)?, Dashboard::default());
     let listener = listener.with_pages(move |request, api| dashboard.respond(request, api));
-    let amqp = amqp::bind(&for_amqp)?;
+    let amqp_listeners = amqp::bind(&for_amqp)?;
     let cluster = match cluster {
         Some(cluster) => Some(cluster_options(cluster, &mut secrets).await?),
         None => None,
@@ -338,9 +338,8 @@ async fn serve(
     let (mut broker, mut server) =
         start(listener.clone().showing(shown.clone()), opening, &secrets, &for_amqp).await?;
     event_loop.commit_for(broker.nodes());
-    let amqp_urls = amqp.iter().map(plimsoll_amqp::Listener::url).collect();
-    let service = server.service().filter(|_| !amqp.is_empty());
-    let amqp = service.map(|service| plimsoll_amqp::Server::start(amqp, service));
+    let amqp_urls = amqp_listeners.iter().map(plimsoll_amqp::Listener::url).collect();
+    let mut amqp = amqp::start(&amqp_listeners, &server);
     if crashed && broker.node_number().is_none() {
         tokio::spawn(tell_recovery(broker.clone(), began.elapsed()));
     }
@@ -358,13 +357,13 @@ async fn serve(
                 }
                 break;
             }
-            read = reload::watch(secrets, &flags, &broker, &hangup, amqp.is_some()) => read,
+            read = reload::watch(secrets, &flags, &broker, &hangup) => read,
         };
         let next = listener.clone().showing(wanted.show_in(&shown));
         let reopening = async {
             tracing::info!("founding a cluster: requests wait meanwhile");
             // All new requests wait, so a slow client is not waited for. The stopped broker refuses what it still sends.
-            let _ = timeout(LAST_WAIT, tokio::spawn(server.stop())).await;
+            let _ = timeout(LAST_WAIT, tokio::spawn(amqp::stop_both(server, amqp))).await;
             broker.stop().await;
             // A founder waits for nobody, so a signal can wait for it.
             Broker::start_in_cluster(options.clone(), wanted.options).await
@@ -383,17 +382,14 @@ async fn serve(
             }
         };
         event_loop.commit_for(broker.nodes());
+        amqp = amqp::start(&amqp_listeners, &server);
     }
     // Or new connections would wait, and not be refused.
-    drop(listener);
+    drop((listener, amqp_listeners));
     tell_systemd("STOPPING=1\n");
     broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");
-    tokio::join!(server.stop(), async {
-        if let Some(amqp) = amqp {
-            amqp.stop().await;
-        }
-    });
+    amqp::stop_both(server, amqp).await;
     // While the directories are still this broker's.
     holders.write(Holder::write_stopped).await;
     broker.stop().await;

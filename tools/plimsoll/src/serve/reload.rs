@@ -36,7 +36,6 @@ pub(super) async fn watch(
     flags: &BrokerFlags,
     broker: &Broker,
     hangup: &Notify,
-    speaks_amqp: bool,
 ) -> (Secrets, Wanted) {
     loop {
         let is_asked = timeout(EVERY, hangup.notified()).await.is_ok();
@@ -50,12 +49,6 @@ pub(super) async fn watch(
         });
         let Ok((kept, found)) = read.await else { return std::future::pending().await };
         secrets = kept;
-        let found = found.and_then(|found| match found {
-            Some(_) if speaks_amqp => {
-                Err(wrong("cluster", "a broker that speaks AMQP needs a restart without it first"))
-            }
-            found => Ok(found),
-        });
         match take_port(found, &mut secrets).await {
             Ok(Some(wanted)) => return (secrets, wanted),
             Ok(None) if is_asked => broker.set_bootstrap_failure(None),

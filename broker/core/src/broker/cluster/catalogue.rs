@@ -209,6 +209,7 @@ impl Inner {
         if new.first > next {
             note_shared().await;
             let old = std::mem::replace(catalogue, load(&new).map_err(unreadable)?);
+            self.topology().clone_from(catalogue.topology());
             let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
             deleted.for_each(|queue| drop(self.unlist(queue)));
             let changed = |queue: &&QueueMeta| old.get_id(queue.id) != Some(queue);
@@ -238,8 +239,15 @@ impl Inner {
                 drop(catalogue.get_id(*id).map(|queue| self.enlist(queue)));
             }
             Record::Delete { id, .. } => {
-                drop(catalogue.get_id(*id).map(|queue| self.unlist(queue)));
+                if let Some(queue) = catalogue.get_id(*id) {
+                    drop(self.unlist(queue));
+                    self.topology().delete_queue(&queue.name, false);
+                }
                 apply(catalogue)?;
+            }
+            Record::Admin(AdminChange::Routing(change)) => {
+                apply(catalogue)?;
+                self.topology().apply(change.clone());
             }
             Record::Admin(_) => {
                 let old = catalogue.admin().clone();

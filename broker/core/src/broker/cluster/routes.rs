@@ -12,6 +12,7 @@ use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Trouble};
 use plimsoll_cluster::member::{Member, View};
 use plimsoll_cluster::mirror::Replica;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -44,12 +45,16 @@ struct Heard {
     has_majority: bool,
     nodes: u64,
     alive: Vec<Peer>,
+    /// All other nodes, and whether neither this one nor the meta group's leader hears them.
+    others: Vec<(u32, bool)>,
     shards: [Shard; SHARDS as usize],
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     heard: Heard,
+    /// Since when those nodes are silent.
+    silent: BTreeMap<u32, Instant>,
     /// It has had a majority since it last caught up with the catalogue.
     is_current: bool,
     /// Why it will never serve again.
@@ -89,23 +94,32 @@ fn heard(view: &View, me: NodeId) -> Heard {
         *shard = Shard { leader: peer(group.leader), is_led: true, is_short };
     }
     let alive = view.nodes.iter().filter(|(_, node)| node.label.is_some());
+    let has_majority = view.groups.contains_key(&GroupId::Meta);
+    let others = view.nodes.iter().filter(|(id, _)| **id != me).map(|(id, node)| {
+        (id.0, has_majority && node.label.is_none() && answering(view).all(|of| of != *id))
+    });
     Heard {
-        has_majority: view.groups.contains_key(&GroupId::Meta),
+        has_majority,
+        others: others.collect(),
         nodes: view.nodes.len() as u64,
         alive: alive.filter_map(|(id, _)| peer(*id)).collect(),
         shards,
     }
 }
 
-/// A node that the meta group's leader reaches, and this one does not. `fails` tells that of an address.
-fn unreached(view: &View, fails: impl Fn(&str) -> bool) -> Option<NodeId> {
-    let copies = view.groups.get(&GroupId::Meta)?.copies.iter();
+/// The nodes that the meta group's leader reaches.
+fn answering(view: &View) -> impl Iterator<Item = NodeId> {
+    let copies = view.groups.get(&GroupId::Meta).into_iter().flat_map(|group| &group.copies);
     let answering =
         copies.filter(|of| of.matched > 0 && matches!(of.trouble, None | Some(Trouble::Behind)));
-    let is_cut = |node: &NodeId| {
+    answering.map(|of| of.copy.node)
+}
+
+/// One of those that this node does not reach. `fails` tells that of an address.
+fn unreached(view: &View, fails: impl Fn(&str) -> bool) -> Option<NodeId> {
+    answering(view).find(|node| {
         view.nodes.get(node).is_some_and(|of| of.label.is_none() || fails(&of.about.address))
-    };
-    answering.map(|of| of.copy.node).find(is_cut)
+    })
 }
 
 /// Keeps the routes up to date.
@@ -132,6 +146,10 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                 inner.limiter.share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
                 cluster.routes.send_modify(|routes| {
                     routes.is_current &= heard.has_majority;
+                    let since =
+                        |node| routes.silent.get(&node).copied().unwrap_or_else(Instant::now);
+                    let silent = heard.others.iter().filter(|(_, is_silent)| *is_silent);
+                    routes.silent = silent.map(|(node, _)| (*node, since(*node))).collect();
                     routes.heard = heard;
                 });
             }
@@ -217,6 +235,19 @@ impl Cluster {
     /// The other nodes that are alive.
     pub(crate) fn peers(&self) -> Vec<Peer> {
         self.routes.borrow().heard.alive.clone()
+    }
+
+    /// All other nodes, each with how long it has been silent, if it is.
+    pub(crate) fn others(&self) -> Vec<(u32, Option<Duration>)> {
+        let routes = self.routes.borrow();
+        let silence = |node| routes.silent.get(node).map(Instant::elapsed);
+        routes.heard.others.iter().map(|(node, _)| (*node, silence(node))).collect()
+    }
+
+    /// Waits until another node is silent, or in the cluster no more.
+    pub(crate) async fn silenced(&self, node: u32) {
+        let is_gone = |of: &Routes| of.serves() && !of.heard.others.contains(&(node, false));
+        let _ = self.routes.subscribe().wait_for(is_gone).await;
     }
 
     pub(crate) fn serves(&self, shard: u8) -> bool {

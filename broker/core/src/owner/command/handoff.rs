@@ -117,6 +117,12 @@ impl Handoff {
         Self(None)
     }
 
+    /// Whether a drop undoes nothing, as for the deliveries of another node.
+    #[must_use]
+    pub const fn is_final(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// They are with their receiver: the leases begin now.
     pub fn done(&mut self) {
         self.tell(true);

@@ -69,6 +69,15 @@ impl Publishes {
         if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
             messages.iter_mut().for_each(|message| message.tenant = None);
         }
+        if let Some(header) = runtime.and_then(|of| of.meta.settings.delay_header.as_deref()) {
+            let wall_ms = shard.time.wall_ms();
+            let is_new = |of: &&mut NewMessage| {
+                of.delay_ms == 0 && of.dead_letter.is_none() && of.moved_from.is_none()
+            };
+            for one in messages.iter_mut().filter(is_new) {
+                one.delay_ms = message::delay_until(one, header, wall_ms).unwrap_or(0);
+            }
+        }
         let check =
             |of: &Runtime| messages.iter().try_for_each(|one| check_order(&of.meta.settings, one));
         match runtime.map_or(Ok(()), check) {

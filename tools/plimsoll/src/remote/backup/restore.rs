@@ -264,10 +264,6 @@ impl Sender<'_> {
     async fn store_routing(&self) -> Result<(), Failure> {
         let is_left = |of: &&Change| of.queue().is_none_or(|queue| !self.deleted.contains(queue));
         let all = Vec::from_iter(self.plan.routing.iter().filter(is_left).cloned());
-        if !all.is_empty() && !self.client.cluster().await?["node"].is_null() {
-            output::note("a cluster does not speak AMQP, so exchanges and bindings are left out");
-            return Ok(());
-        }
         for some in all.chunks(50) {
             self.client.add_routing(&json!(Routing::from_iter(some.iter().cloned()))).await?;
         }

@@ -80,11 +80,7 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     super::rates::check(&broker.rates, &from)?;
     let tls = files.into_iter().enumerate().map(tls).collect::<Result<_, _>>()?;
     let (cluster, shown) = (cluster?, from.shown);
-    if let Some(at) = speaks_amqp.iter().position(|is| *is).filter(|_| cluster.is_some()) {
-        let why =
-            format!("a node of a cluster does not speak AMQP; leave out --amqp, or listen.{at}");
-        return Err(Failure::usage(why).with("field", "listen"));
-    } else if !speaks_amqp.contains(&false) {
+    if !speaks_amqp.contains(&false) {
         let why = "all listeners are for AMQP; the command and the dashboard need one for HTTP";
         return Err(Failure::usage(why).with("field", "listen"));
     }

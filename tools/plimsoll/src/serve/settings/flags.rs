@@ -24,7 +24,7 @@ pub(crate) struct BrokerFlags {
     /// An address and port to listen on, once for each; port 0 takes any free port [default: 127.0.0.1:7272]
     #[arg(long, value_name = "ADDR", value_parser = address)]
     listen: Vec<SocketAddr>,
-    /// Also speak AMQP 0-9-1, as RabbitMQ does, on this address or on 127.0.0.1:5672. Not in a cluster
+    /// Also speak AMQP 0-9-1, as RabbitMQ does, on this address or on 127.0.0.1:5672
     #[arg(long, value_name = "ADDR", value_parser = address, num_args = 0..=1, default_missing_value = "127.0.0.1:5672")]
     amqp: Option<SocketAddr>,
     /// Speak TLS on all addresses, with the certificate in this PEM file

@@ -1,0 +1,174 @@
+//! What the nodes of a cluster ask each other. A queue in memory is on one of them, and each counts its own consumers.
+
+use crate::memory::{Lent, Memory};
+use crate::queues::{Queues, Site};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use plimsoll_broker_core::api::{Fault, HoldScope, NewMessage, Verb};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::routing::Host;
+use plimsoll_broker_core::service::Error;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A node that cannot serve closes its connections after so long.
+pub(crate) const CUT_OFF_MAX: Duration = Duration::from_secs(15);
+/// So a node that has been silent for this long has no clients.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a node is waited for when all are asked.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// What becomes of deliveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Settlement {
+    As(Verb),
+    /// No client has got them, so they do not count.
+    Unsent,
+}
+
+/// About one queue. The answer is `null` if it needs a queue in memory, and there is none.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Question {
+    Usage,
+    Publish(Vec<NewMessage>),
+    Receive { max: usize, wait: Duration },
+    Settle(Settlement, Vec<String>),
+    Purge,
+    Delete,
+}
+
+/// How a queue is used on one node, or on several together.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Usage {
+    pub(crate) consumers: u64,
+    pub(crate) has_exclusive_consumer: bool,
+    /// For at least so long it has not been used. Zero if a node that may have clients has not answered.
+    pub(crate) idle: Duration,
+    /// If the node has it in memory, or has its owner.
+    pub(crate) host: Option<Host>,
+    /// If the node has it in memory.
+    pub(crate) ready: Option<u64>,
+}
+
+impl Usage {
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self {
+            consumers: self.consumers + other.consumers,
+            has_exclusive_consumer: self.has_exclusive_consumer || other.has_exclusive_consumer,
+            idle: self.idle.min(other.idle),
+            ..self
+        }
+    }
+
+    fn idle_for(idle: Duration) -> Self {
+        Self { idle, ..Self::default() }
+    }
+}
+
+impl Queues {
+    /// None if the node is silent, or does not have the queue.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        node: u32,
+        name: &QueueName,
+        question: Question,
+    ) -> Result<Option<T>, Error> {
+        let unreadable =
+            |why: serde_json::Error| Fault::Unknown(format!("node {node}: {why}").into());
+        let question = serde_json::to_vec(&(name, question)).map_err(unreadable)?;
+        let Some(answer) = Box::pin(self.service.ask_amqp(node, question)).await? else {
+            return Ok(None);
+        };
+        Ok(serde_json::from_slice(&answer).map_err(unreadable)?)
+    }
+
+    pub(crate) async fn reply(self: Arc<Self>, question: Bytes) -> serde_json::Result<Vec<u8>> {
+        let (name, question): (QueueName, Question) = serde_json::from_slice(&question)?;
+        match (question, self.memory(&name)) {
+            (Question::Usage, _) => serde_json::to_vec(&self.usage_here(&name)),
+            (_, None) => serde_json::to_vec(&()),
+            (Question::Publish(messages), Some(memory)) => {
+                serde_json::to_vec(&memory.push_all(messages))
+            }
+            (Question::Receive { max, wait }, Some(memory)) => {
+                serde_json::to_vec(&self.lend(&name, &memory, max, wait).await)
+            }
+            (Question::Settle(settlement, receipts), Some(memory)) => {
+                memory.settle(settlement, &receipts);
+                serde_json::to_vec(&())
+            }
+            (Question::Purge, Some(memory)) => serde_json::to_vec(&memory.purge()),
+            (Question::Delete, Some(_)) => serde_json::to_vec(&self.delete_memory(&name)),
+        }
+    }
+
+    async fn lend(
+        &self,
+        name: &QueueName,
+        memory: &Memory,
+        max: usize,
+        wait: Duration,
+    ) -> Option<Vec<Lent>> {
+        if !wait.is_zero() {
+            self.note_remote_consumer(name);
+            timeout(wait, memory.filled()).await.unwrap_or(true).then_some(())?;
+        }
+        Some(memory.lend(max, || self.next_id()))
+    }
+
+    /// On all other nodes together. Nobody else can use a queue whose owner is here.
+    pub(crate) async fn usage_elsewhere(&self, name: &QueueName) -> Usage {
+        let of_node = async |(node, silence): (u32, Option<Duration>)| match silence {
+            Some(silence) => Usage::idle_for(silence.saturating_sub(SILENCE_MAX)),
+            None => {
+                let answer = timeout(ANSWER_MAX, self.ask(node, name, Question::Usage)).await;
+                answer.ok().and_then(|of| of.ok()?).unwrap_or_default()
+            }
+        };
+        let others =
+            if self.owner(name).is_some() { Vec::new() } else { self.service.other_nodes() };
+        let all = join_all(others.into_iter().map(of_node)).await;
+        all.into_iter().fold(Usage::idle_for(Duration::MAX), Usage::and)
+    }
+
+    pub(crate) async fn usage(&self, name: &QueueName) -> Usage {
+        let elsewhere = self.usage_elsewhere(name).await;
+        self.usage_here(name).and(elsewhere)
+    }
+
+    /// How many messages are ready in a queue in memory. None if there is no such queue.
+    pub(crate) async fn ready_in_memory(&self, name: &QueueName) -> Result<Option<u64>, Error> {
+        Ok(match self.site(name) {
+            Site::Stored => None,
+            Site::Here(memory) => Some(memory.len()),
+            Site::There(node) => {
+                self.ask::<Usage>(node, name, Question::Usage).await?.and_then(|of| of.ready)
+            }
+        })
+    }
+
+    /// Settles deliveries of a stored queue, or of one in the memory of this other node.
+    pub(crate) async fn settle(
+        &self,
+        (name, node): &(QueueName, Option<u32>),
+        settlement: Settlement,
+        receipts: Vec<String>,
+    ) -> Result<(), Error> {
+        // The right was checked at delivery, and messages must go back after a token has ended, too.
+        match (node, settlement) {
+            (Some(node), _) => {
+                self.ask::<()>(*node, name, Question::Settle(settlement, receipts)).await.map(drop)
+            }
+            (None, Settlement::As(verb)) => {
+                self.own.settle(name, verb, receipts, None).await.map(drop)
+            }
+            (None, Settlement::Unsent) => {
+                let least = Duration::from_millis(1);
+                self.own.nack_and_hold(name, receipts, HoldScope::Queue, least).await.map(drop)
+            }
+        }
+    }
+}
