@@ -52,7 +52,11 @@ fn remove_folders(
     for (folder, parent) in parents.iter().zip(parents.iter().skip(1)) {
         folders.changes(folder);
         folders.changes(parent);
-        if fs.remove_dir(folder).is_err() {
+        let removed = fs.remove_dir(folder);
+        if !removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty) {
+            folders.forget(folder);
+        }
+        if removed.is_err() {
             break;
         }
         fs.sync_dir(parent).disk("sync", parent)?;
@@ -294,7 +298,7 @@ impl DataDir {
             }
             if last {
                 // It may have been a folder, whose logs are gone.
-                folders.changes(&dir);
+                folders.forget(&dir);
                 break;
             }
             let entries = fs.list(&dir).disk("list", &dir)?;

@@ -3,26 +3,33 @@
 use crate::fs::FileSystem;
 use crate::planted::{self, Fault};
 use crate::recovery::{NotSynced, sync_dirs};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Folders that were found to hold no segment, and whose names were synced since they last changed. Else each of a thousand
-/// logs would sync, and list, the one folder that they are all in.
+/// Folders that were found to hold no segment, each with whether its names were synced since they last changed. Else each of a
+/// thousand logs would sync, and list, the one folder that they are all in.
 #[derive(Debug, Default)]
 pub(super) struct Folders {
-    settled: BTreeSet<PathBuf>,
+    known: BTreeMap<PathBuf, bool>,
 }
 
 impl Folders {
     /// Whether `folder` is one, and no log.
     pub(super) fn knows(&self, folder: &Path) -> bool {
-        self.settled.contains(folder)
+        self.known.contains_key(folder)
     }
 
     /// To be called before a name in `folder` is made, moved or removed: the next log that is opened in it syncs it again.
     pub(super) fn changes(&mut self, folder: &Path) {
         if !planted::is(Fault::FolderTakenForSynced) {
-            self.settled.remove(folder);
+            self.known.get_mut(folder).into_iter().for_each(|is_synced| *is_synced = false);
+        }
+    }
+
+    /// `folder` may be gone, or become a log.
+    pub(super) fn forget(&mut self, folder: &Path) {
+        if !planted::is(Fault::FolderTakenForSynced) {
+            self.known.remove(folder);
         }
     }
 
@@ -36,9 +43,9 @@ impl Folders {
         folders: &[PathBuf],
     ) -> Result<(), NotSynced> {
         for folder in folders {
-            if !self.settled.contains(folder) {
+            if self.known.get(folder) != Some(&true) {
                 sync_dirs(fs, [folder.as_path()])?;
-                self.settled.insert(folder.clone());
+                self.known.insert(folder.clone(), true);
             }
         }
         Ok(())

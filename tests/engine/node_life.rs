@@ -217,3 +217,17 @@ fn a_data_directory_is_made_in_a_folder_that_is_a_link() {
     drop(Node::open(scratch.path().join("data/broker"), NodeOptions::default()).unwrap());
     assert!(disk.join("broker/LAYOUT").is_file());
 }
+
+#[test]
+fn a_folder_is_not_listed_again_for_each_log_that_comes_or_goes() {
+    let fs = SimFileSystem::new(1);
+    fs.prepare_dir("/data").unwrap();
+    let node = Node::builder("/data").file_system(Arc::new(fs.clone())).open().unwrap();
+    open(&node, "queues/first/log").unwrap();
+    fs.record(true);
+    for nth in 0..5 {
+        node.delete_log(open(&node, &format!("queues/{nth}/log")).unwrap().name()).unwrap();
+    }
+    let folder = Path::new("/data/logs/queues");
+    assert!(!fs.trace().iter().any(|op| op.kind == OpKind::List && op.path == folder));
+}

@@ -143,9 +143,7 @@ impl Keyring {
 
     /// Ends a token at once. It stays in the list until it is removed.
     pub(crate) fn revoke(&self, id: &str) {
-        let token = self.tokens().into_iter().find(|token| token.sha256.id() == id);
-        let principals = self.lock();
-        if let Some((_, principal)) = token.and_then(|token| principals.stored.get(&token.sha256)) {
+        if let Some((_, principal)) = Digest::find(&self.lock().stored, id) {
             principal.revoke();
         }
     }

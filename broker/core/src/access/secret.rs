@@ -5,6 +5,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -67,6 +68,16 @@ impl Digest {
     #[must_use]
     pub fn id(&self) -> String {
         format!("{:016x}", self.number())
+    }
+
+    /// What a map has for the digest with this id.
+    pub(crate) fn find<'a, T>(all: &'a BTreeMap<Self, T>, id: &str) -> Option<&'a T> {
+        let mut least = [0; 32];
+        least[..8].copy_from_slice(&u64::from_str_radix(id, 16).ok()?.to_be_bytes());
+        all.range(Self(least)..)
+            .next()
+            .filter(|(digest, _)| digest.id() == id)
+            .map(|(_, found)| found)
     }
 
     /// The same as a number.

@@ -165,6 +165,10 @@ impl Broker {
         self.inner.registry.troubled()
     }
 
+    pub(crate) fn is_troubled(&self, name: &QueueName) -> bool {
+        self.inner.registry.find(name).is_ok_and(|listed| listed.is_troubled())
+    }
+
     /// Opens storage, catalogue, shards and queues. Accepts everything from when it returns.
     ///
     /// # Errors

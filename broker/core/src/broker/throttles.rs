@@ -160,7 +160,7 @@ impl Broker {
         let lending = cluster.lending_of(&self.inner, name)?;
         let gathered = lending.gathered(name, Instant::now() + SHARD_WAIT).await;
         // What some shards have told is worth showing.
-        let is_declared = lending.lender().ledger.find(name).is_some();
+        let is_declared = lending.lender().ledger.merged(name).is_some();
         gathered.or_else(|fault| if is_declared { Ok(()) } else { Err(fault) })?;
         Ok(Some(lending))
     }

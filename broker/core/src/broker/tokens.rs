@@ -1,7 +1,7 @@
 //! Tokens are created and revoked in the catalogue, which takes records on a full disk too.
 
 use super::{Broker, Inner, detached, in_time};
-use crate::access::{Grant, Keyring, Right, Secret, Token};
+use crate::access::{Digest, Grant, Keyring, Right, Secret, Token};
 use crate::api::Fault;
 use crate::audit::Action;
 use crate::boot::Time;
@@ -97,7 +97,7 @@ impl Inner {
 
     async fn revoke_token(self: Arc<Self>, id: String) -> Result<Option<Token>, Fault> {
         let mut keeper = self.current().await?;
-        let found = keeper.catalogue.admin().tokens.values().find(|of| of.sha256.id() == id);
+        let found = Digest::find(&keeper.catalogue.admin().tokens, &id);
         let Some(token) = found.cloned() else { return Ok(None) };
         let record = Record::Admin(AdminChange::Revoke(token.sha256));
         self.stuck.write(&self.time, &mut keeper, &record).await?;

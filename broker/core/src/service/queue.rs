@@ -215,7 +215,7 @@ impl Local<'_> {
 
     pub(super) async fn delete(&self, wanted: Option<IfMatch>) -> Result<(Deleted, bool), Error> {
         // Asked before: a queue that is gone has no trouble.
-        let is_known = self.broker.troubled().iter().all(|(troubled, _, _)| troubled != self.name);
+        let is_known = !self.broker.is_troubled(self.name);
         let single = wanted.as_ref().and_then(IfMatch::single);
         for _ in 0..TRIES {
             let at = match (&wanted, single) {

@@ -39,7 +39,11 @@ impl Memory {
 /// It outlives its last session until its buckets are empty. Otherwise a worker's restart would reset the count.
 #[derive(Debug, Default)]
 pub(super) struct Account {
+    /// Changed only by [`Self::join`] and [`Self::leave`].
     pub(super) members: BTreeMap<QueueId, Member>,
+    /// The different declarations among them, each with how many have it, and all their sessions. Usually all have the same one.
+    variants: Vec<(Throttle, usize)>,
+    sessions: u64,
     /// None while no session declares it.
     pub(super) active: Option<ActiveThrottle>,
     /// What the lender has last said of a shared throttle.
@@ -61,13 +65,45 @@ pub(super) struct Account {
 }
 
 impl Account {
+    pub(super) fn join(&mut self, queue: QueueId, member: Member) {
+        self.leave(queue);
+        let ActiveThrottle { throttle, sessions } = &member.declared;
+        match self.variants.iter_mut().find(|(of, _)| of == throttle) {
+            Some((_, count)) => *count += 1,
+            None => self.variants.push((throttle.clone(), 1)),
+        }
+        self.sessions += sessions;
+        self.members.insert(queue, member);
+        self.last_queue = Some(queue);
+    }
+
+    pub(super) fn leave(&mut self, queue: QueueId) {
+        let Some(Member { declared, .. }) = self.members.remove(&queue) else { return };
+        self.sessions -= declared.sessions;
+        self.variants.retain_mut(|(of, count)| {
+            *count -= usize::from(*of == declared.throttle);
+            *count > 0
+        });
+    }
+
+    /// What other queues than this one declare, each declaration once.
+    pub(super) fn declared_by_others(&self, queue: QueueId) -> impl Iterator<Item = &Throttle> {
+        let own = self.members.get(&queue).map(|of| &of.declared.throttle);
+        self.variants
+            .iter()
+            .filter(move |(of, count)| *count > 1 || own != Some(of))
+            .map(|(of, _)| of)
+    }
+
     /// Takes the strictest of what its queues declare. Says whether that has changed.
     pub(super) fn merge_members(&mut self, drifts: bool) -> bool {
-        let mut members = self.members.values().map(|member| &member.declared);
-        let old = std::mem::replace(&mut self.active, members.next().cloned());
+        let mut variants = self.variants.iter().map(|(throttle, _)| throttle);
+        let first = variants
+            .next()
+            .map(|of| ActiveThrottle { throttle: of.clone(), sessions: self.sessions });
+        let old = std::mem::replace(&mut self.active, first);
         let Some(all) = &mut self.active else { return true };
-        members.for_each(|one| tighten(all, &one.throttle, one.sessions));
-        self.merged.iter().for_each(|merged| tighten(all, merged, 0));
+        variants.chain(&self.merged).for_each(|one| tighten(all, one, 0));
         let keep = all.throttle.keep_us();
         (self.limits, self.drifts) = (all.throttle.limits.clone(), drifts);
         self.keep = keep + if drifts { drift(keep) } else { 0 };

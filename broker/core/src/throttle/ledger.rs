@@ -148,23 +148,29 @@ impl Ledger {
         here: &[ActiveThrottle],
         set: &[Throttle],
     ) -> Result<(), Fault> {
-        let mut names = self.accounts.values().filter(|of| of.active.is_some()).count();
+        let mut new_names = 0;
         for asked in set {
             let account = self.accounts.get(&self.id(&asked.name)).filter(|of| of.active.is_some());
-            let members = account.iter().flat_map(|of| &of.members).filter(|(id, _)| **id != queue);
-            let mut others: Vec<_> =
-                members.map(|(_, of)| (of.name.as_str(), &of.declared.throttle)).collect();
-            let same = here.iter().find(|of| of.throttle.name == asked.name);
-            others.extend(same.map(|of| (name.as_str(), &of.throttle)));
-            merge::check(asked, &others)?;
+            let same = here.iter().find(|of| of.throttle.name == asked.name).map(|of| &of.throttle);
+            let others = account.iter().flat_map(|of| of.declared_by_others(queue));
+            merge::check(asked, others.chain(same), || {
+                let members =
+                    account.iter().flat_map(|of| &of.members).filter(|(id, _)| **id != queue);
+                members
+                    .map(|(_, of)| &of.name)
+                    .chain(same.map(|_| name))
+                    .map(|of| of.as_str().to_owned())
+                    .collect()
+            })?;
             if self.accounts.len() >= ACCOUNTS_MAX
                 && !self.accounts.contains_key(&self.id(&asked.name))
             {
                 let why = format!("{ACCOUNTS_MAX} throttles have deliveries in their windows");
                 return Err(Fault::ThrottlesFull(why.into()));
             }
-            names += usize::from(account.is_none());
-            if account.is_none() && names > NAMES_MAX {
+            new_names += usize::from(account.is_none());
+            let names = || self.accounts.values().filter(|of| of.active.is_some()).count();
+            if account.is_none() && names() + new_names > NAMES_MAX {
                 return Err(Fault::ThrottlesFull(
                     format!("a broker has at most {NAMES_MAX} throttles").into(),
                 ));
@@ -196,13 +202,11 @@ impl Ledger {
         let Subscriber { throttles: old, mut news, has_receivers } =
             self.queues.remove(&queue).unwrap_or_default();
         for id in &old {
-            self.accounts.entry(*id).or_default().members.remove(&queue);
+            self.accounts.entry(*id).or_default().leave(queue);
         }
         for (id, declared) in ids.iter().zip(all) {
             let member = Member { name: name.clone(), declared, waiting: 0 };
-            let account = self.accounts.entry(*id).or_default();
-            account.members.insert(queue, member);
-            account.last_queue = Some(queue);
+            self.accounts.entry(*id).or_default().join(queue, member);
         }
         if !ids.is_empty() {
             news.changed |= ids != old;
@@ -409,7 +413,12 @@ impl Ledger {
         account.members.entry(queue).and_modify(|member| member.waiting = waiting);
     }
 
-    /// A declared throttle, and its queues.
+    /// A declared throttle, as all its queues together have it.
+    pub(crate) fn merged(&self, name: &str) -> Option<&Throttle> {
+        Some(&self.accounts.get(&self.id(name))?.active.as_ref()?.throttle)
+    }
+
+    /// The same with its queues.
     pub(crate) fn find(&self, name: &str) -> Option<(Throttle, Vec<QueueName>)> {
         let account = self.accounts.get(&self.id(name))?;
         let queues = account.members.values().map(|member| member.name.clone());

@@ -82,12 +82,12 @@ impl Lender {
     ) -> Result<Option<Throttle>, Fault> {
         self.ledger.check(queue, name, &[], std::slice::from_ref(asked))?;
         self.checked.retain(|_, (.., until)| *until > now);
-        let merged = self.ledger.find(&asked.name).map(|(merged, _)| merged);
+        let merged = self.ledger.merged(&asked.name).cloned();
         if merged.is_none() {
             let first = || (name.clone(), asked.clone(), now + CHECKED_US);
             let (other, first, _) = self.checked.entry(asked.name.clone()).or_insert_with(first);
             if other != name {
-                merge::check(asked, &[(other.as_str(), first)])?;
+                merge::check(asked, [&*first], || vec![other.as_str().to_owned()])?;
             }
         }
         Ok(merged)

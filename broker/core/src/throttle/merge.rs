@@ -39,16 +39,20 @@ pub(crate) fn merge<'a>(
     all
 }
 
-/// Checks a declaration against the others of its name, each with the name of its queue.
-pub(super) fn check(asked: &Throttle, others: &[(&str, &Throttle)]) -> Result<(), Fault> {
+/// Checks a declaration against the others of its name. `queues` gives the names of their queues.
+pub(super) fn check<'a>(
+    asked: &Throttle,
+    others: impl IntoIterator<Item = &'a Throttle>,
+    queues: impl FnOnce() -> Vec<String>,
+) -> Result<(), Fault> {
     let mut all = ActiveThrottle { throttle: asked.clone(), sessions: 0 };
-    for (_, other) in others {
+    for other in others {
         if other.key != asked.key {
             return Err(Fault::ThrottleConflict(Box::new(ThrottleConflict {
                 throttle: asked.name.clone(),
                 key: other.key.clone(),
                 asked: asked.key.clone(),
-                queues: others.iter().map(|(queue, _)| (*queue).to_owned()).collect(),
+                queues: queues(),
             })));
         }
         tighten(&mut all, other, 0);

@@ -249,6 +249,15 @@ impl Inner {
                 apply(catalogue)?;
                 self.topology().apply(change.clone());
             }
+            Record::Admin(AdminChange::Token(token)) => {
+                apply(catalogue)?;
+                self.keyring.add(token.clone());
+            }
+            Record::Admin(AdminChange::Revoke(digest)) => {
+                apply(catalogue)?;
+                self.keyring.revoke(&digest.id());
+                self.keyring.remove(digest);
+            }
             Record::Admin(_) => {
                 let old = catalogue.admin().clone();
                 apply(catalogue)?;

@@ -6,6 +6,7 @@ use crate::api::{Band, QueueId};
 use crate::event::{Entry, YoungEntry};
 use plimsoll::{Level, Offset};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 pub(crate) type LaneId = (QueueId, Band);
@@ -24,10 +25,14 @@ pub(crate) struct Source {
 pub(crate) struct Unmoved {
     /// Also those of queues that are not served: their messages must stay.
     pub(crate) bands: BTreeMap<LaneId, Source>,
+    /// The band with the oldest entry, when that was last looked for. New entries are newer than all others.
+    oldest: Option<(Offset, LaneId)>,
     /// The shard's log has held messages.
     is_used: bool,
     /// Something may be due.
     pub(crate) must_look: bool,
+    /// While the wall clock is in this range no message is due for its age, and no band is wanted or has failed.
+    pub(crate) quiet: Range<u64>,
     /// The shard's turn to write entries again, until they are durable.
     pub(crate) rewriting: Option<tokio::sync::OwnedSemaphorePermit>,
     /// The pressure, and whether moving lags, as the mover last saw them.
@@ -64,7 +69,7 @@ impl Unmoved {
     /// A publish waits until this band has no unmoved messages.
     pub(crate) fn want(&mut self, id: LaneId) {
         if let Some(band) = self.bands.get_mut(&id) {
-            (band.is_wanted, self.must_look) = (true, true);
+            (band.is_wanted, self.must_look, self.quiet) = (true, true, 0..0);
         }
     }
 
@@ -76,7 +81,7 @@ impl Unmoved {
     }
 
     pub(crate) fn remove_queue(&mut self, queue: QueueId) {
-        self.bands.retain(|(of, _), _| *of != queue);
+        Band::all().for_each(|band| drop(self.bands.remove(&(queue, band))));
     }
 
     /// The shard's log has failed: other shards must not wait for it.
@@ -90,8 +95,15 @@ impl Unmoved {
     }
 
     /// The shard's log must be kept from this offset on.
-    pub(crate) fn oldest(&self) -> Option<Offset> {
-        self.bands.values().filter_map(|band| band.unmoved.lock().oldest()).min()
+    pub(crate) fn oldest(&mut self) -> Option<Offset> {
+        let oldest = |(id, band): (&LaneId, &Source)| Some((band.unmoved.lock().oldest()?, *id));
+        if self
+            .oldest
+            .is_none_or(|(at, id)| self.bands.get_key_value(&id).and_then(oldest) != Some((at, id)))
+        {
+            self.oldest = self.bands.iter().filter_map(oldest).min();
+        }
+        self.oldest.map(|(at, _)| at)
     }
 }
 

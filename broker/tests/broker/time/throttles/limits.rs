@@ -196,3 +196,28 @@ async fn a_queue_whose_bucket_is_just_opening_is_not_called_empty() {
     }
     broker.stop().await;
 }
+
+/// More queues than an owner looks at in one round.
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_queues_report_in_turn_and_a_session_among_them_lapses_on_time() {
+    let settings = json!({ "throttles": [overall(2)] });
+    let scene = Scene::with(settings.clone(), |of| of.shards_used = 1).await;
+    scene.publish("1 2").await;
+    assert_eq!(scene.all().await, "1 2");
+    let mut last = scene.clone();
+    for nth in 0..200 {
+        last = scene.beside(&nth.to_string(), settings.clone()).await;
+        last.publish("1").await;
+    }
+    let strict = set("s", &[overall(1)]).lapsing_after(WINDOW / 2).unwrap();
+    last.broker.declare_throttles(&last.queue, strict).await.unwrap();
+    let view = || scene.broker.throttles().remove(0);
+    assert_eq!((view().active.throttle, view().active.sessions), (overall(1), 1));
+    for _ in 0..4 {
+        scene.pass(WINDOW / 10).await;
+    }
+    scene.until(TICK, async || view().waiting == 200).await;
+    scene.pass(WINDOW / 5).await;
+    scene.until(TICK, async || view().active.sessions == 0).await;
+    assert_eq!(view().active.throttle, overall(2));
+}

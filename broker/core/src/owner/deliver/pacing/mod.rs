@@ -24,11 +24,14 @@ use crate::state::{Queue, QueueMut};
 use crate::throttle::{News, Rules};
 use cache::Cache;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// How often sessions and idle indexes are looked at.
 const MAINTAIN_EVERY: Duration = Duration::from_millis(250);
+/// So many queues without a scheduler or a session are looked at each time, in turn.
+const IDLE_AT_ONCE: usize = 64;
 /// How long an index is kept after the last receive. To build it again, the whole backlog may have to be read.
 const INDEX_KEPT: Duration = Duration::from_secs(10 * 60);
 
@@ -36,6 +39,10 @@ const INDEX_KEPT: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug, Default)]
 pub(super) struct Paced {
     queues: BTreeSet<QueueId>,
+    /// At least those of them that have a scheduler or a session.
+    busy: BTreeSet<QueueId>,
+    /// The last of the others that was looked at.
+    last_idle: Option<QueueId>,
     /// The times of draws whose tokens may be pending, the oldest first.
     pending: VecDeque<(u64, Weak<()>)>,
     /// Until then the shard's last owner may hand over what it has drawn.
@@ -51,6 +58,20 @@ impl Paced {
     /// No queue is paced after a load, until it is looked at. Tokens that were drawn may still be pending.
     pub(super) fn reset(&mut self) {
         self.queues.clear();
+        self.busy.clear();
+    }
+
+    /// The queues to look at now.
+    fn next_round(&mut self) -> BTreeSet<QueueId> {
+        let after = self.last_idle.map_or(Bound::Unbounded, Bound::Excluded);
+        let in_turn = self.queues.range((after, Bound::Unbounded)).chain(&self.queues);
+        let mut round = BTreeSet::new();
+        for queue in in_turn.take(IDLE_AT_ONCE.min(self.queues.len())) {
+            round.insert(*self.last_idle.insert(*queue));
+        }
+        round.extend(self.busy.iter().filter(|queue| self.queues.contains(queue)));
+        self.busy.clear();
+        round
     }
 }
 
@@ -161,6 +182,7 @@ impl Deliveries {
         else {
             return;
         };
+        self.paced.busy.insert(queue);
         let ledger = state.has_throttles().then(|| shard.shared.grantor.ledger());
         let active = ledger.iter().flat_map(|ledger| ledger.of_queue(queue)).collect();
         let rules = Arc::new(Rules::new(shard.layout.key, state.settings(), active));
@@ -194,7 +216,7 @@ impl Deliveries {
 
     /// Messages that have their tokens already must ask again.
     fn put_all_back(&mut self, shard: &mut Shard<impl Sink>) {
-        for queue in self.paced.queues.clone() {
+        for queue in self.paced.busy.clone() {
             if let Some((scheduler, state)) = self.scheduler(shard, queue) {
                 scheduler.put_back(&state);
             }
@@ -215,6 +237,7 @@ impl Deliveries {
         let scheduler = pacing.scheduler.get_or_insert_with(|| {
             runtime.lanes.values_mut().for_each(|lane| lane.ahead.clear());
             self.paced.epoch += 1;
+            self.paced.busy.insert(queue);
             let (rules, grantor) = (Arc::clone(&pacing.rules), Arc::clone(&shard.shared.grantor));
             Scheduler {
                 epoch: self.paced.epoch,
@@ -274,7 +297,7 @@ impl Deliveries {
         if !is_due {
             return;
         }
-        for queue in self.paced.queues.clone() {
+        for queue in self.paced.next_round() {
             self.lapse_sessions(shard, queue, now);
             let is_useless = self.scheduler(shard, queue).is_some_and(|(of, state)| {
                 let idle = now.saturating_sub(of.used_at);
@@ -289,6 +312,11 @@ impl Deliveries {
             self.expire_held(shard, queue);
             self.pace(shard, queue);
             self.survey(shard, queue);
+            let has_sessions =
+                shard.state.queue(queue).is_some_and(|state| !state.sets().is_empty());
+            if has_sessions || self.pacing(queue).is_some_and(|of| of.is_scheduling()) {
+                self.paced.busy.insert(queue);
+            }
         }
         self.shorten_stored_holds(shard);
         self.tidy_buckets(shard);

@@ -101,7 +101,7 @@ impl Reclaimer {
         if shard.mode != Mode::Running {
             return;
         }
-        shard.unmoved.must_look = !outcome.bands.is_empty();
+        (shard.unmoved.must_look, shard.unmoved.quiet) = (!outcome.bands.is_empty(), 0..0);
         shard.dedup.carried(&outcome.keys);
         shard.stats.moved += outcome.messages;
         shard.stats.stubs += outcome.stubs;
@@ -147,7 +147,7 @@ impl Reclaimer {
 }
 
 /// The files of the shard's log that unmoved messages keep.
-fn kept_files(shard: &Shard<impl Sink>) -> Vec<SegmentView> {
+fn kept_files(shard: &mut Shard<impl Sink>) -> Vec<SegmentView> {
     let Some(oldest) = shard.unmoved.oldest() else { return Vec::new() };
     let mut files = shard.journal.log().segments();
     files.split_off(files.partition_point(|file| file.base <= oldest).saturating_sub(1))

@@ -48,7 +48,12 @@ impl Reclaimer {
         }
         let is_pressed = shard.unmoved.level > Level::Ok;
         let before = files.get(1).map(|file| file.base).filter(|_| too_many || is_pressed);
-        let mut tasks = due(shard, is_pressed || shard.stopping.is_some(), before, now);
+        let (all, wall) = (is_pressed || shard.stopping.is_some(), shard.time.wall_ms());
+        if !all && before.is_none() && shard.unmoved.quiet.contains(&wall) {
+            return None;
+        }
+        let mut tasks = due(shard, all, before, now);
+        shard.unmoved.quiet = if tasks.is_empty() { wall..quiet_until(shard, wall) } else { 0..0 };
         let is_stuck = |task: &Task| shard.unmoved.bands[&task.id].retry_at.is_some();
         if let Some(before) = before
             && tasks.iter().all(is_stuck)
@@ -114,6 +119,15 @@ impl Reclaimer {
 
 fn own_log(shard: &Shard<impl Sink>, (queue, band): LaneId) -> Option<&Log> {
     shard.queues.get(&queue)?.lanes.get(&band)?.own()
+}
+
+/// Until when nothing becomes due by itself.
+fn quiet_until(shard: &Shard<impl Sink>, wall: u64) -> u64 {
+    let due_at = |band: &Source| match band.unmoved.lock().confirmed().next() {
+        _ if band.is_wanted || band.retry_at.is_some() => 0,
+        first => first.map_or(wall, |(_, slot)| slot.millis) + AGE_MAX_MS,
+    };
+    shard.unmoved.bands.values().map(due_at).fold(wall + AGE_MAX_MS, u64::min)
 }
 
 /// What is to be moved: `all`, or what a publish waits for, what is old, and the entries `before` an offset.
