@@ -77,7 +77,8 @@ class Case(unittest.TestCase):
 
     def connect(self, vhost="/", password="guest", port=None, **options):
         credentials = pika.PlainCredentials("guest", password)
-        connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port or self.next_port(), vhost, credentials, **options))
+        parameters = pika.ConnectionParameters("127.0.0.1", port or self.next_port(), vhost, credentials, **options)
+        connection = pika.BlockingConnection(parameters)
 
         def close():
             with contextlib.suppress(pika.exceptions.AMQPError):
@@ -138,7 +139,8 @@ class Cluster(Case):
 
     def wait_until_whole(self):
         def is_whole(view):
-            copies = [[copy["voter"] and not copy["trouble"] for copy in shard["copies"]] for shard in view["shards"] if not shard["moving"]]
+            at_rest = [shard["copies"] for shard in view["shards"] if not shard["moving"]]
+            copies = [[copy["voter"] and not copy["trouble"] for copy in of] for of in at_rest]
             return len(view["meta"]["voters"]) == 3 and copies == [[True] * 3] * 8
 
         until(lambda: all(node.send("GET /readyz").status == 200 and is_whole(node.ask("GET", "cluster")) for node in self.nodes), LONG)

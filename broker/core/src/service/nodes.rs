@@ -47,8 +47,7 @@ impl Service {
     /// The shards that this node leads in its cluster.
     #[must_use]
     pub fn led_shards(&self) -> Vec<u8> {
-        let leads = |shard: &u8| self.broker.cluster().is_some_and(|of| of.serves(*shard));
-        (0..crate::logs::SHARDS).filter(leads).collect()
+        self.broker.cluster().map(|cluster| cluster.served()).unwrap_or_default()
     }
 
     /// The other nodes. One that neither this node nor the cluster's majority hears has the time for which that has lasted.

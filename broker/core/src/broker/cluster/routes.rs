@@ -250,6 +250,10 @@ impl Cluster {
         let _ = self.routes.subscribe().wait_for(is_gone).await;
     }
 
+    pub(crate) fn served(&self) -> Vec<u8> {
+        (0..SHARDS).filter(|shard| self.serves(*shard)).collect()
+    }
+
     pub(crate) fn serves(&self, shard: u8) -> bool {
         self.routes.borrow().served[usize::from(shard)]
     }
