@@ -9,7 +9,7 @@ use plimsoll_broker_core::routing::{Change, Host, QueueFlags};
 use plimsoll_broker_core::service::{Error, RoutingRefusal};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Between two questions to other nodes, and two looks at the cluster.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -20,6 +20,7 @@ impl Queues {
     /// Whether a queue exists. One that has ended with its host is removed first. A silent host keeps an exclusive queue, unless
     /// its name `is_wanted` for a new one.
     pub(crate) async fn exists(&self, name: &QueueName, is_wanted: bool) -> Result<bool, Error> {
+        self.drop_if_replaced(name);
         if self.memory(name).is_some() {
             return Ok(true);
         }
@@ -63,15 +64,21 @@ impl Queues {
         }
         // It may have been deleted over HTTP, and be another queue by now.
         let host = self.usage_here(&name).host;
-        if !self.flags(&name).is_some_and(|flags| flags.exclusive && flags.host == host) {
+        let Some(flags) = self.flags(&name).filter(|flags| flags.exclusive && flags.host == host)
+        else {
             return self.forget(&name);
-        }
+        };
         let queues = Arc::clone(self);
-        tokio::spawn(async move { queues.delete(&name).await });
+        tokio::spawn(async move { queues.delete(&name, &flags).await });
     }
 
-    async fn delete(&self, name: &QueueName) {
+    /// `flags` are those by which that was decided.
+    async fn delete(&self, name: &QueueName, flags: &QueueFlags) {
+        let is_same = || self.flags(name).as_ref() == Some(flags);
         let deleted = match self.site(name) {
+            // Another queue has taken its name meanwhile.
+            _ if !is_same() => return,
+            Site::Stored if flags.in_memory => return,
             Site::Here(_) => {
                 self.delete_memory(name);
                 return;
@@ -81,7 +88,7 @@ impl Queues {
             Site::There(node) => self.ask::<u64>(node, name, Question::Delete).await.map(drop),
             // A restore needs all its queues to the end.
             Site::Stored => match self.own.show(name).await {
-                Ok(of) if of.view.settings.restoring.is_none() => {
+                Ok(of) if of.view.settings.restoring.is_none() && is_same() => {
                     self.own.delete(name, None).await.map(drop)
                 }
                 shown => shown.map(drop),
@@ -118,7 +125,7 @@ impl Queues {
         } else if elsewhere.idle.is_zero() && !flags.in_memory {
             return false;
         }
-        self.delete(name).await;
+        self.delete(name, &flags).await;
         true
     }
 
@@ -142,17 +149,15 @@ impl Queues {
         }
     }
 
-    /// Ends with true if the queue is to be deleted.
-    async fn has_expired(&self, name: &QueueName, after: Duration) -> bool {
+    /// Ends with the queue's flags if it is to be deleted.
+    async fn expired(&self, name: &QueueName, after: Duration) -> Option<QueueFlags> {
         let mut left = after;
         loop {
             sleep(left).await;
             // It may have been deleted over HTTP, and be another queue by now.
-            let Some(flags) = self.flags(name).filter(|of| Asked(of).expires().is_some()) else {
-                return false;
-            };
+            let flags = self.flags(name).filter(|of| Asked(of).expires().is_some())?;
             if !self.looks_after(name) || self.usage_here(name).consumers > 0 {
-                return false;
+                return None;
             }
             let usage = self.usage(name).await;
             let has_letters =
@@ -160,18 +165,17 @@ impl Queues {
             left = match after.saturating_sub(usage.idle) {
                 _ if usage.consumers > 0 || usage.idle.is_zero() => after.max(AGAIN),
                 Duration::ZERO if has_letters => Duration::from_millis(100),
-                Duration::ZERO => return true,
+                Duration::ZERO => return Some(flags),
                 left => left,
             };
         }
     }
 
     async fn expire(self: Arc<Self>, name: QueueName, after: Duration) {
-        if self.has_expired(&name, after).await {
-            // The deletion ends this task.
-            tokio::spawn(async move { self.delete(&name).await });
-        } else {
-            self.end_expiry(&name);
+        let expired = self.expired(&name, after).await;
+        self.end_expiry(&name);
+        if let Some(flags) = expired {
+            self.delete(&name, &flags).await;
         }
     }
 
@@ -217,19 +221,20 @@ impl Queues {
 
     /// Follows the cluster until the server stops.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let (mut seen, mut led, mut ready_at) = (None, Vec::new(), Instant::now());
+        let (mut seen, mut led, mut cut_off) = (None, Vec::new(), Duration::ZERO);
         for round in (1..=ALL_EVERY).cycle() {
             sleep(AGAIN).await;
             if let Err(error) = self.service.check_ready() {
                 // Other nodes are about to take its clients for gone.
-                if ready_at.elapsed() >= CUT_OFF_MAX {
+                cut_off += AGAIN;
+                if cut_off >= CUT_OFF_MAX {
                     self.all_links()
                         .iter()
                         .for_each(|link| link.fail(&FORCED.because(&error), (0, 0)));
                 }
                 continue;
             }
-            ready_at = Instant::now();
+            cut_off = Duration::ZERO;
             let now =
                 (self.service.topology_revision(), self.living_nodes(), self.service.led_shards());
             if round == ALL_EVERY || seen.as_ref() != Some(&now) {

@@ -317,15 +317,22 @@ impl Queues {
 
     /// The cluster has flags of a queue now. If another node's declaration came first, this one's is dropped.
     pub(crate) fn note_recorded(&self, name: &QueueName) {
+        lock(&self.entries)
+            .get_mut(name)
+            .into_iter()
+            .for_each(|of| of.is_recorded = of.host.is_some());
+        self.drop_if_replaced(name);
+    }
+
+    /// The cluster may have deleted a queue while it did not hear this node.
+    pub(crate) fn drop_if_replaced(&self, name: &QueueName) {
         let mut entries = lock(&self.entries);
-        let Some(entry) = entries.get_mut(name).filter(|of| of.host.is_some()) else { return };
-        entry.is_recorded = true;
-        if entry.host != self.host(name) {
+        if entries.get(name).is_some_and(|of| of.is_recorded && of.host != self.host(name)) {
             entries.remove(name);
         }
     }
 
-    /// Drops the queues that the cluster has deleted while it did not hear this node.
+    /// The same for all queues.
     pub(crate) fn drop_replaced(&self) {
         lock(&self.entries)
             .retain(|name, entry| !entry.is_recorded || entry.host == self.host(name));

@@ -67,12 +67,12 @@ class Nodes(Cluster):
     def test_a_consumer_on_any_node_keeps_a_queue(self):
         channels, consumers = self.channels(), []
         for nth, channel in enumerate(channels):
-            for name, flags in [(f"expires{nth}", {"arguments": {"x-expires": 3_000}}), ("auto", {"auto_delete": True})]:
+            for name, flags in [(f"expires{nth}", {"arguments": {"x-expires": 6_000}}), ("auto", {"auto_delete": True})]:
                 channel.queue_declare(name, durable=True, **flags)
                 channel.basic_consume(name, print)
             consumers.append(channel.connection)
         other = self.channel()
-        other.queue_declare("unused", durable=True, arguments={"x-expires": 5_000})
+        other.queue_declare("unused", durable=True, arguments={"x-expires": 8_000})
         until(lambda: self.broker.send("GET /api/v1/queue/unused").status == 404)
         self.assertEqual(self.broker.send("GET /api/queues/%2F/auto").json()["consumers"], 3)
         for left, connection in zip((4, 3, 2), consumers, strict=True):
