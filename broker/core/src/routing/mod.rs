@@ -230,12 +230,16 @@ pub fn built_in(name: &str) -> Option<Exchange> {
 }
 
 /// Removes a binding from the set at a key, and the set once it is empty.
-fn remove<K: Ord>(from: &mut BTreeMap<K, BTreeSet<Binding>>, key: &K, binding: &Binding) -> bool {
-    let was_there = from.get_mut(key).is_some_and(|set| set.remove(binding));
+fn remove<K: Ord>(
+    from: &mut BTreeMap<K, BTreeSet<Binding>>,
+    key: &K,
+    binding: &Binding,
+) -> Option<Binding> {
+    let stored = from.get_mut(key)?.take(binding);
     if from.get(key).is_some_and(BTreeSet::is_empty) {
         from.remove(key);
     }
-    was_there
+    stored
 }
 
 impl Topology {
@@ -367,8 +371,9 @@ impl Topology {
     }
 
     fn unbind(&mut self, binding: &Binding) -> Option<QueueName> {
-        remove(&mut self.by_destination, &binding.destination, binding).then_some(())?;
-        (self.bindings, self.bytes) = (self.bindings - 1, self.bytes - size("", binding));
+        // Equal bindings can differ as text, by 0.0 and -0.0.
+        let stored = remove(&mut self.by_destination, &binding.destination, binding)?;
+        (self.bindings, self.bytes) = (self.bindings - 1, self.bytes - size("", &stored));
         let keys = self.by_source.get_mut(&binding.source)?;
         remove(keys, &binding.key, binding);
         keys.is_empty().then_some(())?;

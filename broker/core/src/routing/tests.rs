@@ -111,3 +111,13 @@ fn a_cycle_gives_one_copy_and_deletions_leave_nothing() {
     topology.delete_queue(&name("rest"), false);
     assert_eq!(topology, Topology::default());
 }
+
+#[test]
+fn an_equal_binding_with_another_text_takes_away_what_was_counted() {
+    let mut topology = Topology::default();
+    let with = |x: f64| bind("amq.headers", queue("q"), "", json!({ "x": x }));
+    topology.apply(with(0.0));
+    let Change::Bind(binding) = with(-0.0) else { unreachable!() };
+    topology.apply(Change::Unbind(binding));
+    assert_eq!(topology, Topology::default());
+}
