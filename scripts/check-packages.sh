@@ -51,6 +51,11 @@ pack() {
     for crate in "${CRATES[@]}"; do
         rm -rf "${CARGO_HOME:-$HOME/.cargo}"/registry/src/-*/"$crate"-[0-9]*
     done
+    # It also takes their builds for fresh, since it expects that a registry's files never change.
+    grep -ls '/registry/src/-' "$CARGO_TARGET_DIR"/debug/deps/*plimsoll*.d | while read -r listed; do
+        listed=${listed##*-}
+        rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/plimsoll*-"${listed%.d}"
+    done || true
     # Cargo builds each package to verify it, and leaves the program here. An older one must not pass for it.
     rm -f "$PACKED"
     (cd "$CLONE" && cargo package --locked "${CRATES[@]/#/--package=}")

@@ -23,7 +23,7 @@ pub(crate) struct Options {
     /// Only these rows.
     #[arg(long, value_delimiter = ',', value_name = "ROW", value_parser = ROWS.map(|row| row.id))]
     only: Vec<String>,
-    /// Only these systems: plimsoll (all builds), a build's label, redis, postgres, rabbitmq, rabbitmq-classic, nats.
+    /// Only these systems: plimsoll (all builds), a build's label, valkey, redis, postgres, rabbitmq, rabbitmq-classic, nats.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     pub(crate) systems: Vec<String>,
     /// Only this way to use clients. [default: both]
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 18);
+        assert_eq!(parse("").unwrap().parts().count(), 22);
         assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 2);
     }
 

@@ -69,7 +69,7 @@ pub(crate) async fn syncs(system: &Arc<dyn System>, dir: &Path, nodes: usize) ->
     admin.declare("proof").await?;
     let leaders = Arc::new(leaders::wait(&**system, &server, &["proof".to_owned()]).await?);
     let client = leaders::connect(system, &server, &leaders, 1).await?;
-    let (publisher, ledger) = (client.publisher("proof").await?, Ledger::new(0));
+    let (publisher, ledger) = (client.publisher("proof").await?, Ledger::new(0, 1 << 10));
     // The first one may make files, and sync for that.
     publisher.publish(ledger.make(1, Instant::now())).await?;
     let before = counts()?;

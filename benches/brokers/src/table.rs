@@ -86,10 +86,10 @@ fn to_fastest(part: &Part) -> Vec<Line> {
     builds(part).filter_map(line).collect()
 }
 
-fn to_redis(part: &Part) -> Vec<Line> {
+fn to_valkey(part: &Part) -> Vec<Line> {
     let line = |build| {
-        let redis = part.series.iter().find(|series| series.system == "redis")?;
-        let ratio = ratios(build, redis, |turn| turn.server)?;
+        let peer = part.series.iter().find(|of| ["valkey", "redis"].contains(&&*of.system))?;
+        let ratio = ratios(build, peer, |turn| turn.server)?;
         let verdict = verdict(PROCESSOR_TARGET, ratio.median() <= PROCESSOR_TARGET);
         Some(vec![build.system.clone(), spread(&ratio), verdict])
     };
@@ -165,9 +165,9 @@ pub(crate) fn markdown(results: &Results) -> String {
         by_part(parts, "Rate over the first build's", &["build", "ratio"], to_first),
         by_part(
             parts,
-            "Server's processor time over Redis's",
+            "Server's processor time over Valkey's, or else Redis's",
             &["build", "ratio", "at most"],
-            to_redis,
+            to_valkey,
         ),
         by_part(parts, "Costs a message, and waits (times in µs)", &cost_head, costs),
         list("The machine was not quiet", &noise),
@@ -203,9 +203,9 @@ mod tests {
         let row = ROWS.into_iter().find(|row| row.id == "flow-16").unwrap();
         let series = vec![series("new", false, &[8.]), series("redis", true, &[10.])];
         let part = Part { row, clients: Clients::Shared, nodes: 1, series, noise: None };
-        assert_eq!(to_fastest(&part), [["new", "redis", "0.80 (0.80 to 0.80)", "1.0: MISSED"]]);
-        assert_eq!(to_redis(&part), [["new", "1.25 (1.25 to 1.25)", "1.5: met"]]);
-        assert_eq!(to_fastest(&Part { clients: Clients::Each, ..part })[0][3], "0.6: met");
+        assert_eq!(to_fastest(&part), [["new", "redis", "0.80 (0.80 to 0.80)", "1.3: MISSED"]]);
+        assert_eq!(to_valkey(&part), [["new", "1.25 (1.25 to 1.25)", "1.5: met"]]);
+        assert_eq!(to_fastest(&Part { clients: Clients::Each, ..part })[0][3], "1.0: MISSED");
     }
 
     #[test]
@@ -216,6 +216,6 @@ mod tests {
             to_fastest(&part).remove(0).remove(3)
         });
         assert_eq!(verdicts[..4], ["1.5: MISSED"; 4]);
-        assert_eq!(verdicts[4..], ["-"; 6]);
+        assert_eq!(verdicts[4..], ["-"; 8]);
     }
 }

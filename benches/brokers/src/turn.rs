@@ -90,7 +90,7 @@ impl Load {
             .map(|at| client(at % row.publishers).publisher(queue(at)));
         let consumers =
             (0..row.consumers).map(|at| client(row.publishers + at).consumer(queue(at)));
-        let ledger = Ledger::new(fastrand::u64(..));
+        let ledger = Ledger::new(fastrand::u64(..), row.size);
         Ok(Self {
             row,
             shared: Arc::new(Shared { ledger, ways: Mutex::default(), caught_up: Notify::new() }),

@@ -98,15 +98,17 @@ fn version_of(program: &Path) -> Result<String> {
 
 /// It confirms before it syncs, so it is measured only on request.
 pub(crate) const CLASSIC: &str = "rabbitmq-classic";
-const PEERS: [&str; 5] = ["redis", "postgres", "rabbitmq", CLASSIC, "nats"];
+/// The peers that are measured only if they are named. Valkey's packages often have a `redis-server` too.
+const ON_REQUEST: [&str; 2] = ["redis", CLASSIC];
+const PEERS: [&str; 6] = ["valkey", "redis", "postgres", "rabbitmq", CLASSIC, "nats"];
 
 fn find_peer(name: &str, nodes: usize) -> Result<Box<dyn System>> {
     match name {
-        "redis" | "postgres" | CLASSIC if nodes > 1 => {
+        "valkey" | "redis" | "postgres" | CLASSIC if nodes > 1 => {
             bail!("it is measured with one node only")
         }
         #[cfg(feature = "redis")]
-        "redis" => redis::find(),
+        "valkey" | "redis" => redis::find(name),
         #[cfg(feature = "postgres")]
         "postgres" => postgres::find(),
         #[cfg(feature = "rabbitmq")]
@@ -166,8 +168,9 @@ pub(crate) fn choose(
             add(&way.label(label), plimsoll::at(path.clone(), way));
         }
     }
-    for name in
-        PEERS.into_iter().filter(|name| wanted(name) && (*name != CLASSIC || !only.is_empty()))
+    for name in PEERS
+        .into_iter()
+        .filter(|name| wanted(name) && (!ON_REQUEST.contains(name) || !only.is_empty()))
     {
         add(name, find_peer(name, nodes));
     }

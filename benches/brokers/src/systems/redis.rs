@@ -1,4 +1,4 @@
-//! Redis: a stream with a consumer group, and `appendfsync always`.
+//! Valkey and Redis: a stream with a consumer group, and `appendfsync always`.
 
 use super::{Client, Consumer, Publisher, System, version_of};
 use crate::rows::PREFETCH;
@@ -20,8 +20,8 @@ const FIELD: &str = "p";
 
 struct Redis(PathBuf);
 
-pub(super) fn find() -> Result<Box<dyn System>> {
-    Ok(Box::new(Redis(server::find("redis-server")?)))
+pub(super) fn find(name: &str) -> Result<Box<dyn System>> {
+    Ok(Box::new(Redis(server::find(&format!("{name}-server"))?)))
 }
 
 async fn open(port: u16) -> Result<MultiplexedConnection> {
