@@ -19,7 +19,7 @@ impl Shared {
         quiet && (Self::checkpoint_due(&state).is_some() || !state.reserved.is_empty())
     }
 
-    fn checkpoint_due(state: &State) -> Option<(Arc<Segment>, Checkpoint)> {
+    pub(super) fn checkpoint_due(state: &State) -> Option<(Arc<Segment>, Checkpoint)> {
         let free = matches!(state.status, Status::Open) && !state.leader && state.chunks.is_empty();
         let active = state.active.as_ref().filter(|_| free)?;
         let segment = &active.segment;

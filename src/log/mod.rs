@@ -54,9 +54,10 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// A record to append: borrowed, copied once, into the staging buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -167,6 +168,9 @@ pub(crate) trait Helper: Debug + Send + Sync {
 
     /// Calls [`Shared::prepare`] soon.
     fn prepare(&self, log: Arc<Shared>);
+
+    /// Lets the worker look at a log in its next turn. Called under the log's lock.
+    fn look_after(&self, log: &LogName);
 }
 
 /// What all handles of one log share. Lock order: `rolling` or `truncating`, then `state`; no I/O under `state`.
@@ -201,6 +205,8 @@ pub(crate) struct Shared {
     durable_seen: AtomicU64,
     /// It was said that truncated files cannot be given up.
     pub(crate) told_retired: AtomicBool,
+    /// See [`Shared::rest`]. It changes under the lock of `state`.
+    is_at_rest: AtomicBool,
     room: Condvar,
     readable: Condvar,
 }
@@ -209,7 +215,27 @@ impl Shared {
     /// The lock is never held over I/O or a callback, so a panic under it is a bug in pure code; going on with what it
     /// left is safe, as every commit is checked against the durable end.
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        // Any change may give the worker something to do.
+        if self.is_at_rest.load(Ordering::Relaxed) {
+            self.is_at_rest.store(false, Ordering::Relaxed);
+            self.helper.look_after(&self.name);
+        }
+        state
+    }
+
+    /// Lets the worker pass the log over until it is used again, if time alone can bring no work. Says whether that is so.
+    pub(crate) fn rest(&self) -> bool {
+        let state = self.lock();
+        let is_free =
+            matches!(state.status, Status::Open) && !state.leader && state.chunks.is_empty();
+        let has_work = Self::checkpoint_due(&state).is_some()
+            || !(state.reserved.is_empty() && state.retired.is_empty())
+            || state.prepare_scheduled
+            || self.emptied(&state, Duration::ZERO).is_some();
+        let rests = is_free && !has_work;
+        self.is_at_rest.store(rests, Ordering::Relaxed);
+        rests
     }
 
     fn wait<'a>(on: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {

@@ -89,11 +89,13 @@ impl Shared {
             rolling: Mutex::default(),
             truncating: Mutex::default(),
             told_retired: AtomicBool::new(false),
+            is_at_rest: AtomicBool::new(false),
             committed: Default::default(),
             durable_seen,
             room: Condvar::new(),
             readable: Condvar::new(),
         };
+        shared.helper.look_after(&shared.name);
         Ok(Log { shared: Arc::new(shared), gate: parts.gate, report: Arc::new(report) })
     }
 }

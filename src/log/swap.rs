@@ -21,7 +21,7 @@ impl Shared {
         self.emptied(&self.lock(), idle).is_some()
     }
 
-    fn emptied(&self, state: &State, idle: Duration) -> Option<Arc<Segment>> {
+    pub(super) fn emptied(&self, state: &State, idle: Duration) -> Option<Arc<Segment>> {
         let free = matches!(state.status, Status::Open) && !state.leader && state.chunks.is_empty();
         let quiet = self.clock.elapsed().saturating_sub(state.last_append) >= idle;
         let empty = state.truncated >= state.durable || state.head() == state.durable;

@@ -1,7 +1,8 @@
 //! What logs ask the node to do: commits and preparations, taken by threads or by a simulator's steps.
 
+use crate::format::name::LogName;
 use crate::log::{Commit, Helper, Shared};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -45,6 +46,7 @@ impl std::fmt::Debug for Taker {
 /// The queues.
 #[derive(Debug, Default)]
 pub(super) struct Hub {
+    in_use: Mutex<BTreeSet<LogName>>,
     queues: Mutex<Queues>,
     /// [`Queues::spare_committers`], for who has not got the lock.
     spare_committers: AtomicIsize,
@@ -55,6 +57,11 @@ pub(super) struct Hub {
 }
 
 impl Hub {
+    /// The logs that the worker has to look at. No other lock is taken under this one.
+    pub(super) fn in_use(&self) -> std::sync::MutexGuard<'_, BTreeSet<LogName>> {
+        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, Queues> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -156,6 +163,10 @@ impl Helper for Hub {
         if let Some(Taker(take)) = self.taker.get() {
             take(commit);
         }
+    }
+
+    fn look_after(&self, log: &LogName) {
+        self.in_use().insert(log.clone());
     }
 
     fn has_idle_committer(&self) -> bool {

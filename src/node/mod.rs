@@ -131,11 +131,18 @@ impl Inner {
 
     /// One turn of the worker: checkpoints of idle logs, files whose last reader has left, the trash.
     fn take_turn(&self) {
-        let logs = self.open_logs();
-        let from = self.turn.load(Ordering::Relaxed) % logs.len().max(1);
-        let mut left = CHECKPOINTS_A_TURN;
-        let in_turn = logs[from..].iter().chain(&logs[..from]);
-        for (at, log) in in_turn.enumerate() {
+        let names = Vec::from_iter(std::mem::take(&mut *self.hub.in_use()));
+        let from = self.turn.load(Ordering::Relaxed) % names.len().max(1);
+        let (mut left, mut again) = (CHECKPOINTS_A_TURN, Vec::new());
+        for (at, name) in names[from..].iter().chain(&names[..from]).enumerate() {
+            let Some(slot) = self.slots().get(name).cloned() else { continue };
+            // A log that is being opened needs nothing of the worker yet.
+            let Some(log) = slot.try_lock().ok().filter(|_| left > 0).map(|log| log.clone()) else {
+                again.push(name.clone());
+                continue;
+            };
+            drop(slot);
+            let Some(log) = log else { continue };
             let shared = log.shared();
             if shared.wants_checkpoint(self.options.idle_checkpoint) {
                 if let Err(error) = shared.checkpoint() {
@@ -159,9 +166,12 @@ impl Inner {
             }
             if left == 0 {
                 self.turn.store(from + at + 1, Ordering::Relaxed);
-                break;
+            }
+            if !shared.rest() {
+                again.push(name.clone());
             }
         }
+        self.hub.in_use().extend(again);
         for dir in &self.dirs {
             if let Err(error) = dir.empty_trash(&*self.fs) {
                 tracing::warn!(%error, "the trash cannot be emptied");
