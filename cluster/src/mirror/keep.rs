@@ -6,6 +6,7 @@ use super::{Mirror, State, lock};
 use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -21,7 +22,15 @@ const TOGETHER: usize = 32;
 
 pub(super) async fn run(mirror: Arc<Mirror>) {
     loop {
-        let _ = timeout(EVERY, mirror.write.notified()).await;
+        let mut due = pin!(timeout(EVERY, mirror.write.notified()));
+        // Records stay in memory meanwhile. Those that are truncated there are never written.
+        while tokio::select! { biased; _ = &mut due => false, () = mirror.free.notified() => true }
+        {
+            let of = mirror.clone();
+            if !matches!(tokio::task::spawn_blocking(move || of.free_changed()).await, Ok(Ok(()))) {
+                break;
+            }
+        }
         let of = mirror.clone();
         let round = tokio::task::spawn_blocking(move || of.round()).await;
         let trouble = round.unwrap_or_else(|error| Err(error.to_string())).err();
@@ -97,6 +106,13 @@ impl Mirror {
             again.into_keys().for_each(|name| logs.touch(name));
         }
         result
+    }
+
+    /// The part of a round that makes room. The next round does it again, and reports what fails.
+    fn free_changed(&self) -> Result<(), String> {
+        let _alone = lock(&self.writing);
+        let changed = self.state().logs.as_ref().map(|logs| logs.changed().clone());
+        changed.iter().flatten().try_for_each(|name| self.free(name))
     }
 
     /// Frees what another copy knows to be truncated or deleted. A copy without room is sent no entries, and would never learn of that.

@@ -100,6 +100,12 @@ impl Log {
         })
     }
 
+    /// About how many bytes no copy has to write to its engine's log, if all before `offset` is truncated soon.
+    #[must_use]
+    pub fn unwritten_before(&self, offset: Offset) -> u64 {
+        self.look(|held, _| held.unwritten_before(offset.0))
+    }
+
     /// Why it takes no appends.
     #[must_use]
     pub fn stopped(&self) -> Option<Stopped> {

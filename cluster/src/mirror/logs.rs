@@ -78,6 +78,12 @@ impl Held {
         }
     }
 
+    /// About how many bytes of the records before `offset` are in memory only.
+    pub(super) fn unwritten_before(&self, offset: u64) -> u64 {
+        let count = offset.min(self.end).saturating_sub(self.tail_start());
+        self.tail_bytes.checked_div(self.tail.len() as u64).unwrap_or(0) * count
+    }
+
     /// Whether records are neither in memory nor in an engine log that ends at `written`.
     pub(super) fn has_gap(&self, written: u64) -> bool {
         written.max(self.floor) < self.tail_start()
@@ -91,6 +97,8 @@ pub(super) struct Logs {
     pub(super) all: BTreeMap<Name, Held>,
     /// Those that the disk has to follow, deleted ones too.
     changed: BTreeSet<Name>,
+    /// Bytes of records that were truncated while they were in memory, since the last [`Logs::take_changed`].
+    pub(super) skipped: u64,
 }
 
 impl Logs {
@@ -100,7 +108,7 @@ impl Logs {
             (Name::from(name), Held { floor, end, is_changed: true, ..Held::default() })
         };
         let all: BTreeMap<_, _> = list.logs.into_iter().map(held).collect();
-        Self { version: list.version, changed: all.keys().cloned().collect(), all }
+        Self { version: list.version, changed: all.keys().cloned().collect(), all, skipped: 0 }
     }
 
     pub(super) fn list(&self) -> List {
@@ -153,7 +161,9 @@ impl Logs {
             Op::Append { records, .. } => held.append(records),
             Op::Truncate { before } => {
                 held.floor = before.clamp(held.floor, held.end);
+                let bytes = held.tail_bytes;
                 held.forget_before(held.floor);
+                self.skipped += bytes - held.tail_bytes;
             }
             Op::Delete => drop(self.all.remove(name)),
         }
@@ -186,8 +196,14 @@ impl Logs {
         }
     }
 
-    /// The logs that have changed since the last call.
+    /// The logs that have changed since the last [`Logs::take_changed`].
+    pub(super) const fn changed(&self) -> &BTreeSet<Name> {
+        &self.changed
+    }
+
+    /// The same, for a round that writes them.
     pub(super) fn take_changed(&mut self) -> BTreeSet<Name> {
+        self.skipped = 0;
         let changed = std::mem::take(&mut self.changed);
         for name in &changed {
             self.all.get_mut(name).into_iter().for_each(|held| held.is_changed = false);

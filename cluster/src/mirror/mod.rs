@@ -38,8 +38,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-/// Records are written to their logs when entries of so many bytes are applied.
+/// Records are written to their logs when entries of so many bytes are applied, and not truncated again.
 const WRITE_AT: u64 = 8 << 20;
+/// At most so many truncated bytes postpone that. They stay in memory with the other records of their entries.
+const SKIPPED_MAX: u64 = 24 << 20;
 /// With so many bytes not written, a leader refuses publishes. A follower takes no entries at twice as many.
 const UNWRITTEN_MAX: u64 = 96 << 20;
 /// For so long a copy that could not serve is not made leader again.
@@ -167,8 +169,9 @@ struct Mirror {
     state: Mutex<State>,
     /// Held while engine logs are changed.
     writing: Mutex<()>,
-    /// Wake the tasks that write and fetch.
+    /// Wake the tasks that write and fetch. With `free`, the one that writes only frees.
     write: Notify,
+    free: Notify,
     fetch: Notify,
     leads: watch::Sender<Option<u64>>,
 }
@@ -221,6 +224,7 @@ impl Mirrors {
                 state: State { locals, ..State::default() }.into(),
                 writing: Mutex::default(),
                 write: Notify::new(),
+                free: Notify::new(),
                 fetch: Notify::new(),
                 leads: watch::Sender::new(None),
             })
@@ -381,10 +385,13 @@ impl Machine for Replica {
         let mut is_large = false;
         let appends = |name: &str| is_large |= !(mirror.layout.is_small)(name);
         let frees = logs.apply(at.index, data.clone(), appends)?;
+        let skipped = logs.skipped.min(SKIPPED_MAX);
         state.last_large = if is_large { at.index } else { state.last_large };
         state.applied += data.len() as u64;
-        if frees || state.applied - state.written >= WRITE_AT {
+        if state.applied - state.written >= WRITE_AT + skipped {
             mirror.write.notify_one();
+        } else if frees {
+            mirror.free.notify_one();
         }
         if let Some(lead) = &state.lead {
             lead.confirm(data.len());

@@ -157,6 +157,7 @@ pub(super) const BROKER: House = House {
                 "backup",
                 "boot",
                 "catalogue",
+                "dedup",
                 "event",
                 "feed",
                 "json",

@@ -22,6 +22,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("not_found_writes", StaleNames),
     ("schedule_mark_ignored", Schedules),
     ("unique_keys_not_read", Storm),
+    ("skips_unfinished", Storm),
 ];
 
 /// These are not known to be found within a few runs, so they are searched for only by name.

@@ -5,6 +5,7 @@ mod attributes;
 mod audit;
 mod band;
 pub(crate) mod bounds;
+mod by_queue;
 mod contradictions;
 mod dead;
 mod fault;
@@ -24,6 +25,7 @@ pub use attention::AttentionItem;
 pub use attributes::Attributes;
 pub use audit::{AuditEntry, Audited};
 pub use band::{Band, Turn};
+pub(crate) use by_queue::ByQueue;
 pub use dead::DeadFilter;
 pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,

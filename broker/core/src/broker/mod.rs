@@ -58,6 +58,7 @@ use crate::api::{
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
+use crate::dedup::Digests;
 use crate::feed::Feed;
 use crate::name::QueueName;
 use crate::outcome::{Outcomes, Writing};
@@ -120,6 +121,7 @@ struct Inner {
     stuck: stuck::Stuck,
     backups: backup::Backups,
     receipts: Receipts,
+    digests: Digests,
     feed: Arc<Feed>,
     outcomes: Arc<Outcomes>,
     outcomes_writer: Writing,
@@ -440,10 +442,13 @@ impl Broker {
         listed.classify(&mut messages, &self.inner.time).await?;
         self.inner.check_running()?;
         let id = listed.id;
+        // Here, because many threads can do this at once, and a shard has one task.
+        let hash = |of: &NewMessage| of.key.as_ref().map_or(0, |_| self.inner.digests.content(of));
+        let hashes = messages.iter().map(hash).collect();
         // A queue that has taken the name meanwhile may have another script.
         let answers = self
             .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {
-                Command::Publish(queue, messages, held, answer)
+                Command::Publish(queue, (messages, hashes), held, answer)
             })
             .await?;
         if answers.iter().any(Result::is_ok) {

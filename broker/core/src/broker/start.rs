@@ -545,6 +545,7 @@ pub(super) async fn start(
     Ok(Inner {
         bootstrap_failure: Mutex::default(),
         receipts: Receipts::new(format.receipt_key),
+        digests: crate::dedup::Digests::new(format.receipt_key),
         feed,
         outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
         outcomes,

@@ -1,14 +1,14 @@
 //! Throttles: declared, held and looked at. The grantor knows their counts, and the owners know what waits.
 
 use super::cluster::lending::{LENDER, Lending, Question, waits_for};
-use super::{Broker, Received, check_receipts};
+use super::{Broker, Received, check_receipts, declare, in_time};
 use crate::api::{
     ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, NoMessages,
     QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
 };
 use crate::audit::counted;
 use crate::name::QueueName;
-use crate::owner::{Command, Select, ThrottleCommand, Waiting};
+use crate::owner::{Command, Handle, Select, ShardCommand, ThrottleCommand, Waiting};
 use crate::throttle::Ledger;
 use futures_util::future::join_all;
 use plimsoll::Level;
@@ -107,15 +107,17 @@ impl Broker {
             return lending.lender().ledger.hold(bucket, until);
         }
         // Each of their shards may have stored an earlier hold.
-        let asked = queues.iter().map(|name| {
-            self.ask(name, |queue, answer| {
-                Command::Throttle(
-                    queue,
-                    ThrottleCommand::Hold(throttle.to_owned(), key.to_vec(), time, answer),
-                )
-            })
-        });
-        of_living(join_all(asked).await).map(drop)
+        self.inner.check_running()?;
+        let bucket = self.inner.grantor.ledger().bucket_id(throttle, key);
+        let mut owners: Vec<Handle> = Vec::new();
+        for listed in queues.iter().filter_map(|name| self.inner.registry.find(name).ok()) {
+            if !owners.iter().any(|of| of.commands.same_channel(&listed.owner.commands)) {
+                owners.push(listed.owner.clone());
+            }
+        }
+        let hold = |answer| Command::Shard(ShardCommand::Hold(bucket, time, answer));
+        let asked = owners.iter().map(|of| in_time(self.inner.answer_max, declare::ask(of, hold)));
+        join_all(asked).await.into_iter().collect()
     }
 
     /// What throttles do to a queue.

@@ -326,7 +326,9 @@ impl Mover {
             return courier.publish(target.id, number, copies).await;
         }
         target.classify(&mut copies, &self.time).await?;
-        let all = ask(&target.owner, |answer| Command::Publish(target.id, copies, None, answer));
+        let all = ask(&target.owner, |answer| {
+            Command::Publish(target.id, (copies, Vec::new()), None, answer)
+        });
         Ok(all.await?.into_iter().map(|one| one.map(drop)).collect())
     }
 

@@ -19,11 +19,10 @@ pub use carry::{BadEntries, CarriedEntries, CarriedEntry, RECORD_MAX, VERSION, d
 pub use digest::Digests;
 pub use store::ENTRY_BYTES;
 
-use crate::api::{Band, QueueId, Seq, StoredMessage};
+use crate::api::{Band, ByQueue, QueueId, Seq, StoredMessage};
 use crate::boot;
 use crate::event::{Place, Stamp};
 use plimsoll::Offset;
-use std::collections::BTreeMap;
 use store::{Entry, KeyState, Store};
 
 /// What is known of a message that was published with a key.
@@ -79,7 +78,7 @@ pub struct DedupIndex {
     max_bytes: usize,
     dropped: u64,
     /// When the newest key of each queue expires.
-    newest: BTreeMap<QueueId, u64>,
+    newest: ByQueue<u64>,
     /// Messages could not be read for their keys. Another copy may have them.
     pub(crate) lacks_some: bool,
 }
@@ -97,7 +96,7 @@ impl DedupIndex {
             window_ms,
             max_bytes,
             dropped: 0,
-            newest: BTreeMap::new(),
+            newest: ByQueue::default(),
             lacks_some: false,
         }
     }

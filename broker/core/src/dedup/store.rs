@@ -152,13 +152,23 @@ impl Store {
 
     /// Puts an entry in, in the place of one with the same id.
     pub(super) fn insert(&mut self, entry: Entry) {
-        self.remove(entry.id);
         let slot = Slot::new(&entry);
-        let at = self.slots.len();
-        grow(at, self.slots.capacity(), |more| self.slots.reserve_exact(more));
-        self.slots.push(slot);
-        let slots = &self.slots;
-        self.table.insert_unique(slot.low, number(at), |&at| slots[at as usize].low);
+        let at = match self.find(entry.id) {
+            // The usual case: its message is stored now.
+            Some(at) if self.slots[at].kind == Kind::Claimed => {
+                self.slots[at] = slot;
+                at
+            }
+            old => {
+                old.into_iter().for_each(|at| self.remove_at(at));
+                let at = self.slots.len();
+                grow(at, self.slots.capacity(), |more| self.slots.reserve_exact(more));
+                self.slots.push(slot);
+                let slots = &self.slots;
+                self.table.insert_unique(slot.low, number(at), |&at| slots[at as usize].low);
+                at
+            }
+        };
         if slot.kind == Kind::Claimed {
             return;
         }

@@ -46,6 +46,14 @@ impl Log {
         }
     }
 
+    /// See [`mirror::Log::unwritten_before`].
+    pub(crate) fn unwritten_before(&self, offset: Offset) -> u64 {
+        match self {
+            Self::Local(_) => 0,
+            Self::Replicated(log, _) => log.unwritten_before(offset),
+        }
+    }
+
     /// A publish needs room on the other copies too.
     pub(crate) fn admit(&self, class: WriteClass, bytes: u64) -> Decision {
         match self {

@@ -181,11 +181,6 @@ impl Owner {
                 let next = deliveries.nack_and_hold(shard, queue, &receipts, scope, time, answer);
                 publishes.follow_up(shard, deliveries, next);
             }
-            ThrottleCommand::Hold(name, key, time, answer) => {
-                let held = deliveries.hold_key(shard, queue, &name, &key, time);
-                let held = held.map(|next| publishes.follow_up(shard, deliveries, next));
-                shard.answer_when_durable(answer, held);
-            }
             ThrottleCommand::View(answer) => {
                 drop(answer.send(Ok(deliveries.throttles_view(shard, queue))))
             }
@@ -209,7 +204,7 @@ impl Owner {
                 shard.answer_when_durable(answer, counts);
             }
             ShardCommand::Hold(bucket, time, answer) => {
-                let held = deliveries.hold_shared(shard, bucket, time);
+                let held = deliveries.replace_hold(shard, bucket, time);
                 shard.answer_when_durable(answer, held);
             }
         }

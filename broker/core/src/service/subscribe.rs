@@ -18,6 +18,10 @@ use std::time::Duration;
 
 /// After so long without a message a subscription says why. That also keeps proxies from closing it as idle.
 const QUIET: Duration = Duration::from_secs(10);
+/// After fewer than so many messages, a subscription yields so often before it takes more. On a busy broker each yield lasts a round of
+/// all other tasks, and the messages that come meanwhile share one write and one ack. On an idle broker it takes a microsecond.
+const FEW: u64 = 4;
+const YIELDS: u32 = 3;
 
 /// Asks for messages as they come.
 #[derive(Debug, Serialize, Deserialize)]
@@ -200,6 +204,9 @@ impl Pump {
             self.sent.fetch_add(count, Relaxed);
             // Nothing more is leased to a consumer that does not read.
             sink.ready().await;
+            for _ in (0..YIELDS).filter(|_| count < FEW) {
+                tokio::task::yield_now().await;
+            }
             next = self.receive(caller, self.ask.wait).await?;
         }
     }

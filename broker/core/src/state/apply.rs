@@ -126,7 +126,8 @@ impl Queue {
             ..Tracked::new(id.seq, bytes, State::Leased)
         };
         tracked.lease(at, lease_ms, frame);
-        self.insert(id.place, tracked);
+        self.index.link(id.place, &tracked);
+        self.tracked.insert(id.place, tracked);
     }
 
     /// Takes a message that was never delivered out of its band's range; `false` if it is not in it.

@@ -4,7 +4,7 @@ use super::Frame;
 use super::buried::Buried;
 use super::errors::Errors;
 use super::queue::Queue;
-use crate::api::{Counts, QueueId, QueueSettings, Seq};
+use crate::api::{ByQueue, Counts, QueueId, QueueSettings, Seq};
 use crate::event::Event;
 use crate::throttle::History;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,7 +16,7 @@ pub const FINISHED_MAX: usize = 16_384;
 /// The queues of a shard, and what is known of all of them together.
 #[derive(Debug, Default)]
 pub struct Shard {
-    pub(super) queues: BTreeMap<QueueId, Queue>,
+    pub(super) queues: ByQueue<Queue>,
     /// The remembered finished messages, the oldest first; the queues hold what became of them.
     pub(super) finished: VecDeque<(QueueId, Seq)>,
     pub(super) sums: Sums,
@@ -176,7 +176,9 @@ impl Shard {
 
     /// All queues, by id.
     pub fn queues(&self) -> impl Iterator<Item = (QueueId, &Queue)> {
-        self.queues.iter().map(|(id, queue)| (*id, queue))
+        let mut all: Vec<_> = self.queues.iter().map(|(id, queue)| (*id, queue)).collect();
+        all.sort_unstable_by_key(|(id, _)| *id);
+        all.into_iter()
     }
 
     /// How many messages of all queues are in flight.

@@ -84,7 +84,7 @@ impl Shard {
         to.item.push(VERSION);
         wire::put_fixed(&mut to.item, self.boot);
         to.end_item();
-        for (id, queue) in &self.queues {
+        for (ref id, queue) in self.queues() {
             to.item.push(QUEUE);
             wire::put_number(&mut to.item, id.0);
             to.item.push(u8::from(queue.paused));

@@ -121,12 +121,16 @@ impl Account {
 
     fn room_at(&self, hash: u64, reserved: u32, now: u64) -> u64 {
         let empty = Bucket::default();
-        let bucket = self.bucket(hash).unwrap_or(&empty);
+        self.room_in(self.bucket(hash).unwrap_or(&empty), reserved, now).max(self.held_until(hash))
+    }
+
+    /// The same by the limits alone.
+    fn room_in(&self, bucket: &Bucket, reserved: u32, now: u64) -> u64 {
         let each = self.limits.iter().map(|limit| match bucket.room_at(*limit, reserved, now) {
             at if at > 0 && self.drifts => at + drift(limit.window_us()),
             at => at,
         });
-        each.fold(self.held_until(hash), u64::max)
+        each.fold(0, u64::max)
     }
 
     /// When a queue should ask again; none if it can have a token now. A queue that `wants` tokens claims the next ones.
@@ -237,19 +241,23 @@ impl Account {
     }
 
     pub(super) fn view(&self, now: u64) -> Option<ThrottleView> {
-        let counts =
-            |bucket: &&Bucket| self.limits.iter().any(|limit| bucket.counted(*limit, now) > 0);
+        // One pass without a look-up: every throttled delivery waits for this.
+        let is_held = |hash: &u64| self.held_until(*hash) > now;
+        let (mut active_buckets, mut buckets_at_limit) = (0, 0);
+        for (hash, bucket) in &self.buckets {
+            active_buckets += u64::from(self.limits.iter().any(|of| bucket.counted(*of, now) > 0));
+            buckets_at_limit += u64::from(self.room_in(bucket, 0, now) > now || is_held(hash));
+        }
         let only_held = self.holds.keys().filter(|hash| !self.buckets.contains_key(hash));
-        let full =
-            self.buckets.keys().chain(only_held).filter(|hash| self.room_at(**hash, 0, now) > now);
+        let closed = only_held.filter(|hash| self.room_at(**hash, 0, now) > now);
         let mut queues: Vec<_> =
             self.members.values().map(|of| of.name.as_str().to_owned()).collect();
         queues.sort_unstable();
         Some(ThrottleView {
             active: self.active.clone()?,
             queues,
-            active_buckets: self.buckets.values().filter(counts).count() as u64,
-            buckets_at_limit: full.count() as u64,
+            active_buckets,
+            buckets_at_limit: buckets_at_limit + closed.count() as u64,
             waiting: self.members.values().map(|member| member.waiting).sum(),
             limited: self.limited,
             tokens_expired: self.tokens_expired,

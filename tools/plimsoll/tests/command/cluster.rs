@@ -6,6 +6,7 @@ pub(crate) mod nodes;
 mod released;
 mod schedules;
 mod shared;
+mod skips;
 mod throttles;
 
 use crate::support::served::{Running, line};

@@ -112,7 +112,9 @@ pub(crate) fn salvage(loaded: LoadedShard, results: &[Entry], now: Stamp) -> Vec
             ),
         ))
     };
-    contents.queues.iter().filter_map(cut).collect()
+    let mut cuts: Vec<_> = contents.queues.iter().filter_map(cut).collect();
+    cuts.sort_unstable_by_key(|(id, _)| *id);
+    cuts
 }
 
 #[derive(Debug)]

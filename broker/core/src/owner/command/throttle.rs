@@ -13,8 +13,6 @@ pub(crate) enum ThrottleCommand {
     Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
     /// Gives receipts back with a hold.
     Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
-    /// Replaces the hold of a bucket, named by throttle and key.
-    Hold(String, Vec<String>, Duration, ReplyTo<()>),
     View(ReplyTo<QueueThrottles>),
     Waiting(Select, ReplyTo<Vec<Waiting>>),
 }
@@ -24,14 +22,13 @@ impl ThrottleCommand {
         match self {
             Self::Declare(_, answer) => drop(answer.send(Err(fault))),
             Self::Nack(.., answer) => drop(answer.send(Err(fault))),
-            Self::Hold(.., answer) => drop(answer.send(Err(fault))),
             Self::View(answer) => drop(answer.send(Err(fault))),
             Self::Waiting(_, answer) => drop(answer.send(Err(fault))),
         }
     }
 }
 
-/// What an owner is asked about throttles that shards share.
+/// What an owner is asked about throttles, for all its queues.
 #[derive(Debug)]
 pub(crate) enum ShardCommand {
     /// The lender has answered for these queues.

@@ -62,13 +62,9 @@ impl Deliveries {
         }
         let mut at = 0;
         loop {
-            let next = self.receivers(queue).and_then(|receivers| receivers.get_mut(at));
-            let wanted = next.map(|waiter| waiter.wanted());
-            if wanted == Some(0) {
-                at += 1;
-                continue;
-            }
-            self.promote(shard, queue, wanted.unwrap_or(0));
+            let wanted;
+            (at, wanted) = self.receivers(queue).map_or((at, 0), |of| of.next_wanting(at));
+            self.promote(shard, queue, wanted);
             let Some(receivers) = self.receivers(queue) else { return };
             let Some(waiter) = receivers.get_mut(at) else { return };
             // One that has left must not be leased anything.

@@ -24,7 +24,7 @@ pub(super) use retry::wake;
 
 use super::command::HandoffOutcome;
 use super::shard::{self, Lane, ReadDone, Runtime, Shard};
-use crate::api::{Band, QueueId};
+use crate::api::{Band, ByQueue, QueueId};
 use expiry::Swept;
 use keys::Keys;
 use pacing::{Paced, Pacing};
@@ -60,7 +60,7 @@ pub(super) enum FollowUp {
 }
 
 pub(super) struct Deliveries {
-    queues: BTreeMap<QueueId, Delivering>,
+    queues: ByQueue<Delivering>,
     paced: Paced,
     /// Where handoffs say what became of them.
     hand: mpsc::UnboundedSender<HandoffOutcome>,

@@ -153,6 +153,12 @@ impl Receivers {
     }
 
     /// The receiver at this place of the line.
+    /// The first one from `at` on that can take a message, and how many. Without one, the end and 0.
+    pub(super) fn next_wanting(&self, at: usize) -> (usize, usize) {
+        let mut all = self.waiting.iter().map(Waiter::wanted).enumerate().skip(at);
+        all.find(|(_, wanted)| *wanted > 0).unwrap_or((self.waiting.len(), 0))
+    }
+
     pub(super) fn get_mut(&mut self, at: usize) -> Option<&mut Waiter> {
         self.waiting.get_mut(at)
     }

@@ -6,7 +6,7 @@
 
 use super::recover::Files;
 use super::{Done, Loader, Sink};
-use crate::api::{Band, QueueId};
+use crate::api::{Band, ByQueue, QueueId};
 use crate::logs::ends::{self, Ends, Extent};
 use crate::logs::{self, Log, Store};
 use crate::owner::shard::{Layout, Mode, Runtime, Shard};
@@ -187,7 +187,7 @@ impl HighWaterMarks {
     pub(super) fn note_at_start(
         &mut self,
         layout: Layout,
-        queues: &BTreeMap<QueueId, Runtime>,
+        queues: &ByQueue<Runtime>,
         own: [&Log; 2],
     ) {
         let open = queues.iter().flat_map(|(id, runtime)| {

@@ -2,7 +2,7 @@
 //! and writes only what a shard's very first start needs, and after a crash where its logs end.
 
 use super::high_water::HighWaterMarks;
-use crate::api::{Band, QueueId, Seq, Turn};
+use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests};
@@ -138,8 +138,8 @@ pub(crate) fn load(
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
     let side_log = store.open(&crate::logs::side(layout.shard), true)?;
     let saved = restore_carried(&mut dedup, &dedup_log, time)?;
-    let mut queues = BTreeMap::new();
-    let mut next_seq = BTreeMap::new();
+    let mut queues = ByQueue::default();
+    let mut next_seq = ByQueue::default();
     for (meta, newer) in listed {
         let id = meta.id;
         let mut runtime = Runtime::new(meta);

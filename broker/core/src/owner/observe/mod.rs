@@ -34,6 +34,8 @@ pub(super) struct Observer {
     tally: Arc<Mutex<Tally>>,
     /// Who waits for the survey that is under way.
     surveying: Option<ReplyTo<()>>,
+    /// The queues that the survey has not reached yet.
+    unsurveyed: Vec<QueueId>,
     /// What disks and memory did to publishes when that began.
     pressure: Option<Waits>,
     /// As the last survey found them.
@@ -56,6 +58,7 @@ impl Observer {
             oldest,
             tally: _,
             surveying: _,
+            unsurveyed: _,
             pressure: _,
             troubles: _,
             events_fail: _,

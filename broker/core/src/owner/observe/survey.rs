@@ -10,7 +10,6 @@ use crate::owner::command::ReplyTo;
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{Mode, Shard, Sources, Wanted, read_places, wanted};
-use std::ops::Bound;
 
 /// Queues of one turn.
 const CHUNK: usize = 128;
@@ -25,8 +24,6 @@ pub(super) struct Oldest {
 /// One turn of a survey.
 #[derive(Debug)]
 pub(crate) struct SurveyTurn {
-    /// The last queue of it, if others may follow.
-    last: Option<QueueId>,
     read: Vec<(QueueId, Oldest)>,
 }
 
@@ -45,24 +42,22 @@ impl Observer {
         }
         self.surveying = Some(answer);
         self.pressure = explain::pressure(shard.journal.log());
-        self.survey_after(shard, publishes, deliveries, Bound::Unbounded);
+        self.unsurveyed = shard.queues.keys().copied().collect();
+        self.survey_next(shard, publishes, deliveries);
     }
 
-    fn survey_after(
+    fn survey_next(
         &mut self,
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
         deliveries: &mut Deliveries,
-        after: Bound<QueueId>,
     ) {
-        let queues = shard.queues.range((after, Bound::Unbounded)).map(|(queue, _)| *queue);
-        let queues: Vec<_> = queues.take(CHUNK).collect();
-        let last = queues.last().copied().filter(|_| queues.len() == CHUNK);
+        let queues = self.unsurveyed.split_off(self.unsurveyed.len().saturating_sub(CHUNK));
         let unread: Vec<_> = queues
             .into_iter()
             .filter_map(|queue| self.survey_one(shard, publishes, deliveries, queue))
             .collect();
-        if unread.is_empty() && last.is_none() {
+        if unread.is_empty() && self.unsurveyed.is_empty() {
             return self.end_survey(shard, publishes);
         }
         let reading = (!unread.is_empty())
@@ -75,7 +70,7 @@ impl Observer {
                     Vec::new()
                 }
             };
-            Done::Surveyed(Box::new(SurveyTurn { last, read }))
+            Done::Surveyed(Box::new(SurveyTurn { read }))
         });
     }
 
@@ -135,7 +130,7 @@ impl Observer {
         shard: &mut Shard<impl Sink>,
         publishes: &mut Publishes,
         deliveries: &mut Deliveries,
-        SurveyTurn { last, read }: SurveyTurn,
+        SurveyTurn { read }: SurveyTurn,
     ) {
         for (queue, oldest) in read {
             if shard.queues.contains_key(&queue) {
@@ -143,9 +138,10 @@ impl Observer {
             }
             self.report_surveyed(shard, publishes, deliveries, queue);
         }
-        match last.filter(|_| shard.mode == Mode::Running && shard.stopping.is_none()) {
-            Some(last) => self.survey_after(shard, publishes, deliveries, Bound::Excluded(last)),
-            None => self.end_survey(shard, publishes),
+        if shard.mode == Mode::Running && shard.stopping.is_none() && !self.unsurveyed.is_empty() {
+            self.survey_next(shard, publishes, deliveries);
+        } else {
+            self.end_survey(shard, publishes);
         }
     }
 

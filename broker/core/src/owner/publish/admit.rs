@@ -60,7 +60,7 @@ impl Publishes {
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         queue: QueueId,
-        mut messages: Vec<NewMessage>,
+        (mut messages, hashes): (Vec<NewMessage>, Vec<u64>),
         held: Held,
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
@@ -81,7 +81,11 @@ impl Publishes {
         let check =
             |of: &Runtime| messages.iter().try_for_each(|one| check_order(&of.meta.settings, one));
         match runtime.map_or(Ok(()), check) {
-            Ok(()) => self.publish(shard, deliveries, Job::new(queue, messages, held, answer)),
+            Ok(()) => self.publish(
+                shard,
+                deliveries,
+                Job { hashes, ..Job::new(queue, messages, held, answer) },
+            ),
             Err(fault) => drop(answer.send(Err(fault))),
         }
     }
@@ -301,7 +305,8 @@ impl Publishes {
         let mut parts: Vec<Part> = Vec::with_capacity(lanes.len());
         for (band, ..) in &lanes {
             let total = shard.lane(queue, *band).map_or(0, |lane| lane.total);
-            parts.push(Part { band: *band, picks: Vec::new(), total, first: Offset(0) });
+            let picks = Vec::with_capacity(picks.len() / lanes.len());
+            parts.push(Part { band: *band, picks, total, first: Offset(0) });
         }
         for &(index, content_hash) in picks {
             let message = &mut job.messages[index];
@@ -401,7 +406,7 @@ fn admitted(
     job: &mut Job,
     picks: &mut Vec<(usize, u64)>,
 ) -> Admitted {
-    let mut lanes: Vec<(Band, Log, u64)> = Vec::new();
+    let mut lanes: Vec<(Band, Log, u64)> = Vec::with_capacity(1);
     for at in 0..picks.len() {
         let message = &job.messages[picks[at].0];
         let (band, bytes) = (message.band(), message.size() + encoding_max(message));
@@ -488,7 +493,7 @@ fn look_ahead(
     job: &mut Job,
     mut unique: Option<&mut Unique>,
 ) -> Upcoming {
-    let mut picks = Vec::new();
+    let mut picks = Vec::with_capacity(job.messages.len().min(CHUNK_MESSAGES));
     let mut bytes = 0;
     let now = shard.time.boot_ms();
     // A key that comes twice in one chunk is new only once.
@@ -506,7 +511,8 @@ fn look_ahead(
             None => (Look::New, 0),
             Some(key) if keys.contains(key.as_str()) => (Look::InProgress, 0),
             Some(key) => {
-                let hash = shard.dedup.digests().content(message);
+                let hash = job.hashes.get(at).copied();
+                let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
                 (shard.dedup.look(job.queue, key, hash, now), hash)
             }
         };

@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub(crate) struct Job {
     pub(super) queue: QueueId,
     pub(super) messages: Vec<NewMessage>,
+    /// Of their contents, if the publisher's task has computed them.
+    pub(super) hashes: Vec<u64>,
     /// Of each message, once it is known.
     pub(super) answers: Vec<Option<PublishAnswer>>,
     /// Whose log it waits for, or waited for last.
@@ -42,6 +44,7 @@ impl Job {
             answers: vec![None; messages.len()],
             band: messages.first().map_or(Band::DEFAULT, NewMessage::band),
             messages,
+            hashes: Vec::new(),
             permits: BTreeMap::new(),
             events: 0,
             owes: false,
@@ -96,7 +99,9 @@ impl Job {
         // Before the answer: who publishes next must find the room.
         drop((messages, held));
         // Whoever published may have left; it is stored all the same.
-        let _ = answer.send(Ok(answers.into_iter().flatten().collect()));
+        let mut all = Vec::with_capacity(answers.len());
+        all.extend(answers.into_iter().flatten());
+        let _ = answer.send(Ok(all));
     }
 }
 

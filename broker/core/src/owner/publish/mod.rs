@@ -21,12 +21,12 @@ pub(super) use idempotency::knows_keys;
 
 use super::deliver::{self, Deliveries, FollowUp};
 use super::shard::{Mode, Shard};
-use crate::api::{Fault, QueueId};
+use crate::api::{ByQueue, Fault, QueueId};
 use idempotency::KeyWaiters;
 use job::Job;
 use publishing::Publishing;
 use sharing::Sharing;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use stored::PublishDone;
 
 /// What this part's work gives.
@@ -45,7 +45,7 @@ impl<D: deliver::Sink + From<Done>> Sink for D {}
 
 #[derive(Debug, Default)]
 pub(super) struct Publishes {
-    queues: BTreeMap<QueueId, Publishing>,
+    queues: ByQueue<Publishing>,
     key_waiters: KeyWaiters,
     sharing: Sharing,
     /// Publishes that go on with the next turn.

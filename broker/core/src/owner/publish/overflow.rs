@@ -60,7 +60,7 @@ impl Publishes {
         match publishing.filter(|of| drops || of.has_landed()) {
             Some(publishing) => publishing.land(chunk),
             None => {
-                self.count_landed(shard, deliveries, VecDeque::from([chunk]));
+                self.count_landed(shard, deliveries, [chunk]);
                 // Receivers get the messages of one commit together.
                 self.grown.insert(queue);
                 return;
@@ -86,7 +86,7 @@ impl Publishes {
         &mut self,
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
-        landed: VecDeque<Chunk>,
+        landed: impl IntoIterator<Item = Chunk>,
     ) {
         for chunk in landed {
             let drops = shard.queues.get(&chunk.queue()).is_some_and(Runtime::drops);

@@ -15,6 +15,9 @@ use plimsoll::permit::Permit;
 use plimsoll::{NewRecord, Offset};
 use std::collections::BTreeSet;
 
+/// Room for what an entry has beside its record.
+const ENTRY_HEAD: usize = 48;
+
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     overlaps: Overlaps,
@@ -159,8 +162,10 @@ pub(super) fn staged_shared(shard: &mut Shard<impl Sink>, chunk: &Chunk, part: &
 /// The entries of a part, as the shard's log holds them.
 pub(super) fn entries(chunk: &Chunk, part: &Part) -> Vec<Vec<u8>> {
     let entries = part.picks.iter().zip(part.first.0..).map(|(pick, offset)| {
-        let (mut entry, place) = (Vec::new(), Place { band: part.band, offset: Offset(offset) });
+        let place = Place { band: part.band, offset: Offset(offset) };
         let record = pick.record(&chunk.job.messages);
+        let mut entry =
+            Vec::with_capacity(ENTRY_HEAD + record.headers.len() + record.payload.len());
         event::put_publish(&mut entry, chunk.queue(), place, chunk.at.wall_ms, record);
         entry
     });

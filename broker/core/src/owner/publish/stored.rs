@@ -139,7 +139,7 @@ impl Publishes {
         results: Results,
         mut chunk: Chunk,
     ) {
-        let parts = std::mem::take(&mut chunk.parts);
+        let parts = std::mem::replace(&mut chunk.parts, Vec::with_capacity(results.len()));
         for (mut part, result) in parts.into_iter().zip(results) {
             let stored = match &result {
                 Err(NotStored::Commit(error, _)) if chunk.is_shared => {
@@ -235,7 +235,8 @@ impl Publishes {
     ) -> Job {
         let Chunk { mut job, parts, at, .. } = chunk;
         let queue = job.queue;
-        let (wall, boot) = (shard.time.wall_ms(), shard.time.boot_ms());
+        let now = shard.time.stamp();
+        let (wall, boot) = (now.wall_ms, now.boot_ms);
         let next = shard.next_seq(queue);
         for part in &parts {
             let place = |nth: usize| Place { band: part.band, offset: part.first.plus(nth as u64) };
@@ -255,7 +256,6 @@ impl Publishes {
             let count = part.picks.len() as u64;
             if let Some(mut state) = shard.state.queue_mut(queue) {
                 state.confirmed(part.band, part.first.plus(count), part.total, next);
-                let now = shard.time.stamp();
                 let delayed = part.picks.iter().enumerate();
                 for (nth, pick) in delayed.filter(|_| part.band.turn() == Turn::Due) {
                     let message = &job.messages[pick.index];

@@ -32,6 +32,7 @@ impl Reclaimer {
                 ends.push(((*queue, band), end));
             }
         }
+        ends.sort_unstable();
         keys.saves = true;
         let log = shard.dedup_log.clone();
         let work = shard.block(move || {

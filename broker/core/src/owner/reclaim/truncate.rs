@@ -16,6 +16,9 @@ use std::time::Duration;
 
 /// Truncations under way at once.
 const TRUNCATIONS_MAX: usize = 4;
+/// In a cluster, finished messages of so many bytes are truncated before the copies write them to the queue's log. Each copy then has to
+/// begin a new log, which costs more than to write fewer bytes.
+const WORTH_SKIPPING: u64 = 256 << 10;
 /// How long a log without a message must be quiet before its last file is given up as well. Then no idempotency key is in it.
 const QUIET: Duration = Duration::from_secs(10 * 60);
 /// The same while space runs short.
@@ -89,6 +92,8 @@ impl Reclaimer {
         let (pushed, durable) = (shard.journal.pushed(), shard.journal.durable());
         let now = shard.time.elapsed();
         let mut again = BTreeSet::new();
+        // Tests make snapshots frequent, and so reach this with few messages too.
+        let worth_skipping = WORTH_SKIPPING.min(shard.shared.snapshot_bytes / 16);
         for queue in std::mem::take(&mut shard.dirty) {
             let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
             else {
@@ -125,7 +130,10 @@ impl Reclaimer {
                 }
                 // Only whole segments go: nothing to do while the floor is in the first one.
                 let bases = segments.iter().map(|view| view.base);
-                let head = bases.take_while(|base| *base <= floor).last();
+                let skips = log.unwritten_before(floor) > worth_skipping;
+                let floor = if planted!("skips_unfinished") && skips { end } else { floor };
+                let head =
+                    skips.then_some(floor).or(bases.take_while(|base| *base <= floor).last());
                 let Some(head) = head.filter(|head| *head > log.head()) else {
                     progress.floor = None;
                     if floor < state.taken_to(band) {
@@ -135,7 +143,7 @@ impl Reclaimer {
                 };
                 again.insert(queue);
                 match progress.floor {
-                    Some((to, at)) if durable >= at => due.push((band, to)),
+                    Some((to, at)) if durable >= at => due.push((band, to.min(floor))),
                     Some(_) => {}
                     None => progress.floor = Some((head, pushed)),
                 }
@@ -197,13 +205,15 @@ impl Reclaimer {
         let Some(lane) = shard.lane(queue, band) else { return true };
         let Some(log) = lane.own().cloned() else { return true };
         let progress = self.truncation.logs.entry((queue, band)).or_default();
-        (progress.is_running, progress.floor) = (true, None);
+        progress.is_running = true;
         self.truncation.running += 1;
         let entries = shard.dedup.carry(queue, band, to, shard.time.boot_ms());
         if !entries.is_empty() {
+            // Its floor stays. A later one would have new keys in its way each time.
             carry(shard, queue, band, entries);
             return false;
         }
+        progress.floor = None;
         let notes = loader.begin_truncation(shard, queue, band, to);
         let work = shard.block(move || {
             notes.note_freed(&log, to);

@@ -36,7 +36,7 @@ pub(super) use side_log::{unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 
 use super::command::Tally;
-use crate::api::{Band, Counts, Fault, QueueId, QueueTotals, Seq};
+use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};
 use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::QueueMeta;
@@ -77,8 +77,8 @@ impl<D: From<JournalDone> + From<()> + Send + 'static> Sink for D {}
 /// What a load finds in a shard's logs.
 pub(super) struct Contents {
     pub(super) state: state::Shard,
-    pub(super) queues: BTreeMap<QueueId, Runtime>,
-    pub(super) next_seq: BTreeMap<QueueId, Seq>,
+    pub(super) queues: ByQueue<Runtime>,
+    pub(super) next_seq: ByQueue<Seq>,
     pub(super) events: Log,
     pub(super) dedup: DedupIndex,
     pub(super) dedup_log: Log,
@@ -92,8 +92,8 @@ pub(super) struct Shard<D> {
     pub(super) store: Store,
     pub(super) time: Time,
     pub(super) state: state::Shard,
-    pub(super) queues: BTreeMap<QueueId, Runtime>,
-    pub(super) next_seq: BTreeMap<QueueId, Seq>,
+    pub(super) queues: ByQueue<Runtime>,
+    pub(super) next_seq: ByQueue<Seq>,
     pub(super) journal: Journal,
     pub(super) dedup: DedupIndex,
     pub(super) dedup_log: Log,

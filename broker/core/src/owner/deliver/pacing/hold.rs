@@ -8,7 +8,6 @@ use crate::owner::command::ReplyTo;
 use crate::owner::deliver::settle::settle_results;
 use crate::owner::deliver::{Deliveries, FollowUp, Sink};
 use crate::owner::shard::{Mode, Shard, Wanted, not_written, read_places, wanted};
-use crate::throttle::bucket_id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,20 +99,7 @@ impl Deliveries {
         self.after_hold(shard, queue)
     }
 
-    pub(crate) fn hold_key(
-        &mut self,
-        shard: &mut Shard<impl Sink>,
-        queue: QueueId,
-        name: &str,
-        key: &[String],
-        time: Duration,
-    ) -> Result<FollowUp, Fault> {
-        let values: Vec<_> = key.iter().map(String::as_str).collect();
-        hold_bucket(shard, bucket_id(&shard.layout.key, name, &values), time, false)?;
-        Ok(self.after_hold(shard, queue))
-    }
-
-    pub(crate) fn hold_shared(
+    pub(crate) fn replace_hold(
         &mut self,
         shard: &mut Shard<impl Sink>,
         bucket: BucketId,
