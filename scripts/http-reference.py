@@ -25,7 +25,7 @@ PAGES = {
     "schedules": r"/schedules",
     "queues": r"^(PUT|PATCH|DELETE) .*\{queue\}$|/(purge|pause|resume)$",
     "queue-status": r"/queue$|\{queue\}(|/explain|/consumers|/history)$",
-    "publish": r"^POST .*/messages$",
+    "publish": r"^POST .*/messages$|/connection$",
     "consume": r"/(receive|stream|stream/end|ack|nack|reject|extend)$",
     "dead-letters": r"/dead|/redrive$",
     "messages": r"/messages|/finished$",

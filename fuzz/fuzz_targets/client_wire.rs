@@ -1,4 +1,4 @@
-//! What the client reads by itself: responses of HTTP/1.1, and frames. The result does not depend on how the bytes arrive.
+//! What the client reads by itself: responses of HTTP/1.1, binary ones, and frames. The result does not depend on how the bytes arrive.
 //! And the headers that a pacer reads: none of them holds it for more than a day.
 
 #![no_main]
@@ -42,6 +42,16 @@ fn response(bytes: &[u8], piece: usize) -> Option<(u16, BytesMut, bool)> {
     response.map(|response| (response.head.0, body, response.left == Left::NOTHING))
 }
 
+/// The same on a binary connection, after a first part that is empty.
+fn parts(bytes: &[u8], piece: usize) -> Option<(BytesMut, Left)> {
+    let (mut read, mut body, mut left) = (BytesMut::new(), BytesMut::new(), Left::Part(0));
+    for piece in bytes.chunks(piece) {
+        read.extend_from_slice(piece);
+        left.take(&mut read, &mut body).ok()?;
+    }
+    Some((body, left))
+}
+
 /// Each line is a header whose first byte picks its name. An empty line ends a response.
 fn pace(status: u16, bytes: &[u8]) {
     const NAMES: [&str; 7] = [
@@ -74,6 +84,7 @@ fuzz_target!(|input: (u8, &[u8])| {
         let bytes = [front.as_bytes(), bytes].concat();
         assert_eq!(response(&bytes, piece), response(&bytes, usize::MAX));
     }
+    assert_eq!(parts(bytes, piece), parts(bytes, usize::MAX));
     pace(200, bytes);
     pace(429, bytes);
     let (mut read, mut again) = (BytesMut::from(bytes), Vec::new());

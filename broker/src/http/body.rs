@@ -50,7 +50,7 @@ impl Takes {
         }
     }
 
-    const fn part(self) -> BudgetPart {
+    pub(super) const fn part(self) -> BudgetPart {
         match self {
             Self::Payload(_) | Self::Lines => BudgetPart::Publish,
             Self::Json => BudgetPart::Others,
@@ -58,7 +58,7 @@ impl Takes {
     }
 
     /// Memory that so many bytes take: lines are there twice while they are parsed.
-    const fn weight(self, bytes: usize) -> u64 {
+    pub(super) const fn weight(self, bytes: usize) -> u64 {
         match self {
             Self::Lines => bytes as u64 * 2,
             Self::Payload(_) | Self::Json => bytes as u64,
@@ -87,7 +87,7 @@ impl Takes {
     }
 }
 
-fn too_slow() -> Problem {
+pub(super) fn too_slow() -> Problem {
     Problem::new(Code::BodyTooSlow, "the body came too slowly")
 }
 

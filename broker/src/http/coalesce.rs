@@ -58,6 +58,11 @@ impl Coalescing {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Takes the connection out, for another protocol. HTTP/1.1 leaves no bytes waiting here.
+    pub(super) fn take(&self) -> Box<dyn Io> {
+        std::mem::replace(&mut self.lock().io, Box::new(tokio::io::empty()))
+    }
+
     /// Polls a connection, and after each poll writes what it has left here.
     pub(super) async fn drive<E: From<io::Error>>(
         &self,

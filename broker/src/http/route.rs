@@ -6,6 +6,7 @@ mod amqp;
 mod backup;
 mod budgets;
 mod cluster;
+mod gathered;
 mod schedules;
 mod search;
 mod table;
@@ -59,6 +60,7 @@ pub(super) enum Endpoint {
     Delete,
     Publish,
     PublishToQueues,
+    Connection,
     Webhook,
     Peek,
     Message,
@@ -221,7 +223,14 @@ impl Route {
     /// What the path names; `None` if it is not this path.
     fn matches<'a>(&self, segments: &[&'a str]) -> Option<Named<'a>> {
         // Most routes differ in their last segment, which is compared without taking the pattern apart.
-        if !self.path.ends_with('}') && !self.path.ends_with(segments.last().unwrap_or(&"")) {
+        let last = segments.last().unwrap_or(&"");
+        if !self.path.ends_with('}') && !self.path.ends_with(last) {
+            return None;
+        }
+        // Those that end in a name differ in their length.
+        if !last.is_empty()
+            && self.path.bytes().filter(|byte| *byte == b'/').count() != segments.len()
+        {
             return None;
         }
         let mut named = Named::default();

@@ -96,6 +96,11 @@ impl<T: Item> Batch<T> {
         back
     }
 
+    /// No other caller may join: the one that sends it could leave.
+    pub(super) fn close(&self) {
+        lock(&self.filling).is_closed = true;
+    }
+
     /// Every caller has its results; only the end of the response may be left to read.
     pub(super) fn is_answered(&self) -> bool {
         self.is_answered.load(Ordering::Relaxed)
@@ -165,8 +170,10 @@ impl<T: Item> Batch<T> {
         while !waiting.is_empty() {
             self.answer_next(&mut open, waiting, is_shared).await?;
         }
-        // A connection of HTTP/1.1 is used again only if its response was read to the end.
-        let _ = tokio::time::timeout(BEHIND_MAX, open.line()).await;
+        // A direct connection is used again only if its response was read to the end.
+        if !open.has_ended() {
+            let _ = Box::pin(tokio::time::timeout(BEHIND_MAX, open.line())).await;
+        }
         Ok(())
     }
 

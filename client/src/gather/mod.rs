@@ -2,7 +2,8 @@
 //!
 //! Each address has batches of its own, so a queue's items go to its owner.
 //!
-//! Each batch has a task, which waits for the batch before it and then sends. A caller that is alone waits for nothing.
+//! Each batch has a task, which waits for the batch before it and then sends. A caller that is alone waits for nothing. If that has been
+//! so for a while, it sends its batch itself.
 
 mod batch;
 
@@ -21,6 +22,9 @@ use tokio::time::{Instant, timeout_at};
 const APART: Duration = Duration::from_secs(300);
 /// How much longer than its request a caller waits: the request knows better whether anything was sent.
 const GRACE: Duration = Duration::from_millis(25);
+
+/// After so many batches in a row with one caller, the next one needs no task.
+const CALM: u8 = 8;
 
 /// What can go together: messages, receipts.
 pub(crate) trait Item: Sized + Send + Sync + 'static {
@@ -54,29 +58,36 @@ struct State<T: Item> {
     over: Option<oneshot::Receiver<()>>,
     /// The newest batch has several callers, or had to wait: others are likely to come.
     is_crowded: bool,
+    /// How many batches have begun since it was.
+    lone: u8,
     apart_until: Option<Instant>,
 }
 
 /// A batch as its callers hold it. Its request is given up when the last of them leaves.
 struct Sending<T: Item> {
     batch: Arc<Batch<T>>,
-    task: AbortHandle,
+    task: Option<AbortHandle>,
     /// Callers of other runtimes do not join: this one may go idle.
     runtime: Id,
 }
 
 impl<T: Item> Drop for Sending<T> {
     fn drop(&mut self) {
-        if !self.batch.is_answered() {
-            self.task.abort();
+        if let Some(task) = self.task.as_ref().filter(|_| !self.batch.is_answered()) {
+            task.abort();
         }
     }
 }
 
 impl<T: Item> Gather<T> {
     pub(crate) fn new(transport: Arc<Transport>) -> Self {
-        let state =
-            || State { newest: Weak::new(), over: None, is_crowded: false, apart_until: None };
+        let state = || State {
+            newest: Weak::new(),
+            over: None,
+            is_crowded: false,
+            lone: 0,
+            apart_until: None,
+        };
         let states = (0..transport.count()).map(|_| Mutex::new(state())).collect();
         Self { transport, states }
     }
@@ -96,8 +107,15 @@ impl<T: Item> Gather<T> {
         let (tell, outcome) = oneshot::channel();
         let part = Part { queue: Arc::clone(queue), items: Arc::clone(&items), patience, tell };
         let at = self.transport.choose(queue);
-        let Some(_sending) = self.join(at, part) else {
+        let Some((sending, own)) = self.join(at, part) else {
             return Box::pin(self.apart(queue, &items, patience)).await;
+        };
+        let outcome = async {
+            if let Some(_is_over) = own {
+                // Boxed, or every caller's future would have room for it.
+                Box::pin(sending.batch.send(&self.transport, at)).await;
+            }
+            outcome.await
         };
         let refusal = match timeout_at(until + GRACE, outcome).await {
             Ok(Ok(Outcome::Results(results))) => return results,
@@ -124,8 +142,13 @@ impl<T: Item> Gather<T> {
         results
     }
 
-    /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now.
-    fn join(&self, at: usize, mut part: Part<T>) -> Option<Arc<Sending<T>>> {
+    /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now. A caller that gets a sender has to send
+    /// the batch, and drop the sender afterwards.
+    fn join(
+        &self,
+        at: usize,
+        mut part: Part<T>,
+    ) -> Option<(Arc<Sending<T>>, Option<oneshot::Sender<()>>)> {
         let mut state = lock(&self.states[at]);
         if !self.transport.may_gather(at)
             || state.apart_until.is_some_and(|until| Instant::now() < until)
@@ -137,22 +160,29 @@ impl<T: Item> Gather<T> {
         let was_crowded = std::mem::replace(&mut state.is_crowded, newest.is_some());
         if let Some(sending) = newest {
             match sending.batch.add(part) {
-                None => return Some(sending),
+                None => return Some((sending, None)),
                 Some(back) => part = back,
             }
         }
         let (is_over, over) = oneshot::channel();
         let (before, batch) = (state.over.replace(over), Arc::new(Batch::new(part)));
         let expects_more = was_crowded || state.is_crowded;
-        let (transport, own) = (Arc::clone(&self.transport), Arc::clone(&batch));
-        let task = tokio::spawn(async move {
-            own.wait_for_turn(before, expects_more).await;
-            own.send(&transport, at).await;
-            drop(is_over);
-        });
-        let sending = Arc::new(Sending { batch, task: task.abort_handle(), runtime });
+        state.lone = if expects_more { 0 } else { state.lone.saturating_add(1) };
+        let (task, own) = if state.lone > CALM {
+            batch.close();
+            (None, Some(is_over))
+        } else {
+            let (transport, own) = (Arc::clone(&self.transport), Arc::clone(&batch));
+            let task = tokio::spawn(async move {
+                own.wait_for_turn(before, expects_more).await;
+                own.send(&transport, at).await;
+                drop(is_over);
+            });
+            (Some(task.abort_handle()), None)
+        };
+        let sending = Arc::new(Sending { batch, task, runtime });
         state.newest = Arc::downgrade(&sending);
-        Some(sending)
+        Some((sending, own))
     }
 
     async fn apart(&self, queue: &str, items: &[T], patience: Duration) -> Results<T> {

@@ -46,7 +46,7 @@ impl Item for Line {
             let queue = serde_json::to_vec(queue).map_err(|error| Error::invalid(&error))?;
             lines.iter().for_each(|line| line.put_frame(&mut body, &queue));
         }
-        let ask = Ask::new(Lane::Publish, Method::POST, "/api/v1/messages".to_owned(), body);
+        let ask = Ask::new(Lane::Publish, Method::POST, "/api/v1/messages", body);
         Ok(Ask { kind: frames::MEDIA_TYPE, ..ask })
     }
 

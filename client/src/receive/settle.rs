@@ -93,7 +93,7 @@ impl Item for Receipt {
         }
         let queues = queues.iter().map(|(queue, receipts)| OfQueue { queue, receipts }).collect();
         let body = serde_json::to_vec(&Acks { queues }).map_err(|error| Error::invalid(&error))?;
-        Ok(Ask::new(Lane::Settle, Method::POST, "/api/v1/ack".to_owned(), body))
+        Ok(Ask::new(Lane::Settle, Method::POST, "/api/v1/ack", body))
     }
 
     fn apart(queue: &str, receipts: &[Self]) -> Result<Ask, Error> {

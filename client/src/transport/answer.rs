@@ -39,6 +39,11 @@ impl Head {
             owner: number("plimsoll-owner"),
         }
     }
+
+    /// Of a response on the binary connection that began with this one.
+    pub(super) const fn binary(self, status: u16) -> Self {
+        Self { status, kind: Some(LINES), ..self }
+    }
 }
 
 /// A whole answer.

@@ -3,13 +3,15 @@
 //! A request over hyper's pool passes three tasks, and HTTP/2 costs both sides as much again. Nothing depends on these connections: they
 //! are made and tried out in the background, and a request that finds none free takes the usual way.
 //!
+//! Where the broker offers it, they become binary connections, which save both sides the HTTP around each request.
+//!
 //! The try also shows whether the way is *clear*: no HTTP proxy stands before the broker. A proxy may route by the queue in the path, or
 //! buffer responses. So requests for many queues, and streams, need a clear way.
 
-use super::Ask;
 use super::answer::Head;
-use super::http1::{Left, take_head};
+use super::http1::{Left, take_head, take_part};
 use super::tls::{Connector, Stream};
+use super::{Ask, Lane};
 use crate::lock;
 use bytes::{Buf, BytesMut};
 use http::{HeaderValue, Method, Uri};
@@ -35,6 +37,9 @@ const PAUSE: Duration = Duration::from_secs(10);
 const NOT_CLEAR: Duration = Duration::from_secs(300);
 /// How the broker writes a header of `/healthz`. A proxy drops the spaces (RFC 9112, 5.1).
 const MARK: &[u8] = b"\nplimsoll-direct:   yes";
+/// The route and the headers that ask for a binary connection.
+const BINARY_PATH: &str = "/api/v1/connection";
+const UPGRADE: &str = "\r\nconnection: upgrade\r\nupgrade: plimsoll";
 /// How long a new connection may take until it has shown that it works.
 const PROBE: Duration = Duration::from_secs(1);
 /// The most bytes of a head, or of a line between chunks.
@@ -69,6 +74,8 @@ pub(super) struct Connection {
     left: Left,
     is_reusable: bool,
     has_mark: bool,
+    /// The response that has made it a binary connection.
+    upgraded: Option<Head>,
     /// Only this runtime hears of its socket, and it may be idle while another one sends.
     runtime: Id,
     pool: Weak<Pool>,
@@ -151,16 +158,25 @@ impl Pool {
             read: BytesMut::new(),
             left: Left::NOTHING,
             is_reusable: false,
-            has_mark: was_clear,
+            has_mark: false,
+            upgraded: None,
             runtime: Handle::current().id(),
             pool: Arc::downgrade(&self),
             _place: place,
         };
         // Some proxies know only HTTP/2. No publish should be the one that finds that out.
-        let probe = Ask::new(super::Lane::Other, Method::GET, "/healthz".to_owned(), "");
-        self.send(&mut new, &probe).await?;
+        let get = |path: &'static str| Ask::new(Lane::Other, Method::GET, path, "");
+        self.send(&mut new, &get("/healthz")).await?;
         while new.fill(&mut BytesMut::new()).await? {}
-        if !new.has_mark {
+        if new.has_mark && new.is_reusable {
+            // An older broker responds with 404.
+            let head = new.exchange(self.head(&get(BINARY_PATH), UPGRADE).as_bytes()).await?;
+            while new.fill(&mut BytesMut::new()).await? {}
+            if head.status == 101 {
+                (new.upgraded, new.is_reusable) = (Some(head), true);
+            }
+        }
+        if !new.has_mark && !was_clear {
             self.pause(NOT_CLEAR);
         } else if new.is_reusable {
             new.give_back();
@@ -175,10 +191,9 @@ impl Pool {
         lock(&self.state).paused_until = Some(Instant::now() + time);
     }
 
-    /// Sends a request, and reads the head of its response.
-    pub(super) async fn send(&self, over: &mut Connection, ask: &Ask) -> io::Result<Head> {
+    fn head(&self, ask: &Ask, more: &str) -> String {
         let token = self.token.as_ref().and_then(|token| token.to_str().ok());
-        let head = [
+        [
             ask.method.as_str(),
             " ",
             self.base.path().trim_end_matches('/'),
@@ -191,10 +206,22 @@ impl Pool {
             ask.kind,
             "\r\ncontent-length: ",
             &ask.body.len().to_string(),
+            more,
             "\r\n\r\n",
         ]
-        .concat();
-        let sent = over.exchange(Buf::chain(head.as_bytes(), &ask.body[..])).await;
+        .concat()
+    }
+
+    /// Sends a request, and reads the head of its response. On a binary connection it must be a publish or an ack for many queues.
+    pub(super) async fn send(&self, over: &mut Connection, ask: &Ask) -> io::Result<Head> {
+        let sent = if over.upgraded.is_some() {
+            let kind = if ask.lane == Lane::Publish { 1 } else { 2 };
+            let head = [kind, u32::try_from(ask.body.len()).map_err(io::Error::other)?];
+            over.exchange(Buf::chain(head.map(u32::to_le_bytes).as_flattened(), &ask.body[..]))
+                .await
+        } else {
+            over.exchange(Buf::chain(self.head(ask, "").as_bytes(), &ask.body[..])).await
+        };
         if !sent.as_ref().is_ok_and(|head| head.status == 200) {
             // For example, the broker has too many connections, and takes publishes only on its older ones.
             over.is_reusable = false;
@@ -225,6 +252,11 @@ impl Connection {
         self.stream.flush().await?;
         loop {
             self.read_more().await?;
+            if let Some(upgraded) = self.upgraded {
+                let Some((status, left)) = take_part(&mut self.read) else { continue };
+                self.left = left;
+                return Ok(upgraded.binary(status));
+            }
             self.has_mark = self.has_mark || memchr::memmem::find(&self.read, MARK).is_some();
             if let Some(response) = take_head(&mut self.read).map_err(io::Error::other)? {
                 (self.left, self.is_reusable) = (response.left, !response.closes);

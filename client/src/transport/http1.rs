@@ -1,4 +1,5 @@
-//! Takes a response of HTTP/1.1 apart (RFC 9112), without I/O. `httparse` reads the head and the sizes of chunks.
+//! Takes a response of HTTP/1.1 (RFC 9112) or of a binary connection apart, without I/O.
+//! `httparse` reads the head and the sizes of chunks.
 
 use super::answer::Head;
 use bytes::{Buf, BytesMut};
@@ -14,6 +15,20 @@ pub(super) enum Left {
     Trailers,
     /// It ends with its connection.
     All,
+    /// The rest of a binary part that is not the last, and then the head of the next one.
+    Part(u64),
+}
+
+/// The status of a binary part that is not the last.
+const PARTIAL: u32 = 206;
+
+/// Takes the head of a binary part, if all of it is there: the status of its response, and what follows.
+pub(super) fn take_part(read: &mut BytesMut) -> Option<(u16, Left)> {
+    let (status, len) = (read.len() >= 8).then(|| (read.get_u32_le(), read.get_u32_le().into()))?;
+    Some(match status {
+        PARTIAL => (200, Left::Part(len)),
+        _ => (u16::try_from(status).unwrap_or(u16::MAX), Left::Bytes(len)),
+    })
 }
 
 #[derive(Debug)]
@@ -39,7 +54,7 @@ pub(super) fn take_head(read: &mut BytesMut) -> Result<Option<Response>, String>
         let status = parsed.code.unwrap_or_default();
         // RFC 9112, 6.3.
         let left = match (header("transfer-encoding"), header("content-length")) {
-            _ if matches!(status, 204 | 304) => Left::Bytes(0),
+            _ if matches!(status, 101 | 204 | 304) => Left::Bytes(0),
             (Some(coding), _) if coding.eq_ignore_ascii_case("chunked") => Left::ChunkSize,
             (None, Some(len)) => Left::Bytes(len.parse().map_err(|_| "invalid Content-Length")?),
             _ => Left::All,
@@ -48,7 +63,7 @@ pub(super) fn take_head(read: &mut BytesMut) -> Result<Option<Response>, String>
             || header("connection").is_some_and(|of| !of.eq_ignore_ascii_case("keep-alive"));
         let head = Head::new(status, header);
         read.advance(len);
-        if status >= 200 {
+        if status >= 200 || status == 101 {
             return Ok(Some(Response { head, left, closes }));
         }
     }
@@ -72,6 +87,14 @@ impl Left {
                     pass(read, u64::MAX);
                     Self::All
                 }
+                Self::Part(0) => match take_part(read) {
+                    None => break,
+                    Some((200, left)) => left,
+                    Some((status, _)) => {
+                        return Err(format!("a later part has the status {status}"));
+                    }
+                },
+                Self::Part(left) => Self::Part(pass(read, left)),
                 Self::Chunk(0) => Self::ChunkEnd,
                 Self::Chunk(left) => Self::Chunk(pass(read, left)),
                 Self::ChunkSize => {

@@ -29,6 +29,7 @@ use address::Address;
 use bytes::Bytes;
 use cluster::Cluster;
 use http::{HeaderValue, Method};
+use std::borrow::Cow;
 use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
@@ -71,15 +72,20 @@ pub(crate) struct Ask {
     pub(crate) lane: Lane,
     pub(crate) method: Method,
     /// Below the base, with the query.
-    pub(crate) path: String,
+    pub(crate) path: Cow<'static, str>,
     pub(crate) kind: &'static str,
     pub(crate) body: Bytes,
     pub(crate) if_match: Option<u64>,
 }
 
 impl Ask {
-    pub(crate) fn new(lane: Lane, method: Method, path: String, body: impl Into<Bytes>) -> Self {
-        let (kind, body) = ("application/json", body.into());
+    pub(crate) fn new(
+        lane: Lane,
+        method: Method,
+        path: impl Into<Cow<'static, str>>,
+        body: impl Into<Bytes>,
+    ) -> Self {
+        let (path, kind, body) = (path.into(), "application/json", body.into());
         Self { lane, method, path, kind, body, if_match: None }
     }
 }

@@ -57,6 +57,10 @@ impl Open {
         self.watch.iter().for_each(|watch| watch.answered(Some(queue), status, owner));
     }
 
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.body.is_none()
+    }
+
     /// Reads more; `false` at the end.
     async fn fill(&mut self) -> Result<bool, Error> {
         match &mut self.body {

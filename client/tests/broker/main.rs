@@ -14,7 +14,7 @@ use plimsoll_client::{
     Advice, Client, Message, Queue, QueueSettings, Receive, Settled, Subscription,
 };
 use serde_json::json;
-use served::{client_of, hard, losing_the_first_answer};
+use served::{client_of, hard, losing_the_first_answer, recording};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -411,4 +411,28 @@ async fn hundreds_of_idle_subscriptions_keep_no_other_waiting() {
     let mut last = busy.subscribe().start();
     busy.publish("hello").await.unwrap();
     timeout(SOON, last.next()).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_client_publishes_and_acknowledges_on_a_binary_connection() {
+    let served = Served::new().await;
+    let (url, sent) = recording(&served).await;
+    let client = Client::new(url).unwrap();
+    let queue = client.queue("jobs");
+    queue.declare(&QueueSettings::default()).await.unwrap();
+    let was_binary = |text: &str| {
+        let all = sent.lock().unwrap();
+        let mut all = all.iter().map(|bytes| String::from_utf8_lossy(bytes));
+        all.any(|of| of.contains("upgrade: plimsoll") && !of.contains("POST") && of.contains(text))
+    };
+    for id in 1..5_000 {
+        assert_eq!(queue.publish("payload").await.unwrap().id, id);
+        assert_eq!(one(&queue).await.ack().await.unwrap(), Settled::Done);
+        if id > 20 && was_binary("payload") && was_binary("receipts") {
+            let missing = client.queue("missing").publish("x").await.unwrap_err();
+            assert_eq!(missing.code(), Some("QUEUE_NOT_FOUND"));
+            return;
+        }
+    }
+    panic!("a busy client got no binary connection");
 }

@@ -3,7 +3,8 @@
 use broker_tests::served::Served;
 use plimsoll_client::Client;
 use serde_json::json;
-use tokio::io::{AsyncReadExt, copy, copy_bidirectional};
+use std::sync::{Arc, Mutex};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 pub(crate) fn client_of(served: &Served) -> Client {
@@ -19,6 +20,31 @@ pub(crate) fn hard(served: &Served, hard: bool) {
         false => json!({}),
     };
     served.broker.nodes()[0].set_limits(serde_json::from_value(limits).unwrap()).unwrap();
+}
+
+/// The URL of a proxy for TCP, and what clients have sent over each of its connections.
+pub(crate) async fn recording(served: &Served) -> (String, Arc<Mutex<Vec<Vec<u8>>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, broker) = (format!("http://{}", listener.local_addr().unwrap()), served.address);
+    let sent = Arc::new(Mutex::new(Vec::new()));
+    let all = Arc::clone(&sent);
+    tokio::spawn(async move {
+        for nth in 0.. {
+            let (mut asked, mut answered) = listener.accept().await.unwrap().0.into_split();
+            let (mut answers, mut asks) = TcpStream::connect(broker).await.unwrap().into_split();
+            let all = Arc::clone(&all);
+            all.lock().unwrap().push(Vec::new());
+            tokio::spawn(async move { copy(&mut answers, &mut answered).await });
+            tokio::spawn(async move {
+                let mut bytes = vec![0; 1 << 16];
+                while let Ok(len @ 1..) = asked.read(&mut bytes).await {
+                    all.lock().unwrap()[nth].extend(&bytes[..len]);
+                    let _ = asks.write_all(&bytes[..len]).await;
+                }
+            });
+        }
+    });
+    (url, sent)
 }
 
 /// The URL of a proxy that lets its first request through, and cuts the connection when the answer comes.

@@ -3,26 +3,30 @@
 use super::{Call, Given, publish};
 use crate::api::{NewMessage, Verb};
 use crate::failpoints::is_planted;
-use crate::http::answer::{Answer, Sequel};
+use crate::http::answer::Answer;
 use crate::http::error::Problem;
+use crate::http::front::Front;
 use crate::http::legacy::{self, Passed};
 use crate::http::watch::Peer;
 use crate::http::wire::{AcksRequest, Encoding, LINES, QueueLine, messages_by_queue};
 use crate::json;
 use crate::name::QueueName;
-use crate::service::{Bill, Caller, Operation};
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use crate::service::{Bill, Caller, Hold, Operation};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, FuturesUnordered};
 use http::header::CONTENT_TYPE;
+use http::request::Parts;
 use plimsoll::Limited;
 use serde::Serialize;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long the lines of some queues wait for those of the others, so that one write carries all.
 const TOGETHER: Duration = Duration::from_millis(20);
+/// The most lines of a later write.
+const LATE_AT_ONCE: usize = 64;
 /// Similar names are suggested in requests for at most so many queues.
 const NEAR_MAX: usize = 4;
 
@@ -59,10 +63,45 @@ impl<T: Serialize> Line<T> {
     }
 }
 
-/// The caller for one of so many queues.
-fn caller_among(call: &Call<'_>, queues: usize) -> Caller {
-    let caller = call.caller.clone();
-    if queues > NEAR_MAX { caller.without_suggestions() } else { caller }
+/// What a request for many queues needs of its connection.
+#[derive(Clone, Copy)]
+pub(in crate::http) struct Asker<'a> {
+    pub(in crate::http) front: &'a Arc<Front>,
+    pub(in crate::http) caller: &'a Caller,
+    /// The request, as a node without RPC is to get it.
+    pub(in crate::http) parts: &'a Parts,
+    pub(in crate::http) id: &'a str,
+}
+
+impl Asker<'_> {
+    /// The caller for one of so many queues.
+    fn caller_among(self, queues: usize) -> Caller {
+        let caller = self.caller.clone();
+        if queues > NEAR_MAX { caller.without_suggestions() } else { caller }
+    }
+}
+
+/// A response.
+pub(super) struct Lines {
+    /// The lines that were there in time.
+    pub(super) body: Vec<u8>,
+    /// The others, as they come.
+    pub(super) late: Option<BoxStream<'static, Vec<u8>>>,
+    pub(super) are_all_refused: bool,
+}
+
+impl Lines {
+    fn answer(self, peer: &Arc<Peer>) -> Answer {
+        let answer = Answer::typed(LINES, self.body);
+        let Some(mut late) = self.late else { return answer };
+        let (answer, sequel) = answer.continued(peer);
+        tokio::spawn(async move {
+            while let Some(body) = late.next().await {
+                sequel.send(body).await;
+            }
+        });
+        answer
+    }
 }
 
 pub(super) async fn publish(mut call: Call<'_>, bill: &Arc<Bill>) -> Given {
@@ -70,16 +109,30 @@ pub(super) async fn publish(mut call: Call<'_>, bill: &Arc<Bill>) -> Given {
     publish::check_taken(&call)?;
     publish::check_no_single(&call)?;
     let encoding = Encoding::of(call.header(CONTENT_TYPE.as_str())?);
-    let (body, mut hold) = publish::read(&mut call, bill, None, None).await?;
-    let queues = messages_by_queue(&body, encoding, call.front.service.bounds())?;
+    let read = publish::read(&mut call, bill, None, None).await?;
+    let lines = publish_to(call.asker(), bill, encoding, read).await?;
+    if lines.are_all_refused {
+        publish::pause(call.peer, publish::HINT).await;
+    }
+    Ok(lines.answer(call.peer))
+}
+
+pub(super) async fn publish_to(
+    asker: Asker<'_>,
+    bill: &Arc<Bill>,
+    encoding: Encoding,
+    (body, mut hold): (Bytes, Hold),
+) -> Result<Lines, Problem> {
+    let queues = messages_by_queue(&body, encoding, asker.front.service.bounds())?;
     drop(body);
-    let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
-    let lines = queues.into_iter().map(|(name, messages)| {
+    let (id, count): (Arc<str>, _) = (asker.id.into(), queues.len());
+    // What is left of the hold goes with the iterator, before anything is waited for.
+    let lines = queues.into_iter().map(move |(name, messages)| {
         // A queue whose disk hangs keeps only its own part of the budget.
         let size = |message: &NewMessage| message.size() + size_of::<NewMessage>() as u64;
         let (hold, bill) = (hold.split(messages.iter().map(size).sum()), Arc::clone(bill));
-        let (caller, id) = (caller_among(&call, count), Arc::clone(&id));
-        let legacy = legacy::Lines::new(&call, Operation::Publish, &name);
+        let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
+        let legacy = legacy::Lines::new(asker, Operation::Publish, &name);
         async move {
             if let Some(legacy) = legacy
                 && let Some(passed) = Box::pin(legacy.publish(&name, &messages, &bill)).await
@@ -98,22 +151,21 @@ pub(super) async fn publish(mut call: Call<'_>, bill: &Arc<Bill>) -> Given {
             Line::own(line, &caller)
         }
     });
-    let lines = lines.map(Box::pin).collect();
-    drop(hold);
-    let (answer, all_refused) = respond(call.peer, lines).await;
-    if all_refused {
-        publish::pause(call.peer, publish::HINT).await;
-    }
-    Ok(answer)
+    Ok(respond(lines).await)
 }
 
 pub(super) async fn ack(mut call: Call<'_>) -> Given {
     call.caller.check_serving(Operation::Consume).await?;
-    let queues = call.json::<AcksRequest>().await?.by_queue()?;
-    let (id, count): (Arc<str>, _) = (call.id.into(), queues.len());
+    let acks = call.json().await?;
+    Ok(ack_in(call.asker(), acks).await?.answer(call.peer))
+}
+
+pub(super) async fn ack_in(asker: Asker<'_>, acks: AcksRequest) -> Result<Lines, Problem> {
+    let queues = acks.by_queue()?;
+    let (id, count): (Arc<str>, _) = (asker.id.into(), queues.len());
     let lines = queues.into_iter().map(|(name, receipts)| {
-        let (caller, id) = (caller_among(&call, count), Arc::clone(&id));
-        let legacy = legacy::Lines::new(&call, Operation::Consume, &name);
+        let (caller, id) = (asker.caller_among(count), Arc::clone(&id));
+        let legacy = legacy::Lines::new(asker, Operation::Consume, &name);
         async move {
             if let Some(legacy) = legacy
                 && let Some(passed) = Box::pin(legacy.ack(&name, &receipts)).await
@@ -132,22 +184,24 @@ pub(super) async fn ack(mut call: Call<'_>) -> Given {
             Line::own(line, &caller)
         }
     });
-    Ok(respond(call.peer, lines.map(Box::pin).collect()).await.0)
+    Ok(respond(lines).await)
 }
 
-/// Responds with the lines that are there in time; the others follow as they come. Also says whether every queue has refused.
+/// Waits a short while for the line of each queue.
 async fn respond<T: Serialize + Send + 'static>(
-    peer: &Arc<Peer>,
-    mut lines: Vec<Pin<Box<impl Future<Output = Line<T>> + Send + 'static>>>,
-) -> (Answer, bool) {
-    let (mut body, mut all_refused) = (Vec::with_capacity(256), true);
+    mut lines: impl ExactSizeIterator<Item: Future<Output = Line<T>> + Send + 'static>,
+) -> Lines {
+    let (mut body, mut are_all_refused) = (Vec::with_capacity(128 * lines.len()), true);
     let mut put = |line: Line<T>| {
-        all_refused &= line.status() == Limited::STATUS;
+        are_all_refused &= line.status() == Limited::STATUS;
         line.put(&mut body);
     };
-    if let [alone] = &mut lines[..] {
+    if lines.len() == 1
+        && let Some(alone) = lines.next()
+    {
+        drop(lines);
         put(alone.await);
-        return (Answer::typed(LINES, body), all_refused);
+        return Lines { body, late: None, are_all_refused };
     }
     let mut lines = FuturesUnordered::from_iter(lines);
     let all = async {
@@ -155,24 +209,13 @@ async fn respond<T: Serialize + Send + 'static>(
             put(line);
         }
     };
-    if timeout(TOGETHER, all).await.is_err() {
-        let (answer, sequel) = Answer::typed(LINES, body).continued(peer);
-        tokio::spawn(send_late(lines, sequel));
-        return (answer, false);
+    if timeout(TOGETHER, all).await.is_ok() {
+        return Lines { body, late: None, are_all_refused };
     }
-    (Answer::typed(LINES, body), all_refused)
-}
-
-async fn send_late<T: Serialize>(
-    mut lines: FuturesUnordered<impl Future<Output = Line<T>>>,
-    sequel: Sequel,
-) {
-    while let Some(first) = lines.next().await {
+    let late = lines.ready_chunks(LATE_AT_ONCE).map(|some| {
         let mut body = Vec::new();
-        first.put(&mut body);
-        while let Some(Some(line)) = lines.next().now_or_never() {
-            line.put(&mut body);
-        }
-        sequel.send(body).await;
-    }
+        some.iter().for_each(|line| line.put(&mut body));
+        body
+    });
+    Lines { body, late: Some(late.boxed()), are_all_refused: false }
 }

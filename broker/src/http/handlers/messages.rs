@@ -6,7 +6,7 @@ use crate::broker::Received;
 use crate::http::answer::Answer;
 use crate::http::error::{Code, Problem};
 use crate::http::wire::{
-    CancelledResponse, ExtendRequest, MessagesResponse, NackRequest, OneMessageResponse,
+    CancelledResponse, ExtendRequest, FIELDS, MessagesResponse, NackRequest, OneMessageResponse,
     ReceiveRequest, ReceivedResponse, RejectRequest, ResultResponse, ResultsResponse,
     SettleRequest, millis,
 };
@@ -54,7 +54,10 @@ pub(super) async fn receive(mut call: Call<'_>) -> Given {
         reason: why,
         ends_in_ms: ends_in.map(millis),
     };
-    let answer = Answer::json(200, &give);
+    let sizes = messages.iter().map(|of| of.message.content.payload.len() * 4 / 3 + FIELDS);
+    let mut body = Vec::with_capacity(sizes.sum::<usize>() + FIELDS);
+    crate::json::put_line(&mut body, &give);
+    let answer = Answer::typed("application/json", body);
     drop(messages);
     // Without memory for it the handoff goes, and the messages to somebody else.
     call.held(Answer { hand_off: Some(Box::new(hand_off)), ..answer }).await

@@ -3,6 +3,7 @@
 mod access;
 mod amqp;
 mod backup;
+mod binary;
 mod cluster;
 mod dead;
 mod events;
@@ -41,6 +42,7 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
+pub(super) use gathered::Asker;
 pub(super) use publish::{check_taken, takes};
 
 /// All routes, fields and errors for programs.
@@ -99,6 +101,10 @@ fn query(route: &Route, text: &str) -> Result<Vec<(&'static str, String)>, Probl
 }
 
 impl Call<'_> {
+    pub(super) const fn asker(&self) -> Asker<'_> {
+        Asker { front: self.front, caller: self.caller, parts: self.parts, id: self.id }
+    }
+
     fn throttle(&self) -> Result<&QueueName, Problem> {
         let missing = || Problem::new(Code::NotFound, "the path names no throttle");
         self.throttle.as_ref().ok_or_else(missing)
@@ -218,7 +224,7 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
     use {Endpoint as E, Operation as O};
     match endpoint {
         E::Index | E::Health | E::Ready | E::OpenApi => O::Identify,
-        E::Session | E::LogIn | E::LogOut | E::Budget => O::Identify,
+        E::Session | E::LogIn | E::LogOut | E::Budget | E::Connection => O::Identify,
         E::Queues | E::Show | E::Explain | E::QueueHistory => O::ShowQueues,
         E::Finished | E::Events | E::EventSocket | E::Metrics => O::Monitor,
         E::Consumers | E::Attention | E::Audit => O::Monitor,
@@ -287,6 +293,7 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Receive => Box::pin(messages::receive(call)).await,
         Endpoint::Ack => Box::pin(messages::ack(call)).await,
         Endpoint::AckInQueues => Box::pin(gathered::ack(call)).await,
+        Endpoint::Connection => binary::open(&call),
         Endpoint::Stream => Box::pin(stream::open(call)).await,
         Endpoint::EndStream => Box::pin(stream::end(call)).await,
         Endpoint::Nack => Box::pin(messages::nack(call)).await,

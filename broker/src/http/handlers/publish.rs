@@ -12,7 +12,7 @@ use crate::http::rates::tell;
 use crate::http::watch::Peer;
 use crate::http::wire::{LinesResponse, StoredResponse, headers_from_json, lines, message, millis};
 use crate::name::QueueName;
-use crate::service::{self, Bill, Error, Hold, PublishResult};
+use crate::service::{self, Admitted, Bill, Error, Hold, PublishResult};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{StatusCode, Version};
@@ -82,7 +82,15 @@ pub(super) async fn read(
     // On HTTP/2 an unread body would hold up the acks on its connection.
     let body = service::Body { len, message, may_wait: call.parts.version < Version::HTTP_2 };
     let admitted = call.caller.admit(bill, queue, body).await?;
-    let (body, mut hold) = call.read(takes).await.inspect_err(|problem| {
+    self::admitted(admitted, call.read(takes).await)
+}
+
+/// Tells the service what has become of a body that it has let in.
+pub(super) fn admitted(
+    admitted: Admitted<'_>,
+    read: Result<(Bytes, Hold), Problem>,
+) -> Result<(Bytes, Hold), Problem> {
+    let (body, mut hold) = read.inspect_err(|problem| {
         if let Some(refusal) = problem.refusal {
             admitted.refused(refusal, &problem.message);
         }

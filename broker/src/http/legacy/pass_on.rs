@@ -7,7 +7,7 @@ use crate::http::answer::{Answer, Sequel};
 use crate::http::body::{Sent, Takes};
 use crate::http::error::Problem;
 use crate::http::front::{Front, REQUEST_ID};
-use crate::http::handlers::{self, Call};
+use crate::http::handlers::{self, Asker, Call};
 use crate::http::route::Endpoint;
 use crate::http::wire::PairsOut;
 use crate::name::QueueName;
@@ -52,7 +52,7 @@ struct Head {
 }
 
 impl Head {
-    fn of(call: &Call<'_>) -> Self {
+    fn of(call: Asker<'_>) -> Self {
         let mut headers = call.parts.headers.clone();
         NOT_PASSED.iter().for_each(|name| drop(headers.remove(*name)));
         let value = |text: &str| text.try_into().unwrap_or(HeaderValue::from_static(""));
@@ -168,7 +168,7 @@ async fn pass_on(call: &mut Call<'_>, target: Target<'_>) -> Result<Option<Answe
         call.check_body()?;
         Takes::Json
     };
-    let ((body, _hold), head) = (call.read(takes).await?, Head::of(call));
+    let ((body, _hold), head) = (call.read(takes).await?, Head::of(call.asker()));
     // Only these wait for long, and nothing stays of them when their connection is closed.
     let waits = matches!(call.route.endpoint, Endpoint::Receive | Endpoint::Outcome);
     let response = tokio::select! {
@@ -237,7 +237,7 @@ type Line = Option<Result<Passed, Problem>>;
 impl Lines {
     /// None if it is known that the service can do it, or will refuse it.
     pub(in crate::http) fn new(
-        call: &Call<'_>,
+        call: Asker<'_>,
         operation: Operation,
         queue: &QueueName,
     ) -> Option<Box<Self>> {

@@ -3,11 +3,11 @@
 use super::cluster::{CLUSTER, DRAIN, LEAVE, MOVE_COPY, change_node};
 use super::parts::*;
 use super::{
-    Content, Endpoint, Route, RouteMethod, Success, amqp, backup, schedules, search, webhook,
+    Content, Endpoint, Route, RouteMethod, Success, amqp, backup, gathered, schedules, search,
+    webhook,
 };
 use crate::access::Grant;
-use crate::api::{FaultKind, Moved, Purged, QueueSettings, Settled, ThrottleView};
-use crate::frames;
+use crate::api::{FaultKind, Moved, Purged, QueueSettings, ThrottleView};
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
@@ -63,38 +63,9 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         NO_QUERY,
         &[ok("OpenAPI 3.1.", json(schema!(object)))],
     ),
-    Route {
-        method: RouteMethod::Post,
-        path: "/api/v1/messages",
-        endpoint: Endpoint::PublishToQueues,
-        summary: "Publishes lines or frames that name their queues, at most 1,000 (`broker.publish_max`) and 4 MiB.",
-        query: NO_QUERY,
-        headers: NO_HEADERS,
-        body: &[lines(schema!(LineIn)), Content { media: frames::MEDIA_TYPE, schema: None }],
-        successes: &[ok(
-            "A line for each queue, which says whether its messages are stored.",
-            lines(schema!(wire::QueueLine<wire::LineResponse>)),
-        )],
-        errors: &[
-            Code::Fault(FaultKind::Name),
-            Code::Fault(FaultKind::PayloadTooLarge),
-            Code::Fault(FaultKind::HeadersTooLarge),
-            Code::Fault(FaultKind::Limited),
-            Code::Fault(FaultKind::Unavailable),
-            Code::Connections,
-        ],
-    },
-    Route {
-        method: RouteMethod::Post,
-        path: "/api/v1/ack",
-        endpoint: Endpoint::AckInQueues,
-        summary: "Finishes deliveries of many queues.",
-        query: NO_QUERY,
-        headers: NO_HEADERS,
-        body: &[json(schema!(wire::AcksRequest))],
-        successes: &[ok("A line for each queue.", lines(schema!(wire::QueueLine<Settled>)))],
-        errors: &[Code::Fault(FaultKind::Name), Code::Fault(FaultKind::Unavailable)],
-    },
+    gathered::PUBLISH,
+    gathered::ACK,
+    gathered::CONNECTION,
     get(
         "/api/v1/queue",
         Endpoint::Queues,

@@ -84,7 +84,8 @@ impl AcksRequest {
 #[cfg_attr(feature = "schema", schemars(rename = "QueueLineOf{T}"))]
 pub(in crate::http) struct QueueLine<T> {
     /// Its name.
-    queue: String,
+    #[cfg_attr(feature = "schema", schemars(with = "String"))]
+    queue: QueueName,
     /// The status of that response.
     pub(in crate::http) status: u16,
     /// One for each of its messages or receipts, in their order. Left out if the queue did not look at them.
@@ -99,17 +100,11 @@ pub(in crate::http) struct QueueLine<T> {
 
 impl<T> QueueLine<T> {
     pub(in crate::http) fn new(queue: &QueueName, status: u16, results: Vec<T>) -> Self {
-        Self {
-            queue: queue.as_str().to_owned(),
-            status,
-            results: Some(results),
-            owner: None,
-            problem: None,
-        }
+        Self { queue: queue.clone(), status, results: Some(results), owner: None, problem: None }
     }
 
     pub(in crate::http) fn failed(queue: &QueueName, problem: &Problem, request: &str) -> Self {
-        let (queue, status) = (queue.as_str().to_owned(), problem.code.status());
+        let (queue, status) = (queue.clone(), problem.code.status());
         Self { queue, status, results: None, owner: None, problem: Some(problem.body(request)) }
     }
 }

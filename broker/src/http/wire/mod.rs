@@ -41,7 +41,7 @@ pub(super) use response::{
     ReceivedResponse, ResultResponse, ResultsResponse, StoredResponse, SummaryResponse, millis,
 };
 pub(super) use stream::{
-    Encoding, EndStreamRequest, EndedResponse, LINES, StreamNotice, StreamRequest,
+    Encoding, EndStreamRequest, EndedResponse, FIELDS, LINES, StreamNotice, StreamRequest,
 };
 pub(super) use survey::QueueHistoryResponse;
 pub(super) use throttle::{

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The media type of lines of JSON.
 pub(in crate::http) const LINES: &str = "application/x-ndjson";
 
+/// About how long the JSON of a delivery is without its payload.
+pub(in crate::http) const FIELDS: usize = 320;
+
 /// How messages are streamed.
 #[derive(Debug, Default, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
@@ -120,8 +123,6 @@ impl Encoding {
 
     /// Their bytes, and where each of them ends.
     pub(in crate::http) fn messages(self, messages: &[Delivered]) -> (Vec<u8>, Vec<usize>) {
-        /// About how long the JSON of a delivery is without its payload.
-        const FIELDS: usize = 320;
         let sizes = messages.iter().map(|one| one.message.content.payload.len() + FIELDS);
         let mut out = Vec::with_capacity(sizes.sum());
         let mut ends = Vec::with_capacity(messages.len());

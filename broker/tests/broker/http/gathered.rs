@@ -1,17 +1,12 @@
 //! Publishes and acks for many queues in one request.
 
+use broker_tests::binary::frame;
 use broker_tests::checks::http as checks;
 use broker_tests::served::Served;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const MESSAGES: &str = "/api/v1/messages";
 const FRAMES: &str = "Content-Type: application/vnd.plimsoll.frames\r\n";
-
-fn frame(line: &Value, payload: &[u8]) -> Vec<u8> {
-    let line = line.to_string();
-    let lengths = [line.len(), payload.len()].map(|len| (len as u32).to_le_bytes());
-    [lengths.as_flattened(), line.as_bytes(), payload].concat()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_queue_has_its_own_order_and_its_own_refusals() {

@@ -1,6 +1,7 @@
 //! The broker over real connections, with a broker over a directory of its own behind.
 
 mod access;
+mod binary;
 mod bodies;
 mod changes;
 mod connections;

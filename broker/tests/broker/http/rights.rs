@@ -8,7 +8,7 @@ use testkit::asynchronous::until;
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
 pub(crate) const ALLOWED: [(&str, &str); 17] = [
     ("anybody", "Index Health Ready Webhook"),
-    ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut"),
+    ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut Connection"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
     ("pc", "Outcome"),
     ("w!", "Node Limits History Rates Tenants Cluster"),

@@ -49,12 +49,13 @@ async fn every_route_answers_as_it_is_documented() {
     served.ask_as("", "PATCH /rates", rates).await.is(200, "");
     for queue in ["a%2Fb", "jobs"] {
         for (method, path, operation) in operations(&served).await {
-            // Tokens would lock this test out, and events never end. `access` and `events` have them, and the command's tests a cluster
+            // Tokens would lock this test out, and events never end. `access`, `events` and `binary` have them, and the command's tests a cluster
             // and backups and webhooks.
             let is_elsewhere =
                 path.contains("/tokens") || path.contains("/cluster") || path.contains("/restore");
             if is_elsewhere && method != "GET"
                 || path.ends_with("/events")
+                || path.ends_with("/connection")
                 || path.ends_with("/backup")
                 || path.contains("/webhook/")
             {

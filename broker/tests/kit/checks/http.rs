@@ -1,5 +1,6 @@
 //! Checks of the rules for gathered requests and streams. `tests/failpoints.rs` shows that each finds its planted fault.
 
+use crate::binary::{Binary, PUBLISH, frame};
 use crate::served::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll_broker::broker::Broker;
@@ -29,6 +30,21 @@ pub async fn each_ack_gets_its_own_result() {
         (&lines["c"]["status"], &lines["c"]["code"]),
         (&json!(404), &json!("QUEUE_NOT_FOUND"))
     );
+}
+
+/// Each first publish makes a log, so together they take longer than lines wait for each other.
+pub async fn slow_queues_get_their_lines_too() {
+    let (served, mut body) = (Served::new().await, Vec::new());
+    for queue in (0..100).map(|nth| format!("q{nth}")) {
+        served.declare(&queue).await;
+        body.extend(frame(&json!({ "queue": queue }), b"x"));
+    }
+    let mut conn = Binary::open(&served, "").await;
+    for id in ["1", "2"] {
+        let lines = conn.ask(PUBLISH, &body).await.by_queue();
+        let stored = lines.as_object().unwrap().values().filter(|of| of["results"][0]["id"] == id);
+        assert_eq!(stored.count(), 100, "lines are missing");
+    }
 }
 
 pub async fn a_stream_gets_its_credit_and_no_more() {
