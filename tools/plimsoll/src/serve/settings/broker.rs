@@ -56,8 +56,15 @@ pub(super) fn address(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
+/// Several threads spend more on each message, and hand every sync over. That pays only with cores to spare, beside those for the disk
+/// and the network. More threads than shards would wait for the shards.
+fn default_threads(cores: usize) -> usize {
+    if cores < 8 { 1 } else { (cores / 2).min(SHARDS.into()) }
+}
+
 pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
-    let (mut broker, mut threads) = (broker(&mut from)?, 1_usize);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let (mut broker, mut threads) = (broker(&mut from)?, default_threads(cores));
     from.number("broker.threads", 1..=256, &mut threads)?;
     // More shards than threads would only sync more often.
     broker.shards_used = SHARDS.min(threads.try_into().unwrap_or(SHARDS));
@@ -247,6 +254,11 @@ fn limits(from: &mut Layers) -> Result<Limits, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn threads_follow_the_cores() {
+        assert_eq!([1, 7, 8, 12, 16, 256].map(default_threads), [1, 1, 4, 6, 8, 8]);
+    }
 
     fn with(name: &str, text: &str) -> Result<BrokerSettings, Failure> {
         let mut layers = Layers::default();

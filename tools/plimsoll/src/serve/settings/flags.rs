@@ -48,7 +48,7 @@ pub(crate) struct BrokerFlags {
     /// The file with the secret that all nodes of the cluster share
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
-    /// How many threads handle requests. One is the quickest, until it keeps a whole processor busy [default: 1]
+    /// How many threads handle requests [default: 1 with fewer than 8 cores, else half of them, at most 8]
     #[arg(long, value_name = "N")]
     threads: Option<u16>,
     /// Set any setting, such as broker.payload_max=512KiB
