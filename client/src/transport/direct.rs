@@ -169,6 +169,8 @@ impl Pool {
         self.send(&mut new, &get("/healthz")).await?;
         while new.fill(&mut BytesMut::new()).await? {}
         if new.has_mark && new.is_reusable {
+            // Already now, because a broker that is starting lets the next request wait.
+            self.is_clear.store(true, Ordering::Relaxed);
             // An older broker responds with 404.
             let head = new.exchange(self.head(&get(BINARY_PATH), UPGRADE).as_bytes()).await?;
             while new.fill(&mut BytesMut::new()).await? {}
@@ -180,7 +182,6 @@ impl Pool {
             self.pause(NOT_CLEAR);
         } else if new.is_reusable {
             new.give_back();
-            self.is_clear.store(true, Ordering::Relaxed);
             let mut state = lock(&self.state);
             (state.paused_until, state.missed.0) = (None, 0);
         }

@@ -204,7 +204,8 @@ impl Pump {
             self.sent.fetch_add(count, Relaxed);
             // Nothing more is leased to a consumer that does not read.
             sink.ready().await;
-            for _ in (0..YIELDS).filter(|_| count < FEW) {
+            let could_take_more = count < FEW && self.credit.free() as u64 >= FEW;
+            for _ in (0..YIELDS).filter(|_| could_take_more) {
                 tokio::task::yield_now().await;
             }
             next = self.receive(caller, self.ask.wait).await?;

@@ -34,7 +34,7 @@ impl Credit {
         })
     }
 
-    pub(in crate::owner) fn free(&self) -> usize {
+    pub(crate) fn free(&self) -> usize {
         if self.is_lost.load(Ordering::Relaxed) { 0 } else { self.free.load(Ordering::Relaxed) }
     }
 
