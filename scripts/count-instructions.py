@@ -1,70 +1,206 @@
 #!/usr/bin/env python3
-"""Counts the instructions that builds of a broker spend on a message. Needs valgrind.
+"""Counts the instructions and allocations that builds of a broker spend on a message. Needs valgrind.
 
-    scripts/count-instructions.py OLD NEW
+    scripts/count-instructions.py OLD NEW            compares builds
+    scripts/count-instructions.py --check PROGRAM    fails if a count is a tenth above benches/budget.json
+    scripts/count-instructions.py --write PROGRAM    renews that file
 
-One client publishes messages of 1 KiB with idempotency keys, and then receives and acknowledges them: one at a time, and 32 at a time.
-The kernel's instructions are not counted, and those of timers are. So on a busy machine the rows of single messages vary by some
-percent. TMPDIR picks the disk.
+64 connections each send one request at a time. Messages have 1 KiB and an idempotency key. The counts hardly depend on the machine's
+speed: the broker is suspended until all 64 requests are sent, and its periodic work is left out, like the kernel's. TMPDIR picks the disk.
+With KEEP=DIRECTORY, the profiles stay there for callgrind_annotate.
 """
 
+import itertools
 import json
+import os
+import platform
 import re
+import shutil
+import signal
+import socket
+import struct
 import subprocess
 import sys
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools/testkit/python"))
-from testkit import NDJSON, Broker
+ROOT = Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(ROOT / "tools/testkit/python"))
+from testkit import CONTENT_LENGTH, Broker
 
-QUEUE = "/api/v1/queue/q"
-# Each row has so many messages in a request, and so many requests.
-ROWS = [(1, 3_000), (32, 500)]
+BUDGET = ROOT / "benches/budget.json"
+TOLERANCE = 1.1
+SKIPPED = 77
+CONNECTIONS = 64
+LEASE_MS = 600_000
+# Whether publishes and acks take binary connections; the queues; the messages of a request; the requests of each connection.
+WORKLOADS = [(False, 1, 1, 12), (True, 1, 1, 12), (False, 64, 1, 12), (True, 64, 1, 12), (True, 1, 32, 2)]
+BINARY = {"messages": 1, "ack": 2}
+FRAMES = "application/vnd.plimsoll.frames"
+PERIODIC = ["Owner>::tick", "::take_turn", "::sample_memory"]
+CALLS = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.M)
+KEYS = itertools.count()
 
-
-def counts(program, scratch):
-    """Instructions for a message, by the name of the row."""
-    out = Path(scratch, "out")
-    counter = ["valgrind", "-q", "--tool=callgrind", "--vgdb-prefix=" + f"{scratch}/pipe", f"--callgrind-out-file={out}"]
-    with closing(Broker(*counter, program, flags=["--log-level", "off"])) as broker, closing(broker.connect(timeout=None)) as connection:
-
-        def post(path, body, headers="Content-Type: application/json\r\n"):
-            return connection.send(f"POST {QUEUE}/{path}", body, headers).json()
-
-        def since_last_time():
-            dump = ["vgdb", f"--vgdb-prefix={scratch}/pipe", f"--pid={broker.program.process.pid}", "dump"]
-            subprocess.run(dump, check=True, capture_output=True)
-            newest = max(out.parent.glob("out.*"), key=lambda file: int(file.suffix[1:]))
-            return int(re.search(r"^totals: (\d+)", newest.read_text(), re.M)[1])
-
-        connection.send(f"PUT {QUEUE}", {"max_queue_depth": 0}).expect_success()
-        for size, requests in ROWS:
-            since_last_time()
-            for request in range(requests):
-                lines = ({"payload": "x" * 1024, "idempotency_key": f"{size} {request} {nth}"} for nth in range(size))
-                post("messages", "\n".join(map(json.dumps, lines)).encode(), NDJSON)
-            yield f"publish {size}", since_last_time() / size / requests
-            left = size * requests
-            while left:
-                messages = post("receive", {"max": size})["messages"]
-                post("ack", {"receipts": [message["receipt"] for message in messages]})
-                left -= len(messages)
-            yield f"receive and ack {size}", since_last_time() / size / requests
+Counts = dict[str, tuple[int, int]]
 
 
-def main():
+class Client:
+    """A connection on which sending and reading are apart. A build without binary connections is asked over HTTP."""
+
+    def __init__(self, url: str, wants_binary: bool) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", urlsplit(url).port), 120)
+        self.file, self.is_binary = self.socket.makefile("rb"), False
+        if wants_binary:
+            self.socket.sendall(b"GET /api/v1/connection HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: plimsoll\r\n\r\n")
+            self.is_binary = self.read_http()[0] == 101
+
+    def send(self, route: str, body: bytes) -> None:
+        if self.is_binary:
+            head = struct.pack("<II", BINARY[route], len(body))
+        else:
+            media = FRAMES if route == "messages" else "application/json"
+            headers = f"Host: localhost\r\nAccept: {FRAMES}\r\nContent-Type: {media}\r\nContent-Length: {len(body)}\r\n"
+            head = f"POST /api/v1/{route} HTTP/1.1\r\n{headers}\r\n".encode()
+        self.socket.sendall(head + body)
+
+    def read_http(self) -> tuple[int, bytes]:
+        head = b"".join(itertools.takewhile(bytes.strip, self.file))
+        length = CONTENT_LENGTH.search(head)
+        return int(head[9:12]), self.file.read(int(length[1]) if length else 0)
+
+    def read(self) -> Any:
+        if self.is_binary:
+            status, length = struct.unpack("<II", self.file.read(8))
+            body = self.file.read(length)
+        else:
+            status, body = self.read_http()
+        response = json.loads(body)
+        assert status == response.get("status", status) == 200, response
+        return response
+
+    def streamed_receipt(self) -> str:
+        """With a credit of 1, each chunk is one frame."""
+        while True:
+            chunk = self.file.read(int(self.file.readline(), 16) + 2)
+            if receipt := json.loads(chunk[8 : 8 + int.from_bytes(chunk[:4], "little")]).get("receipt"):
+                return receipt
+
+
+def acks(queues: list[str], receipts: list[list[str]]) -> list[tuple[str, bytes]]:
+    pairs = zip(queues, receipts, strict=True)
+    return [("ack", json.dumps({"queues": [{"queue": queue, "receipts": some}]}).encode()) for queue, some in pairs]
+
+
+def frames(queue: str, count: int) -> bytes:
+    lines = (json.dumps({"queue": queue, "idempotency_key": f"{next(KEYS):032x}"}).encode() for _ in range(count))
+    return b"".join(struct.pack("<II", len(line), 1024) + line + b"x" * 1024 for line in lines)
+
+
+class Counter:
+    def __init__(self, broker: Broker, scratch: str) -> None:
+        self.broker, self.scratch, self.pid = broker, scratch, broker.program.process.pid
+
+    def together(self, clients: list[Client], requests: list[tuple[str, bytes]]) -> list[Any]:
+        os.kill(self.pid, signal.SIGSTOP)
+        for client, request in zip(clients, requests, strict=True):
+            client.send(*request)
+        os.kill(self.pid, signal.SIGCONT)
+        return [client.read() for client in clients]
+
+    def since_last_time(self, row: str, messages: int) -> Counts:
+        subprocess.run(["vgdb", f"--vgdb-prefix={self.scratch}/pipe", f"--pid={self.pid}", "dump"], check=True, capture_output=True)
+        newest = max(Path(self.scratch).glob("out.*"), key=lambda file: int(file.suffix[1:]))
+        if "KEEP" in os.environ:
+            shutil.copy(newest, Path(os.environ["KEEP"], f"{newest.suffix[1:]}-{row}"))
+        profile = newest.read_text()
+        instructions, allocations = int(profile.rpartition("totals: ")[2]), sum(map(int, CALLS.findall(profile)))
+        return {row: (round(instructions / messages), round(allocations / messages))}
+
+    def publish(self, senders: list[Client], names: list[str], size: int, rounds: int) -> None:
+        for _ in range(rounds):
+            self.together(senders, [("messages", frames(name, size)) for name in names])
+
+    def by_receives(self, senders: list[Client], names: list[str], size: int, rounds: int) -> Counts:
+        messages, receivers = rounds * size * CONNECTIONS, [Client(self.broker.url, False) for _ in names]
+        ask, requests = json.dumps({"max": size, "wait_ms": 60_000, "lease_ms": LEASE_MS}).encode(), []
+        self.together(receivers, [(f"queue/{name}/receive", b"{}") for name in names])
+        self.since_last_time("start", 1)
+        self.publish(senders, names, size, rounds)
+        counts = self.since_last_time("publish", messages)
+        for _ in range(rounds):
+            received = self.together(receivers, [(f"queue/{name}/receive", ask) for name in names])
+            assert all(len(one["messages"]) == size for one in received)
+            requests.append(acks(names, [[message["receipt"] for message in one["messages"]] for one in received]))
+        counts |= self.since_last_time("receive", messages)
+        for some in requests:
+            self.together(senders, some)
+        return counts | self.since_last_time("ack", messages)
+
+    def by_streams(self, senders: list[Client], names: list[str], rounds: int) -> tuple[int, int]:
+        """An ack, and the delivery that it makes room for."""
+        self.publish(senders, names, 1, rounds + 1)
+        streams = [Client(self.broker.url, False) for _ in names]
+        for stream, name in zip(streams, names, strict=True):
+            stream.send(f"queue/{name}/stream", json.dumps({"credit": 1, "lease_ms": LEASE_MS}).encode())
+            stream.read_http()
+        receipts = [[stream.streamed_receipt()] for stream in streams]
+        self.since_last_time("start", 1)
+        for _ in range(rounds):
+            self.together(senders, acks(names, receipts))
+            receipts = [[stream.streamed_receipt()] for stream in streams]
+        return self.since_last_time("stream", rounds * CONNECTIONS)["stream"]
+
+    def rows(self, is_binary: bool, queues: int, size: int, rounds: int) -> Counts:
+        names = [f"q-{is_binary}-{queues}-{size}-{nth % queues}" for nth in range(CONNECTIONS)]
+        for name in sorted(set(names)):
+            self.broker.ask("PUT", f"queue/{name}", max_queue_depth=0)
+        senders = [Client(self.broker.url, is_binary) for _ in names]
+        # This makes the queues' logs, and lets buffers grow.
+        self.by_receives(senders, names, size, 2)
+        counts = self.by_receives(senders, names, size, rounds)
+        if is_binary and size == 1:
+            both, ack = self.by_streams(senders, names, rounds), counts["ack"]
+            counts = {"publish": counts["publish"], "stream": (both[0] - ack[0], both[1] - ack[1]), "ack": ack}
+        way = f"{queues} queue{'s' * (queues > 1)}, {size} a request, {'binary' if is_binary else 'HTTP'}"
+        return {f"{way}: {row}": values for row, values in counts.items()}
+
+
+def count(program: str) -> Counts:
+    with tempfile.TemporaryDirectory() as scratch:
+        options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
+        # Counting begins switched on, so these switch it off.
+        periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
+        with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=["--log-level", "off"])) as broker:
+            counter = Counter(broker, scratch)
+            return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
+
+
+def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
+    print(f"{'':48}{'instructions':>25}{'allocations':>16}\n{'':48}{names[0]:>9}{names[1]:>9}  ratio{names[0]:>8}{names[1]:>8}")
+    for row, (instructions, allocations) in new.items():
+        print(f"{row:48}{old[row][0]:9}{instructions:9}{instructions / old[row][0]:7.2f}{old[row][1]:8}{allocations:8}")
+
+
+def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
-    results = []
-    for program in sys.argv[1:]:
-        with tempfile.TemporaryDirectory() as scratch:
-            results.append(dict(counts(program, scratch)))
-    old, new = results
-    print(f"{'':20}{'old':>9}{'new':>9}  old to new")
-    for row in old:
-        print(f"{row:20}{old[row]:9.0f}{new[row]:9.0f}  {old[row] / new[row]:.3f}")
+    first, program = sys.argv[1:]
+    if first == "--write":
+        rows = (f"  {json.dumps(row)}: {json.dumps(counts)}" for row, counts in count(program).items())
+        BUDGET.write_text("{\n" + ",\n".join(rows) + "\n}\n")
+    elif first != "--check":
+        show(("old", "new"), count(first), count(program))
+    elif platform.machine() != "x86_64":
+        print("the budget is for x86-64")
+        sys.exit(SKIPPED)
+    else:
+        budget, counts = json.loads(BUDGET.read_text()), count(program)
+        show(("budget", "now"), budget, counts)
+        if over := [row for row in budget if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]:
+            sys.exit("over the budget: " + "; ".join(over))
 
 
 main()

@@ -9,6 +9,7 @@ readonly TOOLS=(
     python3:python3        # the independent reader
     ip:iproute2            # partitions between the nodes of a cluster
     strace:strace          # failed and lying system calls
+    valgrind:valgrind      # counts instructions
     mkfs.ext4:e2fsprogs    # small loop mounts, one of each file system
     mkfs.xfs:xfsprogs
     mkfs.btrfs:btrfs-progs
