@@ -159,7 +159,7 @@ impl Checker {
             self.wrong(told, "its lease runs");
         }
         // In a cluster, a lease starts anew with each failover.
-        let is_over = told.sent_ms > lease.perhaps_ms + GRACE_MS && !self.is_cluster;
+        let is_over = told.sent_ms > lease.perhaps_ms.saturating_add(GRACE_MS) && !self.is_cluster;
         if told.answer == Settled::Done && is_over {
             self.wrong(told, "its lease was over");
         }
