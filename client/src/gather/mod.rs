@@ -44,6 +44,9 @@ pub(crate) trait Item: Sized + Send + Sync + 'static {
 /// One for each item, in their order.
 pub(crate) type Results<T> = Vec<Result<<T as Item>::Done, Error>>;
 
+/// Is dropped when a batch is over.
+type IsOver = oneshot::Sender<()>;
+
 /// Gathers one kind of items for a client.
 pub(crate) struct Gather<T: Item> {
     transport: Arc<Transport>,
@@ -142,13 +145,9 @@ impl<T: Item> Gather<T> {
         results
     }
 
-    /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now. A caller that gets a sender has to send
-    /// the batch, and drop the sender afterwards.
-    fn join(
-        &self,
-        at: usize,
-        mut part: Part<T>,
-    ) -> Option<(Arc<Sending<T>>, Option<oneshot::Sender<()>>)> {
+    /// Adds a part to the batch that waits, or begins a new one. None if nothing is gathered now. A caller that gets an [`IsOver`] has to
+    /// send the batch itself.
+    fn join(&self, at: usize, mut part: Part<T>) -> Option<(Arc<Sending<T>>, Option<IsOver>)> {
         let mut state = lock(&self.states[at]);
         if !self.transport.may_gather(at)
             || state.apart_until.is_some_and(|until| Instant::now() < until)

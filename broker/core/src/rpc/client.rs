@@ -179,7 +179,10 @@ impl Link {
             why = self.silence.watch(|| self.signal(Kind::Ping, 0)) => why,
         };
         let mut state = lock(&self.state);
-        state.closed = Some(why.to_string());
+        // TLS has a long text for this, with a link for programmers.
+        let is_closed = why.kind() == io::ErrorKind::UnexpectedEof;
+        state.closed =
+            Some(if is_closed { "the connection was closed".into() } else { why.to_string() });
         state.inboxes.values_mut().filter_map(|(_, waker)| waker.take()).for_each(Waker::wake);
     }
 
