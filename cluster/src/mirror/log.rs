@@ -100,10 +100,15 @@ impl Log {
         })
     }
 
-    /// About how many bytes no copy has to write to its engine's log, if all before `offset` is truncated soon.
+    /// About how many bytes each copy need not write, if all before `offset` is truncated soon.
     #[must_use]
-    pub fn unwritten_before(&self, offset: Offset) -> u64 {
-        self.look(|held, _| held.unwritten_before(offset.0))
+    pub fn saved_by_truncating(&self, offset: Offset) -> u64 {
+        self.look(|held, local| {
+            let last = local.and_then(|of| of.log.segments().pop());
+            // A new log reaches a smaller file only if far more is passed over until its end.
+            let file = last.filter(|of| of.class == SizeClass::Main).map_or(0, |of| of.capacity);
+            held.saved_by_truncating(offset.0, local.map_or(0..0, |of| of.base..of.end), file)
+        })
     }
 
     /// Why it takes no appends.

@@ -78,10 +78,17 @@ impl Held {
         }
     }
 
-    /// About how many bytes of the records before `offset` are in memory only.
-    pub(super) fn unwritten_before(&self, offset: u64) -> u64 {
-        let count = offset.min(self.end).saturating_sub(self.tail_start());
-        self.tail_bytes.checked_div(self.tail.len() as u64).unwrap_or(0) * count
+    /// About how many bytes of writes a truncation before `offset` saves. The engine log has the records `written`, and its last file
+    /// has `file` bytes.
+    ///
+    /// Records that are passed over leave a gap, so that log is deleted, and a file has to be made in place of its last one. That does not
+    /// count if there is a gap already, or if the log has taken so much that it hardly matters.
+    pub(super) fn saved_by_truncating(&self, offset: u64, written: Range<u64>, file: u64) -> u64 {
+        let each = self.tail_bytes.checked_div(self.tail.len() as u64).unwrap_or(0);
+        let unwritten = each * offset.min(self.end).saturating_sub(self.tail_start());
+        let taken = each.saturating_mul(written.end.saturating_sub(written.start));
+        let is_paid = self.floor > written.end || taken / 16 >= file;
+        unwritten.saturating_sub(if is_paid { 0 } else { file })
     }
 
     /// Whether records are neither in memory nor in an engine log that ends at `written`.

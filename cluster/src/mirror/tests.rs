@@ -107,3 +107,22 @@ fn a_leader_that_has_failed_for_its_damage_is_fit_again_when_those_records_are_f
     free_before(&mut replica, 10);
     assert!(replica.is_unfit());
 }
+
+#[test]
+fn passing_over_records_must_save_more_than_the_file_that_is_lost() {
+    // With its head, each takes 1,000 bytes.
+    let records = (0..100).map(|_| (0, NewRecord::new(&[0; 986])));
+    let (mut entry, mut logs) = (Vec::new(), Logs::default());
+    op::put_append(&mut entry, &LogName::new("a").unwrap(), 0, records);
+    logs.apply(1, entry.into(), |_| ()).unwrap();
+    let held = logs.all.get_mut("a").unwrap();
+    held.forget_before(80);
+    assert_eq!(held.saved_by_truncating(50, 0..80, 0), 0);
+    assert_eq!(held.saved_by_truncating(90, 0..80, 0), 10_000);
+    assert_eq!(held.saved_by_truncating(90, 0..80, 6_000), 4_000);
+    assert_eq!(held.saved_by_truncating(90, 0..80, 64_000), 0);
+    assert_eq!(held.saved_by_truncating(90, 0..80, 5_000), 10_000, "the log has taken 16 files");
+    held.floor = 81;
+    held.forget_before(81);
+    assert_eq!(held.saved_by_truncating(90, 0..80, 64_000), 9_000, "it has a gap already");
+}

@@ -46,11 +46,11 @@ impl Log {
         }
     }
 
-    /// See [`mirror::Log::unwritten_before`].
-    pub(crate) fn unwritten_before(&self, offset: Offset) -> u64 {
+    /// See [`mirror::Log::saved_by_truncating`].
+    pub(crate) fn saved_by_truncating(&self, offset: Offset) -> u64 {
         match self {
             Self::Local(_) => 0,
-            Self::Replicated(log, _) => log.unwritten_before(offset),
+            Self::Replicated(log, _) => log.saved_by_truncating(offset),
         }
     }
 

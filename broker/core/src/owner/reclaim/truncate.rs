@@ -16,8 +16,8 @@ use std::time::Duration;
 
 /// Truncations under way at once.
 const TRUNCATIONS_MAX: usize = 4;
-/// In a cluster, finished messages of so many bytes are truncated before the copies write them to the queue's log. Each copy then has to
-/// begin a new log, which costs more than to write fewer bytes.
+/// In a cluster, finished messages are truncated before the copies write them to the queue's log, if that saves so many bytes. Each copy
+/// then has to begin a new log, which takes several syncs.
 const WORTH_SKIPPING: u64 = 256 << 10;
 /// How long a log without a message must be quiet before its last file is given up as well. Then no idempotency key is in it.
 const QUIET: Duration = Duration::from_secs(10 * 60);
@@ -130,7 +130,7 @@ impl Reclaimer {
                 }
                 // Only whole segments go: nothing to do while the floor is in the first one.
                 let bases = segments.iter().map(|view| view.base);
-                let skips = log.unwritten_before(floor) > worth_skipping;
+                let skips = log.saved_by_truncating(floor) > worth_skipping;
                 let floor = if planted!("skips_unfinished") && skips { end } else { floor };
                 let head =
                     skips.then_some(floor).or(bases.take_while(|base| *base <= floor).last());
