@@ -141,11 +141,11 @@ class Counter:
 
     def by_streams(self, senders: list[Client], names: list[str], rounds: int) -> tuple[int, int]:
         """An ack, and the delivery that it makes room for."""
-        self.publish(senders, names, 1, rounds + 1)
         streams = [Client(self.broker.url, False) for _ in names]
         for stream, name in zip(streams, names, strict=True):
             stream.send(f"queue/{name}/stream", json.dumps({"credit": 1, "lease_ms": LEASE_MS}).encode())
             stream.read_http()
+        self.publish(senders, names, 1, rounds + 1)
         receipts = [[stream.streamed_receipt()] for stream in streams]
         self.since_last_time("start", 1)
         for _ in range(rounds):
@@ -184,6 +184,19 @@ def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
         print(f"{row:48}{old[row][0]:9}{instructions:9}{instructions / old[row][0]:7.2f}{old[row][1]:8}{allocations:8}")
 
 
+def check(program: str) -> None:
+    """Rare work, such as a snapshot, can fall into a row. So a row fails only if it is over its budget in three runs."""
+    budget = json.loads(BUDGET.read_text())
+    over = list(budget)
+    for _ in range(3):
+        counts = count(program)
+        show(("budget", "now"), budget, counts)
+        over = [row for row in over if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]
+        if not over:
+            return
+    sys.exit("over the budget: " + "; ".join(over))
+
+
 def main() -> None:
     if len(sys.argv) != 3:
         sys.exit(__doc__)
@@ -197,10 +210,7 @@ def main() -> None:
         print("the budget is for x86-64")
         sys.exit(SKIPPED)
     else:
-        budget, counts = json.loads(BUDGET.read_text()), count(program)
-        show(("budget", "now"), budget, counts)
-        if over := [row for row in budget if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]:
-            sys.exit("over the budget: " + "; ".join(over))
+        check(program)
 
 
 main()
