@@ -173,7 +173,7 @@ def count(program: str) -> Counts:
         options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
         # Counting begins switched on, so these switch it off.
         periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
-        with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=["--log-level", "off"])) as broker:
+        with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=["--log-level", "off", "--threads", "1"])) as broker:
             counter = Counter(broker, scratch)
             return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
 

@@ -154,8 +154,8 @@ fn verify_says_of_an_older_catalogue_what_the_start_says() {
     served(&data, &["declare late", "publish late one"]);
     std::fs::rename(&catalogue, &newer).unwrap();
     copy_files(&older, &catalogue);
-    let said =
-        "broker/queue/0000000000000009/4 belongs to a queue that the catalogue does not know yet";
+    // Its id depends on the shards in use, and so on the machine's cores.
+    let said = "/4 belongs to a queue that the catalogue does not know yet";
     run("serve --listen 127.0.0.1:0 --data {}", &data).exits(3).says(&[said]);
     run("verify {}", &data).exits(1).says(&[said]);
     std::fs::remove_dir_all(&catalogue).unwrap();
