@@ -1,6 +1,7 @@
 //! Orders and sums over a queue's entries, so that no question walks through all of them.
 
 use super::expiry::NEVER;
+use super::lease_ranges::Leases;
 use super::pacing::Changes;
 use super::tracked::{State, Tracked};
 use crate::api::Seq;
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
     /// Leases by when they end; those whose end is not known are not in it.
-    pub(super) leases: BTreeSet<(u64, Place)>,
+    pub(super) leases: Leases,
     /// What is ready for another delivery.
     pub(super) redeliveries: BTreeSet<Place>,
     /// What of that, and of what is delayed, expires, by when.
@@ -97,6 +98,17 @@ impl Index {
         }
     }
 
+    /// A leased entry has changed in nothing else than its times. Its lease was to end at `before`.
+    pub(super) fn move_lease(&mut self, place: Place, before: u64, after: u64) {
+        self.note(place, false);
+        if before < u64::MAX {
+            self.leases.remove((before, place));
+        }
+        if after < u64::MAX {
+            self.leases.insert((after, place));
+        }
+    }
+
     fn link_mortal(&mut self, place: Place, tracked: &Tracked) {
         if tracked.expires_ms < NEVER && !tracked.redriven {
             self.mortal.insert((tracked.expires_ms, place));
@@ -117,7 +129,7 @@ impl Index {
         }
         match tracked.state {
             State::Leased => {
-                self.leases.remove(&(tracked.until_ms, place));
+                self.leases.remove((tracked.until_ms, place));
             }
             State::Exhausted | State::Leaving => {}
             State::Delayed => {

@@ -18,13 +18,13 @@ impl Queue {
     /// When the next lease ends, in the boot clock's milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
-        self.index.leases.first().map(|(until, _)| *until)
+        self.index.leases.first().map(|(until, _)| until)
     }
 
     /// The messages whose leases have run out by `now_ms`.
     pub(crate) fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Place> {
         let leases = self.index.leases.iter();
-        leases.take_while(move |(until, _)| *until <= now_ms).map(|(_, place)| *place)
+        leases.take_while(move |(until, _)| *until <= now_ms).map(|(_, place)| place)
     }
 
     /// Ends at most `max` leases that have run out by `now_ms`. In memory only.
@@ -35,7 +35,6 @@ impl Queue {
             else {
                 break;
             };
-            let place = *place;
             let Some(id) = self.last_delivery(place) else { break };
             if self.settings.is_exhausted(self.counted(&id)) {
                 self.update(place, |tracked| tracked.state = State::Exhausted);
@@ -69,14 +68,14 @@ impl Queue {
         });
     }
 
-    /// Changes the entry of a delivery that is leased, with one look-up.
+    /// Changes the times of a delivery that is leased, with one look-up.
     fn change_lease(&mut self, id: &DeliveryId, change: impl FnOnce(&mut Tracked)) {
         if let Some(tracked) = self.tracked.get_mut(&id.place)
             && (tracked.seq, tracked.attempts, tracked.state) == (id.seq, id.attempt, State::Leased)
         {
-            self.index.unlink(id.place, tracked);
+            let before = tracked.until_ms;
             change(tracked);
-            self.index.link(id.place, tracked);
+            self.index.move_lease(id.place, before, tracked.until_ms);
         }
     }
 

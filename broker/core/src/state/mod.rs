@@ -13,6 +13,7 @@ mod errors;
 mod expiry;
 mod index;
 mod lease;
+mod lease_ranges;
 mod offsets;
 mod pacing;
 mod plan;
