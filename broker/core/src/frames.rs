@@ -27,12 +27,17 @@ pub fn split(body: &[u8]) -> Option<(Frame<'_>, &[u8])> {
 
 /// Appends a frame.
 pub fn put(out: &mut Vec<u8>, json: &impl Serialize, payload: &[u8]) {
+    put_with(out, |out| crate::json::put(out, json), payload);
+}
+
+/// The same, with JSON that a function appends.
+pub fn put_with(out: &mut Vec<u8>, put_json: impl FnOnce(&mut Vec<u8>), payload: &[u8]) {
     // Messages are far smaller than that.
     let length = |len: usize| u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
     let start = out.len();
     out.extend([0; 4]);
     out.extend(length(payload.len()));
-    crate::json::put(out, json);
+    put_json(out);
     let json = length(out.len() - start - 8);
     out[start..start + 4].copy_from_slice(&json);
     out.extend_from_slice(payload);

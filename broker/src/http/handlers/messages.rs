@@ -6,9 +6,9 @@ use crate::broker::Received;
 use crate::http::answer::Answer;
 use crate::http::error::{Code, Problem};
 use crate::http::wire::{
-    CancelledResponse, ExtendRequest, FIELDS, MessagesResponse, NackRequest, OneMessageResponse,
+    CancelledResponse, ExtendRequest, MessagesResponse, NackRequest, OneMessageResponse,
     ReceiveRequest, ReceivedResponse, RejectRequest, ResultResponse, ResultsResponse,
-    SettleRequest, millis,
+    SettleRequest, millis, received,
 };
 use crate::name::ConsumerName;
 use std::time::Duration;
@@ -49,15 +49,12 @@ pub(super) async fn receive(mut call: Call<'_>) -> Given {
     let (ask, declaration) = asked(call.json_or_default().await?)?;
     let Received { messages, why, ends_in, hand_off } =
         call.caller.receive(call.queue()?, ask, declaration).await?;
-    let give = ReceivedResponse {
-        messages: messages.iter().map(Into::into).collect(),
-        reason: why,
-        ends_in_ms: ends_in.map(millis),
+    let answer = if messages.is_empty() {
+        let ends_in_ms = ends_in.map(millis);
+        Answer::json(200, &ReceivedResponse { messages: Vec::new(), reason: why, ends_in_ms })
+    } else {
+        Answer::typed("application/json", received(&messages))
     };
-    let sizes = messages.iter().map(|of| of.message.content.payload.len() * 4 / 3 + FIELDS);
-    let mut body = Vec::with_capacity(sizes.sum::<usize>() + FIELDS);
-    crate::json::put_line(&mut body, &give);
-    let answer = Answer::typed("application/json", body);
     drop(messages);
     // Without memory for it the handoff goes, and the messages to somebody else.
     call.held(Answer { hand_off: Some(Box::new(hand_off)), ..answer }).await

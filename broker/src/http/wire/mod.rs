@@ -4,6 +4,7 @@ mod access;
 mod backup;
 mod cluster;
 mod dead;
+mod delivery;
 mod gathered;
 pub(super) mod message;
 mod one;
@@ -24,6 +25,7 @@ pub(super) use access::{
 pub(super) use backup::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
 pub(super) use cluster::{MoveRequest, NodeRequest};
 pub(super) use dead::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
+pub(super) use delivery::received;
 pub(super) use gathered::{AcksRequest, QueueLine, messages_by_queue};
 pub(super) use message::{
     LineIn, MessageOut, MessagesResponse, PairsOut, headers_from_json, lines,
@@ -41,7 +43,7 @@ pub(super) use response::{
     ReceivedResponse, ResultResponse, ResultsResponse, StoredResponse, SummaryResponse, millis,
 };
 pub(super) use stream::{
-    Encoding, EndStreamRequest, EndedResponse, FIELDS, LINES, StreamNotice, StreamRequest,
+    Encoding, EndStreamRequest, EndedResponse, LINES, StreamNotice, StreamRequest,
 };
 pub(super) use survey::QueueHistoryResponse;
 pub(super) use throttle::{

@@ -128,10 +128,13 @@ impl Encoding {
         let mut ends = Vec::with_capacity(messages.len());
         for one in messages {
             match self {
-                Self::Lines => json::put_line(&mut out, &MessageOut::from(one)),
+                Self::Lines => {
+                    MessageOut::from(one).put(&mut out);
+                    out.push(b'\n');
+                }
                 Self::Frames => {
                     let fields = MessageOut::without_payload(&one.message).with_delivery(one);
-                    frames::put(&mut out, &fields, &one.message.content.payload);
+                    frames::put_with(&mut out, |out| fields.put(out), &one.message.content.payload);
                 }
             }
             ends.push(out.len());
