@@ -4,10 +4,12 @@
     scripts/show-growth.py target/release/plimsoll [PARTS OF NAMES OF OPERATIONS]
 
 Each idle queue has a message and a throttle, and each idle token has its own tenant and has published once. The two brokers take turns.
-What a broker uses while it is idle is measured by itself, and taken off. TMPDIR picks the disk.
+What a broker uses while it is idle is measured by itself, and taken off. The last rows, named "keys", compare a throttle with 100 and 100,000
+full buckets, at each of which a message waits. TMPDIR picks the disk.
 """
 
 import itertools
+import json
 import os
 import statistics
 import sys
@@ -43,6 +45,17 @@ class Filled(Broker):
         self.ask("PUT", "queue/throttled", throttles=THROTTLES)
         self.names = (f"new{nth}" for nth in itertools.count())
 
+    def fill_buckets(self, keys: int) -> None:
+        throttle = {"name": "keyed", "key": [{"header": "k"}], "limits": [{"count": 1, "per_ms": 3_600_000}]}
+        self.ask("PUT", "queue/keyed", throttles=[throttle], max_queue_depth=0)
+        lines = [json.dumps({"payload": "x", "headers": {"k": str(nth % keys)}}) for nth in range(2 * keys)]
+        for start in range(0, len(lines), 1_000):
+            body = "\n".join(lines[start : start + 1_000]).encode()
+            self.send("POST /api/v1/queue/keyed/messages", body, "Content-Type: application/x-ndjson\r\n").expect_success()
+        while messages := self.ask("POST", "queue/keyed/receive", max=32, wait_ms=2_000)["messages"]:
+            self.ask("POST", "queue/keyed/ack", receipts=[message["receipt"] for message in messages])
+        assert self.ask("GET", "throttle/keyed")["waiting"] == keys
+
     def call(self, line: str, body: object = b"") -> Any:
         return self.connection.send(line.replace(" ", " /api/v1/", 1), body).json()
 
@@ -77,28 +90,34 @@ OPERATIONS: dict[str, Callable[[Filled], object]] = {
     "hold a bucket": lambda of: of.call("POST throttle/api/hold", {"for_ms": 0}),
     "create and revoke a token": lambda of: of.call(f"DELETE tokens/{of.call('POST tokens', {'rights': ['watch']})['id']}"),
 }
+KEYED: dict[str, Callable[[Filled], object]] = {
+    "keys: a throttle's stats": lambda of: of.call("GET throttle/keyed"),
+    "keys: one bucket": lambda of: of.call("GET throttle/keyed/bucket?key=7"),
+}
 
 
-def main() -> None:
-    os.environ["PLIMSOLL"] = sys.argv[1]
+def compare(fill: Callable[[Filled, int], None], sizes: tuple[int, int], operations: dict[str, Callable[[Filled], object]]) -> None:
+    names = [name for name in operations if any(part in name for part in sys.argv[2:] or [""])]
+    if not names:
+        return
     with closing(Filled()) as small, closing(Filled()) as large:
         brokers = (small, large)
-        for broker, size in zip(brokers, SIZES, strict=True):
-            broker.fill(size)
+        for broker, size in zip(brokers, sizes, strict=True):
+            fill(broker, size)
         time.sleep(5)
         idle = [used / elapsed for used, elapsed in (broker.cost(lambda: time.sleep(10)) for broker in brokers)]
-        print("| µs of processor time | with 100 | with 10,000 | ratio |\n|---|---|---|---|")
+        print(f"\n| µs of processor time | with {sizes[0]:,} | with {sizes[1]:,} | ratio |\n|---|---|---|---|")
         print(f"| an idle second | {idle[0] * 1e6:,.0f} | {idle[1] * 1e6:,.0f} | {idle[1] / idle[0]:.2f} |", flush=True)
-        for name, operation in OPERATIONS.items():
-            if not any(part in name for part in sys.argv[2:] or [""]):
-                continue
+        for name in names:
             costs: tuple[list[float], list[float]] = ([], [])
             for _, (broker, share, into) in itertools.product(range(ROUNDS), zip(brokers, idle, costs, strict=True)):
-                used, elapsed = broker.cost(lambda: [operation(broker) for _ in range(CALLS)])  # noqa: B023
+                used, elapsed = broker.cost(lambda: [operations[name](broker) for _ in range(CALLS)])  # noqa: B023
                 into.append((used - share * elapsed) / CALLS * 1e6)
             few, many = map(statistics.median, costs)
             print(f"| {name} | {few:,.0f} | {many:,.0f} | {many / few:.2f} |", flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    os.environ["PLIMSOLL"] = sys.argv[1]
+    compare(Filled.fill, SIZES, OPERATIONS)
+    compare(Filled.fill_buckets, (100, 100_000), KEYED)

@@ -9,11 +9,11 @@ use crate::api::{
 use crate::audit::counted;
 use crate::name::QueueName;
 use crate::owner::{Command, Handle, Select, ShardCommand, ThrottleCommand, Waiting};
-use crate::throttle::Ledger;
+use crate::throttle::{ByHash, Ledger};
 use futures_util::future::join_all;
 use plimsoll::Level;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -369,11 +369,13 @@ impl Broker {
 
 /// The hashes of so many buckets with the most waiting messages.
 fn fullest(all: Vec<Waiting>, count: usize) -> Vec<u64> {
-    let mut sums: HashMap<u64, u64> = HashMap::new();
+    let mut sums = ByHash::<u64>::with_capacity_and_hasher(all.len(), Default::default());
     all.into_iter().for_each(|of| *sums.entry(of.hash).or_default() += of.messages);
-    let mut sums = Vec::from_iter(sums);
-    sums.sort_unstable_by_key(|(hash, messages)| (Reverse(*messages), *hash));
-    sums.into_iter().take(count).map(|(hash, _)| hash).collect()
+    let mut sums = Vec::from_iter(sums.into_iter().map(|(hash, sum)| (Reverse(sum), hash)));
+    if count < sums.len() {
+        sums.select_nth_unstable(count);
+    }
+    sums.into_iter().take(count).map(|(_, hash)| hash).collect()
 }
 
 /// The answers of the queues that were not deleted meanwhile.

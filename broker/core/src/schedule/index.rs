@@ -378,17 +378,15 @@ impl Index {
         self.lines.get(&bucket.hash).map_or(0, |line| line.messages)
     }
 
-    /// For each bucket of a throttle at which messages wait: its hash, how many, and the first of them.
-    pub(crate) fn waiting_for(&mut self, throttle: u64) -> Vec<(u64, u64, Place)> {
+    /// For each bucket of a throttle at which messages wait: its hash, and how many.
+    pub(crate) fn waiting_for(&self, throttle: u64) -> Vec<(u64, u64)> {
         let lines = self.lines.iter().filter(|(_, line)| line.throttle == throttle);
-        let first = |(id, line): (&u64, &Line)| {
-            Some((
-                *id,
-                line.messages,
-                self.classes.get(&self.order.first(*id)?.class)?.first().place,
-            ))
-        };
-        lines.filter_map(first).collect()
+        lines.map(|(id, line)| (*id, line.messages)).collect()
+    }
+
+    /// The first message that waits at a bucket.
+    pub(crate) fn first_at(&mut self, hash: u64) -> Option<Place> {
+        Some(self.classes.get(&self.order.first(hash)?.class)?.first().place)
     }
 
     /// About what it takes.

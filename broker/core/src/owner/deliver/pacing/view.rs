@@ -1,7 +1,7 @@
 //! Why the messages of a paced queue wait, and how many.
 
 use crate::api::{Fault, NoMessages, QueueId, QueueThrottles, Seq};
-use crate::event::Place;
+use crate::event::{BucketId, Place};
 use crate::owner::command::{ReplyTo, Select, Waiting};
 use crate::owner::deliver::{Deliveries, Sink};
 use crate::owner::shard::{Shard, read_places, wanted};
@@ -153,23 +153,28 @@ impl Deliveries {
                 }
                 (Select::All(_), Some(index)) => {
                     let all = index.waiting_for(*id).into_iter();
-                    all.for_each(|(hash, messages, _)| add(hash, &[], messages, None));
+                    all.for_each(|(hash, messages)| add(hash, &[], messages, None));
                 }
                 (Select::Hashes(_, hashes), Some(index)) => {
-                    let all =
-                        index.waiting_for(*id).into_iter().filter(|of| hashes.contains(&of.0));
-                    all.for_each(|(hash, messages, first)| add(hash, &[], messages, Some(first)));
+                    for &hash in hashes {
+                        if let Some(first) = index.first_at(hash) {
+                            add(
+                                hash,
+                                &[],
+                                index.waiting_at(BucketId { throttle: *id, hash }),
+                                Some(first),
+                            );
+                        }
+                    }
                 }
                 (Select::Oldest, Some(index)) => {
                     let all = index.waiting_for(*id);
-                    let oldest = all.iter().min_by_key(|(.., of)| (Reverse(of.band), of.offset));
-                    if let Some(&(hash, _, first)) = oldest {
-                        add(
-                            hash,
-                            &[],
-                            all.iter().map(|(_, messages, _)| messages).sum(),
-                            Some(first),
-                        );
+                    let firsts =
+                        all.iter().filter_map(|(hash, _)| Some((*hash, index.first_at(*hash)?)));
+                    if let Some((hash, first)) =
+                        firsts.min_by_key(|(_, of)| (Reverse(of.band), of.offset))
+                    {
+                        add(hash, &[], all.iter().map(|(_, messages)| messages).sum(), Some(first));
                     }
                 }
             }
