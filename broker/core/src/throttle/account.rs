@@ -8,7 +8,7 @@ use crate::api::{
     ActiveThrottle, BucketView, CountedLimit, Limit, QueueId, Throttle, ThrottleView,
 };
 use crate::name::QueueName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Keys that find no memory for a bucket share one of these. Their hashes are the numbers below this, which no key has.
 const OVERFLOW_BUCKETS: u64 = 256;
@@ -58,6 +58,8 @@ pub(super) struct Account {
     /// Until when buckets are closed.
     pub(super) holds: ByHash<u64>,
     claims: Claims,
+    /// The buckets that were freed last, each with the ledger's count of that. Its queues read this when they ask for news.
+    pub(super) freed: VecDeque<(u64, u64)>,
     pub(super) limited: u64,
     tokens_expired: u64,
     pub(super) tokens_unreported: u64,

@@ -91,6 +91,8 @@ pub(super) enum Source {
 pub(super) struct Subscriber {
     pub(super) throttles: Vec<u64>,
     pub(super) news: News,
+    /// Up to this count, freed buckets are in its news.
+    heard: u64,
     /// Somebody receives from it. Otherwise it is only looked at, and claims nothing.
     has_receivers: bool,
 }
@@ -106,6 +108,8 @@ pub(crate) struct Ledger {
     pub(super) lessees: BTreeMap<u8, Lessee>,
     /// The next number of a lease. Versions of declarations count with it.
     pub(super) numbers: u64,
+    /// How often a bucket was freed.
+    freed: u64,
     memory: Memory,
     /// At least as many as there are.
     holds: usize,
@@ -125,6 +129,7 @@ impl Ledger {
             shared: ByHash::default(),
             lessees: BTreeMap::new(),
             numbers: 0,
+            freed: 0,
             memory,
             holds: 0,
             holds_shortened: 0,
@@ -199,7 +204,8 @@ impl Ledger {
     /// Replaces what a queue's settings and sessions declare.
     pub(crate) fn declare(&mut self, queue: QueueId, name: &QueueName, all: Vec<ActiveThrottle>) {
         let ids: Vec<_> = all.iter().map(|of| self.id(&of.throttle.name)).collect();
-        let Subscriber { throttles: old, mut news, has_receivers } =
+        self.catch_up(queue);
+        let Subscriber { throttles: old, mut news, has_receivers, .. } =
             self.queues.remove(&queue).unwrap_or_default();
         for id in &old {
             self.accounts.entry(*id).or_default().leave(queue);
@@ -210,7 +216,8 @@ impl Ledger {
         }
         if !ids.is_empty() {
             news.changed |= ids != old;
-            self.queues.insert(queue, Subscriber { throttles: ids.clone(), news, has_receivers });
+            let (throttles, heard) = (ids.clone(), self.freed);
+            self.queues.insert(queue, Subscriber { throttles, news, heard, has_receivers });
         }
         if old.iter().chain(&ids).any(|id| self.is_shared(*id)) {
             self.numbers += 1;
@@ -232,20 +239,45 @@ impl Ledger {
         }
     }
 
+    /// It is noted once, because thousands of idle queues may have the throttle.
     fn tell_freed(&mut self, bucket: BucketId) {
-        self.tell(bucket.throttle, |news| news.free(bucket.hash));
+        let Some(Account { freed, .. }) = self.accounts.get_mut(&bucket.throttle) else { return };
+        if freed.back().is_some_and(|(_, hash)| *hash == bucket.hash) {
+            freed.pop_back();
+        } else if freed.len() > FREED_MAX {
+            // A queue that has missed this one still finds more than its news can hold.
+            freed.pop_front();
+        }
+        self.freed += 1;
+        freed.push_back((self.freed, bucket.hash));
+    }
+
+    /// Brings a queue's news up to date.
+    fn catch_up(&mut self, queue: QueueId) -> Option<&mut Subscriber> {
+        let subscriber = self.queues.get_mut(&queue)?;
+        let heard = std::mem::replace(&mut subscriber.heard, self.freed);
+        let throttles = subscriber.throttles.iter().filter(|_| heard < self.freed);
+        for Account { freed, .. } in throttles.filter_map(|id| self.accounts.get(id)) {
+            let first = freed.partition_point(|(count, _)| *count <= heard);
+            if freed.len() - first > FREED_MAX {
+                subscriber.news.changed = true;
+            } else {
+                freed.range(first..).for_each(|(_, hash)| subscriber.news.free(*hash));
+            }
+        }
+        Some(subscriber)
     }
 
     pub(crate) fn news(&mut self, queue: QueueId, has_receivers: bool, now: u64) -> News {
         self.lessee(queue).into_iter().for_each(|lessee| lessee.seen(queue, now));
-        let Some(subscriber) = self.queues.get_mut(&queue) else { return News::default() };
+        let Some(subscriber) = self.catch_up(queue) else { return News::default() };
         subscriber.has_receivers = has_receivers;
         std::mem::take(&mut subscriber.news)
     }
 
     /// Only that part of the news.
     pub(crate) fn freed(&mut self, queue: QueueId) -> Vec<u64> {
-        self.queues.get_mut(&queue).map(|of| std::mem::take(&mut of.news.freed)).unwrap_or_default()
+        self.catch_up(queue).map(|of| std::mem::take(&mut of.news.freed)).unwrap_or_default()
     }
 
     /// What is in effect for a queue, by name, with its own sessions.

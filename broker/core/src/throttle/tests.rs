@@ -172,3 +172,18 @@ fn g4_a_shard_that_returns_counts_once() {
     ledger.restore(&history, 1, 108 * SECOND, &stamp);
     assert_eq!([(); 2].map(|()| deliver(&mut ledger, 0, 108 * SECOND).is_ok()), [true, false]);
 }
+
+#[test]
+fn a_queue_hears_of_freed_buckets_when_it_asks_and_not_before() {
+    let mut ledger = ledger(&[(1, 1_000)], usize::MAX);
+    ledger.news(QUEUE, true, 0);
+    for (count, is_changed) in
+        [(3, false), (0, false), (1_024, false), (1_025, true), (3_000, true)]
+    {
+        (0..2 * count).for_each(|nth| ledger.hold(bucket(nth / 2), 1).unwrap());
+        assert!(ledger.queues[&QUEUE].news.freed.is_empty(), "an idle queue was visited");
+        let news = ledger.news(QUEUE, true, 0);
+        assert_eq!(news.changed, is_changed, "{count}");
+        assert!(is_changed || news.freed.into_iter().eq((0..count).map(|key| bucket(key).hash)));
+    }
+}
