@@ -36,9 +36,10 @@ TOLERANCE = 1.1
 SKIPPED = 77
 CONNECTIONS = 64
 LEASE_MS = 600_000
-# Whether publishes and acks take binary connections; the queues; the messages of a request; the requests of each connection.
+# Whether all requests take binary connections; the queues; the messages of a request; the requests of each connection.
 WORKLOADS = [(False, 1, 1, 12), (True, 1, 1, 12), (False, 64, 1, 12), (True, 64, 1, 12), (True, 1, 32, 2)]
 BINARY = {"messages": 1, "ack": 2}
+STREAM = 3
 FRAMES = "application/vnd.plimsoll.frames"
 PERIODIC = ["Owner>::tick", "::take_turn", "::sample_memory"]
 CALLS = re.compile(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", re.M)
@@ -52,10 +53,11 @@ class Client:
 
     def __init__(self, url: str, wants_binary: bool) -> None:
         self.socket = socket.create_connection(("127.0.0.1", urlsplit(url).port), 120)
-        self.file, self.is_binary = self.socket.makefile("rb"), False
+        self.file, self.is_binary, self.has_numbers = self.socket.makefile("rb"), False, False
         if wants_binary:
             self.socket.sendall(b"GET /api/v1/connection HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: plimsoll\r\n\r\n")
-            self.is_binary = self.read_http()[0] == 101
+            status, _ = self.read_http()
+            self.is_binary, self.has_numbers = status == 101, b"plimsoll-numbered-requests" in self.head
 
     def send(self, route: str, body: bytes) -> None:
         if self.is_binary:
@@ -67,7 +69,7 @@ class Client:
         self.socket.sendall(head + body)
 
     def read_http(self) -> tuple[int, bytes]:
-        head = b"".join(itertools.takewhile(bytes.strip, self.file))
+        self.head = head = b"".join(itertools.takewhile(bytes.strip, self.file))
         length = CONTENT_LENGTH.search(head)
         return int(head[9:12]), self.file.read(int(length[1]) if length else 0)
 
@@ -81,12 +83,57 @@ class Client:
         assert status == response.get("status", status) == 200, response
         return response
 
-    def streamed_receipt(self) -> str:
-        """With a credit of 1, each chunk is one frame."""
+
+class Worker:
+    """A stream and its acks. They share a binary connection if the build can do that."""
+
+    def __init__(self, url: str, queue: str, credit: int) -> None:
+        self.acks, self.frames = Client(url, True), b""
+        self.stream, ask = self.acks if self.acks.has_numbers else Client(url, False), {"credit": credit, "lease_ms": LEASE_MS}
+        if self.stream is self.acks:
+            self.send_numbered(STREAM, json.dumps({"queue": queue, **ask}).encode())
+        else:
+            self.stream.send(f"queue/{queue}/stream", json.dumps(ask).encode())
+            self.stream.read_http()
+
+    def send_numbered(self, kind: int, body: bytes) -> None:
+        """The kind serves as the number too."""
+        self.acks.socket.sendall(struct.pack("<HHI", kind, kind, len(body)) + body)
+
+    def send(self, route: str, body: bytes) -> None:
+        if self.stream is self.acks:
+            self.send_numbered(BINARY[route], body)
+        else:
+            self.acks.send(route, body)
+
+    def read(self) -> Any:
+        if self.stream is not self.acks:
+            return self.acks.read()
+        while self.read_more() == STREAM:
+            pass
+
+    def read_more(self) -> int:
+        file = self.stream.file
+        if self.stream is not self.acks:
+            self.frames += file.read(int(file.readline(), 16) + 2)[:-2]
+            return STREAM
+        status, number, length = struct.unpack("<HHI", file.read(8))
+        body = file.read(length)
+        assert status == (206 if number == STREAM else 200), body
+        self.frames += body if number == STREAM else b""
+        return int(number)
+
+    def take(self, length: int) -> bytes:
+        while len(self.frames) < length:
+            self.read_more()
+        taken, self.frames = self.frames[:length], self.frames[length:]
+        return taken
+
+    def receipt(self) -> str:
         while True:
-            chunk = self.file.read(int(self.file.readline(), 16) + 2)
-            if receipt := json.loads(chunk[8 : 8 + int.from_bytes(chunk[:4], "little")]).get("receipt"):
-                return receipt
+            line, _ = map(self.take, struct.unpack("<II", self.take(8)))
+            if receipt := json.loads(line).get("receipt"):
+                return str(receipt)
 
 
 def acks(queues: list[str], receipts: list[list[str]]) -> list[tuple[str, bytes]]:
@@ -103,7 +150,7 @@ class Counter:
     def __init__(self, broker: Broker, scratch: str) -> None:
         self.broker, self.scratch, self.pid = broker, scratch, broker.program.process.pid
 
-    def together(self, clients: list[Client], requests: list[tuple[str, bytes]]) -> list[Any]:
+    def together(self, clients: list[Client] | list[Worker], requests: list[tuple[str, bytes]]) -> list[Any]:
         os.kill(self.pid, signal.SIGSTOP)
         for client, request in zip(clients, requests, strict=True):
             client.send(*request)
@@ -139,19 +186,16 @@ class Counter:
             self.together(senders, some)
         return counts | self.since_last_time("ack", messages)
 
-    def by_streams(self, senders: list[Client], names: list[str], rounds: int) -> tuple[int, int]:
+    def by_streams(self, senders: list[Client], names: list[str], size: int, rounds: int) -> tuple[int, int]:
         """An ack, and the delivery that it makes room for."""
-        streams = [Client(self.broker.url, False) for _ in names]
-        for stream, name in zip(streams, names, strict=True):
-            stream.send(f"queue/{name}/stream", json.dumps({"credit": 1, "lease_ms": LEASE_MS}).encode())
-            stream.read_http()
-        self.publish(senders, names, 1, rounds + 1)
-        receipts = [[stream.streamed_receipt()] for stream in streams]
+        workers = [Worker(self.broker.url, name, size) for name in names]
+        self.publish(senders, names, size, rounds + 1)
+        receipts = [[worker.receipt() for _ in range(size)] for worker in workers]
         self.since_last_time("start", 1)
         for _ in range(rounds):
-            self.together(senders, acks(names, receipts))
-            receipts = [[stream.streamed_receipt()] for stream in streams]
-        return self.since_last_time("stream", rounds * CONNECTIONS)["stream"]
+            self.together(workers, acks(names, receipts))
+            receipts = [[worker.receipt() for _ in range(size)] for worker in workers]
+        return self.since_last_time("stream", rounds * size * CONNECTIONS)["stream"]
 
     def rows(self, is_binary: bool, queues: int, size: int, rounds: int) -> Counts:
         names = [f"q-{is_binary}-{queues}-{size}-{nth % queues}" for nth in range(CONNECTIONS)]
@@ -161,8 +205,8 @@ class Counter:
         # This makes the queues' logs, and lets buffers grow.
         self.by_receives(senders, names, size, 2)
         counts = self.by_receives(senders, names, size, rounds)
-        if is_binary and size == 1:
-            both, ack = self.by_streams(senders, names, rounds), counts["ack"]
+        if is_binary:
+            both, ack = self.by_streams(senders, names, size, rounds), counts["ack"]
             counts = {"publish": counts["publish"], "stream": (both[0] - ack[0], both[1] - ack[1]), "ack": ack}
         way = f"{queues} queue{'s' * (queues > 1)}, {size} a request, {'binary' if is_binary else 'HTTP'}"
         return {f"{way}: {row}": values for row, values in counts.items()}

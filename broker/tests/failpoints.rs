@@ -224,6 +224,9 @@ async fn each_planted_fault_is_found_by_its_check() {
     finds("answer_before_sync", checks::what_is_answered_survives_a_power_cut(), "life 1").await;
     finds("neighbours_result", checks::each_ack_gets_its_own_result(), "foreign").await;
     finds("late_lines_dropped", checks::slow_queues_get_their_lines_too(), "are missing").await;
+    finds("cancel_ignored", checks::a_cancelled_stream_takes_nothing_more(), "still runs").await;
+    let check = checks::an_ack_amid_a_batch_leaves_the_other_leases();
+    finds("range_start_lost", check, "never ends").await;
     finds("credit_not_taken", checks::a_stream_gets_its_credit_and_no_more(), "before the").await;
     finds("move_unconfirmed", sharing::a_refused_publish_reaches_no_log(), "refused").await;
     finds("free_before_move", sharing::a_backlog_survives_moves_that_fail(), "the backlog").await;

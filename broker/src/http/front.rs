@@ -321,7 +321,7 @@ pub(super) fn with_hints(mut answer: Answer, problem: &Problem) -> Answer {
 }
 
 /// What every answer has.
-fn finished(
+pub(super) fn finished(
     answer: Answer,
     id: &str,
     head: bool,

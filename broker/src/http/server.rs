@@ -9,7 +9,7 @@ use super::link::{self, Io, Link};
 use super::options::{AccessOptions, HttpOptions, Listen, Timers};
 use super::pages::{Api, Pages, Reply};
 use super::watch::{Peer, Verdict};
-use super::websocket::Upgrade;
+use super::websocket::{Upgrade, Way};
 use super::{legacy, socket};
 use crate::api::Setting;
 use crate::broker::Broker;
@@ -427,7 +427,10 @@ pub(super) async fn serve(
             biased;
             ended = socket.drive(connection.as_mut()) => {
                 return match ended {
-                    Ok(()) => link.upgrade.run().await,
+                    Ok(()) => {
+                        let (entry, socket) = (Arc::clone(&entry), Arc::clone(stream));
+                        link.upgrade.run(Way { entry, link: Arc::clone(link), socket }).await;
+                    }
                     Err(error) => tracing::debug!(%error, "a connection ended"),
                 };
             }

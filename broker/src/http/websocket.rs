@@ -2,6 +2,8 @@
 
 use super::answer::Answer;
 use super::error::Problem;
+use super::front::Entry;
+use super::link::Link;
 use super::options::Timers;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +19,8 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
@@ -30,7 +33,16 @@ const READ_MAX: usize = 4 << 10;
 
 /// What a connection's task goes on with after HTTP has ended. So a WebSocket counts as a connection, and ends with the server.
 #[derive(Default)]
-pub(super) struct Upgrade(Mutex<Option<BoxFuture<'static, ()>>>);
+pub(super) struct Upgrade(Mutex<Option<Work>>);
+
+type Work = Box<dyn FnOnce(Way) -> BoxFuture<'static, ()> + Send>;
+
+/// How the requests of a connection get in. The work is given this only when it runs, because the link owns the work.
+pub(super) struct Way {
+    pub(super) entry: Arc<Entry>,
+    pub(super) link: Arc<Link>,
+    pub(super) socket: Arc<TcpStream>,
+}
 
 impl fmt::Debug for Upgrade {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -39,14 +51,18 @@ impl fmt::Debug for Upgrade {
 }
 
 impl Upgrade {
-    pub(super) fn set(&self, work: impl Future<Output = ()> + Send + 'static) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::pin(work));
+    pub(super) fn set<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Way) -> F + Send + 'static,
+    ) {
+        let work: Work = Box::new(|way| Box::pin(work(way)));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
     }
 
-    pub(super) async fn run(&self) {
+    pub(super) async fn run(&self, way: Way) {
         let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(work) = work {
-            work.await;
+            work(way).await;
         }
     }
 }

@@ -85,7 +85,7 @@ pub(super) async fn stream(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
 pub(super) async fn socket(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let listener = listen(call, fields).await?;
     let (answer, socket) = websocket::accept(call.parts, call.front.common.timers)?;
-    call.link.upgrade.set(async move {
+    call.link.upgrade.set(|_| async move {
         if let Some(socket) = socket.await {
             send_to_socket(listener, socket).await;
         }

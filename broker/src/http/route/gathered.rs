@@ -44,7 +44,7 @@ pub(super) const ACK: Route = Route {
 pub(super) const CONNECTION: Route = get(
     "/api/v1/connection",
     Endpoint::Connection,
-    "Turns a connection of HTTP/1.1 into a binary one, for publishes and acks.",
+    "Turns a connection of HTTP/1.1 into a binary one, for publishes, acks and streams.",
     NO_QUERY,
     &[Success { status: 101, ..ok("Binary requests can follow.", TEXT) }],
 );

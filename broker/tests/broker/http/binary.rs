@@ -1,6 +1,8 @@
 //! Binary connections.
 
-use broker_tests::binary::{ACK, Binary, PUBLISH, binary, frame};
+use broker_tests::binary::{
+    ACK, Binary, CANCEL, Numbered, PUBLISH, STREAM, binary, frame, numbered,
+};
 use broker_tests::checks::http as checks;
 use broker_tests::served::Served;
 use serde_json::json;
@@ -130,4 +132,128 @@ async fn a_stop_ends_an_idle_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_queues_get_their_lines_too() {
     checks::slow_queues_get_their_lines_too().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_connection_carries_the_streams_of_many_queues_and_their_acks() {
+    let served = Served::new().await;
+    let mut conn = Numbered::open(&served, "").await;
+    let (queues, payloads) = (["a", "b/ü %", "c.."], ["x".repeat(100_000), String::new()]);
+    for (number, queue) in (1..).zip(queues) {
+        let path = queue.replace('%', "%25").replace('/', "%2F").replace("ü ", "%C3%BC%20");
+        served.declare(&path).await;
+        conn.stream(number, queue, 1).await;
+        for payload in &payloads {
+            served.publish(&path, payload).await;
+        }
+    }
+    for payload in payloads {
+        for (number, queue) in (1..).zip(queues) {
+            let message = conn.line(number, "receipt").await;
+            assert_eq!(message["payload"], payload);
+            assert_eq!(conn.ack(9, queue, &message).await.by_queue()[queue]["results"][0], "done");
+        }
+    }
+    budget_is_free(&served).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_error_of_a_request_with_a_number_ends_only_that_request() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let admin = served.admin().await;
+    let (token, id) = served.token(&admin, json!({ "rights": ["consume"], "prefix": "j" })).await;
+    let mut conn = Numbered::open(&served, &token).await;
+    conn.stream(1, "jobs", 1).await;
+    for (kind, body, status, says) in [
+        (STREAM, json!({ "queue": "jbos" }), 404, "QUEUE_NOT_FOUND"),
+        (STREAM, json!({ "queue": "other" }), 403, "other"),
+        (STREAM, json!({ "queue": ".." }), 400, "name"),
+        (STREAM, json!({ "credit": 1 }), 400, "in the field queue"),
+        (STREAM, json!({ "queue": "jobs", "credits": 1 }), 400, "credit"),
+        (STREAM, json!([]), 400, "object"),
+        (ACK, json!({ "queues": [] }), 400, "0 receipts"),
+    ] {
+        conn.send(kind, 2, body).await;
+        let reply = conn.reply(2).await.has(status);
+        assert!(reply.text().contains(says), "{reply:?}");
+    }
+    served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.has(200);
+    assert_eq!(conn.line(1, "end").await["status"], 401);
+    conn.reply(1).await.has(200);
+    conn.send(STREAM, 1, json!({ "queue": "jobs" })).await;
+    conn.reply(1).await.has(401);
+    conn.ack(1, "jobs", &json!({ "receipt": "x" })).await.has(401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_use_of_numbers_is_named_and_ends_the_connection() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let stream = |number| numbered(STREAM, number, &json!({ "queue": "jobs" }));
+    for (wrong, says) in [
+        (stream(1), "request 1 is still running"),
+        (binary(PUBLISH, &job(b"")), "each needs one"),
+        (numbered(PUBLISH, 2, &json!({})), "no request of kind 1 with a number"),
+        ((2..=129).flat_map(stream).collect(), "at most 128 requests"),
+        ([CANCEL | 1 << 16, u32::MAX].map(u32::to_le_bytes).concat(), "at most 262144"),
+    ] {
+        let mut conn = Numbered::open(&served, "").await;
+        conn.conn.send([stream(1), wrong].concat()).await;
+        let reply = conn.reply(0).await;
+        assert!(reply.text().contains(says), "{reply:?}");
+        assert!(conn.conn.ends().await, "{says}");
+    }
+    Binary::open(&served, "").await.ask(STREAM, b"{}").await.has(400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_requests_leave_the_broker_whole() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let mut random = fastrand::Rng::with_seed(1);
+    let acks = json!({ "queues": [{ "queue": "jobs", "receipts": ["x"] }] });
+    let bodies = [json!({ "queue": "jobs" }), acks, json!(0)];
+    for _ in 0..100 {
+        let mut request =
+            |_| numbered(random.u32(2..=4), random.u16(1..40), &bodies[random.usize(..3)]);
+        let mut bytes = Vec::from_iter((0..20).flat_map(&mut request));
+        let at = random.usize(..bytes.len());
+        bytes[at] = random.u8(..);
+        Binary::open(&served, "").await.0.send(&bytes[..random.usize(at..=bytes.len())]).await;
+    }
+    until("no stream is left", async || {
+        served.get("/queue/jobs/consumers").await["consumers"][0]["waiting"] == 0
+    })
+    .await;
+    budget_is_free(&served).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_gives_each_stream_its_last_line() {
+    let served = Served::with(|http| http.timers.stop = Duration::from_secs(3_600)).await;
+    served.declare("jobs").await;
+    let mut conn = Numbered::open(&served, "").await;
+    for number in [1, 2] {
+        conn.stream(number, "jobs", 1).await;
+    }
+    let read = async {
+        for number in [1, 2] {
+            assert_eq!(conn.line(number, "end").await["status"], 503);
+            conn.reply(number).await.has(200);
+        }
+        assert!(conn.conn.ends().await);
+        drop(conn);
+    };
+    tokio::join!(served.again(|_| {}), read);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_stream_takes_nothing_more() {
+    checks::a_cancelled_stream_takes_nothing_more().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ack_amid_a_batch_leaves_the_other_leases() {
+    checks::an_ack_amid_a_batch_leaves_the_other_leases().await;
 }

@@ -1,6 +1,6 @@
 //! Checks of the rules for gathered requests and streams. `tests/failpoints.rs` shows that each finds its planted fault.
 
-use crate::binary::{Binary, PUBLISH, frame};
+use crate::binary::{Binary, CANCEL, Numbered, PUBLISH, frame};
 use crate::served::Served;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll_broker::broker::Broker;
@@ -45,6 +45,39 @@ pub async fn slow_queues_get_their_lines_too() {
         let stored = lines.as_object().unwrap().values().filter(|of| of["results"][0]["id"] == id);
         assert_eq!(stored.count(), 100, "lines are missing");
     }
+}
+
+pub async fn a_cancelled_stream_takes_nothing_more() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    let mut conn = Numbered::open(&served, "").await;
+    let first = conn.stream(1, "jobs", 5).await;
+    conn.send(CANCEL, 1, json!({})).await;
+    conn.reply(1).await.has(200);
+    // Its number is free, and one that is not running is no error.
+    conn.send(CANCEL, 2, json!({})).await;
+    conn.stream(1, "jobs", 5).await;
+    let ended = async || {
+        let end = json!({ "stream": first }).to_string();
+        served.ask("POST", "/api/v1/queue/jobs/stream/end", end).await.json()["ended"] == true
+    };
+    served.publish("jobs", "x").await;
+    let message = conn.line(1, "receipt").await;
+    assert!(!ended().await, "the cancelled stream still runs");
+    assert_eq!(message["attempts"], 1);
+}
+
+pub async fn an_ack_amid_a_batch_leaves_the_other_leases() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    for _ in 0..3 {
+        served.publish("jobs", "x").await;
+    }
+    let got = served.receive("jobs", json!({ "max": 3, "lease_ms": 1_000 })).await;
+    let middle = json!({ "receipt": got["messages"][1]["receipt"] }).to_string();
+    served.ask("POST", "/api/v1/queue/jobs/ack", middle).await.has(200);
+    let again = served.receive("jobs", json!({ "wait_ms": 20_000 })).await;
+    assert_eq!(again["messages"][0]["id"], "1", "its lease never ends");
 }
 
 pub async fn a_stream_gets_its_credit_and_no_more() {

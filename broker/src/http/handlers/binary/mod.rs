@@ -1,45 +1,40 @@
-//! Binary connections: publishes and acks for many queues, without the cost of an HTTP request for each.
-//! `docs/reference/http/publish.md` describes the bytes.
+//! Binary connections: publishes, acks and streams of many queues, without the cost of an HTTP request for each.
+//! `docs/reference/http/binary.md` describes the bytes.
+
+mod numbered;
+mod wire;
 
 use super::gathered::{self, Asker, Lines};
 use super::{Call, Given, publish};
 use crate::failpoints::is_planted;
 use crate::http::answer::Answer;
-use crate::http::body::{JSON_MAX, Takes, too_slow};
+use crate::http::body::{JSON_MAX, Takes};
 use crate::http::coalesce::Coalescing;
 use crate::http::error::{Code, Problem};
-use crate::http::front::Front;
-use crate::http::link::Io;
-use crate::http::options::Timers;
+use crate::http::front::{Front, failed};
 use crate::http::watch::{Peer, Verdict};
+use crate::http::websocket::Way;
 use crate::http::wire::{Encoding, request};
 use crate::service::{Body, Caller, Hold, Operation};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http::header::{CONNECTION, CONTENT_TYPE, UPGRADE};
 use http::request::Parts;
-use http::{Method, Request, Uri};
+use http::{HeaderMap, HeaderName, Method, Request, Uri};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::upgrade::downcast;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
+use wire::{ACK, Head, LAST, PARTIAL, PUBLISH, Wire};
 
 /// The value of `Upgrade`.
 const PROTOCOL: &str = "plimsoll";
-/// The kinds of requests.
-const PUBLISH: u32 = 1;
-const ACK: u32 = 2;
-/// The status of a response's last part, and of the parts before it.
-const LAST: u16 = 200;
-const PARTIAL: u16 = 206;
-/// The bytes before a body: its kind or status, and its length.
-const HEAD: usize = 8;
-/// So many bytes are read before the budget is asked.
-const BUFFER: usize = 4 << 10;
+/// The header that says how many requests with a number can run at once.
+const NUMBERED: HeaderName = HeaderName::from_static("plimsoll-numbered-requests");
 
 pub(super) fn open(call: &Call<'_>) -> Given {
     let to = call.parts.headers.get(UPGRADE);
@@ -52,32 +47,53 @@ pub(super) fn open(call: &Call<'_>) -> Given {
         return Err(Problem::invalid(said));
     };
     let (front, peer) = (Arc::clone(call.front), Arc::clone(call.peer));
-    let (caller, id) = (call.caller.clone(), call.id.to_owned());
-    call.link.upgrade.set(async move {
+    let (caller, id, headers) =
+        (call.caller.clone(), call.id.to_owned(), call.parts.headers.clone());
+    call.link.upgrade.set(|way| async move {
         let Ok(Ok(upgraded)) = timeout(front.common.timers.linger, upgrade).await else { return };
         let Ok(parts) = downcast::<TokioIo<Coalescing>>(upgraded) else { return };
         let wire = Wire { io: parts.io.inner().take(), read: parts.read_buf[..].into() };
-        let routes = ["/api/v1/messages", "/api/v1/ack"].map(post);
-        Session { front, peer, caller, id, routes }.run(wire).await;
+        let routes = ["/api/v1/messages", "/api/v1/ack"].map(Uri::from_static).map(post);
+        Session { front, peer, way, caller, id, headers, routes }.run(wire).await;
     });
     let mut answer = Answer::text(101, "").with(CONNECTION, "Upgrade").with(UPGRADE, PROTOCOL);
     answer.headers.remove(CONTENT_TYPE);
+    answer.headers.insert(NUMBERED, numbered::RUNNING_MAX.into());
     Ok(answer)
 }
 
-fn post(path: &'static str) -> Parts {
+fn post(path: Uri) -> Parts {
     let (mut parts, ()) = Request::new(()).into_parts();
-    (parts.method, parts.uri) = (Method::POST, Uri::from_static(path));
+    (parts.method, parts.uri) = (Method::POST, path);
     parts
+}
+
+fn check_len(len: usize) -> Result<(), Problem> {
+    if len <= JSON_MAX {
+        return Ok(());
+    }
+    let said = format!("the body has {len} bytes, at most {JSON_MAX} are allowed");
+    Err(Problem::new(Code::BodyTooLarge, said))
+}
+
+/// Polls a future only when it was woken itself, and not each time that its task is.
+fn seldom(future: impl Future<Output = ()>) -> impl Future {
+    FuturesUnordered::from_iter([future]).into_future()
+}
+
+fn stops() -> io::Error {
+    io::Error::other("the server stops")
 }
 
 struct Session {
     front: Arc<Front>,
     peer: Arc<Peer>,
+    way: Way,
     /// Each request checks that its login is still valid.
     caller: Caller,
-    /// The id of the request that has opened it.
+    /// The id and the headers of the request that has opened it.
     id: String,
+    headers: HeaderMap,
     /// The HTTP requests that a publish and an ack stand for.
     routes: [Parts; 2],
 }
@@ -93,28 +109,25 @@ impl Session {
         tokio::select! {
             biased;
             Err(error) = self.serve(&mut wire) => tracing::debug!(%error, "a binary connection ended"),
-            () = watch => {}
+            _ = seldom(watch) => {}
         }
     }
 
-    async fn serve(&self, wire: &mut Wire) -> io::Result<std::convert::Infallible> {
-        let mut stopped = pin!(self.front.common.stopped());
+    async fn serve(&self, wire: &mut Wire) -> io::Result<()> {
+        let mut stopped = pin!(seldom(self.front.common.stopped()));
         loop {
-            let (kind, len) = tokio::select! {
+            let head = tokio::select! {
                 biased;
                 head = wire.head() => head?,
-                () = &mut stopped => return Err(io::Error::other("the server stops")),
+                _ = &mut stopped => return Err(stops()),
             };
+            if head.number != 0 {
+                return Box::pin(self.serve_numbered(wire, head)).await;
+            }
             let _running = self.peer.request(false);
-            let Lines { mut body, late, .. } = match self.answer(wire, kind, len).await {
+            let Lines { mut body, late, .. } = match self.answer(wire, head).await {
                 Ok(lines) => lines,
-                Err(problem) => {
-                    let status = problem.status().as_u16();
-                    wire.send(status, &Answer::json(status, &problem.body(&self.id)).body).await?;
-                    // Its body may be unread.
-                    self.peer.linger();
-                    return Err(io::Error::other(problem.message.to_string()));
-                }
+                Err(problem) => return Err(self.refuse(wire, &problem).await),
             };
             if let Some(mut late) = late.filter(|_| !is_planted("late_lines_dropped")) {
                 wire.send(PARTIAL, &std::mem::take(&mut body)).await?;
@@ -124,26 +137,42 @@ impl Session {
             }
             wire.send(LAST, &body).await?;
             if self.front.common.is_stopping() {
-                return Err(io::Error::other("the server stops"));
+                return Err(stops());
             }
         }
     }
 
-    async fn answer(&self, wire: &mut Wire, kind: u32, len: usize) -> Result<Lines, Problem> {
+    /// Says why the connection ends.
+    async fn refuse(&self, wire: &mut Wire, problem: &Problem) -> io::Error {
+        let Answer { status, body, .. } = failed(problem, &self.id);
+        // The request's body may be unread.
+        self.peer.linger();
+        let sent = wire.send(status.as_u16(), &body).await;
+        sent.err().unwrap_or_else(|| io::Error::other(problem.message.to_string()))
+    }
+
+    fn asker(&self, kind: u16) -> Asker<'_> {
+        let parts = &self.routes[usize::from(kind == ACK)];
+        Asker { front: &self.front, caller: &self.caller, parts, id: &self.id }
+    }
+
+    async fn answer(
+        &self,
+        wire: &mut Wire,
+        Head { kind, len, .. }: Head,
+    ) -> Result<Lines, Problem> {
         let (front, caller) = (&self.front, &self.caller);
-        let asker =
-            |route: usize| Asker { front, caller, parts: &self.routes[route], id: &self.id };
         if !matches!(kind, PUBLISH | ACK) {
-            let said =
-                format!("there is no request of kind {kind}; 1 publishes, and 2 acknowledges");
+            let said = format!(
+                "there is no request of kind {kind} without a number; 1 publishes, and 2 acknowledges"
+            );
             return Err(Problem::invalid(said));
-        } else if len > JSON_MAX {
-            let said = format!("the body has {len} bytes, at most {JSON_MAX} are allowed");
-            return Err(Problem::new(Code::BodyTooLarge, said));
-        } else if kind == ACK {
+        }
+        check_len(len)?;
+        if kind == ACK {
             caller.check_serving(Operation::Consume).await?;
             let acks = request::read(&self.read(wire, Takes::Json, len).await?.0)?;
-            return gathered::ack_in(asker(1), acks).await;
+            return gathered::ack_in(self.asker(ACK), acks).await;
         }
         let bill = Arc::new(caller.bill());
         let published = async {
@@ -152,7 +181,7 @@ impl Session {
             let body = Body { len: Some(len as u64), message: None, may_wait: true };
             let admitted = caller.admit(&bill, None, body).await?;
             let read = publish::admitted(admitted, self.read(wire, Takes::Lines, len).await)?;
-            gathered::publish_to(asker(0), &bill, Encoding::Frames, read).await
+            gathered::publish_to(self.asker(PUBLISH), &bill, Encoding::Frames, read).await
         };
         let published: Result<Lines, Problem> = published.await;
         let hint = match &published {
@@ -174,50 +203,6 @@ impl Session {
         let mut hold = Hold::default();
         let covered = self.front.service.budget().cover(takes.part(), &mut hold, takes.weight(len));
         covered.await.map_err(|error| self.caller.conceal(error))?;
-        if wire.read.len() >= len {
-            return Ok((wire.read.split_to(len).freeze(), hold));
-        }
-        let timers = &self.front.common.timers;
-        let body = Box::pin(timeout(timers.body, wire.long_body(len, timers))).await;
-        Ok((body.map_err(|_| too_slow())??, hold))
-    }
-}
-
-struct Wire {
-    io: Box<dyn Io>,
-    read: BytesMut,
-}
-
-impl Wire {
-    /// The kind and the length of the next request. Safe to cancel.
-    async fn head(&mut self) -> io::Result<(u32, usize)> {
-        while self.read.len() < HEAD {
-            self.read.reserve(BUFFER - self.read.len());
-            if self.io.read_buf(&mut self.read).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok((self.read.get_u32_le(), self.read.get_u32_le() as usize))
-    }
-
-    /// A body that is longer than what has been read.
-    async fn long_body(&mut self, len: usize, timers: &Timers) -> Result<Bytes, Problem> {
-        let mut body = Vec::with_capacity(len);
-        body.extend_from_slice(&self.read.split());
-        let mut rest = (&mut self.io).take((len - body.len()) as u64);
-        while body.len() < len {
-            let read = timeout(timers.body_idle, rest.read_buf(&mut body)).await;
-            if !matches!(read.map_err(|_| too_slow())?, Ok(1..)) {
-                return Err(Problem::invalid("the body ended early"));
-            }
-        }
-        Ok(body.into())
-    }
-
-    async fn send(&mut self, status: u16, body: &[u8]) -> io::Result<()> {
-        let head = [status.into(), u32::try_from(body.len()).map_err(io::Error::other)?];
-        let head = head.map(u32::to_le_bytes);
-        self.io.write_all_buf(&mut Buf::chain(head.as_flattened(), body)).await?;
-        self.io.flush().await
+        Ok((wire.body(len, &self.front.common.timers).await?, hold))
     }
 }
