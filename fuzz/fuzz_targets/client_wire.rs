@@ -85,6 +85,12 @@ fuzz_target!(|input: (u8, &[u8])| {
         assert_eq!(response(&bytes, piece), response(&bytes, usize::MAX));
     }
     assert_eq!(parts(bytes, piece), parts(bytes, usize::MAX));
+    let (mut read, mut again) = (BytesMut::from(bytes), Vec::new());
+    while let Some((status, number, body)) = http1::take_numbered(&mut read) {
+        again.extend([status, number].map(u16::to_le_bytes).concat());
+        again.extend([&(body.len() as u32).to_le_bytes()[..], &body].concat());
+    }
+    assert_eq!([&again[..], &read[..]].concat(), bytes);
     pace(200, bytes);
     pace(429, bytes);
     let (mut read, mut again) = (BytesMut::from(bytes), Vec::new());

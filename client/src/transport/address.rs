@@ -5,7 +5,7 @@ use super::body::Watched;
 use super::open::Source;
 use super::spread::Spread;
 use super::tls::{self, Connector, Tls};
-use super::{Ask, HUNG, Lane, Open, USE_HTTP1, Wire, chain, direct, frames, late, lost};
+use super::{Ask, HUNG, Lane, Open, USE_HTTP1, Wire, chain, direct, frames, late, lost, numbered};
 use crate::error::{Advice, Error};
 use crate::lock;
 use http::{HeaderValue, Request, Uri, header};
@@ -126,6 +126,11 @@ impl Address {
         patience: Duration,
         hung: impl Future<Output = ()>,
     ) -> Result<Open, Error> {
+        if let Some(pool) = self.direct.as_ref().filter(|_| ask.lane == Lane::Stream)
+            && let Some(response) = Box::pin(pool.stream(&ask)).await
+        {
+            return self.opened(response, Lane::Stream, patience, hung).await;
+        }
         let body = Watched::new(ask.body.clone());
         let (sent, mut connection, lane) = (body.sent(), None, ask.lane);
         let exchanged = tokio::select! {
@@ -188,19 +193,43 @@ impl Address {
         hung: impl Future<Output = ()>,
     ) -> Result<Open, Error> {
         let pool = self.direct.as_ref().filter(|_| ask.body.len() <= direct::BODY_MAX);
+        // A dead connection is noticed as soon as a ping would, which leaves time for another try.
+        let short = patience.min(2 * PING);
+        let for_acks = pool.filter(|_| ask.lane == Lane::Settle);
+        if let Some(response) = for_acks.and_then(|pool| pool.send_numbered(ask.lane, &ask.body)) {
+            return self.opened(response, ask.lane, short, hung).await;
+        }
         let Some((pool, mut connection)) = pool.and_then(|pool| Some((pool, pool.take()?))) else {
             return Box::pin(self.open_unless(ask, patience, hung)).await;
         };
-        // A dead connection is noticed as soon as a ping would, which leaves time for another try.
-        let patience = patience.min(2 * PING);
-        let sent = tokio::select! {
+        let head = self.head(pool.send(&mut connection, &ask), short, hung).await?;
+        Ok(Open::new(head, Source::Direct(connection), Arc::clone(&self.base)))
+    }
+
+    async fn opened(
+        &self,
+        mut response: numbered::Response,
+        lane: Lane,
+        patience: Duration,
+        hung: impl Future<Output = ()>,
+    ) -> Result<Open, Error> {
+        let head = self.head(response.head(lane), patience, hung).await?;
+        Ok(Open::new(head, Source::Numbered(response), Arc::clone(&self.base)))
+    }
+
+    /// Waits for the head of a response on a direct connection.
+    async fn head(
+        &self,
+        head: impl Future<Output = std::io::Result<Head>>,
+        patience: Duration,
+        hung: impl Future<Output = ()>,
+    ) -> Result<Head, Error> {
+        let head = tokio::select! {
             biased;
-            sent = timeout(patience, pool.send(&mut connection, &ask)) => sent,
+            head = timeout(patience, head) => head,
             () = hung => return Err(lost(&self.base, HUNG)),
         };
-        let head =
-            sent.map_err(|_| late(&self.base, patience))?.map_err(|why| lost(&self.base, why))?;
-        Ok(Open::new(head, Source::Direct(connection), Arc::clone(&self.base)))
+        head.map_err(|_| late(&self.base, patience))?.map_err(|why| lost(&self.base, why))
     }
 
     async fn exchange(

@@ -19,6 +19,8 @@ pub(super) struct Head {
     pub(super) node: Option<u64>,
     /// The node that it passed the request on to.
     pub(super) owner: Option<u64>,
+    /// How many requests with a number can run at once, if it makes a binary connection.
+    pub(super) numbered: Option<u64>,
 }
 
 impl Head {
@@ -37,6 +39,7 @@ impl Head {
             retry_after,
             node: number("plimsoll-node"),
             owner: number("plimsoll-owner"),
+            numbered: (status == 101).then(|| number("plimsoll-numbered-requests")).flatten(),
         }
     }
 

@@ -210,6 +210,8 @@ impl Watch {
     fn opened(self, opened: Result<Open, Error>, queue: Option<&str>) -> Result<Open, Error> {
         let mut open = opened.inspect_err(|_| self.failed())?;
         self.cluster.routes().met(self.at, open.head.node, Instant::now());
+        // A binary response does not say whether it was forwarded.
+        let queue = queue.filter(|_| open.head.numbered.is_none());
         self.answered(queue, open.head.status, open.head.owner);
         open.watch = Some(Box::new(self));
         Ok(open)

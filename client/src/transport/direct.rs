@@ -3,13 +3,15 @@
 //! A request over hyper's pool passes three tasks, and HTTP/2 costs both sides as much again. Nothing depends on these connections: they
 //! are made and tried out in the background, and a request that finds none free takes the usual way.
 //!
-//! Where the broker offers it, they become binary connections, which save both sides the HTTP around each request.
+//! Where the broker offers it, they become binary connections, which save both sides the HTTP around each request. Streams take one
+//! over, and [share it](super::numbered) with their acks.
 //!
 //! The try also shows whether the way is *clear*: no HTTP proxy stands before the broker. A proxy may route by the queue in the path, or
 //! buffer responses. So requests for many queues, and streams, need a clear way.
 
 use super::answer::Head;
 use super::http1::{Left, take_head, take_part};
+use super::numbered::{Numbered, Response, stream_request};
 use super::tls::{Connector, Stream};
 use super::{Ask, Lane};
 use crate::lock;
@@ -55,6 +57,8 @@ pub(super) struct Pool {
     is_clear: AtomicBool,
     /// Held while a connection is made.
     connecting: tokio::sync::Mutex<()>,
+    /// Held while a stream looks for a connection, so that those that begin together share one.
+    sharing: tokio::sync::Mutex<()>,
     places: Arc<Semaphore>,
     state: Mutex<State>,
 }
@@ -62,6 +66,8 @@ pub(super) struct Pool {
 #[derive(Debug)]
 struct State {
     idle: Vec<(Connection, Instant)>,
+    /// Those that streams have taken over.
+    numbered: Vec<Weak<Numbered>>,
     /// How many requests found none, and since when they count.
     missed: (u32, Instant),
     paused_until: Option<Instant>,
@@ -89,13 +95,19 @@ impl Pool {
         token: Option<HeaderValue>,
         is_clear: bool,
     ) -> Arc<Self> {
-        let state = State { idle: Vec::new(), missed: (0, Instant::now()), paused_until: None };
+        let state = State {
+            idle: Vec::new(),
+            numbered: Vec::new(),
+            missed: (0, Instant::now()),
+            paused_until: None,
+        };
         Arc::new(Self {
             base,
             connector,
             token,
             is_clear: is_clear.into(),
             connecting: ().into(),
+            sharing: ().into(),
             places: Arc::new(Semaphore::new(CONNECTIONS)),
             state: state.into(),
         })
@@ -130,6 +142,31 @@ impl Pool {
         drop(state);
         self.missed();
         None
+    }
+
+    /// Sends a request over a connection of streams, if one has room.
+    pub(super) fn send_numbered(&self, lane: Lane, body: &[u8]) -> Option<Response> {
+        lock(&self.state).numbered.iter().find_map(|over| over.upgrade()?.send(lane, body))
+    }
+
+    /// Asks for a stream over a binary connection, if the broker offers that.
+    pub(super) async fn stream(self: &Arc<Self>, ask: &Ask) -> Option<Response> {
+        let body = stream_request(ask).filter(|body| body.len() <= BODY_MAX)?;
+        let _alone = timeout(PROBE, self.sharing.lock()).await.ok()?;
+        if let Some(response) = self.send_numbered(Lane::Stream, &body) {
+            return Some(response);
+        }
+        if lock(&self.state).free().is_none() {
+            let _ = timeout(PROBE, Arc::clone(self).connect()).await;
+        }
+        let mut state = lock(&self.state);
+        let at = state.free()?;
+        let upgraded = state.idle[at].0.upgraded?;
+        let places = usize::try_from(upgraded.numbered?).ok()?;
+        let over = Numbered::start(state.idle.remove(at).0.stream, upgraded, places);
+        state.numbered.retain(|over| over.strong_count() > 0);
+        state.numbered.push(Arc::downgrade(&over));
+        over.send(Lane::Stream, &body)
     }
 
     fn missed(self: &Arc<Self>) {

@@ -2,7 +2,7 @@
 //! `httparse` reads the head and the sizes of chunks.
 
 use super::answer::Head;
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use httparse::Status;
 
 /// What is left of a body.
@@ -20,15 +20,24 @@ pub(super) enum Left {
 }
 
 /// The status of a binary part that is not the last.
-const PARTIAL: u32 = 206;
+pub(super) const PARTIAL: u16 = 206;
 
 /// Takes the head of a binary part, if all of it is there: the status of its response, and what follows.
 pub(super) fn take_part(read: &mut BytesMut) -> Option<(u16, Left)> {
     let (status, len) = (read.len() >= 8).then(|| (read.get_u32_le(), read.get_u32_le().into()))?;
-    Some(match status {
+    Some(match u16::try_from(status).unwrap_or(u16::MAX) {
         PARTIAL => (200, Left::Part(len)),
-        _ => (u16::try_from(status).unwrap_or(u16::MAX), Left::Bytes(len)),
+        status => (status, Left::Bytes(len)),
     })
+}
+
+/// Takes a binary part, if all of it is there: its status, the number of its request, and its body.
+pub(super) fn take_numbered(read: &mut BytesMut) -> Option<(u16, u16, Bytes)> {
+    let mut rest = &read[..];
+    let (status, number) = (rest.try_get_u16_le().ok()?, rest.try_get_u16_le().ok()?);
+    let len = usize::try_from(rest.try_get_u32_le().ok()?).ok().filter(|len| *len <= rest.len())?;
+    read.advance(8);
+    Some((status, number, read.split_to(len).freeze()))
 }
 
 #[derive(Debug)]

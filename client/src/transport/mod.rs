@@ -11,6 +11,7 @@ mod cluster;
 mod direct;
 pub(crate) mod frames;
 mod http1;
+mod numbered;
 mod open;
 mod routes;
 mod spread;

@@ -3,7 +3,7 @@
 use super::answer::Head;
 use super::cluster::Watch;
 use super::direct::Connection;
-use super::{ANSWER_MAX, HUNG, Reply, chain, frames};
+use super::{ANSWER_MAX, HUNG, Reply, chain, frames, numbered};
 use crate::error::Error;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -28,6 +28,7 @@ pub(crate) struct Open {
 pub(super) enum Source {
     Pooled { body: Incoming, _place: Option<OwnedSemaphorePermit> },
     Direct(Connection),
+    Numbered(numbered::Response),
 }
 
 impl Open {
@@ -81,6 +82,12 @@ impl Open {
                     connection.give_back();
                 }
                 filled.ok_or_else(|| self.lost(HUNG))?.map_err(|error| self.lost(error))?;
+            }
+            Some(Source::Numbered(response)) => {
+                let filled = watched(&mut self.watch, response.fill(&mut self.read)).await;
+                if filled.ok_or_else(|| self.lost(HUNG))?.map_err(|error| self.lost(error))? {
+                    self.body = None;
+                }
             }
         }
         if self.read.len() > ANSWER_MAX {

@@ -436,3 +436,27 @@ async fn a_busy_client_publishes_and_acknowledges_on_a_binary_connection() {
     }
     panic!("a busy client got no binary connection");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_subscriptions_of_many_queues_share_a_connection_with_their_acks() {
+    let served = Served::new().await;
+    let (url, sent) = recording(&served).await;
+    let (client, mut subscriptions) = (Client::new(url).unwrap(), Vec::new());
+    let names = Vec::from_iter((0..100).map(|nth| format!("a/{nth}")));
+    for name in &names {
+        let queue = client_of(&served).queue(name);
+        queue.declare(&QueueSettings::default()).await.unwrap();
+        queue.publish(name.clone()).await.unwrap();
+        subscriptions.push(client.subscribe(name).credit(2).start());
+    }
+    for (name, subscription) in names.iter().zip(&mut subscriptions) {
+        let delivery = next(subscription).await;
+        assert_eq!(delivery.payload, name);
+        assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
+    }
+    let all = Vec::from_iter(
+        sent.lock().unwrap().iter().map(|of| String::from_utf8_lossy(of).into_owned()),
+    );
+    let counts = |text| Vec::from_iter(all.iter().map(|of| of.matches(text).count()));
+    assert_eq!((counts("credit"), counts("receipts")), (vec![96, 4], vec![100, 0]));
+}

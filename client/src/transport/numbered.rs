@@ -1,0 +1,239 @@
+//! A binary connection that the streams of many queues share with their acks. Each request has a number, and so has each part of its
+//! response. A task owns the connection, and closes it when the last response is dropped.
+
+use super::answer::Head;
+use super::http1::{PARTIAL, take_numbered};
+use super::tls::Stream;
+use super::{ANSWER_MAX, Ask, Lane, frames};
+use crate::lock;
+use bytes::{Buf, Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker};
+use tokio::io::AsyncReadExt;
+use tokio::runtime::{Handle, Id};
+use tokio::sync::mpsc;
+
+/// The kinds of requests.
+const ACK: u16 = 2;
+const STREAM: u16 = 3;
+const CANCEL: u16 = 4;
+
+/// A status and a body.
+type Part = (u16, Bytes);
+
+#[derive(Debug)]
+pub(super) struct Numbered {
+    /// The response that has made it a binary connection.
+    upgraded: Head,
+    /// The most requests at once.
+    places: usize,
+    /// Its task runs there, which may be idle while another runtime sends.
+    runtime: Id,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// What is to be written.
+    out: BytesMut,
+    /// Where the parts of each response go. Unbounded, because a stream's credit bounds them.
+    running: BTreeMap<u16, mpsc::UnboundedSender<Part>>,
+    last: u16,
+    /// It takes no more requests: it has failed, or a request was given up, perhaps because the connection is dead.
+    is_retired: bool,
+    failure: Option<String>,
+    task: Option<Waker>,
+}
+
+impl State {
+    fn send(&mut self, kind: u16, number: u16, body: &[u8]) {
+        let head = u64::from(kind) | u64::from(number) << 16 | (body.len() as u64) << 32;
+        self.out.extend_from_slice(&head.to_le_bytes());
+        self.out.extend_from_slice(body);
+        self.task.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Numbered {
+    fn drop(&mut self) {
+        lock(&self.state).task.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Numbered {
+    pub(super) fn start(stream: Box<dyn Stream>, upgraded: Head, places: usize) -> Arc<Self> {
+        let runtime = Handle::current().id();
+        let this = Arc::new(Self { upgraded, places, runtime, state: Mutex::default() });
+        let mut task = Task { of: Arc::downgrade(&this), stream, read: BytesMut::new() };
+        tokio::spawn(async move {
+            let ended = poll_fn(|context| task.poll(context)).await;
+            if let (Err(error), Some(of)) = (ended, task.of.upgrade()) {
+                lock(&of.state).failure = Some(error.to_string());
+            }
+        });
+        this
+    }
+
+    /// Sends an ack for many queues, or opens a stream. None if it has no room for that.
+    pub(super) fn send(self: &Arc<Self>, lane: Lane, body: &[u8]) -> Option<Response> {
+        // Streams leave places for their acks.
+        let (kind, places) = match lane {
+            Lane::Stream => (STREAM, self.places - self.places / 4),
+            _ => (ACK, self.places),
+        };
+        let mut state = lock(&self.state);
+        if state.is_retired
+            || state.running.len() >= places
+            || Handle::current().id() != self.runtime
+        {
+            return None;
+        }
+        // Numbers go round, so late parts of a cancelled request find no other one.
+        let numbers = (state.last..=u16::MAX).skip(1).chain(1..=state.last);
+        let number = { numbers }.find(|number| !state.running.contains_key(number))?;
+        let (sender, parts) = mpsc::unbounded_channel();
+        state.last = number;
+        state.running.insert(number, sender);
+        state.send(kind, number, body);
+        Some(Response { over: Arc::clone(self), number, parts, first: None, is_at_end: false })
+    }
+}
+
+/// The body that opens a stream: that of the HTTP route, and the queue from its path.
+pub(super) fn stream_request(ask: &Ask) -> Option<Vec<u8>> {
+    let mut fields: serde_json::Map<_, _> = serde_json::from_slice(&ask.body).ok()?;
+    fields.insert("queue".to_owned(), super::url::queue_of(&ask.path)?.into());
+    serde_json::to_vec(&fields).ok()
+}
+
+struct Task {
+    of: Weak<Numbered>,
+    stream: Box<dyn Stream>,
+    read: BytesMut,
+}
+
+/// Also when its runtime ends.
+impl Drop for Task {
+    fn drop(&mut self) {
+        if let Some(of) = self.of.upgrade() {
+            let mut state = lock(&of.state);
+            state.is_retired = true;
+            state.running.clear();
+        }
+    }
+}
+
+impl Task {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(of) = self.of.upgrade() else { return Poll::Ready(Ok(())) };
+        self.write(&of, context)?;
+        loop {
+            self.read.reserve(32 << 10);
+            match std::task::ready!(pin!(self.stream.read_buf(&mut self.read)).poll(context))? {
+                0 => return Poll::Ready(Err(io::Error::other("the connection was closed"))),
+                _ => self.pass_on(&of)?,
+            }
+        }
+    }
+
+    fn write(&mut self, of: &Numbered, context: &mut Context<'_>) -> io::Result<()> {
+        let mut state = lock(&of.state);
+        state.task = Some(context.waker().clone());
+        // Not under the lock, so that callers can go on.
+        let mut out = std::mem::take(&mut state.out);
+        drop(state);
+        while !out.is_empty() {
+            match Pin::new(&mut *self.stream).poll_write(context, &out)? {
+                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(len) => out.advance(len),
+                Poll::Pending => {
+                    let mut state = lock(&of.state);
+                    out.extend_from_slice(&state.out);
+                    state.out = out;
+                    return Ok(());
+                }
+            }
+        }
+        // If it is pending, the task is woken and flushes again.
+        let _ = Pin::new(&mut *self.stream).poll_flush(context)?;
+        Ok(())
+    }
+
+    fn pass_on(&mut self, of: &Numbered) -> io::Result<()> {
+        let mut state = lock(&of.state);
+        while let Some((status, number, body)) = take_numbered(&mut self.read) {
+            if number == 0 {
+                return Err(io::Error::other(super::Reply::of_line(status, body).error()));
+            }
+            if let Some(parts) = state.running.get(&number) {
+                let _ = parts.send((status, body));
+            }
+            if status != PARTIAL {
+                state.running.remove(&number);
+            }
+        }
+        match self.read.len() > ANSWER_MAX {
+            true => Err(io::Error::other(format!("a part is longer than {ANSWER_MAX} bytes"))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The response to one request. To drop it before its end cancels a stream.
+#[derive(Debug)]
+pub(super) struct Response {
+    over: Arc<Numbered>,
+    number: u16,
+    parts: mpsc::UnboundedReceiver<Part>,
+    /// The part that told the status, until it is read.
+    first: Option<Part>,
+    is_at_end: bool,
+}
+
+impl Response {
+    pub(super) async fn head(&mut self, lane: Lane) -> io::Result<Head> {
+        let first = self.next().await?;
+        let status = self.first.insert(first).0;
+        let mut head = self.over.upgraded.binary(if status == PARTIAL { 200 } else { status });
+        if lane == Lane::Stream {
+            head.kind = Some(frames::MEDIA_TYPE);
+        }
+        Ok(head)
+    }
+
+    async fn next(&mut self) -> io::Result<Part> {
+        self.parts.recv().await.ok_or_else(|| {
+            let failure = lock(&self.over.state).failure.clone();
+            io::Error::other(failure.unwrap_or_else(|| "its runtime has ended".to_owned()))
+        })
+    }
+
+    /// Appends more of the body; `true` if that was its end. Safe to cancel.
+    pub(super) async fn fill(&mut self, body: &mut BytesMut) -> io::Result<bool> {
+        let (status, bytes) = match self.first.take() {
+            Some(first) => first,
+            None => self.next().await?,
+        };
+        body.extend_from_slice(&bytes);
+        self.is_at_end = status != PARTIAL;
+        Ok(self.is_at_end)
+    }
+}
+
+impl Drop for Response {
+    fn drop(&mut self) {
+        if self.is_at_end {
+            return;
+        }
+        let mut state = lock(&self.over.state);
+        // After its last part, the number may be another request's.
+        if !self.parts.is_closed() && state.running.remove(&self.number).is_some() {
+            state.is_retired = true;
+            state.send(CANCEL, self.number, &[]);
+        }
+    }
+}
