@@ -1,5 +1,6 @@
 //! One connection.
 
+use super::binary::{Binary, PUBLISH, Parts};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::{http1, http2};
@@ -8,6 +9,7 @@ use hyper::{Method, Request, Response, body::Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,6 +25,8 @@ pub enum Wire {
     H1,
     /// HTTP/2 with prior knowledge: many at once.
     H2,
+    /// Binary connections for what they can carry, and HTTP/1.1 for the rest.
+    Binary,
 }
 
 impl fmt::Display for Wire {
@@ -30,6 +34,7 @@ impl fmt::Display for Wire {
         f.pad(match self {
             Self::H1 => "HTTP/1.1",
             Self::H2 => "HTTP/2",
+            Self::Binary => "binary",
         })
     }
 }
@@ -132,8 +137,10 @@ pub(super) fn chain(error: &dyn std::error::Error) -> String {
 #[derive(Debug)]
 pub struct Conn {
     addr: SocketAddr,
-    wire: Wire,
+    pub(super) wire: Wire,
     sender: Option<Sender>,
+    /// One for streams and acks, and one for publishes.
+    binary: [Option<Arc<Binary>>; 2],
     /// How long an answer may take.
     pub patience: Duration,
     /// How often it was opened.
@@ -144,7 +151,8 @@ impl Conn {
     /// A connection that is not open yet.
     #[must_use]
     pub fn new(addr: SocketAddr, wire: Wire) -> Self {
-        Self { addr, wire, sender: None, patience: Duration::from_secs(90), opened: 0 }
+        let patience = Duration::from_secs(90);
+        Self { addr, wire, sender: None, binary: [None, None], patience, opened: 0 }
     }
 
     /// Where it goes.
@@ -153,7 +161,7 @@ impl Conn {
         self.addr
     }
 
-    /// Another handle of the same HTTP/2 connection, which is opened for it; over HTTP/1.1 a connection of its own.
+    /// Another handle of the same HTTP/2 or binary connection, which is opened for it; over HTTP/1.1 a connection of its own.
     ///
     /// # Errors
     /// It cannot be opened.
@@ -163,7 +171,42 @@ impl Conn {
             Sender::H2(sender) => Some(Sender::H2(sender.clone())),
             Sender::H1(_) => None,
         };
-        Ok(Self { addr, wire, sender, patience, opened: 0 })
+        let numbered = match wire {
+            Wire::Binary => Some(self.open_binary(false).await?),
+            Wire::H1 | Wire::H2 => None,
+        };
+        Ok(Self { addr, wire, sender, binary: [numbered, None], patience, opened: 0 })
+    }
+
+    async fn open_binary(&mut self, publishes: bool) -> Result<Arc<Binary>, Fail> {
+        let slot = &mut self.binary[usize::from(publishes)];
+        if let Some(open) = slot.as_ref().filter(|open| open.is_usable()) {
+            return Ok(Arc::clone(open));
+        }
+        let opened = timeout(CONNECT, Binary::open(self.addr)).await;
+        let opened = opened.unwrap_or_else(|late| Err(late.into()));
+        Ok(Arc::clone(slot.insert(opened.map_err(|error| Fail::NotSent(chain(&error)))?)))
+    }
+
+    /// Sends a binary request, and waits for the first part of its response.
+    pub(super) async fn begin_binary(
+        &mut self,
+        kind: u16,
+        body: &[u8],
+    ) -> Result<((u16, Bytes), Parts), Fail> {
+        let (open, patience) = (self.open_binary(kind == PUBLISH).await?, self.patience);
+        let first = async {
+            let mut rest = open.send(kind, body).await?;
+            let first = rest.parts.recv().await;
+            Ok((first.ok_or_else(|| Fail::Cut("the connection has ended".into()))?, rest))
+        };
+        let late = |_| Err(Fail::Cut(format!("no answer in {} s", patience.as_secs())));
+        let first = timeout(patience, first).await.unwrap_or_else(late);
+        // Another node may do better, and a refused publish ends its connection anyway.
+        if !matches!(first, Ok(((200..300, _), _))) {
+            self.binary[usize::from(kind == PUBLISH)] = None;
+        }
+        first
     }
 
     async fn open(&mut self) -> Result<&mut Sender, Fail> {
@@ -182,7 +225,7 @@ impl Conn {
                 self.opened += 1;
                 let io = TokioIo::new(tcp);
                 match self.wire {
-                    Wire::H1 => {
+                    Wire::H1 | Wire::Binary => {
                         let pair = http1::handshake(io).await.map_err(|error| not_sent(&error))?;
                         tokio::spawn(async move { drop(pair.1.await) });
                         Sender::H1(pair.0)
@@ -201,7 +244,7 @@ impl Conn {
 
     /// Closes it.
     pub fn close(&mut self) {
-        self.sender = None;
+        (self.sender, self.binary) = (None, [None, None]);
     }
 
     /// Asks, and reads the whole answer.
@@ -239,7 +282,7 @@ impl Conn {
         let (addr, wire) = (self.addr, self.wire);
         let mut request = Request::builder().method(ask.method.clone());
         request = match wire {
-            Wire::H1 => request.uri(&ask.path).header("host", addr.to_string()),
+            Wire::H1 | Wire::Binary => request.uri(&ask.path).header("host", addr.to_string()),
             Wire::H2 => request.uri(format!("http://{addr}{}", ask.path)),
         };
         for (name, value) in &ask.headers {

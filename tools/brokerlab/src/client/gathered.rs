@@ -1,6 +1,7 @@
 //! Publishes and acks for many queues in one request.
 
 use super::api::{Answer, Client, Publish, batch, refusal, settled};
+use super::binary::{ACK, PUBLISH};
 use super::encoding::Encoding;
 use super::records::Records;
 use super::wire::{Settled, Stored};
@@ -31,7 +32,12 @@ impl Client {
             *owed.entry((*queue).to_owned()).or_default() += 1;
         }
         let kind = encoding.media_type();
-        let response = self.records("/api/v1/messages", kind, body.into(), Encoding::Lines).await;
+        let response =
+            if self.is_binary() && encoding == Encoding::Frames && body.len() <= 256 << 10 {
+                self.binary_records(PUBLISH, &body, Encoding::Lines).await
+            } else {
+                self.records("/api/v1/messages", kind, body.into(), Encoding::Lines).await
+            };
         Gathered { response, owed, lines: HashMap::new(), results: batch }
     }
 
@@ -40,8 +46,12 @@ impl Client {
         let owed =
             queues.iter().map(|(queue, receipts)| ((*queue).into(), receipts.len())).collect();
         let queues = queues.iter().map(|(queue, of)| json!({ "queue": queue, "receipts": of }));
-        let body = json!({ "queues": queues.collect::<Value>() }).to_string().into();
-        let response = self.records("/api/v1/ack", "application/json", body, Encoding::Lines).await;
+        let body = json!({ "queues": queues.collect::<Value>() }).to_string();
+        let response = if self.is_binary() {
+            self.binary_records(ACK, body.as_bytes(), Encoding::Lines).await
+        } else {
+            self.records("/api/v1/ack", "application/json", body.into(), Encoding::Lines).await
+        };
         let results = |_, line: &Value, count| settled(line, count);
         Gathered { response, owed, lines: HashMap::new(), results }
     }

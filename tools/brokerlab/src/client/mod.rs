@@ -1,6 +1,7 @@
 //! A client of its own: one connection that the caller sees and can cut, with definite ends.
 
 mod api;
+mod binary;
 mod conn;
 mod encoding;
 mod gathered;

@@ -1,6 +1,7 @@
 //! Deliveries over one open response.
 
 use super::api::{Answer, Client};
+use super::binary::STREAM;
 use super::encoding::{Encoding, Record};
 use super::records::Records;
 use super::wire::{Message, RawMessage};
@@ -47,8 +48,13 @@ impl Client {
         if let Some(consumer) = &ask.consumer {
             body["consumer"] = json!(consumer);
         }
-        let (path, body) = (format!("/api/v1/queue/{queue}/stream"), body.to_string().into());
-        let mut response = self.records(&path, "application/json", body, ask.encoding).await;
+        let mut response = if self.is_binary() {
+            body["queue"] = json!(queue);
+            self.binary_records(STREAM, body.to_string().as_bytes(), Encoding::Frames).await
+        } else {
+            let (path, body) = (format!("/api/v1/queue/{queue}/stream"), body.to_string().into());
+            self.records(&path, "application/json", body, ask.encoding).await
+        };
         let first = match &mut response {
             Answer::Done(records) => records.next().await,
             _ => Answer::Done(None),

@@ -135,8 +135,8 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         let queue = u8::try_from(index % u64::from(queues))?;
         let plan = consumer::Plan {
             queue,
-            wire: if index % 2 == 0 { Wire::H1 } else { Wire::H2 },
-            name: (index % 3 > 0).then(|| format!("consumer-{index}")),
+            wire: [Wire::H1, Wire::H2, Wire::Binary][index as usize % 3],
+            name: (index % 4 > 0).then(|| format!("consumer-{index}")),
             mischief: true,
             lease_ms: (1_000, 3_000),
             streamed: if args.no_streams { 0 } else { 40 },
@@ -152,7 +152,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         let plan = publisher::Plan {
             index,
             count: each,
-            wire: if index % 2 == 0 { Wire::H2 } else { Wire::H1 },
+            wire: [Wire::H2, Wire::H1, Wire::Binary][index as usize % 3],
             queues: (first..queues).collect(),
             sizes: 32..=args.size,
             keyed: 70,

@@ -33,11 +33,12 @@ impl fmt::Display for Way {
 }
 
 /// Every way in which a stream can come.
-pub(super) const STREAMS: [(Wire, Encoding); 4] = [
+pub(super) const STREAMS: [(Wire, Encoding); 5] = [
     (Wire::H1, Encoding::Lines),
     (Wire::H1, Encoding::Frames),
     (Wire::H2, Encoding::Lines),
     (Wire::H2, Encoding::Frames),
+    (Wire::Binary, Encoding::Frames),
 ];
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -33,7 +33,7 @@ pub(crate) struct Queues {
 }
 
 fn wire(chance: &mut Rng) -> Wire {
-    if chance.bool() { Wire::H1 } else { Wire::H2 }
+    [Wire::H1, Wire::H2, Wire::Binary][chance.usize(..3)]
 }
 
 impl Queues {

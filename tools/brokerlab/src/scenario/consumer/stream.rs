@@ -26,9 +26,9 @@ impl Consumer {
     pub(super) async fn stream(&mut self, lease_ms: u64) {
         let (load, queue) = (Arc::clone(&self.load), self.plan.queue);
         let (wire, encoding) = STREAMS[self.chance.usize(..STREAMS.len())];
-        // Over HTTP/2 a stream and its settlements share a connection.
+        // Except over HTTP/1.1, a stream and its settlements share a connection.
         let shared = match (wire, self.plan.wire) {
-            (Wire::H2, Wire::H2) => self.client.share().await.ok(),
+            (Wire::H2, Wire::H2) | (Wire::Binary, Wire::Binary) => self.client.share().await.ok(),
             _ => None,
         };
         let mut client = shared.unwrap_or_else(|| Client::new(load.addr, wire));
