@@ -25,11 +25,12 @@ pub(crate) fn name(log: usize) -> LogName {
     LogName::new(&format!("log-{log:05}")).unwrap()
 }
 
-/// Default options, but for batches as many spares as are written: the floors have files for all of it, too.
+/// Default options, but for batches at least as many spares as are written: the floors have files for all of it, too.
 fn with_spares(shape: &Shape) -> NodeOptions {
     let mut options = NodeOptions::default();
     if shape.kind == Kind::Batches {
-        options.limits.pool.budget_cap = Size(2 * shape.bytes);
+        let cap = &mut options.limits.pool.budget_cap;
+        *cap = Size(cap.0.max(2 * shape.bytes));
     }
     options
 }
