@@ -44,13 +44,13 @@ fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<dyn Store> {
         options.segment_size = u64::from(super::FILE_OF_MANY);
     }
     let node = Node::open(dir.join("data"), options).unwrap();
-    let logs: Vec<Log> = if shape.logs == node.logs().unwrap().len() {
-        node.open_all().unwrap().into_iter().map(|(_, log)| log.unwrap()).collect()
-    } else {
-        super::in_parallel(shape.logs, |log| {
+    let found = node.open_all().unwrap();
+    let mut logs: Vec<Log> = found.into_iter().map(|(_, log)| log.unwrap()).collect();
+    if logs.len() != shape.logs {
+        logs = super::in_parallel(shape.logs, |log| {
             node.open_log(&name(log), LogOptions::default()).unwrap()
-        })
-    };
+        });
+    }
     let engine = Engine { node: Some(node), logs, keeps: shape.keeps };
     if shape.prepared > 0 {
         engine.logs[..shape.prepared].iter().for_each(grow);
