@@ -19,7 +19,7 @@ use std::time::Duration;
 /// After so long without a message a subscription says why. That also keeps proxies from closing it as idle.
 const QUIET: Duration = Duration::from_secs(10);
 /// After fewer than so many messages, a subscription yields so often before it takes more. On a busy broker each yield lasts a round of
-/// all other tasks, and the messages that come meanwhile share one write and one ack. On an idle broker it takes a microsecond.
+/// all other tasks, and the messages that come meanwhile share one write and one ack. On an idle broker it returns at once.
 const FEW: u64 = 4;
 const YIELDS: u32 = 3;
 

@@ -17,12 +17,14 @@ pub(super) const STREAM: u16 = 3;
 /// The status of a part that is not the last.
 pub(super) const PARTIAL: u16 = 206;
 
+type Senders = BTreeMap<u16, UnboundedSender<(u16, Bytes)>>;
+
 /// Who waits for the parts of each number; none after the connection has ended.
 #[derive(Debug)]
-struct Waiting(Mutex<Option<BTreeMap<u16, UnboundedSender<(u16, Bytes)>>>>);
+struct Waiting(Mutex<Option<Senders>>);
 
 impl Waiting {
-    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<u16, UnboundedSender<(u16, Bytes)>>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Senders>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -135,7 +135,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         let queue = u8::try_from(index % u64::from(queues))?;
         let plan = consumer::Plan {
             queue,
-            wire: [Wire::H1, Wire::H2, Wire::Binary][index as usize % 3],
+            wire: [Wire::H1, Wire::H2, Wire::Binary][(index % 3) as usize],
             name: (index % 4 > 0).then(|| format!("consumer-{index}")),
             mischief: true,
             lease_ms: (1_000, 3_000),
@@ -152,7 +152,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
         let plan = publisher::Plan {
             index,
             count: each,
-            wire: [Wire::H2, Wire::H1, Wire::Binary][index as usize % 3],
+            wire: [Wire::H2, Wire::H1, Wire::Binary][(index % 3) as usize],
             queues: (first..queues).collect(),
             sizes: 32..=args.size,
             keyed: 70,

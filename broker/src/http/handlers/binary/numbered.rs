@@ -3,6 +3,7 @@
 use super::gathered::{self, Lines};
 use super::wire::{ACK, CANCEL, Head, LAST, PARTIAL, Part, STREAM, Wire};
 use super::{Session, check_len, seldom, stops};
+use crate::api::Fault;
 use crate::failpoints::is_planted;
 use crate::frames;
 use crate::http::answer::AnswerBody;
@@ -10,6 +11,7 @@ use crate::http::body::{Sent, Takes};
 use crate::http::error::Problem;
 use crate::http::front::{failed, finished};
 use crate::http::wire::request;
+use crate::name::QueueName;
 use crate::service::Operation;
 use bytes::Bytes;
 use futures_util::stream::{self, AbortHandle, BoxStream, FuturesUnordered, SelectAll};
@@ -38,8 +40,9 @@ struct Running<'a> {
     /// Only streams can be cancelled.
     by_number: BTreeMap<u16, Option<AbortHandle>>,
     parts: SelectAll<BoxStream<'a, (u16, (u16, Bytes))>>,
-    /// What is to be written, and its bytes.
-    out: (Vec<Part>, usize),
+    /// What is to be written, and its size.
+    out: Vec<Part>,
+    out_bytes: usize,
 }
 
 impl<'a> Running<'a> {
@@ -61,8 +64,8 @@ impl<'a> Running<'a> {
         if status != PARTIAL {
             self.by_number.remove(&number);
         }
-        self.out.1 += body.len();
-        self.out.0.push(Part::new(status, number, body));
+        self.out_bytes += body.len();
+        self.out.push(Part::new(status, number, body));
     }
 
     fn put_lines(&mut self, number: u16, Lines { body, late, .. }: Lines) {
@@ -118,15 +121,15 @@ impl Session {
             while let Some(Some(acked)) = acks.next().now_or_never() {
                 self.put_acked(&mut running, acked);
             }
-            while running.out.1 < ENOUGH
+            while running.out_bytes < ENOUGH
                 && let Some(Some((number, part))) = running.parts.next().now_or_never()
             {
                 running.put(number, part);
             }
-            if !running.out.0.is_empty() {
-                wire.write(&running.out.0).await?;
-                running.out.0.clear();
-                running.out.1 = 0;
+            if !running.out.is_empty() {
+                wire.write(&running.out).await?;
+                running.out.clear();
+                running.out_bytes = 0;
             }
             if is_stopping && running.by_number.is_empty() {
                 self.peer.linger();
@@ -176,7 +179,7 @@ impl Session {
         let Some(Value::String(queue)) = fields.remove("queue") else {
             return Err(Problem::invalid("expected the name of a queue in the field queue"));
         };
-        let queue = crate::name::QueueName::new(&queue).map_err(crate::api::Fault::from)?;
+        let queue = QueueName::new(&queue).map_err(Fault::from)?;
         let path = format!(
             "/api/v1/queue/{}/stream",
             utf8_percent_encode(queue.as_str(), NON_ALPHANUMERIC)
@@ -198,7 +201,7 @@ impl Session {
             let whole = body.collect().await.map(|all| all.to_bytes()).unwrap_or_default();
             return stream::once(ready((status, whole))).boxed();
         }
-        // A client that has left is noticed again before each delivery.
+        // This cannot fail yet: the first part has no deliveries.
         let _ = body.goes_to(self.way.socket.clone());
         with_end(body.into_data_stream().scan((), |(), piece| ready(piece.ok())))
     }
