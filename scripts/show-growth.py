@@ -4,8 +4,8 @@
     scripts/show-growth.py target/release/plimsoll [PARTS OF NAMES OF OPERATIONS]
 
 Each idle queue has a message and a throttle, and each idle token has its own tenant and has published once. The two brokers take turns.
-What a broker uses while it is idle is measured by itself, and taken off. The last rows, named "keys", compare a throttle with 100 and 100,000
-full buckets, at each of which a message waits. TMPDIR picks the disk.
+What a broker uses while it is idle is measured by itself, and taken off. The last rows, named "keys", compare a throttle with 100 and
+100,000 full buckets, at each of which a message waits. TMPDIR picks the disk.
 """
 
 import itertools

@@ -284,7 +284,7 @@ impl Serialize for PairsOut<'_> {
     }
 }
 
-/// A message. It has `payload` if that is text whose only control characters are tabs and line ends, otherwise `payload_base64`.
+/// A message. It has `payload` if that is text whose only ASCII control characters are tabs and line ends, otherwise `payload_base64`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Message"))]

@@ -257,3 +257,25 @@ async fn a_cancelled_stream_takes_nothing_more() {
 async fn an_ack_amid_a_batch_leaves_the_other_leases() {
     checks::an_ack_amid_a_batch_leaves_the_other_leases().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ack_counts_while_its_client_reads_nothing() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    served.declare("large").await;
+    served.publish("jobs", "x").await;
+    for _ in 0..64 {
+        served.publish("large", vec![b'x'; 250_000]).await;
+    }
+    let mut conn = Numbered::open(&served, "").await;
+    conn.stream(1, "jobs", 1).await;
+    let receipt = conn.line(1, "receipt").await["receipt"].take();
+    conn.send(STREAM, 2, json!({ "queue": "large", "credit": 64 })).await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    conn.send(ACK, 3, json!({ "queues": [{ "queue": "jobs", "receipts": [receipt] }] })).await;
+    until("the ack counts", async || served.show("jobs").await["messages"]["in_flight"] == 0).await;
+    assert_eq!(conn.reply(3).await.by_queue()["jobs"]["results"][0], "done");
+    for id in 1..=64 {
+        assert_eq!(conn.line(2, "receipt").await["id"], id.to_string());
+    }
+}

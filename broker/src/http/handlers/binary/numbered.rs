@@ -1,7 +1,7 @@
 //! Requests with a number run side by side. So one connection carries the streams of many queues, and their acks.
 
 use super::gathered::{self, Lines};
-use super::wire::{ACK, CANCEL, Head, LAST, PARTIAL, Part, STREAM, Wire};
+use super::wire::{ACK, CANCEL, Head, LAST, Outbox, PARTIAL, STREAM, Wire};
 use super::{Session, check_len, seldom, stops};
 use crate::api::Fault;
 use crate::failpoints::is_planted;
@@ -13,7 +13,7 @@ use crate::http::front::{failed, finished};
 use crate::http::wire::request;
 use crate::name::QueueName;
 use crate::service::Operation;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures_util::stream::{self, AbortHandle, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt, Stream, StreamExt};
 use http::header::{ACCEPT, CONNECTION, UPGRADE};
@@ -28,8 +28,10 @@ use std::pin::pin;
 
 /// The most requests at once, as on HTTP/2.
 pub(super) const RUNNING_MAX: usize = 128;
-/// With so many bytes waiting, they are written before more are taken.
+/// With so many bytes waiting to be written, streams wait.
 const ENOUGH: usize = 48 << 10;
+/// With so many, requests are no longer read. Until then acks count while their client is too busy to read.
+const UNREAD_MAX: usize = 256 << 10;
 
 /// The parts of a response, each with its status.
 type Parts<'a> = BoxStream<'a, (u16, Bytes)>;
@@ -40,9 +42,7 @@ struct Running<'a> {
     /// Only streams can be cancelled.
     by_number: BTreeMap<u16, Option<AbortHandle>>,
     parts: SelectAll<BoxStream<'a, (u16, (u16, Bytes))>>,
-    /// What is to be written, and its size.
-    out: Vec<Part>,
-    out_bytes: usize,
+    out: Outbox,
 }
 
 impl<'a> Running<'a> {
@@ -64,8 +64,7 @@ impl<'a> Running<'a> {
         if status != PARTIAL {
             self.by_number.remove(&number);
         }
-        self.out_bytes += body.len();
-        self.out.push(Part::new(status, number, body));
+        self.out.push(status, number, body);
     }
 
     fn put_lines(&mut self, number: u16, Lines { body, late, .. }: Lines) {
@@ -104,7 +103,10 @@ impl Session {
                     Err(problem) => Err(problem),
                 };
                 match body {
-                    Err(problem) => return Err(self.refuse(wire, &problem).await),
+                    Err(problem) => {
+                        wire.write(&mut running.out).await?;
+                        return Err(self.refuse(wire, &problem).await);
+                    }
                     Ok(_) if kind == CANCEL => running.cancel(number),
                     Ok((body, _)) if kind == ACK => {
                         running.by_number.insert(number, None);
@@ -121,17 +123,16 @@ impl Session {
             while let Some(Some(acked)) = acks.next().now_or_never() {
                 self.put_acked(&mut running, acked);
             }
-            while running.out_bytes < ENOUGH
+            while running.out.remaining() < ENOUGH
                 && let Some(Some((number, part))) = running.parts.next().now_or_never()
             {
                 running.put(number, part);
             }
-            if !running.out.is_empty() {
-                wire.write(&running.out).await?;
-                running.out.clear();
-                running.out_bytes = 0;
+            if running.out.is_due {
+                wire.write(&mut running.out).now_or_never().transpose()?;
             }
-            if is_stopping && running.by_number.is_empty() {
+            let unread = running.out.remaining();
+            if is_stopping && running.by_number.is_empty() && !running.out.is_due {
                 self.peer.linger();
                 return Err(stops());
             }
@@ -139,10 +140,9 @@ impl Session {
             tokio::select! {
                 biased;
                 _ = &mut stopped, if !is_stopping => is_stopping = true,
-                read = wire.head(), if !is_stopping => head = Some(read?),
+                read = wire.next(&mut running.out, !is_stopping && unread < UNREAD_MAX) => head = read?,
                 Some(acked) = acks.next() => self.put_acked(&mut running, acked),
-                Some((number, part)) = running.parts.next() => running.put(number, part),
-                else => {}
+                Some((number, part)) = running.parts.next(), if unread < ENOUGH => running.put(number, part),
             }
         }
     }

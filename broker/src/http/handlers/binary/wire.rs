@@ -4,8 +4,13 @@ use crate::http::body::too_slow;
 use crate::http::error::Problem;
 use crate::http::link::Io;
 use crate::http::options::Timers;
+use bytes::buf::Chain;
 use bytes::{Buf, Bytes, BytesMut};
-use std::io::{self, IoSlice};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io::{self, Cursor, IoSlice};
+use std::pin::pin;
+use std::task::Poll;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -31,15 +36,42 @@ pub(super) struct Head {
     pub(super) len: usize,
 }
 
-/// A part of a response.
-pub(super) struct Part {
-    head: [u8; HEAD],
-    body: Bytes,
+/// Parts of responses that are still to be written.
+#[derive(Default)]
+pub(super) struct Outbox {
+    parts: VecDeque<Chain<Cursor<[u8; HEAD]>, Bytes>>,
+    bytes: usize,
+    /// Also while they are written but not flushed.
+    pub(super) is_due: bool,
 }
 
-impl Part {
-    pub(super) fn new(status: u16, number: u16, body: Bytes) -> Self {
-        Self { head: part_head(status, number, &body), body }
+impl Outbox {
+    pub(super) fn push(&mut self, status: u16, number: u16, body: Bytes) {
+        (self.bytes, self.is_due) = (self.bytes + HEAD + body.len(), true);
+        self.parts.push_back(Buf::chain(Cursor::new(part_head(status, number, &body)), body));
+    }
+}
+
+impl Buf for Outbox {
+    fn remaining(&self) -> usize {
+        self.bytes
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.parts.front().map_or(&[], Buf::chunk)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        let parts = self.parts.iter().take(slices.len() / 2);
+        parts.fold(0, |count, part| count + part.chunks_vectored(&mut slices[count..]))
+    }
+
+    fn advance(&mut self, mut len: usize) {
+        self.bytes -= len;
+        while let Some(part) = self.parts.pop_front_if(|part| part.remaining() <= len) {
+            len -= part.remaining();
+        }
+        self.parts.front_mut().into_iter().for_each(|part| part.advance(len));
     }
 }
 
@@ -94,17 +126,22 @@ impl Wire {
         self.io.flush().await
     }
 
-    /// Sends parts, if possible with one system call.
-    pub(super) async fn write(&mut self, parts: &[Part]) -> io::Result<()> {
-        let mut slices = Vec::with_capacity(2 * parts.len());
-        slices.extend(parts.iter().flat_map(|of| [IoSlice::new(&of.head), IoSlice::new(&of.body)]));
-        let mut left = &mut slices[..];
-        while !left.is_empty() {
-            match self.io.write_vectored(left).await? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                len => IoSlice::advance_slices(&mut left, len),
+    /// Safe to cancel.
+    pub(super) async fn write(&mut self, out: &mut Outbox) -> io::Result<()> {
+        self.io.write_all_buf(out).await?;
+        self.io.flush().await?;
+        out.is_due = false;
+        Ok(())
+    }
+
+    /// Waits for the next head if it `reads`, and writes meanwhile. None when what was due is written. Safe to cancel.
+    pub(super) async fn next(&mut self, out: &mut Outbox, reads: bool) -> io::Result<Option<Head>> {
+        poll_fn(|context| {
+            if out.is_due && pin!(self.write(out)).poll(context)?.is_ready() {
+                return Poll::Ready(Ok(None));
             }
-        }
-        self.io.flush().await
+            if reads { pin!(self.head()).poll(context).map_ok(Some) } else { Poll::Pending }
+        })
+        .await
     }
 }
