@@ -9,16 +9,19 @@ use std::path::Path;
 use testkit::mounts::Mount;
 use testkit::until_long;
 
-/// Fills each log with a few files, and empties it, twice.
+/// Fills each log with about so many main files, and empties it.
+fn fill_and_empty(lab: &mut Lab, files: usize) {
+    lab.each(|journal| {
+        (0..8 * files).for_each(|_| journal.publish(WriteClass::Publish, 8, 16_000).unwrap());
+    });
+    lab.each(|journal| {
+        journal.truncate(1);
+    });
+}
+
+/// Twice, so that files are used again. A log may have reserved its next file before any was given up, so it needs more than that one.
 fn come_and_go(lab: &mut Lab) {
-    for _ in 0..2 {
-        lab.each(|journal| {
-            (0..20).for_each(|_| journal.publish(WriteClass::Publish, 8, 16_000).unwrap());
-        });
-        lab.each(|journal| {
-            journal.truncate(1);
-        });
-    }
+    (0..2).for_each(|_| fill_and_empty(lab, 3));
 }
 
 /// Waits until the worker has nothing to do for any of `dirs` directories.
@@ -160,17 +163,14 @@ fn directories_on_two_devices_have_a_budget_each_and_fill_up_by_themselves() {
         lab.add(&format!("memory-{log}"), 0);
         lab.add(&format!("disk-{log}"), 1);
     }
-    // A file may have been reserved before the first one was given up.
-    let reused = (0..5).any(|_| {
-        come_and_go(&mut lab);
-        (0..2).all(|at| lab.pool(at).taken_reused > 0)
-    });
-    assert!(reused, "{:?}", lab.node().stats());
+    // Well above either budget: whether a log has reserved its next file, and so taken one more spare, depends on timing.
+    (0..2).for_each(|_| fill_and_empty(&mut lab, 7));
     let stats = quiet(&lab, 2);
     assert_ne!(stats[0].device, stats[1].device);
     for (stats, mount) in stats.iter().zip([&memory, &disk]) {
         let allowed = lab.node().limits().pool.allowance(total(mount));
         assert_eq!(stats.budget, allowed.budget);
+        assert!(stats.taken_reused > 0 && stats.deleted_over_budget > 0, "{stats:?}");
         assert!(stats.bytes <= allowed.budget && stats.bytes > allowed.budget / 2, "{stats:?}");
         assert!(stats.kept_back_bytes > allowed.kept_back / 10 * 9, "{stats:?}");
     }
