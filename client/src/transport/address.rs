@@ -23,7 +23,7 @@ use tokio::time::timeout;
 /// The broker ends a connection that was idle for 60 s; one that it is just ending must not be used.
 const IDLE: Duration = Duration::from_secs(30);
 /// How long an HTTP/2 connection may be silent while requests wait on it, and how long it then has to answer a ping.
-const PING: Duration = Duration::from_secs(10);
+pub(super) const PING: Duration = Duration::from_secs(10);
 /// Publishes at once over HTTP/1.1, where each takes a connection.
 const H1_PUBLISHES: usize = 64;
 

@@ -1,6 +1,7 @@
 //! A binary connection that the streams of many queues share with their acks. Each request has a number, and so has each part of its
 //! response. A task owns the connection, and closes it when the last response is dropped.
 
+use super::address::PING;
 use super::answer::Head;
 use super::http1::{PARTIAL, take_numbered};
 use super::tls::Stream;
@@ -13,14 +14,18 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::runtime::{Handle, Id};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, Sleep, sleep};
 
 /// The kinds of requests.
 const ACK: u16 = 2;
 const STREAM: u16 = 3;
 const CANCEL: u16 = 4;
+/// A stream gets a line every 10 s at least. So a dead connection is noticed without pings, and as soon as with them.
+const SILENT: Duration = PING.saturating_mul(2);
 
 /// A status and a body.
 type Part = (u16, Bytes);
@@ -68,7 +73,8 @@ impl Numbered {
     pub(super) fn start(stream: Box<dyn Stream>, upgraded: Head, places: usize) -> Arc<Self> {
         let runtime = Handle::current().id();
         let this = Arc::new(Self { upgraded, places, runtime, state: Mutex::default() });
-        let mut task = Task { of: Arc::downgrade(&this), stream, read: BytesMut::new() };
+        let (of, silent) = (Arc::downgrade(&this), Box::pin(sleep(SILENT)));
+        let mut task = Task { of, stream, read: BytesMut::new(), heard: Instant::now(), silent };
         tokio::spawn(async move {
             let ended = poll_fn(|context| task.poll(context)).await;
             if let (Err(error), Some(of)) = (ended, task.of.upgrade()) {
@@ -114,6 +120,9 @@ struct Task {
     of: Weak<Numbered>,
     stream: Box<dyn Stream>,
     read: BytesMut,
+    heard: Instant,
+    /// Set again only when it is over, which is cheaper than at each read.
+    silent: Pin<Box<Sleep>>,
 }
 
 /// Also when its runtime ends.
@@ -133,10 +142,26 @@ impl Task {
         self.write(&of, context)?;
         loop {
             self.read.reserve(32 << 10);
-            match std::task::ready!(pin!(self.stream.read_buf(&mut self.read)).poll(context))? {
-                0 => return Poll::Ready(Err(io::Error::other("the connection was closed"))),
-                _ => self.pass_on(&of)?,
+            match pin!(self.stream.read_buf(&mut self.read)).poll(context)? {
+                Poll::Ready(0) => {
+                    return Poll::Ready(Err(io::Error::other("the connection was closed")));
+                }
+                Poll::Ready(_) => self.heard = Instant::now(),
+                Poll::Pending => return self.poll_silence(context).map(Err),
             }
+            self.pass_on(&of)?;
+        }
+    }
+
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        loop {
+            std::task::ready!(self.silent.as_mut().poll(context));
+            let end = self.heard + SILENT;
+            if end <= self.silent.deadline() {
+                let said = format!("the connection was silent for {SILENT:?}");
+                return Poll::Ready(io::Error::other(said));
+            }
+            self.silent.as_mut().reset(end);
         }
     }
 
@@ -235,5 +260,34 @@ impl Drop for Response {
             state.is_retired = true;
             state.send(CANCEL, self.number, &[]);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn a_silent_connection_is_given_up_as_soon_as_a_ping_would_notice_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut broker = listener.accept().await.unwrap().0;
+        broker.set_nodelay(true).unwrap();
+        tokio::time::pause();
+        let over = Numbered::start(Box::new(stream), Head::new(101, |_| None), 128);
+        let mut response = over.send(Lane::Stream, b"{}").unwrap();
+        // A slow part is no silence.
+        for byte in [206, 0, 1, 0, 1, 0, 0, 0, b'x'] {
+            tokio::time::sleep(PING).await;
+            broker.write_u8(byte).await.unwrap();
+            // The paused clock does not wait for the socket.
+            tokio::task::spawn_blocking(|| std::thread::sleep(PING / 2_000)).await.unwrap();
+        }
+        assert_eq!(response.next().await.unwrap(), (PARTIAL, "x".into()));
+        let ended = tokio::time::timeout(PING * 5 / 2, response.next()).await.unwrap();
+        assert_eq!(ended.unwrap_err().to_string(), "the connection was silent for 20s");
+        assert!(over.send(Lane::Stream, b"{}").is_none());
     }
 }
