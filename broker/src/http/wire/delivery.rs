@@ -90,8 +90,9 @@ impl MessageOut<'_> {
 pub(in crate::http) fn received(messages: &[Delivered]) -> Vec<u8> {
     let sizes = messages.iter().map(|of| of.message.content.payload.len() * 4 / 3 + FIELDS);
     let mut out = Vec::with_capacity(sizes.sum::<usize>() + FIELDS);
+    out.extend_from_slice(b"{\"messages\":[");
     for (nth, one) in messages.iter().enumerate() {
-        out.extend_from_slice(if nth == 0 { b"{\"messages\":[" } else { b"," });
+        out.extend((nth > 0).then_some(b','));
         MessageOut::from(one).put(&mut out);
     }
     out.extend_from_slice(b"],\"reason\":null}\n");
@@ -101,7 +102,14 @@ pub(in crate::http) fn received(messages: &[Delivered]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::wire::ReceivedResponse;
     use serde_json::json;
+
+    #[test]
+    fn what_surrounds_the_messages_is_written_as_serde_writes_it() {
+        let response = ReceivedResponse { messages: Vec::new(), reason: None, ends_in_ms: None };
+        assert_eq!(received(&[]), (serde_json::to_string(&response).unwrap() + "\n").as_bytes());
+    }
 
     #[test]
     fn it_is_written_as_serde_writes_it() {
