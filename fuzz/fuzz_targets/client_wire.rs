@@ -1,5 +1,5 @@
 //! What the client reads by itself: responses of HTTP/1.1, binary ones, and frames. The result does not depend on how the bytes arrive.
-//! And the headers that a pacer reads: none of them holds it for more than a day.
+//! The broker's side of a binary connection, against the client's. And the headers that a pacer reads: none of them holds it for more than a day.
 
 #![no_main]
 #![allow(dead_code, reason = "the client uses the rest of these files")]
@@ -8,6 +8,8 @@
 mod frames;
 #[path = "../../client/src/transport/http1.rs"]
 mod http1;
+#[path = "../../broker/src/http/handlers/binary/layout.rs"]
+mod layout;
 
 /// Stands in for the client's module.
 mod answer {
@@ -21,10 +23,11 @@ mod answer {
     }
 }
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use http1::{Left, take_head};
 use libfuzzer_sys::fuzz_target;
 use plimsoll_client::Pacer;
+use std::io::IoSlice;
 use std::time::Duration;
 
 /// Status, body and whether it is whole, of bytes that arrive in pieces.
@@ -50,6 +53,28 @@ fn parts(bytes: &[u8], piece: usize) -> Option<(BytesMut, Left)> {
         left.take(&mut read, &mut body).ok()?;
     }
     Some((body, left))
+}
+
+/// Reads requests as the broker does, and writes each back as a part, with writes that take `piece` bytes at most.
+fn echo(bytes: &[u8], piece: usize) -> Vec<u8> {
+    let (mut read, mut head, mut out) = (BytesMut::new(), None, layout::Outbox::default());
+    for piece in bytes.chunks(piece) {
+        read.extend_from_slice(piece);
+        loop {
+            head = head.or_else(|| layout::Head::take(&mut read));
+            let Some(whole) = head.take_if(|head| head.len <= read.len()) else { break };
+            out.push(whole.kind, whole.number, read.split_to(whole.len).freeze());
+        }
+    }
+    let mut written = Vec::new();
+    while out.has_remaining() {
+        let (before, mut slices) = (written.len(), [IoSlice::new(&[]); 5]);
+        let count = out.chunks_vectored(&mut slices);
+        assert_eq!(out.chunk(), &*slices[0]);
+        written.extend(slices[..count].iter().flat_map(|slice| slice.iter()).take(piece));
+        out.advance(written.len() - before);
+    }
+    written
 }
 
 /// Each line is a header whose first byte picks its name. An empty line ends a response.
@@ -91,6 +116,7 @@ fuzz_target!(|input: (u8, &[u8])| {
         again.extend([&(body.len() as u32).to_le_bytes()[..], &body].concat());
     }
     assert_eq!([&again[..], &read[..]].concat(), bytes);
+    assert_eq!(echo(bytes, piece), again);
     pace(200, bytes);
     pace(429, bytes);
     let (mut read, mut again) = (BytesMut::from(bytes), Vec::new());

@@ -1,14 +1,16 @@
-//! The way by which a connection has come, and its TLS handshake.
+//! The way by which a connection has come, its TLS handshake, and its upgrade to another protocol.
 
+use super::front::Entry;
 use super::host;
 use super::options::Listen;
 use super::socket::Socket;
 use super::watch::Peer;
-use super::websocket::Upgrade;
 use crate::service::Seat;
+use futures_util::future::BoxFuture;
+use std::fmt;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -57,6 +59,42 @@ impl Link {
         };
         // The client should get to read why.
         Ok(Box::new(opened.inspect_err(|_| peer.linger())?))
+    }
+}
+
+/// What a connection's task goes on with after HTTP has ended. So it still counts as a connection, and ends with the server.
+#[derive(Default)]
+pub(super) struct Upgrade(Mutex<Option<Work>>);
+
+type Work = Box<dyn FnOnce(Way) -> BoxFuture<'static, ()> + Send>;
+
+/// How the requests of a connection get in. The work is given this only when it runs, because the link owns the work.
+pub(super) struct Way {
+    pub(super) entry: Arc<Entry>,
+    pub(super) link: Arc<Link>,
+    pub(super) socket: Arc<TcpStream>,
+}
+
+impl fmt::Debug for Upgrade {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Upgrade")
+    }
+}
+
+impl Upgrade {
+    pub(super) fn set<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Way) -> F + Send + 'static,
+    ) {
+        let work: Work = Box::new(|way| Box::pin(work(way)));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
+    }
+
+    pub(super) async fn run(&self, way: Way) {
+        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(work) = work {
+            work(way).await;
+        }
     }
 }
 

@@ -2,12 +2,9 @@
 
 use super::answer::Answer;
 use super::error::Problem;
-use super::front::Entry;
-use super::link::Link;
 use super::options::Timers;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::future::BoxFuture;
 use futures_util::{SinkExt, StreamExt};
 use http::header::{
     CONNECTION, CONTENT_TYPE, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION,
@@ -18,9 +15,6 @@ use http::{HeaderMap, Method};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
@@ -30,42 +24,6 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The most bytes of what a client sends, which is thrown away.
 const READ_MAX: usize = 4 << 10;
-
-/// What a connection's task goes on with after HTTP has ended. So a WebSocket counts as a connection, and ends with the server.
-#[derive(Default)]
-pub(super) struct Upgrade(Mutex<Option<Work>>);
-
-type Work = Box<dyn FnOnce(Way) -> BoxFuture<'static, ()> + Send>;
-
-/// How the requests of a connection get in. The work is given this only when it runs, because the link owns the work.
-pub(super) struct Way {
-    pub(super) entry: Arc<Entry>,
-    pub(super) link: Arc<Link>,
-    pub(super) socket: Arc<TcpStream>,
-}
-
-impl fmt::Debug for Upgrade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Upgrade")
-    }
-}
-
-impl Upgrade {
-    pub(super) fn set<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        work: impl FnOnce(Way) -> F + Send + 'static,
-    ) {
-        let work: Work = Box::new(|way| Box::pin(work(way)));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
-    }
-
-    pub(super) async fn run(&self, way: Way) {
-        let work = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(work) = work {
-            work(way).await;
-        }
-    }
-}
 
 pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
     headers.get(UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket"))

@@ -208,6 +208,21 @@ async fn a_wrong_use_of_numbers_is_named_and_ends_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_acks_before_a_wrong_request_are_answered() {
+    let served = Served::new().await;
+    served.declare("jobs").await;
+    served.publish("jobs", "x").await;
+    let mut conn = Numbered::open(&served, "").await;
+    conn.stream(1, "jobs", 1).await;
+    let receipt = conn.line(1, "receipt").await["receipt"].take();
+    let acks = json!({ "queues": [{ "queue": "jobs", "receipts": [receipt] }] });
+    conn.conn.send([numbered(ACK, 2, &acks), numbered(ACK, 1, &acks)].concat()).await;
+    assert_eq!(conn.reply(2).await.by_queue()["jobs"]["results"][0], "done");
+    conn.reply(0).await.is(400, "INVALID_REQUEST");
+    assert!(conn.conn.ends().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn random_requests_leave_the_broker_whole() {
     let served = Served::new().await;
     served.declare("jobs").await;

@@ -1,6 +1,7 @@
 //! Binary connections: publishes, acks and streams of many queues, without the cost of an HTTP request for each.
 //! `docs/reference/http/binary.md` describes the bytes.
 
+mod layout;
 mod numbered;
 mod wire;
 
@@ -12,8 +13,8 @@ use crate::http::body::{JSON_MAX, Takes};
 use crate::http::coalesce::Coalescing;
 use crate::http::error::{Code, Problem};
 use crate::http::front::{Front, failed};
+use crate::http::link::Way;
 use crate::http::watch::{Peer, Verdict};
-use crate::http::websocket::Way;
 use crate::http::wire::{Encoding, request};
 use crate::service::{Body, Caller, Hold, Operation};
 use bytes::Bytes;
@@ -25,11 +26,12 @@ use http::{HeaderMap, HeaderName, Method, Request, Uri};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::upgrade::downcast;
+use layout::{ACK, Head, LAST, PARTIAL, PUBLISH};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
-use wire::{ACK, Head, LAST, PARTIAL, PUBLISH, Wire};
+use wire::Wire;
 
 /// The value of `Upgrade`.
 const PROTOCOL: &str = "plimsoll";

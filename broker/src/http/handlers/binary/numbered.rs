@@ -1,7 +1,8 @@
 //! Requests with a number run side by side. So one connection carries the streams of many queues, and their acks.
 
 use super::gathered::{self, Lines};
-use super::wire::{ACK, CANCEL, Head, LAST, Outbox, PARTIAL, STREAM, Wire};
+use super::layout::{ACK, CANCEL, Head, LAST, Outbox, PARTIAL, STREAM};
+use super::wire::Wire;
 use super::{Session, check_len, seldom, stops};
 use crate::api::Fault;
 use crate::failpoints::is_planted;
@@ -60,6 +61,11 @@ impl<'a> Running<'a> {
         }
     }
 
+    /// Leaves only the acks running. Streams get no last part, which would hide the error that follows.
+    fn drop_streams(&mut self) {
+        self.by_number.retain(|_, stream| stream.as_ref().map(AbortHandle::abort).is_none());
+    }
+
     fn put(&mut self, number: u16, (status, body): (u16, Bytes)) {
         if status != PARTIAL {
             self.by_number.remove(&number);
@@ -95,7 +101,7 @@ impl Session {
     pub(super) async fn serve_numbered(&self, wire: &mut Wire, first: Head) -> io::Result<()> {
         let (mut running, mut acks) = (Running::default(), FuturesUnordered::new());
         let (mut stopped, mut is_stopping) = (pin!(seldom(self.front.common.stopped())), false);
-        let mut head = Some(first);
+        let (mut head, mut refused) = (Some(first), None);
         loop {
             if let Some(head @ Head { kind, number, len }) = head.take() {
                 let body = match running.check(head) {
@@ -104,8 +110,8 @@ impl Session {
                 };
                 match body {
                     Err(problem) => {
-                        wire.write(&mut running.out).await?;
-                        return Err(self.refuse(wire, &problem).await);
+                        running.drop_streams();
+                        (refused, is_stopping) = (Some(problem), true);
                     }
                     Ok(_) if kind == CANCEL => running.cancel(number),
                     Ok((body, _)) if kind == ACK => {
@@ -133,6 +139,9 @@ impl Session {
             }
             let unread = running.out.remaining();
             if is_stopping && running.by_number.is_empty() && !running.out.is_due {
+                if let Some(problem) = &refused {
+                    return Err(self.refuse(wire, problem).await);
+                }
                 self.peer.linger();
                 return Err(stops());
             }
