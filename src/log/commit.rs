@@ -84,6 +84,10 @@ impl Shared {
         stays: impl Fn(&mut State) -> bool,
     ) -> MutexGuard<'a, State> {
         state.leader = true;
+        // A large batch may be waiting for this commit to begin.
+        if state.want_room > 0 {
+            self.room.notify_all();
+        }
         loop {
             state.gather.commit_begins();
             let Some(job) = Self::take_job(&mut state) else {

@@ -17,7 +17,13 @@ use crate::segment::Access;
 use crate::types::{Generation, Offset, SizeClass, WriteClass};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Encoding so many bytes takes about as long as a thread needs to wake up.
+const LARGE: u64 = 64 << 10;
+/// How long a large batch waits for a commit to begin. The program may be holding that commit.
+const COMMIT_BEGINS_WITHIN: Duration = Duration::from_millis(1);
 
 /// What stands between a batch and its staging.
 #[derive(Debug)]
@@ -144,6 +150,9 @@ impl Shared {
         let batch = self.admit(&permit, records, terms)?;
         let mut waited = false;
         let mut state = self.lock();
+        if batch.total >= LARGE {
+            state = self.let_commit_begin(state);
+        }
         {
             let State { gather, sync_time, .. } = &mut *state;
             gather.came_back(*sync_time, || self.clock.elapsed());
@@ -189,6 +198,20 @@ impl Shared {
             }
             waited = true;
         }
+    }
+
+    /// A writer that encodes one large batch after another holds the lock nearly all the time. The commit that it has started would not
+    /// get the lock until the window is full, and then disk and writer would take turns instead of working side by side.
+    fn let_commit_begin<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        // An earlier commit would be small, and leave the disk idle while the rest is encoded.
+        let is_due = state.commit_scheduled && !state.leader && state.unsynced() >= WINDOW / 3;
+        if is_due && !self.helper.commits_wait() {
+            state.want_room += 1;
+            let waited = self.room.wait_timeout(state, COMMIT_BEGINS_WITHIN);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state.want_room -= 1;
+        }
+        state
     }
 
     /// Stages a batch if that needs no waiting and no disk; else asks for what is missing and says busy.

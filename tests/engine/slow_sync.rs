@@ -185,3 +185,23 @@ fn an_offered_commit_is_made_by_its_taker_or_when_it_is_dropped() {
     offered.try_iter().for_each(drop);
     assert_eq!(block_on(ticket, &AtomicUsize::new(0)).unwrap().first.0, 2);
 }
+
+#[test]
+fn large_batches_do_not_wait_for_good_for_a_commit_that_the_program_holds() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::builder(dir.path()).open().unwrap();
+    let log = node.open_log(&LogName::new("a").unwrap(), LogOptions::default()).unwrap();
+    let (offer, offered) = std::sync::mpsc::channel();
+    node.offer_commits(move |commit| offer.send(commit).unwrap());
+    let payload = vec![7; 256 << 10];
+    let tickets = [(); 7].map(|()| {
+        let admitted = log.admit(WriteClass::Publish, payload.len() as u64);
+        let Decision::Admit(permit) = admitted else { panic!("refused") };
+        let mut ticket = log.append(permit, &[NewRecord::new(&payload)]).unwrap();
+        let _ = pin!(&mut ticket).poll(&mut Context::from_waker(Waker::noop()));
+        ticket
+    });
+    assert_eq!(log.durable().0, 0);
+    offered.try_iter().for_each(drop);
+    assert_eq!(tickets.map(|ticket| ticket.wait().unwrap().first.0), [0, 1, 2, 3, 4, 5, 6]);
+}
