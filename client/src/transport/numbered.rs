@@ -270,6 +270,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     #[tokio::test]
+    #[allow(clippy::disallowed_methods, reason = "not the engine: it waits for a real socket")]
     async fn a_silent_connection_is_given_up_as_soon_as_a_ping_would_notice_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
