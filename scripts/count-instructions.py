@@ -16,7 +16,6 @@ import os
 import platform
 import re
 import shutil
-import signal
 import socket
 import struct
 import subprocess
@@ -151,10 +150,10 @@ class Counter:
         self.broker, self.scratch, self.pid = broker, scratch, broker.program.process.pid
 
     def together(self, clients: list[Client] | list[Worker], requests: list[tuple[str, bytes]]) -> list[Any]:
-        os.kill(self.pid, signal.SIGSTOP)
+        self.broker.program.pause()
         for client, request in zip(clients, requests, strict=True):
             client.send(*request)
-        os.kill(self.pid, signal.SIGCONT)
+        self.broker.program.resume()
         return [client.read() for client in clients]
 
     def since_last_time(self, row: str, messages: int) -> Counts:

@@ -112,18 +112,22 @@ class Nodes(Cluster):
 
     def test_a_queue_that_misses_a_confirmed_message_ends_and_a_look_ends_none(self):
         owner, channel, _ = self.channels()
-        cancelled, paused = [], self.nodes[0].program.process
+        cancelled, paused = [], self.nodes[0].program
         owner.add_on_cancel_callback(cancelled.append)
         for name in ("missed", "kept"):
             owner.queue_declare(name, exclusive=True)
             owner.basic_consume(name, print, consumer_tag=name)
-        paused.send_signal(signal.SIGSTOP)
-        for _ in range(2):
+
+        def is_confirmed():
             with contextlib.suppress(pika.exceptions.NackError):
                 channel.basic_publish("", "missed", b"")
+                return True
+
+        paused.pause()
+        until(is_confirmed, LONG)
         with self.refused(405):
             channel.queue_declare("kept", passive=True)
-        paused.send_signal(signal.SIGCONT)
+        paused.resume()
         pump(owner, lambda: cancelled)
         self.assertEqual([of.method.consumer_tag for of in cancelled], ["missed"])
 
@@ -134,7 +138,7 @@ class Nodes(Cluster):
         for queue in ("kept", "mine"):
             channel.queue_bind(queue, "x")
         for node in self.nodes[1:]:
-            node.program.process.send_signal(signal.SIGSTOP)
+            node.program.pause()
         with self.refused(320, "majority"):
             channel.connection.sleep(LONG)
         self.restart()

@@ -1,8 +1,5 @@
 """Leases under blocked handlers, paused processes and silent connections. These tests mostly wait."""
 
-import os
-import signal
-
 from case import Case
 from testkit import until
 
@@ -20,13 +17,12 @@ class Leases(Case):
     def test_no_handler_begins_on_a_lease_that_ran_out_in_the_socket(self):
         worker = self.start("work", lease_ms=1_000)
         self.until_queue("waiting", 1)
-        worker.process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, worker.process.pid, os.WSTOPPED)
+        worker.pause()
         self.add()
         self.until_queue("totals.expired", 1)
         self.assertHas(self.ask("POST", "/receive", wait_ms=20_000, lease_ms=600_000)["messages"][0], id="1")
         following = self.add()
-        worker.process.send_signal(signal.SIGCONT)
+        worker.resume()
         self.assertHas(worker.event(), id=following)
 
 

@@ -5,6 +5,7 @@ import json
 import os
 import queue
 import re
+import signal
 import socket
 import ssl
 import statistics
@@ -161,6 +162,14 @@ class Program:
         """Ends its input, which lets the handlers of a client's driver go on."""
         assert self.process.stdin
         self.process.stdin.close()
+
+    def pause(self) -> None:
+        """Returns when all its threads have stopped. After the signal they go on until one of them is scheduled to take it."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
+
+    def resume(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
 
     def exit_code(self) -> int:
         return self.process.wait(DEADLINE_SECONDS)

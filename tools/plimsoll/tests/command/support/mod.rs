@@ -117,6 +117,10 @@ pub(crate) fn finish(child: Child) -> Run {
 pub(crate) fn signal(child: &Child, signal: nix::sys::signal::Signal) {
     let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).unwrap());
     nix::sys::signal::kill(pid, signal).unwrap();
+    if signal == nix::sys::signal::Signal::SIGSTOP {
+        // Its threads go on until one of them is scheduled to take the signal.
+        nix::sys::wait::waitpid(pid, Some(nix::sys::wait::WaitPidFlag::WUNTRACED)).unwrap();
+    }
 }
 
 /// A place for data directories.
