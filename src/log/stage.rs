@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Encoding so many bytes takes about as long as a thread needs to wake up.
+/// An estimate of how many bytes are encoded in the time that a thread needs to wake up.
 const LARGE: u64 = 64 << 10;
 /// How long a large batch waits for a commit to begin. The program may be holding that commit.
 const COMMIT_BEGINS_WITHIN: Duration = Duration::from_millis(1);

@@ -103,7 +103,7 @@ impl Stream {
     }
 }
 
-/// The broker sends a frame every 10 s at least.
+/// The broker sends a frame about every 10 s, or more often.
 async fn frame(open: &mut Open) -> Result<(Bytes, Bytes), Error> {
     match timeout(ANSWER, open.frame()).await {
         Ok(frame) => frame?.ok_or_else(|| open.lost("the stream broke off")),

@@ -24,7 +24,7 @@ use tokio::time::{Instant, Sleep, sleep};
 const ACK: u16 = 2;
 const STREAM: u16 = 3;
 const CANCEL: u16 = 4;
-/// A stream gets a line every 10 s at least. So a dead connection is noticed without pings, and as soon as with them.
+/// An idle stream gets a line about every 10 s. So a dead connection is noticed without pings, and as soon as with them.
 const SILENT: Duration = PING.saturating_mul(2);
 
 /// A status and a body.
