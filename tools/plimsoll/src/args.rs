@@ -11,7 +11,7 @@ use crate::serve::{ready, settings};
 use crate::storage::{
     append, bench, delete, inspect, logs, pool, pressure, read, repair, truncate, verify,
 };
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -21,7 +21,7 @@ Exit codes:
   1   damage found: bytes that were known durable cannot be read;
       `definitions apply --dry-run` found a difference
   2   wrong use of the command line, or input in another format than announced
-  3   cannot read or write, or what you named is not there
+  3   cannot read or write, no access, no broker, or what you named is not there
   75  limited (ERR_LIMITED): refused by a limit (space, memory, a full queue, a rate), try again later;
       `pressure --check` found a device at hard or reserve
   130 and 143  `append` ended by SIGINT and by SIGTERM, after a confirmed batch; `bench` ended so, its folder removed
@@ -78,6 +78,19 @@ enum Command {
 }
 
 impl Cli {
+    /// Parses the arguments of this process.
+    pub(crate) fn read() -> Result<Self, clap::Error> {
+        let given = Vec::from_iter(std::env::args_os());
+        let escaped = Vec::from_iter(given.iter().cloned().map(queue::escape_receipt));
+        let is_ack = || {
+            let lenient = Self::command().ignore_errors(true).disable_help_flag(true);
+            lenient.try_get_matches_from(&escaped).is_ok_and(|of| {
+                of.subcommand_matches("queue").and_then(ArgMatches::subcommand_name) == Some("ack")
+            })
+        };
+        Self::try_parse_from(if escaped != given && is_ack() { &escaped } else { &given })
+    }
+
     /// Runs the subcommand.
     pub(crate) fn run(&self) -> Result<(), Failure> {
         match &self.command {

@@ -11,7 +11,6 @@ mod serve;
 mod signals;
 mod storage;
 
-use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -19,7 +18,7 @@ fn main() -> ExitCode {
     if let Some(code) = serve::scripts::run_or_enable() {
         return code;
     }
-    let cli = match args::Cli::try_parse() {
+    let cli = match args::Cli::read() {
         Ok(cli) => cli,
         Err(error) => return args::refuse(&error),
     };

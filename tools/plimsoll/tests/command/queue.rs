@@ -6,7 +6,7 @@ use crate::support::served::Running;
 use crate::support::{Dir, Run, feed, finish, run, signal, spawn, until};
 use nix::sys::signal::Signal;
 use plimsoll::{LogName, LogOptions, NewRecord, Node, NodeOptions, WriteClass};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -209,6 +209,29 @@ fn a_message_is_published_received_and_acknowledged() {
     broker.run("ack jobs nonsense").exits(2).says(&["this receipt does not belong to this queue"]);
     let listed = broker.run("list").exits(0);
     assert_eq!(listed.text().lines().nth(1).unwrap().split_whitespace().last(), Some("ok"));
+}
+
+#[test]
+fn a_receipt_may_begin_with_a_hyphen_and_options_may_follow_it() {
+    let broker = Broker::new();
+    broker.run("declare ack").exits(0);
+    broker.feed("publish ack --lines", &b"x\n".repeat(252)).exits(0);
+    let kept = broker.run("receive ack --count 252 --keep 5m --json").exits(0);
+    let field = |line: &str| serde_json::from_str::<Value>(line).unwrap()["receipt"].clone();
+    let receipts = |text: &str| {
+        Vec::from_iter(text.lines().map(|line| field(line).as_str().unwrap().to_owned()))
+    };
+    let last = receipts(kept.text()).split_off(246);
+    assert_eq!(last.iter().filter(|receipt| receipt.starts_with('-')).count(), 4, "{last:?}");
+    let acked = broker.run(&format!("ack ack {} --json", last.join(" "))).exits(0);
+    assert_eq!(receipts(acked.text()), last);
+    let hyphen = &last[1];
+    broker.run(&format!("ack ack -- {hyphen}")).exits(0).says(&["acknowledged before"]);
+    broker.run(&format!("ack ack {hyphen} --jsno")).exits(2).says(&["'--jsno'"]);
+    broker.run(&format!("ack ack {hyphen} --help")).exits(0);
+    // To other commands it is any text.
+    broker.run(&format!("publish ack -- {hyphen}")).exits(0);
+    assert_eq!(broker.run("receive ack").exits(0).text(), format!("{hyphen}\n"));
 }
 
 #[test]

@@ -14,6 +14,7 @@ mod search;
 
 pub(crate) use declare::warn;
 pub(crate) use list::{in_words, printable};
+pub(crate) use receive::escape_receipt;
 
 use crate::output::failure::Failure;
 use crate::remote;

@@ -7,6 +7,8 @@ use crate::{output, signals};
 use clap::Args;
 use plimsoll_client::{Advice, Client, Delivery, Queue, Settled};
 use serde_json::json;
+use std::convert::Infallible;
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +21,10 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The time between two tries to reach the broker.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The letters of a receipt.
+const RECEIPT_LEN: usize = 50;
+/// No argument of a process can contain it.
+const ESCAPE: char = '\0';
 
 /// Receive messages and acknowledge them
 ///
@@ -143,8 +149,23 @@ pub(crate) struct Ack {
     /// The queue
     queue: String,
     /// Their receipts
-    #[arg(required = true, value_name = "RECEIPT")]
+    #[arg(required = true, value_name = "RECEIPT", value_parser = unescape_receipt)]
     receipts: Vec<String>,
+}
+
+/// Keeps a receipt that begins with a hyphen from being taken for an option. With `allow_hyphen_values`, the options after it would
+/// be taken for receipts.
+pub(crate) fn escape_receipt(argument: OsString) -> OsString {
+    let is_letter = |of: u8| of.is_ascii_alphanumeric() || b"-_".contains(&of);
+    let is_receipt = |text: &&str| text.len() == RECEIPT_LEN && text.bytes().all(is_letter);
+    match argument.to_str().filter(is_receipt) {
+        Some(text) if text.starts_with('-') => format!("{ESCAPE}{text}").into(),
+        _ => argument,
+    }
+}
+
+fn unescape_receipt(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim_start_matches(ESCAPE).to_owned())
 }
 
 impl Ack {
