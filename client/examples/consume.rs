@@ -33,6 +33,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Ok(Some(delivery)) = timeout(Duration::from_secs(2), messages.next()).await {
         working.spawn(work(delivery?));
     }
+    // A subscription also waits for a broker that is down.
+    if let Some(why) = messages.waits_for() {
+        eprintln!("no more messages: {why}");
+    }
     let (mut done, mut given_back) = (0, 0);
     while let Some(worked) = working.join_next().await {
         match worked?? {
