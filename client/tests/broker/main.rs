@@ -447,7 +447,8 @@ async fn the_subscriptions_of_many_queues_share_a_connection_with_their_acks() {
         let queue = client_of(&served).queue(name);
         queue.declare(&QueueSettings::default()).await.unwrap();
         queue.publish(name.clone()).await.unwrap();
-        subscriptions.push(client.subscribe(name).credit(2).start());
+        // On a slow disk a shorter lease is extended, with another request that has receipts.
+        subscriptions.push(client.subscribe(name).credit(2).lease(SOON * 100).start());
     }
     for (name, subscription) in names.iter().zip(&mut subscriptions) {
         let delivery = next(subscription).await;
