@@ -47,6 +47,10 @@ KEYS = itertools.count()
 Counts = dict[str, tuple[int, int]]
 
 
+class Stalled(Exception):
+    """The machine was so slow that the broker closed a connection as idle."""
+
+
 class Client:
     """A connection on which sending and reading are apart. A build without binary connections is asked over HTTP."""
 
@@ -67,13 +71,19 @@ class Client:
             head = f"POST /api/v1/{route} HTTP/1.1\r\n{headers}\r\n".encode()
         self.socket.sendall(head + body)
 
+    def wait(self) -> None:
+        if not self.file.peek(1):
+            raise ConnectionResetError("the broker closed the connection")
+
     def read_http(self) -> tuple[int, bytes]:
+        self.wait()
         self.head = head = b"".join(itertools.takewhile(bytes.strip, self.file))
         length = CONTENT_LENGTH.search(head)
         return int(head[9:12]), self.file.read(int(length[1]) if length else 0)
 
     def read(self) -> Any:
         if self.is_binary:
+            self.wait()
             status, length = struct.unpack("<II", self.file.read(8))
             body = self.file.read(length)
         else:
@@ -112,6 +122,7 @@ class Worker:
             pass
 
     def read_more(self) -> int:
+        self.stream.wait()
         file = self.stream.file
         if self.stream is not self.acks:
             self.frames += file.read(int(file.readline(), 16) + 2)[:-2]
@@ -218,7 +229,12 @@ def count(program: str) -> Counts:
         periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
         with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=["--log-level", "off", "--threads", "1"])) as broker:
             counter = Counter(broker, scratch)
-            return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
+            try:
+                return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
+            except ConnectionError as error:
+                # This fails if the broker has ended.
+                broker.send("GET /healthz").expect_success()
+                raise Stalled from error
 
 
 def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
@@ -232,12 +248,16 @@ def check(program: str) -> None:
     budget = json.loads(BUDGET.read_text())
     over = list(budget)
     for _ in range(3):
-        counts = count(program)
+        try:
+            counts = count(program)
+        except Stalled:
+            print(Stalled.__doc__)
+            continue
         show(("budget", "now"), budget, counts)
         over = [row for row in over if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]
         if not over:
             return
-    sys.exit("over the budget: " + "; ".join(over))
+    sys.exit("over the budget, or not counted: " + "; ".join(over))
 
 
 def main() -> None:
