@@ -105,6 +105,8 @@ async fn live(rule: &impl Rule, before: &Before, at: u64, strike: Strike) -> (u6
     }
     let patience = if at == NEVER { 20 * STUCK } else { STUCK };
     let ended = tokio::select! {
+        // The broker's own calls may have killed it already. The steps must still begin, because they say what is to expire.
+        biased;
         ended = rule.steps(&life) => ended,
         () = died(&process) => Ok(()),
         () = tokio::time::sleep(patience) => Err(Fault::Invalid("they are stuck".into())),
