@@ -232,6 +232,11 @@ fn a_receipt_may_begin_with_a_hyphen_and_options_may_follow_it() {
     // To other commands it is any text.
     broker.run(&format!("publish ack -- {hyphen}")).exits(0);
     assert_eq!(broker.run("receive ack").exits(0).text(), format!("{hyphen}\n"));
+    // It can be a queue's name too.
+    broker.run(&format!("declare -- {hyphen}")).exits(0);
+    broker.run(&format!("publish -- {hyphen} x")).exits(0);
+    let kept = broker.run(&format!("receive --keep 5m --json -- {hyphen}")).exits(0);
+    broker.run(&format!("ack -- {hyphen} {}", receipts(kept.text())[0])).exits(0);
 }
 
 #[test]

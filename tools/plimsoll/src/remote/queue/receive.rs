@@ -147,6 +147,7 @@ fn print(deliveries: &[Delivery], as_json: bool) -> io::Result<()> {
 )]
 pub(crate) struct Ack {
     /// The queue
+    #[arg(value_parser = unescape_receipt)]
     queue: String,
     /// Their receipts
     #[arg(required = true, value_name = "RECEIPT", value_parser = unescape_receipt)]
