@@ -21,7 +21,8 @@ import struct
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
+import time
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -35,6 +36,8 @@ TOLERANCE = 1.1
 SKIPPED = 77
 CONNECTIONS = 64
 LEASE_MS = 600_000
+# The broker closes no connection as idle sooner.
+IDLE_SECONDS = 10
 # Whether all requests take binary connections; the queues; the messages of a request; the requests of each connection.
 WORKLOADS = [(False, 1, 1, 12), (True, 1, 1, 12), (False, 64, 1, 12), (True, 64, 1, 12), (True, 1, 32, 2)]
 BINARY = {"messages": 1, "ack": 2}
@@ -55,6 +58,7 @@ class Client:
     """A connection on which sending and reading are apart. A build without binary connections is asked over HTTP."""
 
     def __init__(self, url: str, wants_binary: bool) -> None:
+        self.used = time.monotonic()
         self.socket = socket.create_connection(("127.0.0.1", urlsplit(url).port), 120)
         self.file, self.is_binary, self.has_numbers = self.socket.makefile("rb"), False, False
         if wants_binary:
@@ -72,8 +76,13 @@ class Client:
         self.socket.sendall(head + body)
 
     def wait(self) -> None:
-        if not self.file.peek(1):
-            raise ConnectionResetError("the broker closed the connection")
+        with suppress(ConnectionResetError):
+            if self.file.peek(1):
+                self.used = time.monotonic()
+                return
+        if time.monotonic() - self.used > IDLE_SECONDS:
+            raise Stalled
+        raise ConnectionResetError("the broker closed a connection that was in use")
 
     def read_http(self) -> tuple[int, bytes]:
         self.wait()
@@ -231,10 +240,10 @@ def count(program: str) -> Counts:
             counter = Counter(broker, scratch)
             try:
                 return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
-            except ConnectionError as error:
+            except Stalled:
                 # This fails if the broker has ended.
                 broker.send("GET /healthz").expect_success()
-                raise Stalled from error
+                raise
 
 
 def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
