@@ -1,9 +1,10 @@
 """Tries whole brokers as a cluster: real processes, each in a network namespace, with real disks. Needs root.
 
-    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60] [--nodes 3] [--seed N] [--fault NAME]
+    python3 tools/clusterlab/brokers PROGRAM faults [--seconds 60 | --rounds N] [--nodes 3] [--seed N] [--fault NAME]
     python3 tools/clusterlab/brokers PROGRAM small-disk [--sync-after 30]
     python3 tools/clusterlab/brokers PROGRAM catch-up [--gib 10]
-    python3 tools/clusterlab/brokers PROGRAM full-disks | handovers | throttles [--seconds 60]
+    python3 tools/clusterlab/brokers PROGRAM handovers | throttles [--seconds 60 | --rounds N]
+    python3 tools/clusterlab/brokers PROGRAM full-disks [--seconds 60]
     python3 tools/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
     python3 tools/clusterlab/brokers PROGRAM broken-link
     python3 tools/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
@@ -38,7 +39,7 @@ from upgrade import upgrade
 
 SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up}
 SCENES |= {"full-disks": full_disks, "damage": damage, "handovers": handovers, "broken-link": broken_link, "throttles": throttles}
-SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier or lab.program, options.seconds)}
+SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier, options.seconds)}
 SKIPPED = 77
 
 
@@ -47,15 +48,22 @@ def main():
     parser.add_argument("program", type=os.path.realpath)
     parser.add_argument("scene", choices=SCENES)
     parser.add_argument("--seconds", type=float, default=60, help="for how long new faults begin")
+    parser.add_argument("--rounds", type=int, help="so many faults or handovers, however long they take")
     parser.add_argument("--nodes", type=int, choices=[3, 5], default=3)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--fault", choices=[fault.__name__ for fault in FAULTS], help="only this one")
-    parser.add_argument("--untimed", action="store_true", help="do not judge how long service stops, as on a busy machine")
+    parser.add_argument("--untimed", action="store_true", help="do not judge rates and how long service stops, as on a busy machine")
     parser.add_argument("--sync-after", type=int, default=30, help="cluster.sync_after, in seconds")
     parser.add_argument("--gib", type=float, default=10, help="the backlog; it takes three times as much disk")
     parser.add_argument("--earlier", type=os.path.realpath, help="the program that an upgrade begins with")
     parser.add_argument("--within", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
+    if options.scene == "upgrade" and not options.earlier:
+        parser.error("upgrade needs --earlier")
+    if options.seconds <= 0 or (options.rounds is not None and options.rounds <= 0):
+        parser.error("--seconds and --rounds must be above 0")
+    if options.rounds and options.scene not in ("faults", "handovers", "throttles"):
+        parser.error(f"{options.scene} takes no --rounds")
     if not options.within:
         # Nothing of it touches this machine's own network or mounts.
         unshare = ["unshare", "--net", "--mount"]

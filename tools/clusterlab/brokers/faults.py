@@ -5,6 +5,7 @@ import random
 import signal
 import time
 
+from lab import rounds
 from users import Users
 
 # The longest time in which a queue may confirm no publish.
@@ -99,8 +100,8 @@ async def faults(lab, options):
         # The first queue has no worker before the end. So copies have a backlog to catch up with.
         for queue in users.queues[1:]:
             tasks.create_task(users.work(queue))
-        end, due, count, slow = time.monotonic() + options.seconds, [], 0, []
-        while time.monotonic() < end:
+        due, count, slow = [], 0, []
+        for _ in rounds(options):
             due = due or [fault for fault in random.sample(FAULTS, len(FAULTS)) if options.fault in (None, fault.__name__)]
             fault, view, seconds = due.pop(), await lab.whole(), random.uniform(0.5, 8)
             # Each host has an address of its own.
@@ -109,6 +110,7 @@ async def faults(lab, options):
             host = next(host for host in lab.hosts if host.number == owner)
             await fault(lab, host, lambda: asyncio.sleep(seconds))
             await lab.whole()
+            await lab.goes_on(lambda: {f"confirms of {queue.name}": len(queue.confirmed) for queue in users.queues})
             await asyncio.sleep(random.uniform(0.5, 2))
             gap = max(max(queue.longest_gap[0], time.monotonic() - queue.confirmed_at) for queue in users.queues)
             for queue in users.queues:
@@ -128,4 +130,6 @@ async def faults(lab, options):
     confirmed = sum(len(queue.confirmed) for queue in users.queues)
     letters = sum(len(queue.letters) for queue in users.queues)
     lab.say(f"{count} faults; {confirmed} confirmed messages and {letters} dead letters were all delivered; at most {max(slow):.1f} s without a confirm")
+    if options.untimed:
+        lab.say("not judged: the time without a confirm")
     assert options.untimed or max(slow) <= GAP_MAX, f"a queue confirmed nothing for more than {GAP_MAX} s"

@@ -9,6 +9,7 @@ import time
 from argparse import Namespace
 from typing import Any
 
+from lab import rounds
 from testkit import comes_true
 from users import NoAnswer
 
@@ -16,6 +17,13 @@ LINES = "Content-Type: application/x-ndjson\r\n"
 COUNT, WINDOW = 5, 8
 THROTTLED = {"max": 32, "wait_ms": 200, "lease_ms": 3_600_000, "session": "s"}
 THROTTLED["throttles"] = [{"name": "t", "limits": [{"count": COUNT, "per_ms": WINDOW * 1_000}]}]
+HOUR = 3_600
+# A handover may forget the last three seconds of a window, and the rest is for a slow sync. The handover's own duration does not count.
+FORGOTTEN_MAX = 5
+
+
+def throttle(name: str, count: int, per_ms: int, **more: object) -> dict[str, object]:
+    return {"name": name, "limits": [{"count": count, "per_ms": per_ms}], **more}
 
 
 async def three_nodes(lab: Any, *queues: str) -> None:
@@ -34,15 +42,44 @@ async def hand_over(lab: Any) -> None:
     await lab.ask("POST /api/v1/cluster/activate", {"node": old})
 
 
+async def window_age(lab: Any) -> float:
+    """Uses up the limit of `work:hour`. Gives the seconds of its window that have passed, as the shard's leader counts them."""
+    left = 0.0
+
+    async def is_closed() -> bool:
+        nonlocal left
+        answer = await lab.ask("POST /api/v1/queue/work:hour/receive", {"lease_ms": HOUR * 1_000}, expected=(200, 503, 504))
+        left = (answer.get("ends_in_ms") or 0) / 1_000
+        return left > WINDOW
+
+    assert await comes_true(is_closed, 60), "a throttle does not close"
+    # In a cluster a window is a thousandth longer.
+    return HOUR * 1.001 - left
+
+
+async def hand_window_over(lab: Any) -> None:
+    async def is_old() -> bool:
+        return await window_age(lab) > 2 * FORGOTTEN_MAX
+
+    # A younger window could begin again unnoticed.
+    assert await comes_true(is_old, 60), "a throttle's window stands still"
+    before = await window_age(lab)
+    await hand_over(lab)
+    after = await window_age(lab)
+    assert after >= before - FORGOTTEN_MAX, f"a handover sets a throttle's window back from {before:.1f} s to {after:.1f} s"
+
+
 async def handovers(lab: Any, options: Namespace) -> None:
     """The status of each line of a batch is true, and a throttle neither exceeds its limit nor begins its window again."""
     await three_nodes(lab, "work:lines", "work:paced")
     await lab.ask("POST /api/v1/queue/work:paced/messages", b'{"payload":"x"}\n' * 1_000, headers=LINES)
+    await lab.ask("PUT /api/v1/queue/work:hour", {"throttles": [throttle("hour", 1, HOUR * 1_000)]})
+    await lab.ask("POST /api/v1/queue/work:hour/messages", b'{"payload":"x"}\n' * 10, headers=LINES)
     statuses: dict[str, int] = {}
     delivered: set[str] = set()
     # Each delivery was handed over between these two times.
     paced: list[tuple[float, float]] = []
-    numbers, end = itertools.count(), time.monotonic() + options.seconds
+    numbers, ended = itertools.count(), asyncio.Event()
 
     async def ask(caller: Any, host: Any, path: str, body: object, headers: str = "") -> tuple[int, Any]:
         with contextlib.suppress(NoAnswer):
@@ -51,7 +88,7 @@ async def handovers(lab: Any, options: Namespace) -> None:
         return 504, {}
 
     async def publish(host: Any, caller: Any) -> None:
-        while time.monotonic() < end:
+        while not ended.is_set():
             names = [str(next(numbers)) for _ in range(20)]
             lines = "".join(json.dumps({"payload": name}) + "\n" for name in names)
             status, answer = await ask(caller, host, "lines/messages", lines.encode(), LINES)
@@ -68,21 +105,26 @@ async def handovers(lab: Any, options: Namespace) -> None:
         return bool(messages)
 
     async def keep_working(caller: Any) -> None:
-        while time.monotonic() < end:
+        while not ended.is_set():
             await work(caller)
 
     async def receive_paced(caller: Any) -> None:
-        while (asked := time.monotonic()) < end:
+        while not ended.is_set():
+            asked = time.monotonic()
             _, answer = await ask(caller, lab.hosts[1], "paced/receive", THROTTLED)
             paced.extend((asked, time.monotonic()) for _ in answer.get("messages", []))
 
     async def operate() -> int:
         count = 0
-        while time.monotonic() < end:
-            await hand_over(lab)
-            count += 1
+        for count in rounds(options):
+            await hand_window_over(lab)
             # An owner's time counts from its first note to its last, and it writes one a second.
-            await asyncio.sleep(3 if time.monotonic() < end - options.seconds + 5 * WINDOW else 0.2)
+            await asyncio.sleep(3 if count < 12 else 0.2)
+        # Deliveries go on after the last handover, and are enough to exceed the limit.
+        so_far = max(len(paced), COUNT)
+        while len(paced) <= so_far:
+            await lab.goes_on(lambda: {"throttled deliveries": len(paced)})
+        ended.set()
         return count
 
     users = [publish(host, lab.caller()) for host in lab.hosts]
@@ -101,7 +143,6 @@ async def handovers(lab: Any, options: Namespace) -> None:
     for (earliest, _), (_, latest) in zip(paced, paced[COUNT:], strict=False):
         assert latest - earliest >= WINDOW, f"{COUNT + 1} deliveries within {latest - earliest:.2f} s"
     lab.say(f"{len(paced)} deliveries at {COUNT} in {WINDOW} s")
-    assert len(paced) > COUNT or options.untimed, "each handover begins the throttle's window again"
 
 
 async def broken_link(lab: Any, _: Namespace) -> None:

@@ -3,6 +3,8 @@
 import contextlib
 import secrets
 import time
+from argparse import Namespace
+from collections.abc import Callable, Iterator
 
 from hosts import Host
 from testkit import comes_true
@@ -17,6 +19,14 @@ def is_whole(view):
 
     shards = all(shard["owner"] and not shard["moving"] and len(copies(shard)) == 3 for shard in view["shards"])
     return shards and not view["trouble"] and view["meta"] and len(view["meta"]["voters"]) >= 3
+
+
+def rounds(options: Namespace) -> Iterator[int]:
+    """Counts from 1 to --rounds, or else for --seconds."""
+    count, end = 0, time.monotonic() + options.seconds
+    while count < options.rounds if options.rounds else time.monotonic() < end:
+        count += 1
+        yield count
 
 
 class Lab:
@@ -68,6 +78,18 @@ class Lab:
 
         assert await comes_true(look, seconds), f"not within {seconds} s: {what}; the cluster is {view}"
         return view
+
+    async def goes_on(self, counts: Callable[[], dict[str, int]]) -> None:
+        """Waits until each of the counts has risen."""
+        before = counts()
+
+        def still() -> list[str]:
+            return [name for name, count in counts().items() if count <= before[name]]
+
+        async def have_risen() -> bool:
+            return not still()
+
+        assert await comes_true(have_risen, 60), f"none within 60 s: {still()}"
 
     async def whole(self, seconds=60):
         for host in self.hosts:

@@ -11,18 +11,14 @@ from argparse import Namespace
 from typing import Any
 
 from faults import cut_off, cut_one_link, cut_one_way, stop
-from handovers import LINES, three_nodes
+from handovers import LINES, three_nodes, throttle
 from hosts import Host
-from lab import Lab
+from lab import Lab, rounds
 from users import NoAnswer
 
 KEYS, PAUSE_MAX = 100_000, 5.0
 # A delivery was handed over between these two times.
 Stamp = tuple[float, float]
-
-
-def throttle(name: str, count: int, per_ms: int, **more: object) -> dict[str, object]:
-    return {"name": name, "limits": [{"count": count, "per_ms": per_ms}], **more}
 
 
 def check_windows(name: str, stamps: list[Stamp], count: int, window: float) -> None:
@@ -100,29 +96,33 @@ async def kill(_: Lab, host: Host, lasting: Any) -> None:
 
 async def throttles(lab: Lab, options: Namespace) -> None:
     await three_nodes(lab)
-    if not options.untimed:
+    if options.untimed:
+        lab.say("not judged: the rate of a shared throttle, and the length of pauses")
+    else:
         shares = [await compare(lab, count, per_ms, 15) for count, per_ms in [(9, 100), (100, 1_000)]]
         assert min(shares) >= 0.95, f"a shared throttle has {shares} of a local one's rate"
     queues, workers = ["q0", "q1", "q2"], Workers(lab, 30)
     both = [throttle("all", 9, 100), throttle("each", 2, 1_000, key=[{"header": "key"}])]
+    duration = 20 * options.rounds if options.rounds else options.seconds
     for queue in queues:
         # A tenth of the messages have one of a few keys, so that those are at their limit.
-        count = int(45 * options.seconds) + 2_000
+        count = int(45 * duration) + 2_000
         await make(lab, queue, both, [random.randrange(KEYS if random.random() < 0.9 else 3) for _ in range(count)])
-    await make(lab, "free", [], [KEYS] * (int(200 * options.seconds) + 4_000))
-    pauses, free_pauses, end = [], [], time.monotonic() + options.seconds
+    await make(lab, "free", [], [KEYS] * (int(200 * duration) + 4_000))
+    pauses, free_pauses = [], []
     async with asyncio.TaskGroup() as tasks:
         for host in lab.hosts:
             tasks.create_task(workers.work("free", host, 1))
             for queue in queues:
                 tasks.create_task(workers.work(queue, host))
-        while time.monotonic() < end:
+        for _ in rounds(options):
             fault, view = random.choice([kill, stop, cut_off, cut_one_way, cut_one_link]), await lab.whole()
             # Shard 0 has the lender.
             node = random.choice([view["shards"][0]["owner"], random.randint(1, 3)])
             begun, seconds = time.monotonic(), random.uniform(0.5, 6)
             await fault(lab, lab.hosts[node - 1], lambda seconds=seconds: asyncio.sleep(seconds))
             await lab.whole()
+            await lab.goes_on(lambda: {f"deliveries of {queue}": len(workers.stamps[queue]) for queue in queues})
             await asyncio.sleep(2)
             pause, free = max(workers.longest_pause(queue, begun) for queue in queues), workers.longest_pause("free", begun)
             role = ", the lender," if node == view["shards"][0]["owner"] else ""
@@ -136,5 +136,4 @@ async def throttles(lab: Lab, options: Namespace) -> None:
         if key != str(KEYS):
             check_windows(f"key {key}", stamps, 2, 1)
     lab.say(f"{len(free_pauses)} faults; {len(workers.of(queues))} deliveries, and no window above its limit")
-    assert all(workers.stamps[queue] for queue in queues), "a queue has delivered nothing"
     assert options.untimed or max(pauses, default=0) <= PAUSE_MAX, f"a throttled queue paused for more than {PAUSE_MAX} s"
