@@ -5,6 +5,8 @@
     scripts/count-instructions.py --check PROGRAM    fails if a count is a tenth above benches/budget.json
     scripts/count-instructions.py --write PROGRAM    renews that file
 
+Rare work, such as a snapshot, can fall into a row. So --check and --write take each count as the median of three runs.
+
 64 connections each send one request at a time. Messages have 1 KiB and an idempotency key. The counts hardly depend on the machine's
 speed: the broker is suspended until all 64 requests are sent, and its periodic work is left out, like the kernel's. TMPDIR picks the disk.
 With KEEP=DIRECTORY, the profiles stay there for callgrind_annotate.
@@ -17,6 +19,7 @@ import platform
 import re
 import shutil
 import socket
+import statistics
 import struct
 import subprocess
 import sys
@@ -252,21 +255,26 @@ def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
         print(f"{row:48}{old[row][0]:9}{instructions:9}{instructions / old[row][0]:7.2f}{old[row][1]:8}{allocations:8}")
 
 
-def check(program: str) -> None:
-    """Rare work, such as a snapshot, can fall into a row. So a row fails only if it is over its budget in three runs."""
-    budget = json.loads(BUDGET.read_text())
-    over = list(budget)
-    for _ in range(3):
+def median_counts(program: str) -> Counts:
+    runs: list[Counts] = []
+    # A stalled run has no counts, so replacing it favours no result.
+    for _ in range(5):
         try:
-            counts = count(program)
+            runs.append(count(program))
         except Stalled:
             print(Stalled.__doc__)
-            continue
-        show(("budget", "now"), budget, counts)
-        over = [row for row in over if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]
-        if not over:
-            return
-    sys.exit("over the budget, or not counted: " + "; ".join(over))
+        if len(runs) == 3:
+            middle = statistics.median_low
+            return {row: (middle(run[row][0] for run in runs), middle(run[row][1] for run in runs)) for row in runs[0]}
+    sys.exit("not counted: three runs have stalled")
+
+
+def check(program: str) -> None:
+    budget, counts = json.loads(BUDGET.read_text()), median_counts(program)
+    show(("budget", "now"), budget, counts)
+    over = [row for row in budget if any(now > most * TOLERANCE + 1 for now, most in zip(counts[row], budget[row], strict=True))]
+    if over:
+        sys.exit("over the budget: " + "; ".join(over))
 
 
 def main() -> None:
@@ -274,7 +282,7 @@ def main() -> None:
         sys.exit(__doc__)
     first, program = sys.argv[1:]
     if first == "--write":
-        rows = (f"  {json.dumps(row)}: {json.dumps(counts)}" for row, counts in count(program).items())
+        rows = (f"  {json.dumps(row)}: {json.dumps(counts)}" for row, counts in median_counts(program).items())
         BUDGET.write_text("{\n" + ",\n".join(rows) + "\n}\n")
     elif first != "--check":
         show(("old", "new"), count(first), count(program))
