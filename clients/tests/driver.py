@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import json
 import os
+import select
 import sys
 import threading
 import time
@@ -44,6 +45,11 @@ def emit(**event):
         return {name: item for name, item in vars(value).items() if not name.startswith("_") and name != "results"}
 
     os.write(1, json.dumps(event, default=plain).encode() + b"\n")
+
+
+def await_release():
+    # Under gevent a read would block all greenlets.
+    select.select([0], [], [])
 
 
 def drive(coroutine):
@@ -112,10 +118,10 @@ async def behave(message):
         case "block":
             time.sleep(float(message.headers["seconds"]))
         case "hold":
-            await blocking(os.read, 0, 1)
+            await blocking(await_release)
         case "hang":
             emit(lease_lost=await blocking(message.lease_lost.wait))
-            await blocking(os.read, 0, 1)
+            await blocking(await_release)
         case "stuck":
             await done((asyncio if IS_ASYNC else threading).Event().wait())
 
@@ -184,8 +190,8 @@ def serve_fake():
     """Puts the fake behind a port, so that the suite can treat it as a broker."""
     import http.server
 
-    from plimsoll_client._io import block
     from plimsoll_client._transport import Transport
+    from plimsoll_client._waits import block
     from plimsoll_client.testing import FakeBroker
 
     class Handler(http.server.BaseHTTPRequestHandler):
@@ -216,7 +222,7 @@ async def main(job):
             target = client.job_queue(job["queue"], **options["settings"]) if "settings" in options else queue
             for name, *arguments, named in special(payloads):
                 if name == "wait":
-                    os.read(0, 1)
+                    await_release()
                     continue
                 if name == "publish_all":
                     arguments = [[tuple(one) if isinstance(one, list) else one for one in arguments[0]]]
@@ -236,7 +242,7 @@ async def main(job):
         case "again":
             worker = queue.worker(handle)
             emit(**await outcome(worker.run))
-            os.read(0, 1)
+            await_release()
             await done(worker.run())
         case "jobs":
             *queues, _ = define_jobs(client, job["queue"])
@@ -260,12 +266,18 @@ async def main(job):
             serve_fake()
 
 
-try:
-    with open(sys.argv[1]) as file:
-        (asyncio.run if IS_ASYNC else drive)(main(json.load(file)))
-except plimsoll.PlimsollError as failure:
-    emit(**vars(failure))
-    sys.exit(1)
-except (TypeError, ValueError) as mistake:
-    emit(mistake=str(mistake))
-    sys.exit(2)
+async def exit_code(path):
+    try:
+        with open(path) as file:
+            await main(json.load(file))
+    except plimsoll.PlimsollError as failure:
+        emit(**vars(failure))
+        return 1
+    except (TypeError, ValueError) as mistake:
+        emit(mistake=str(mistake))
+        return 2
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit((asyncio.run if IS_ASYNC else drive)(exit_code(sys.argv[1])))

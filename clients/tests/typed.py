@@ -1,5 +1,6 @@
 """Never run: `mypy --strict` checks it against the installed package. It has the released interface first, which must stay valid."""
 
+from datetime import timedelta
 from pathlib import Path
 
 from plimsoll_client import AsyncClient, Client, DeadLetter, Hold, Limit, Message, PlimsollError, Published, Queue, Reject, Throttle, Worker
@@ -20,6 +21,12 @@ def released(message: Message) -> tuple[object, ...]:
     letter: DeadLetter | None = dead
     fields = error.outcome_unknown, error.key, error.retry_after_ms, error.request_id, error.details, one.id, one.duplicate, letter
     return fields, Message("1", b"").text(), message.json(), message.lease_lost.wait(), Hold(ms=1, scope="queue").ms, Reject("")
+
+
+def a_window_is_a_number(limit: Limit) -> float:
+    Limit(1, timedelta(seconds=1)), Limit(count=1, per_ms=1.5), range(limit.per_ms)
+    Limit(1, "1")  # type: ignore[arg-type]
+    return 1000 / limit.per_ms
 
 
 async def jobs_keep_their_types() -> int:

@@ -16,7 +16,7 @@ def cost(size: int) -> int:
 
 
 class Allowance:
-    """The caller supplies the time."""
+    """The caller supplies the time. Threads share it without a lock: a lost update only spoils the estimate until the next response."""
 
     def __init__(self) -> None:
         self._policy: tuple[float, float] | None = None
@@ -25,10 +25,10 @@ class Allowance:
         self._unanswered = 0
 
     def tokens(self, now_ms: float) -> float:
-        return min(self._left + (now_ms - self._at_ms) * self._per_ms, self._policy[0]) if self._policy else math.inf
+        return min(self._left + (now_ms - self._at_ms) * self._per_ms, policy[0]) if (policy := self._policy) else math.inf
 
     def wait_ms(self, tokens: int, now_ms: float) -> float:
-        return max(min(tokens, self._policy[0]) - self.tokens(now_ms), 0) / self._per_ms if self._policy else 0
+        return max(min(tokens, policy[0]) - self.tokens(now_ms), 0) / self._per_ms if (policy := self._policy) else 0
 
     def spend(self, tokens: int, now_ms: float) -> None:
         self._unanswered += tokens
@@ -45,7 +45,7 @@ class Allowance:
             return
         left, burst, seconds = bucket
         if self._policy != (burst, seconds):
-            self._policy, self._per_ms, self._per_ms_max = (burst, seconds), burst / seconds / 1_000, math.inf
+            self._per_ms, self._per_ms_max, self._policy = burst / seconds / 1_000, math.inf, (burst, seconds)
         elif has_waited and left + tokens >= burst:
             # The window is rounded up to whole seconds. A bucket that was full after the wait may refill faster than it says.
             self._per_ms = min(self._per_ms * 2, self._per_ms_max, burst / (seconds - 1) / 1_000 if seconds > 1 else burst)

@@ -4,15 +4,17 @@ import asyncio
 from typing import Any
 
 from ._handler import Awaiting, Loop, Route, Settlement, call_in_thread
-from ._io import Threads, now_ms, process, resolve, warn
+from ._io import Threads, io_loop, resolve
 from ._leases import Lease
+from ._process import now_ms
+from ._waits import warn
 
 
 class Attempt:
     def __init__(self, route: Route, lease: Lease, extend_for_ms: float, *, needs_fresh_lease: bool) -> None:
         self._route, self._lease, self._extend_for_ms, self._needs_fresh_lease = route, lease, extend_for_ms, needs_fresh_lease
         self._timer: asyncio.TimerHandle | None = None
-        self._io = process().mailbox
+        self._io = io_loop().mailbox
 
     async def run(self, threads: Threads, loop: Loop | None) -> Settlement | None:
         """None if the handler has not begun, because the lease is nearly over."""
@@ -52,7 +54,7 @@ class Attempt:
             return
         text = f"the handler timed out after {timeout_ms:.0f} ms"
         warn(f"{text} on message {self._lease.message.id}")
-        self._lease.message.lease_lost.set()
+        io_loop().outside(self._lease.message.lease_lost.set)
         resolve(self._outcome, Settlement("nack", {"error": f"TimeoutError: {text}"}))
         if self._loop:
             self._loop.time_out(self._outcome)

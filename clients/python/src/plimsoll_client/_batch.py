@@ -2,34 +2,56 @@
 
 import asyncio
 import random
-from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._allowance import Allowance, cost
 from ._errors import PlimsollError, copied
-from ._io import now_ms, resolve, spawn
+from ._io import io_loop, resolve, spawn
+from ._process import now_ms
 from ._response import read_error, unexpected
 from ._retry import Retry, is_temporary
-from ._transport import Reply, pause
+from ._transport import Reply, announce_pause
+from ._turns import Place, Turns
+from ._waits import caller, flush_warnings, sleep
 
 ITEMS_MAX = 1_000
 # By default nginx takes a body of 1 MiB.
 BYTES_MAX = 512 << 10
 
 
+@dataclass(eq=False, slots=True)
+class Submission:
+    """The items of one call."""
+
+    added_ms: float
+    count: int
+    on_done: Callable[[], None]
+    outcomes: dict[int, Any] = field(default_factory=dict)
+    """By index: the broker's result, or a PlimsollError."""
+    first: int = 0
+    """All items before this one have their outcomes."""
+    start_ms: float | None = None
+    is_over: bool = False
+    failure: Exception | None = None
+
+
 @dataclass(slots=True)
 class Item:
     data: bytes
-    added_ms: float
-    outcome: "asyncio.Future[Any]"
-    """The broker's result, or a PlimsollError."""
+    submission: Submission
+    index: int
     retry: Retry | None = None
+    unanswered_ms: float | None = None
+    """When a try began whose end nobody has seen."""
 
 
 class Batcher:
     """One request at a time, so items keep their order, and a lone caller never waits. It ends when it has no items.
+
+    On an I/O thread a task sends the requests. Blocking callers take turns to do so, each for all. An item stays listed until it
+    has its outcome, so the next caller sends it again if one is interrupted or held up.
 
     An item's timeout begins with its first try. The wait before that counts only while the items ahead of it all fail.
     """
@@ -40,59 +62,134 @@ class Batcher:
         send: Callable[[Sequence[bytes], Retry], Awaitable[Reply]],
         timeout_ms: float,
         allowance: Allowance | None,
-        on_end: Callable[[], object],
+        on_end: Callable[["Batcher"], object],
     ) -> None:
         """Only publishes have an `allowance`."""
         self._path, self._send, self._timeout_ms, self._on_end = path, send, timeout_ms, on_end
         self._allowance, self._is_keyed = allowance or Allowance(), bool(allowance)
-        self._items: deque[Item] = deque()
+        self._submissions: dict[Submission, list[Item]] = {}
         self._most = ITEMS_MAX
         self._failing_since_ms: float | None = None
-        self.task = spawn(self._run())
+        self._resume_ms = 0.0
+        self._turns = Turns(1)
+        self._task: asyncio.Task[None] | None = None
 
-    def add(self, data: bytes) -> "asyncio.Future[Any]":
-        """If the future is cancelled, the item is not sent, or not sent again."""
-        self._items.append(Item(data, now_ms(), asyncio.get_running_loop().create_future()))
-        return self._items[-1].outcome
+    async def submit(self, data: Sequence[bytes], start_ms: float | None = None) -> list[Any]:
+        """Returns the outcome of each. After a cancellation or an interruption they are not sent, or not sent again.
+
+        With `start_ms` their timeout has begun then.
+        """
+        waiter = Place() if caller() else io_loop().create_future()
+        own = Submission(now_ms(), len(data), lambda: self._turns.dismiss(waiter) if isinstance(waiter, Place) else resolve(waiter, None))
+        own.start_ms = start_ms
+        try:
+            self._submissions[own] = [Item(one, own, index) for index, one in enumerate(data)]
+            if isinstance(waiter, Place):
+                await self._take_turns(own, waiter)
+            else:
+                self._task = self._task or spawn(self._run())
+                await waiter
+        finally:
+            self._withdraw(own)
+            if not self._submissions and not self._task:
+                self._on_end(self)
+        if own.failure:
+            raise own.failure
+        return [own.outcomes[index] for index in range(own.count)]
+
+    async def drain(self) -> None:
+        """Returns when the items that are here now have their outcomes."""
+        for submission in self._submissions.copy():
+            if caller():
+                await self._take_turns(submission, Place())
+            elif self._task and not submission.is_over:
+                await asyncio.wait([self._task])
+
+    async def _take_turns(self, submission: Submission, place: Place) -> None:
+        while not submission.is_over:
+            with self._turns.joined(place):
+                if not submission.is_over:
+                    await self._turns.wait(place)
+                if not submission.is_over:
+                    await self._send_next()
+            await flush_warnings()
 
     async def _run(self) -> None:
-        batch: list[Item] = []
         try:
-            while self._items:
-                has_waited = await self._pace()
-                if batch := self._take():
-                    await self._round(batch, has_waited)
+            while self._submissions:
+                await self._send_next()
         except Exception as error:
-            for item in (*batch, *self._items):
-                if not item.outcome.done():
-                    item.outcome.set_exception(error)
+            for submission in self._submissions.copy():
+                submission.failure = error
+                self._finish(submission)
         finally:
-            self._on_end()
+            self._task = None
+            self._on_end(self)
+
+    def _withdraw(self, submission: Submission) -> None:
+        submission.is_over = True
+        self._submissions.pop(submission, None)
+
+    def _finish(self, submission: Submission) -> None:
+        self._withdraw(submission)
+        submission.on_done()
+
+    def _resolve(self, item: Item, outcome: Any) -> None:
+        item.submission.outcomes.setdefault(item.index, outcome)
+        if len(item.submission.outcomes) == item.submission.count:
+            self._finish(item.submission)
+
+    def _waiting(self) -> Iterator[Item]:
+        for submission, items in self._submissions.copy().items():
+            first = submission.first
+            while first in submission.outcomes:
+                first += 1
+            submission.first = first
+            if submission.is_over or first == submission.count:
+                # An exception has interrupted the caller that was about to do this.
+                self._finish(submission)
+            else:
+                yield from (items[index] for index in range(first, submission.count) if index not in submission.outcomes)
+
+    async def _send_next(self) -> None:
+        if (pause_ms := self._resume_ms - now_ms()) > 0:
+            await sleep(pause_ms)
+        has_waited = await self._pace()
+        if batch := self._take():
+            await self._round(batch, has_waited)
 
     async def _pace(self) -> bool:
         has_waited = False
-        # A longer wait is left to the broker to refuse, with its reason.
-        while 0 < (wait_ms := self._allowance.wait_ms(cost(len(self._items[0].data)), now_ms())) < self._timeout_ms:
-            await asyncio.sleep(wait_ms / 1_000)
+        while item := next(self._waiting(), None):
+            # A longer wait is left to the broker to refuse, with its reason.
+            limit_ms = item.retry.left_ms(now_ms()) if item.retry else self._timeout_ms
+            if not 0 < (wait_ms := self._allowance.wait_ms(cost(len(item.data)), now_ms())) < limit_ms:
+                break
+            await sleep(wait_ms)
             has_waited = True
         return has_waited
 
     def _take(self) -> list[Item]:
         batch: list[Item] = []
         room, tokens = BYTES_MAX, self._allowance.tokens(now_ms())
-        while self._items and len(batch) < self._most:
-            if self._items[0].outcome.done():
-                self._items.popleft()
-                continue
-            size = len(self._items[0].data)
-            room, tokens = room - size, tokens - cost(size)
-            if batch and min(room, tokens) < 0:
+        for item in self._waiting():
+            room, tokens = room - len(item.data), tokens - cost(len(item.data))
+            if batch and (min(room, tokens) < 0 or len(batch) >= self._most):
                 break
-            batch.append(self._items.popleft())
+            if (sent_ms := item.unanswered_ms) is not None:
+                error = PlimsollError("CONNECTION_FAILED", "the call that was sending this message was interrupted")
+                error.outcome_unknown = True
+                self._retry(item, sent_ms).note(error, sent_ms)
+                if self._retry(item, sent_ms).is_overdue(now_ms()):
+                    self._resolve(item, error)
+                    continue
+            batch.append(item)
         return batch
 
     async def _round(self, batch: list[Item], has_waited: bool) -> None:
         sent_ms, tokens, headers = now_ms(), sum(cost(len(item.data)) for item in batch), None
+        for item in batch:
+            item.unanswered_ms = sent_ms
         self._allowance.spend(tokens, sent_ms)
         try:
             reply = await self._send([item.data for item in batch], self._retry(batch[0], sent_ms))
@@ -101,22 +198,24 @@ class Batcher:
             if error.status in (400, 413) and len(batch) > 1:
                 # One malformed item fails its whole batch. Halving isolates it.
                 self._most = len(batch) // 2
-                self._items.extendleft(reversed(batch))
+                for item in batch:
+                    item.unanswered_ms = None
                 return
             results = [error] * len(batch)
         finally:
             self._allowance.learn(tokens, headers, has_waited, now_ms())
         self._most = min(self._most * 2, ITEMS_MAX)
-        await self._settle(batch, results, sent_ms)
+        self._settle(batch, results, sent_ms)
 
-    async def _settle(self, batch: list[Item], results: list[Any], sent_ms: float) -> None:
-        again: list[tuple[Item, PlimsollError, float]] = []
+    def _settle(self, batch: list[Item], results: list[Any], sent_ms: float) -> None:
+        again: list[tuple[PlimsollError, float]] = []
         for item, result in zip(batch, results, strict=True):
             if not isinstance(result, PlimsollError):
                 self._failing_since_ms = None
-                resolve(item.outcome, result)
+                self._resolve(item, result)
             elif (pause_ms := self._judge(item, result, sent_ms)) is not None:
-                again.append((item, result, pause_ms))
+                again.append((result, pause_ms))
+                item.unanswered_ms = None
         last = results[-1]
         if isinstance(last, PlimsollError) and is_temporary(last):
             self._allowance.note_refusal(last)
@@ -124,24 +223,26 @@ class Batcher:
             # Those that waited behind the batch would have failed in the same way, but were not sent.
             error = copied(last)
             error.outcome_unknown = False
-            while not again and self._items and self._items[0].added_ms <= sent_ms:
-                item = self._items.popleft()
+            for item in self._waiting():
+                if again or item.submission.added_ms > sent_ms or item.unanswered_ms:
+                    break
                 if (pause_ms := self._judge(item, error, sent_ms)) is not None:
-                    again.append((item, error, pause_ms))
+                    again.append((error, pause_ms))
         if again:
-            self._items.extendleft(item for item, _, _ in reversed(again))
-            await pause(self._path, *again[0][1:])
+            self._resume_ms = now_ms() + again[0][1]
+            announce_pause(self._path, *again[0])
 
     def _judge(self, item: Item, error: PlimsollError, sent_ms: float) -> float | None:
         """Returns the pause before the item's next try, or gives it up."""
         retry = self._retry(item, sent_ms)
         pause_ms = retry.pause_ms(error, sent_ms, now_ms(), random.random())
         if pause_ms is None:
-            resolve(item.outcome, retry.final(copied(error)))
+            self._resolve(item, retry.final(copied(error)))
         return pause_ms
 
     def _retry(self, item: Item, sent_ms: float) -> Retry:
-        item.retry = item.retry or Retry(self._timeout_ms, max(item.added_ms, self._failing_since_ms or sent_ms), keyed=self._is_keyed)
+        start_ms = item.submission.start_ms or max(item.submission.added_ms, self._failing_since_ms or sent_ms)
+        item.retry = item.retry or Retry(self._timeout_ms, start_ms, keyed=self._is_keyed)
         return item.retry
 
 

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overlo
 
 from . import _cron
 from ._cron import ScheduleOptions
-from ._io import block
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
 from ._values import Duration
+from ._waits import block
 from ._worker import Worker, plan_for_handler
 
 if TYPE_CHECKING:

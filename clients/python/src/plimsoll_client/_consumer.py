@@ -13,13 +13,15 @@ from ._errors import PlimsollError
 from ._failure import BYTES_MAX, cut
 from ._feed import Feed
 from ._handler import ACK, Loop, Route, Settlement, with_backoff
-from ._io import Threads, now_ms, spawn, warn
+from ._io import Threads, spawn
 from ._leases import Arrivals, Lease, Leases
 from ._message import Message, read_message
 from ._operations import Operations
+from ._process import now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Request, pause
 from ._values import encode_request
+from ._waits import warn
 
 # A set of throttles lapses after 60 s without a request.
 SESSION_RENEWAL_MS = 15_000

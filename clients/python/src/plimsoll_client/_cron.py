@@ -6,9 +6,9 @@ from typing import Any, Literal, TypedDict, cast
 from urllib.parse import quote, urlencode
 
 from ._errors import PlimsollError
-from ._io import now_ms
 from ._operations import Operations
 from ._options import Line, PublishOptions, refuse_unknown
+from ._process import now_ms
 from ._retry import Retry
 from ._transport import Request
 from ._values import Duration, encode_request, request_fields

@@ -8,11 +8,13 @@ from contextlib import suppress
 from typing import Any
 
 from ._errors import PlimsollError
-from ._io import now_ms, spawn, warn
+from ._io import spawn
 from ._operations import POLL_MS, Operations
+from ._process import now_ms
 from ._retry import TRY_MAX_MS, Retry
 from ._transport import Poll, Reply, Request, Stream
 from ._values import encode_request
+from ._waits import warn
 
 CREDIT_MAX = 10_000
 RECEIVE_MAX = 32
@@ -113,23 +115,21 @@ class Feed:
         self._streams_from_ms = now_ms() + 1_000
 
     async def _read(self, stream: Stream) -> None:
-        # The broker sends a line after each 10 idle seconds.
-        def watch() -> asyncio.TimerHandle:
-            return asyncio.get_running_loop().call_later(TRY_MAX_MS / 1_000, stream.connection.time_out)
+        rest = b""
 
-        timer, rest = watch(), b""
-        try:
-            async for piece in stream.connection.pieces(stream.head):
-                timer.cancel()
-                timer = watch()
-                *lines, rest = (rest + piece).split(b"\n")
-                notices = json.loads(b"[" + b",".join(filter(None, lines)) + b"]")
-                deliveries = [notice for notice in notices if "receipt" in notice]
-                self._count += len(deliveries)
-                self._stream_name = self._stream_name or (notices[0].get("stream") if notices else None)
-                self._take(deliveries)
-        finally:
-            timer.cancel()
+        def take(piece: bytes) -> None:
+            nonlocal rest
+            # The broker sends a line after each 10 idle seconds.
+            stream.connection.socket.set_deadline(now_ms() + TRY_MAX_MS)
+            *lines, rest = (rest + piece).split(b"\n")
+            notices = json.loads(b"[" + b",".join(filter(None, lines)) + b"]")
+            deliveries = [notice for notice in notices if "receipt" in notice]
+            self._count += len(deliveries)
+            self._stream_name = self._stream_name or (notices[0].get("stream") if notices else None)
+            self._take(deliveries)
+
+        stream.connection.socket.set_deadline(now_ms() + TRY_MAX_MS)
+        await stream.connection.read(stream.head, take)
 
     async def _end(self, stream: Stream) -> None:
         if not await self._ask_to_end():

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ._errors import Hold, Reject, RetryLater
 from ._failure import describe, text_of, trace_of
-from ._io import caller_mailbox, log, process, resolve
+from ._io import caller_mailbox, log, resolve, shared_loop
 from ._message import Message, handled
 from ._values import to_json
 
@@ -89,7 +89,7 @@ class Loop:
     """Runs async handlers on the event loop that makes it."""
 
     def __init__(self) -> None:
-        self._mailbox, self._io = caller_mailbox(), process().mailbox
+        self._mailbox, self._io = caller_mailbox(), shared_loop().mailbox
         self._context = contextvars.copy_context()
         self._tasks: dict[asyncio.Future[Settlement | None], asyncio.Task[Settlement | None]] = {}
         self._is_cancelled = False

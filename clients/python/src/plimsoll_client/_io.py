@@ -1,6 +1,6 @@
-"""The thread that does all network I/O, and the ways to and from it.
+"""The I/O threads, and the ways to and from them. A blocking worker has one while it runs, and all asyncio callers share one.
 
-Blocking and asyncio callers run the same coroutines there. So a handler that blocks its own event loop cannot delay a lease.
+So a handler that blocks its thread or its event loop cannot delay a lease.
 """
 
 import asyncio
@@ -8,23 +8,27 @@ import atexit
 import contextvars
 import logging
 import os
-import queue
-import socket
+import selectors
+import sys
 import threading
 import time
-import weakref
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
+
+from ._process import PerProcess, now_ms
 
 T = TypeVar("T")
+
+FLUSH_SECONDS = 5
 
 log = logging.getLogger("plimsoll_client")
 
 
-def now_ms() -> float:
-    return time.monotonic() * 1_000
+def write_warning(text: str) -> None:
+    with suppress(Exception):
+        log.warning("%s", text)
 
 
 def resolve(future: "asyncio.Future[T]", value: T) -> None:
@@ -59,119 +63,156 @@ class Mailbox:
 
 
 class Threads:
-    """Runs blocking functions for the I/O thread. Unlike an executor, it works after the main thread has ended, and delays no exit."""
+    """Runs blocking functions for an I/O thread. Unlike an executor, it works after the main thread has ended, and delays no exit."""
 
     def __init__(self, limit: int) -> None:
+        self.busy = 0
         self._limit = limit
-        self._started = self._busy = 0
-        self._work: queue.SimpleQueue[tuple[Callable[[], object], asyncio.Future[Any]] | None] = queue.SimpleQueue()
+        self._work: deque[tuple[Callable[[], object], asyncio.Future[Any]]] = deque()
+        # Plain locks, because under gevent a queue or a condition may switch to another greenlet.
+        self._locks: list[threading.Lock] = []
+        self._idle: list[threading.Lock] = []
+        self._is_closed = False
 
     def submit(self, function: Callable[[], T]) -> "asyncio.Future[T]":
-        if self._started <= self._busy < self._limit:
-            threading.Thread(target=self._serve, args=(process().mailbox,), name="plimsoll-call", daemon=True).start()
-            self._started += 1
-        self._busy += 1
-        future = asyncio.get_running_loop().create_future()
-        self._work.put((function, future))
+        loop = io_loop()
+        if not self._idle and len(self._locks) < self._limit:
+            lock = threading.Lock()
+            lock.acquire()
+            loop.outside(threading.Thread(target=self._serve, args=(loop.mailbox, lock), name="plimsoll-call", daemon=True).start)
+            self._locks.append(lock)
+            self._idle.append(lock)
+        future = loop.create_future()
+        self._work.append((function, future))
+        self.busy += 1
+        if self._idle:
+            self._idle.pop().release()
         return future
 
     def close(self) -> None:
-        for _ in range(self._started):
-            self._work.put(None)
+        self._is_closed = True
+        for lock in self._locks:
+            with suppress(RuntimeError):
+                lock.release()
 
-    def _serve(self, mailbox: Mailbox) -> None:
-        while work := self._work.get():
+    def _serve(self, mailbox: Mailbox, lock: threading.Lock) -> None:
+        while not self._is_closed and lock.acquire() and not self._is_closed:
+            function, future = self._work.popleft()
             try:
-                mailbox.post(self._finish, work[1], work[1].set_result, work[0]())
+                mailbox.post(self._finish, lock, future, future.set_result, function())
             except Exception as error:
-                mailbox.post(self._finish, work[1], work[1].set_exception, error)
-            del work
+                mailbox.post(self._finish, lock, future, future.set_exception, error)
+            del function, future
 
-    def _finish(self, future: "asyncio.Future[Any]", report: Callable[[Any], None], value: object) -> None:
-        self._busy -= 1
+    def _finish(self, lock: threading.Lock, future: "asyncio.Future[Any]", report: Callable[[Any], None], value: object) -> None:
+        self.busy -= 1
+        if self.busy >= self._limit and not self._is_closed:
+            lock.release()
+        else:
+            self._idle.append(lock)
         if not future.done():
             report(value)
 
 
-class Process:
-    """What a forked child must not share with its parent."""
+class IoLoop(asyncio.SelectorEventLoop):
+    """An event loop with a thread of its own, which the rest of the program does not see."""
 
     def __init__(self) -> None:
-        self.mailbox = Mailbox(asyncio.SelectorEventLoop())
-        self.sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        selector: Any = selectors.DefaultSelector()
+        self._select, selector.select = selector.select, self._select_outside
+        self._pid = os.getpid()
+        super().__init__(selector)
+        self.mailbox = Mailbox(self)
         self.tasks: set[asyncio.Task[Any]] = set()
         self.logger = Threads(1)
-        self.thread = threading.Thread(target=self.mailbox.loop.run_forever, name="plimsoll-io", daemon=True)
+        self.thread = threading.Thread(target=self._serve, name="plimsoll-io", daemon=True)
         self.thread.start()
 
+    def time(self) -> float:
+        return now_ms() / 1_000
 
-_process: Process | None = None
-_starting = threading.RLock()
-# Their destructors would act on the parent's selector.
-_inherited: list[object] = []
+    def is_inherited(self) -> bool:
+        return self._pid != os.getpid()
+
+    def outside(self, function: Callable[[], T]) -> T:
+        """Calls a function that may switch to other greenlets. They share asyncio's running loop, and Django refuses to work in one."""
+        asyncio._set_running_loop(self._hosts_loop)
+        try:
+            return function()
+        finally:
+            self._hosts_loop: asyncio.AbstractEventLoop | None = asyncio._get_running_loop()
+            asyncio._set_running_loop(self)
+
+    def warn(self, text: str) -> None:
+        """This thread must not wait for a logging handler: that may be blocked, or be publishing."""
+        with suppress(RuntimeError):
+            self.logger.submit(lambda: write_warning(text))
+
+    async def flush_log(self) -> None:
+        if self.logger.busy:
+            await asyncio.wait([self.logger.submit(lambda: None)], timeout=FLUSH_SECONDS)
+
+    def _select_outside(self, seconds: float | None) -> Any:
+        events = self.outside(lambda: self._select(seconds))
+        # Unlike a thread, a greenlet lives on in a forked child.
+        while self.is_inherited():
+            self.outside(lambda: time.sleep(3_600))
+        return events
+
+    def _serve(self) -> None:
+        self._hosts_loop = asyncio._get_running_loop()
+        asyncio._set_running_loop(None)
+        try:
+            # Greenlets share these hooks too, and the client has no asynchronous generators.
+            self.call_soon(sys.set_asyncgen_hooks, *sys.get_asyncgen_hooks())
+            self.run_forever()
+            for task in (left := asyncio.all_tasks(self)):
+                task.cancel()
+            if left:
+                self.run_until_complete(asyncio.wait(left))
+        finally:
+            asyncio._set_running_loop(self._hosts_loop)
+        self.logger.close()
+        self.close()
+
+
+def io_loop() -> IoLoop:
+    """For an I/O thread: its loop."""
+    return cast(IoLoop, asyncio.get_running_loop())
+
+
+def is_io_thread() -> bool:
+    return isinstance(asyncio._get_running_loop(), IoLoop)
+
+
+_shared: PerProcess[list[IoLoop]] = PerProcess(list)
+_starting = PerProcess(lambda: threading.RLock())
 _caller = threading.local()
 
 
-def process() -> Process:
-    global _process
-    if _process is None:
-        with _starting:
-            _process = _process or Process()
-    return _process
-
-
-def _forget_parent() -> None:
-    global _process, _starting
-    if _process:
-        # An open copy of a stream would go on taking messages after the parent's death.
-        for copy in list(_process.sockets):
-            copy.close()
-        _inherited.append(_process)
-    _process, _starting = None, threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_parent)
-
-
-class PerProcess(Generic[T]):
-    """State for the I/O thread, which a forked child makes anew."""
-
-    def __init__(self, make: Callable[[], T]) -> None:
-        self._make = make
-        self._made: tuple[Process, T] | None = None
-
-    def get(self) -> T:
-        if not self._made or self._made[0] is not _process:
-            if self._made:
-                _inherited.append(self._made)
-            self._made = process(), self._make()
-        return self._made[1]
-
-    def post(self, function: Callable[[T], object]) -> None:
-        """Calls the function on the I/O thread, if this process has made the state."""
-        if self._made and self._made[0] is _process:
-            self._made[0].mailbox.post(function, self._made[1])
+def shared_loop() -> IoLoop:
+    """The one for asyncio callers."""
+    if not (started := _shared.get()):
+        with _starting.get():
+            if not started:
+                started.append(IoLoop())
+    return started[0]
 
 
 def spawn(coroutine: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
-    """Starts a task on the I/O thread's loop, which by itself would hold it only weakly."""
-    state = process()
-    task = state.mailbox.loop.create_task(coroutine)
-    state.tasks.add(task)
-    task.add_done_callback(state.tasks.discard)
+    """Starts a task on this I/O thread's loop, which by itself would hold it only weakly."""
+    loop = io_loop()
+    task = loop.create_task(coroutine)
+    loop.tasks.add(task)
+    task.add_done_callback(loop.tasks.discard)
     return task
 
 
 class Call(Generic[T]):
-    """Runs a coroutine on the I/O thread, for another thread."""
+    """Runs a coroutine on an I/O thread, for another thread."""
 
-    def __init__(self, coroutine: Coroutine[Any, Any, T], on_end: Callable[[], object]) -> None:
-        state = process()
-        if threading.get_ident() == state.thread.ident:
-            coroutine.close()
-            raise RuntimeError("the client cannot be called from its own I/O thread, for example by a destructor")
-        self._mailbox, self._on_end = state.mailbox, on_end
+    def __init__(self, loop: IoLoop, coroutine: Coroutine[Any, Any, T], on_end: Callable[[], object]) -> None:
+        self._mailbox, self._on_end = loop.mailbox, on_end
         self._mailbox.post(self._start, coroutine)
 
     def cancel(self) -> None:
@@ -191,19 +232,6 @@ class Call(Generic[T]):
         self._on_end()
 
 
-def block(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Runs the coroutine on the I/O thread, and blocks until it ends."""
-    ended = threading.Lock()
-    ended.acquire()
-    call = Call(coroutine, ended.release)
-    try:
-        ended.acquire()
-    except BaseException:
-        call.cancel()
-        raise
-    return call.result()
-
-
 def caller_mailbox() -> Mailbox:
     """The mailbox of the running event loop."""
     loop = asyncio.get_running_loop()
@@ -214,10 +242,10 @@ def caller_mailbox() -> Mailbox:
 
 
 async def wait(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Runs the coroutine on the I/O thread. A cancellation is passed on."""
+    """Runs the coroutine on the shared I/O thread. A cancellation is passed on."""
     mailbox = caller_mailbox()
     ended: asyncio.Future[None] = mailbox.loop.create_future()
-    call = Call(coroutine, lambda: mailbox.post(resolve, ended, None))
+    call = Call(shared_loop(), coroutine, lambda: mailbox.post(resolve, ended, None))
     try:
         await ended
     except asyncio.CancelledError:
@@ -226,23 +254,11 @@ async def wait(coroutine: Coroutine[Any, Any, T]) -> T:
     return call.result()
 
 
-def warn(text: str) -> None:
-    """Logs for the I/O thread, which must not wait for a logging handler: that may be blocked, or be publishing."""
-
-    def write() -> None:
-        with suppress(Exception):
-            log.warning("%s", text)
-
-    with suppress(RuntimeError):
-        process().logger.submit(write)
-
-
-async def flush_log() -> None:
-    with suppress(RuntimeError):
-        await asyncio.wait([process().logger.submit(lambda: None)], timeout=5)
-
-
 @atexit.register
 def _flush_at_exit() -> None:
-    if _process:
-        block(flush_log())
+    for loop in _shared.get():
+        if loop.logger.busy:
+            ended = threading.Lock()
+            ended.acquire()
+            Call(loop, loop.flush_log(), ended.release)
+            ended.acquire(timeout=FLUSH_SECONDS)

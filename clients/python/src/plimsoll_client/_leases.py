@@ -7,12 +7,14 @@ from dataclasses import dataclass
 
 from ._batch import ITEMS_MAX
 from ._errors import PlimsollError
-from ._io import now_ms, spawn, warn
+from ._io import io_loop, spawn
 from ._message import Message
 from ._operations import Operations
+from ._process import now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Request
 from ._values import encode_request
+from ._waits import warn
 
 TICK_MS = 100
 
@@ -121,5 +123,5 @@ class Leases:
     def _lose(self, lease: Lease, reason: str) -> None:
         if lease in self._held and not lease.is_handled:
             warn(f"the lease of message {lease.message.id} is no longer extended: {reason}")
-            lease.message.lease_lost.set()
+            io_loop().outside(lease.message.lease_lost.set)
         self.remove(lease)

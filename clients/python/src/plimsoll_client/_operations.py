@@ -1,8 +1,6 @@
-"""What a client does with a queue, as coroutines for the I/O thread. The blocking and the asyncio classes only wrap them."""
+"""What a client does with a queue, as coroutines. The blocking and the asyncio classes only wrap them."""
 
-import asyncio
 import os
-import weakref
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -12,13 +10,15 @@ from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
-from ._io import PerProcess, now_ms, warn
+from ._io import io_loop
 from ._message import Message, read_message
 from ._options import Line
-from ._retry import Retry
+from ._process import PerProcess, now_ms
+from ._retry import Retry, is_temporary
 from ._transport import Lane, Reply, Request, Transport
 from ._urls import parse_urls
 from ._values import Duration, encode_request, request_fields, time_limit
+from ._waits import caller, sleep, warn
 
 LINE_MAX = 4 << 20
 POLL_MS = 5_000
@@ -43,7 +43,8 @@ class Shared:
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
         self.allowance = Allowance()
-        self.batchers: dict[object, Batcher] = {}
+        self.batchers: dict[tuple[object, object], Batcher] = {}
+        """By `_sharers`, and by what they send."""
         self.result_polls = 0
 
 
@@ -72,13 +73,12 @@ class BaseClient:
         ca_file = os.environ.get("PLIMSOLL_CA_FILE", "").rstrip("\r\n") if ca_file is None else ca_file
         tls = tls_context(ca_file, cert_file, key_file) if any(one.scheme == "https" for one in urls) else None
         self._shared = PerProcess(lambda: Shared(Transport(urls, header, tls)))
-        # The I/O thread would keep the connections of a forgotten client.
-        weakref.finalize(self, self._shared.post, lambda shared: shared.transport.close())
 
     async def _close(self) -> None:
         shared = self._shared.get()
-        if shared.batchers:
-            await asyncio.wait([batcher.task for batcher in shared.batchers.values()])
+        for (sharers, _), batcher in shared.batchers.copy().items():
+            if sharers is _sharers():
+                await batcher.drain()
         shared.transport.close()
 
 
@@ -189,32 +189,38 @@ class Operations:
         return count
 
     async def publish(self, line: Line) -> Published:
-        result = _published(line, await self._add(line))
+        [result] = await self._publish([line])
         if isinstance(result, PlimsollError):
             raise result
         return result
 
     async def publish_all(self, lines: Sequence[Line]) -> list[Published]:
-        outcomes = [self._add(line) for line in lines]
-        try:
-            results = [_published(line, await outcome) for line, outcome in zip(lines, outcomes, strict=True)]
-        finally:
-            for outcome in outcomes:
-                outcome.cancel()
+        results = await self._publish(lines)
         for error in results:
             if isinstance(error, PlimsollError):
                 error.results = results
                 raise error
         return [result for result in results if isinstance(result, Published)]
 
-    def _add(self, line: Line) -> "asyncio.Future[Any]":
-        if len(line.data) > LINE_MAX:
-            refused = asyncio.get_running_loop().create_future()
-            refused.set_result(PlimsollError("BODY_TOO_LARGE", f"the encoded message has more than {LINE_MAX} bytes", 413))
-            return refused
+    async def _publish(self, lines: Sequence[Line]) -> list[Published | PlimsollError]:
+        outcomes: dict[int, Any] = {}
         # Delayed messages have a limit of their own, and must not hold up the others at it.
-        key = self.name, line.is_delayed, bool(self._defaults)
-        return self._batcher(key, "/messages", self._send_lines, self._client._shared.get().allowance).add(line.data)
+        kinds: dict[bool, list[int]] = {}
+        for index, line in enumerate(lines):
+            if len(line.data) > LINE_MAX:
+                outcomes[index] = PlimsollError("BODY_TOO_LARGE", f"the encoded message has more than {LINE_MAX} bytes", 413)
+            else:
+                kinds.setdefault(line.is_delayed, []).append(index)
+        failing_since_ms = None
+        for is_delayed, indexes in sorted(kinds.items()):
+            key = self.name, is_delayed, bool(self._defaults)
+            batcher = self._batcher(key, "/messages", self._send_lines, self._client._shared.get().allowance)
+            begun_ms = now_ms()
+            results = await batcher.submit([lines[index].data for index in indexes], failing_since_ms)
+            outcomes.update(zip(indexes, results, strict=True))
+            if isinstance(results[-1], PlimsollError) and is_temporary(results[-1]):
+                failing_since_ms = max(begun_ms, now_ms() - self._client._timeout_ms)
+        return [_published(line, outcomes[index]) for index, line in enumerate(lines)]
 
     async def _send_lines(self, lines: Sequence[bytes], retry: Retry) -> Reply:
         request = Request(f"{self.path}/messages", b"\n".join(lines), "results", content_type="application/x-ndjson", lane="publish")
@@ -227,7 +233,7 @@ class Operations:
         return await self.transport.attempt(request, retry)
 
     async def ack(self, receipt: str) -> None:
-        result = await self._batcher(self.name, "/ack", self._send_acks, None).add(receipt.encode())
+        [result] = await self._batcher(self.name, "/ack", self._send_acks, None).submit([receipt.encode()])
         if isinstance(result, PlimsollError):
             raise result
         if result in ("gone", "foreign"):
@@ -240,10 +246,14 @@ class Operations:
     def _batcher(
         self, key: object, below: str, send: Callable[[Sequence[bytes], Retry], Awaitable[Reply]], allowance: Allowance | None
     ) -> Batcher:
-        batchers = self._client._shared.get().batchers
-        if key not in batchers:
-            batchers[key] = Batcher(self.path + below, send, self._client._timeout_ms, allowance, lambda: batchers.pop(key))
-        return batchers[key]
+        def forget(ended: Batcher) -> None:
+            if batchers.get(name) is ended:
+                batchers.pop(name, None)
+
+        batchers, name = self._client._shared.get().batchers, (_sharers(), key)
+        if found := batchers.get(name):
+            return found
+        return batchers.setdefault(name, Batcher(self.path + below, send, self._client._timeout_ms, allowance, forget))
 
     async def result(self, id: str, timeout: Duration) -> Any:
         timeout_ms, begun_ms = time_limit(timeout, "timeout_ms"), now_ms()
@@ -257,7 +267,7 @@ class Operations:
         path = f"{self.path}{_message_path(id)}/result"
         retry = Retry(max(left_ms, min(self._client._timeout_ms, POLL_MS)), now_ms())
         if shared.result_polls >= RESULT_POLLS_MAX:
-            await asyncio.sleep(min(max(waited_ms / 4, 10), 1_000, left_ms) / 1_000)
+            await sleep(min(max(waited_ms / 4, 10), 1_000, left_ms))
             return (await shared.transport.send(Request(path, b"", "how", "GET"), retry)).fields
         wait_ms = int(min(left_ms + 1, POLL_MS))
         shared.result_polls += 1
@@ -266,6 +276,13 @@ class Operations:
             return (await shared.transport.send(request, retry)).fields
         finally:
             shared.result_polls -= 1
+
+
+def _sharers() -> object:
+    """The same for all calls that can share a request: the tasks of one I/O thread, or the blocking callers that may wait for others."""
+    if own := caller():
+        return own if own.is_alone else None
+    return io_loop()
 
 
 def _message_path(id: str) -> str:

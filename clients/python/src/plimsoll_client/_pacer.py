@@ -1,18 +1,20 @@
 """Paces a worker's own calls to a third party."""
 
-import asyncio
 import math
 import threading
 import time
-from collections import deque
 from collections.abc import Iterable
-from typing import Any, Protocol
+from contextlib import ExitStack
+from typing import Any, Protocol, cast
 
 from ._errors import Hold
-from ._io import PerProcess, block, now_ms, wait
+from ._io import wait
+from ._process import PerProcess, now_ms
 from ._rate_headers import read_hints
 from ._schedule import PacedBy, Schedule
+from ._turns import CHECK_MS, Place, Turns
 from ._values import Duration, time_limit
+from ._waits import block
 
 Pairs = Iterable[tuple[Any, Any]]
 
@@ -43,8 +45,8 @@ class Pacer:
         """With a `per_ms` of 0 only the API's responses hold calls back."""
         if not calls > 0 or not math.isfinite(interval_ms := time_limit(per_ms, "per_ms") / calls):
             raise ValueError("a pacer needs more than 0 calls in a finite time")
-        self._lock, self._schedule = threading.Lock(), Schedule(interval_ms)
-        self._line = PerProcess(lambda: Line(self._schedule, self._lock))
+        schedule = Schedule(interval_ms)
+        self._line = PerProcess(lambda: Line(schedule))
 
     def ready(self, within_ms: Duration = math.inf) -> None:
         """Waits for the turn of one call. Raises NotReady as soon as it is known that the turn comes later than `within_ms`."""
@@ -61,59 +63,67 @@ class Pacer:
             name, value = (part.decode("latin-1") if isinstance(part, bytes) else str(part) for part in pair)
             joined[name.lower()] = f"{joined[name.lower()]}, {value}" if name.lower() in joined else value.strip()
         hints = read_hints(status, joined, time.time())
-        with self._lock:
-            self._schedule.learn(status, hints, now_ms())
-        self._line.post(Line.review)
+        line = self._line.get()
+        with line.lock:
+            line.schedule.learn(status, hints, now_ms())
+            line.review()
 
     @property
     def remaining(self) -> int | None:
         """How many calls are left of the API's tightest budget, if it has named one that still lasts."""
-        with self._lock:
-            return self._schedule.remaining(now_ms())
+        line = self._line.get()
+        with line.lock:
+            return line.schedule.remaining(now_ms())
 
     async def _wait(self, within: Duration) -> None:
         await self._line.get().join(time_limit(within, "within_ms"))
 
 
+class Waiter(Place):
+    end_ms = math.inf
+    refusal: NotReady | None = None
+
+
 class Line:
-    """The callers that wait, on the I/O thread."""
+    """The callers that wait. Only the first one watches the clock."""
 
-    def __init__(self, schedule: Schedule, lock: threading.Lock) -> None:
-        self._schedule, self._lock = schedule, lock
-        self._waiting: deque[tuple[asyncio.Future[None], float]] = deque()
-        self._timer: asyncio.TimerHandle | None = None
+    def __init__(self, schedule: Schedule) -> None:
+        self.schedule, self.lock = schedule, threading.RLock()
+        self._turns = Turns(1)
 
-    def join(self, within_ms: float) -> "asyncio.Future[None]":
-        now, turn = now_ms(), asyncio.get_running_loop().create_future()
-        if self._is_in_time(turn, len(self._waiting), now, now + within_ms):
-            self._waiting.append((turn, now + within_ms))
-            self._advance()
-        return turn
+    async def join(self, within_ms: float) -> None:
+        own = Waiter()
+        own.end_ms = now_ms() + within_ms
+        with ExitStack() as stack:
+            with self.lock:
+                if self._is_in_time(own, len(self._turns.places)):
+                    stack.enter_context(self._turns.joined(own))
+            await self._turns.wait(own)
+            while not own.refusal:
+                with self.lock:
+                    if (wait_ms := self.schedule.turn(now_ms(), 0)[0]) <= 0:
+                        stack.close()
+                        return self.schedule.take(now_ms())
+                    # A review does not reach it.
+                    if not own.is_queued and not self._is_in_time(own, 0):
+                        continue
+                await own.wait(min(wait_ms, CHECK_MS))
+            raise own.refusal
 
     def review(self) -> None:
         """A response has changed the schedule."""
-        now, before, self._waiting = now_ms(), self._waiting, deque()
-        for turn, end_ms in before:
-            if not turn.done() and (end_ms == math.inf or self._is_in_time(turn, len(self._waiting), now, max(end_ms, now))):
-                self._waiting.append((turn, end_ms))
-        self._advance()
+        ahead = 0
+        for waiter in cast(list[Waiter], self._turns.places[:]):
+            if waiter.end_ms == math.inf or self._is_in_time(waiter, ahead):
+                ahead += 1
+            else:
+                self._turns.dismiss(waiter)
+        for first in self._turns.places[:1]:
+            first.wake()
 
-    def _is_in_time(self, turn: "asyncio.Future[None]", ahead: int, now: float, end_ms: float) -> bool:
-        with self._lock:
-            wait_ms, by = self._schedule.turn(now, ahead)
-        if now + wait_ms > end_ms:
-            turn.set_exception(NotReady(wait_ms, by))
-        return not turn.done()
-
-    def _advance(self) -> None:
-        if self._timer:
-            self._timer.cancel()
-        while self._waiting:
-            if not self._waiting[0][0].done():
-                with self._lock:
-                    if (wait_ms := self._schedule.turn(now_ms(), 0)[0]) > 0:
-                        self._timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._advance)
-                        return
-                    self._schedule.take(now_ms())
-                self._waiting[0][0].set_result(None)
-            self._waiting.popleft()
+    def _is_in_time(self, waiter: Waiter, ahead: int) -> bool:
+        now = now_ms()
+        wait_ms, by = self.schedule.turn(now, ahead)
+        if now + wait_ms > max(waiter.end_ms, now):
+            waiter.refusal = NotReady(wait_ms, by)
+        return not waiter.refusal

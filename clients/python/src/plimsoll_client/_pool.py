@@ -1,30 +1,35 @@
 """Opens connections to one broker, and keeps idle ones."""
 
 import ssl
+from contextlib import suppress
 from urllib.parse import SplitResult
 
 from ._credentials import Reloading
 from ._http import Connection
-from ._io import now_ms
+from ._process import now_ms
+from ._socket import Socket
 
 # The broker closes an idle connection after 60 s.
 IDLE_MS = 30_000
 
 
 class Pool:
+    """Needs no lock, because each use of the list is atomic."""
+
     def __init__(self, url: SplitResult, tls: Reloading[ssl.SSLContext] | None) -> None:
         self.url = url
         self._tls = tls if url.scheme == "https" else None
         self._idle: list[tuple[Connection, float]] = []
 
-    async def take(self, seconds: float) -> Connection:
-        while self._idle:
-            connection, since_ms = self._idle.pop()
-            if connection.is_reusable and now_ms() - since_ms < IDLE_MS:
-                return connection
-            connection.close()
+    async def take(self, end_ms: float) -> Connection:
+        with suppress(IndexError):
+            while True:
+                connection, since_ms = self._idle.pop()
+                if now_ms() - since_ms < IDLE_MS and connection.socket.is_quiet():
+                    return connection
+                connection.close()
         port = self.url.port or (443 if self._tls else 80)
-        return await Connection.open(self.url.hostname or "", port, self._tls.get() if self._tls else None, seconds)
+        return Connection(await Socket.open(self.url.hostname or "", port, self._tls.get() if self._tls else None, end_ms))
 
     def release(self, connection: Connection) -> None:
         if connection.is_reusable:
@@ -33,5 +38,9 @@ class Pool:
             connection.close()
 
     def close(self) -> None:
-        while self._idle:
-            self._idle.pop()[0].close()
+        with suppress(IndexError):
+            while True:
+                self._idle.pop()[0].close()
+
+    def __del__(self) -> None:
+        self.close()

@@ -34,12 +34,18 @@ class Retry:
         """How long a try may take, if the broker is asked to wait `wait_ms`. A dead connection must leave time for other tries."""
         return min(max((self._end_ms - now_ms) / 3, 1_000) + wait_ms, TRY_MAX_MS)
 
-    def pause_ms(self, error: PlimsollError, sent_ms: float, now_ms: float, jitter: float) -> float | None:
-        """The pause after a failed try, or None to give up. `jitter` is between 0 and 1."""
+    def left_ms(self, now_ms: float) -> float:
+        return self._end_ms - now_ms
+
+    def note(self, error: PlimsollError, sent_ms: float) -> None:
         self.outcome_unknown |= error.outcome_unknown
         if error.outcome_unknown and self._keyed:
             self._end_ms = min(self._end_ms, sent_ms + KEY_LASTS_MS)
-        left_ms = self._end_ms - now_ms
+
+    def pause_ms(self, error: PlimsollError, sent_ms: float, now_ms: float, jitter: float) -> float | None:
+        """The pause after a failed try, or None to give up. `jitter` is between 0 and 1."""
+        self.note(error, sent_ms)
+        left_ms = self.left_ms(now_ms)
         # Only a rate's hint is exact. Space may come back earlier than the broker expects.
         if not is_temporary(error) or left_ms <= _rate_hint_ms(error) or (self.outcome_unknown and not self._repeatable):
             return None

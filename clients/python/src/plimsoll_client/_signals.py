@@ -3,12 +3,12 @@
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ._io import process, warn
+from ._io import IoLoop
+from ._process import now_ms
 
 NUMBERS = (signal.SIGTERM, signal.SIGINT)
 # A stop can arrive twice: at the whole process group, and again through a launcher such as `timeout`.
@@ -16,7 +16,7 @@ ECHO_SECONDS = 1.0
 # An idle worker stops so fast that the echo would meet the program's own handlers.
 LINGER_SECONDS = 0.25
 
-_stops: list[Callable[[], None]] = []
+_stops: list[tuple[Callable[[], None], IoLoop]] = []
 _previous: dict[int, Any] = {}
 _runs_in_main_thread = 0
 _first_signal: float | None = None
@@ -24,11 +24,11 @@ _forking = threading.local()
 
 
 @contextmanager
-def stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
+def stopping_on_signals(stop: Callable[[], None], io: IoLoop) -> Iterator[None]:
     """Only the main thread can install handlers. While it runs a worker, the workers of other threads stop too."""
     global _runs_in_main_thread
     is_main = threading.current_thread() is threading.main_thread()
-    _stops.append(stop)
+    _stops.append((stop, io))
     if is_main:
         _runs_in_main_thread += 1
         if _runs_in_main_thread == 1:
@@ -38,29 +38,36 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
             stop()
         yield
     finally:
-        if stop in _stops:
-            _stops.remove(stop)
+        if (stop, io) in _stops:
+            _stops.remove((stop, io))
             _runs_in_main_thread -= is_main
             if is_main and not _runs_in_main_thread:
                 _restore()
 
 
 def linger_seconds() -> float:
-    return 0 if _first_signal is None else max(_first_signal + LINGER_SECONDS - time.monotonic(), 0)
+    return 0 if _first_signal is None else max(_first_signal + LINGER_SECONDS - now_ms() / 1_000, 0)
 
 
 def _on_signal(number: int, _frame: object) -> None:
     global _first_signal
     if _first_signal is None:
-        _first_signal = time.monotonic()
-        for stop in list(_stops):
+        _first_signal = now_ms() / 1_000
+        for stop, io in _stops[:1]:
+            io.mailbox.post(_announce, stop, io)
+        for stop, _ in list(_stops):
             stop()
-        process().mailbox.post(warn, "stopping after the messages in progress; a second signal stops at once")
-    elif time.monotonic() - _first_signal >= ECHO_SECONDS:
+    elif now_ms() / 1_000 - _first_signal >= ECHO_SECONDS:
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
         # Process 1 of a container ignores a signal that has no handler.
         os._exit(128 + number)
+
+
+def _announce(stop: Callable[[], None], io: IoLoop) -> None:
+    """In one step, so that the line is true when it is written, and the thread has not ended before."""
+    stop()
+    io.warn("stopping after the messages in progress; a second signal stops at once")
 
 
 def _restore() -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from ._values import Duration, request_fields
 
@@ -14,7 +14,12 @@ class Limit:
     """At most `count` deliveries in any window of `per_ms`."""
 
     count: int
-    per_ms: Duration
+    per_ms: "int | Any"
+    """As it was given. The type lets a program that gives numbers calculate with it."""
+
+    if TYPE_CHECKING:
+
+        def __init__(self, count: int, per_ms: Duration) -> None: ...
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,5 @@
 """Sends requests, and repeats those that fail."""
 
-import asyncio
 import random
 import re
 import ssl
@@ -13,15 +12,18 @@ from ._addresses import Addresses
 from ._credentials import Reloading
 from ._errors import PlimsollError
 from ._http import Connection, Head
-from ._io import now_ms, warn
 from ._pool import Pool
+from ._process import now_ms
 from ._response import read_response
 from ._retry import Retry
+from ._turns import Place, Turns
 from ._values import encode_request
+from ._waits import sleep, warn
 
 Lane = Literal["publish", "settle", "other"]
 # The most connections for each kind of request, so that one kind never holds up another.
 LANES: dict[Lane, int] = {"publish": 16, "settle": 8, "other": 8}
+CONNECT_MAX_MS = 10_000
 # The broker writes this header with extra spaces, which an HTTP proxy does not keep.
 DIRECT = "plimsoll-direct:   yes"
 CERTIFICATE_ALERT = re.compile("ALERT_(.*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
@@ -69,7 +71,7 @@ class Transport:
         self._addresses = Addresses(len(urls))
         self._authorization = authorization
         self._pools = [Pool(url, tls) for url in urls]
-        self._lanes = {lane: asyncio.Semaphore(limit) for lane, limit in LANES.items()}
+        self._lanes = {lane: Turns(limit) for lane, limit in LANES.items()}
         self._silent_since_ms: float | None = None
 
     def close(self) -> None:
@@ -93,8 +95,9 @@ class Transport:
         """Sends the request once, when its lane has room."""
         if not request.lane:
             return await self._try_addresses(request, retry, poll)
-        asked_ms = now_ms()
-        async with self._lanes[request.lane]:
+        asked_ms, lane, place = now_ms(), self._lanes[request.lane], Place()
+        with lane.joined(place):
+            await lane.wait(place)
             # The wait for a connection counts against the timeout only while the broker is silent.
             silent_since_ms = self._silent_since_ms
             retry.postpone(max((silent_since_ms or now_ms()) - asked_ms, 0))
@@ -136,11 +139,11 @@ class Transport:
 
     async def _exchange(self, turn: int, pool: Pool, request: Request, authorization: str, retry: Retry, poll: Poll | None) -> Reply:
         begun_ms, is_sent = now_ms(), False
-        seconds = retry.response_ms(begun_ms, request.wait_ms) / 1_000
-        connection = timer = None
+        end_ms = begun_ms + retry.response_ms(begun_ms, request.wait_ms)
+        connection = None
         try:
-            connection = await pool.take(min(seconds, 10))
-            timer = asyncio.get_running_loop().call_later(seconds, connection.time_out)
+            connection = await pool.take(min(end_ms, begun_ms + CONNECT_MAX_MS))
+            connection.socket.set_deadline(end_ms)
             if request.is_stream:
                 head = await connection.request(_encode(pool.url, Request("/healthz", b"", "", "GET"), authorization))
                 await connection.body(head)
@@ -161,16 +164,18 @@ class Transport:
         finally:
             if poll:
                 poll.connection = None
-            if timer:
-                timer.cancel()
             if connection:
                 pool.release(connection)
         return Reply(read_response(head.status, head.headers, body, request.result_field), head.headers)
 
 
-async def pause(path: str, error: PlimsollError, ms: float) -> None:
+def announce_pause(path: str, error: PlimsollError, ms: float) -> None:
     warn(f"{path}: {error.message}; next try in {int(ms)} ms")
-    await asyncio.sleep(ms / 1_000)
+
+
+async def pause(path: str, error: PlimsollError, ms: float) -> None:
+    announce_pause(path, error, ms)
+    await sleep(ms)
 
 
 def _encode(url: SplitResult, request: Request, authorization: str) -> bytes:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, nullcontext
 
 from ._consumer import Consumer, Plan
 from ._handler import Loop, Route, check_handler
-from ._io import Call, caller_mailbox, flush_log, process, resolve
+from ._io import Call, IoLoop, caller_mailbox, io_loop, resolve, shared_loop
 from ._leases import Arrivals
 from ._message import Message
 from ._operations import Operations
@@ -46,9 +46,9 @@ def plan_for_handler(queue: Operations, handler: Callable[[Message], object], op
 class Run:
     """One call of `run`. A failure ends only this, so that the worker can be run again."""
 
-    def __init__(self, plans: Sequence[Plan], loop: Loop | None, until_empty: bool) -> None:
+    def __init__(self, plans: Sequence[Plan], io: IoLoop, loop: Loop | None, until_empty: bool) -> None:
         self._plans, self._loop, self._until_empty = plans, loop, until_empty
-        self._io = process().mailbox
+        self._io = io.mailbox
         self._consumers: list[Consumer] = []
         self._is_stopped = False
         self._failure: BaseException | None = None
@@ -69,7 +69,7 @@ class Run:
             await asyncio.gather(*(consumer.finish() for consumer in self._consumers))
         finally:
             arrivals.close()
-        await flush_log()
+        await io_loop().flush_log()
         return self._failure
 
     def _stop(self) -> None:
@@ -102,13 +102,13 @@ class BaseWorker:
             run.stop()
 
     @contextmanager
-    def _running(self, loop: Loop | None, signals: bool, until_empty: bool) -> Iterator[Run]:
-        run = Run(self._plans, loop, until_empty)
+    def _running(self, io: IoLoop, loop: Loop | None, signals: bool, until_empty: bool) -> Iterator[Run]:
+        run = Run(self._plans, io, loop, until_empty)
         self._runs.append(run)
         try:
             if self._is_stopped:
                 run.stop()
-            with stopping_on_signals(self.stop) if signals else nullcontext():
+            with stopping_on_signals(self.stop, io) if signals else nullcontext():
                 yield run
         finally:
             self._runs.remove(run)
@@ -124,9 +124,14 @@ class Worker(BaseWorker):
         With `until_empty` it also returns when no message is ready or in progress.
         Raises PlimsollError if retries cannot help, for example if the queue is missing or the token is revoked.
         """
-        ended = threading.Event()
-        with self._running(None, signals, until_empty) as run:
-            call = Call(run.work(), ended.set)
+        ended, io = threading.Event(), IoLoop()
+        with self._running(io, None, signals, until_empty) as run:
+
+            def end() -> None:
+                io.stop()
+                io.outside(ended.set)
+
+            call = Call(io, run.work(), end)
             try:
                 while not ended.wait(WAKE_SECONDS):
                     pass
@@ -134,6 +139,7 @@ class Worker(BaseWorker):
                 # After a KeyboardInterrupt too, the messages in progress are finished.
                 run.stop()
                 ended.wait()
+            io.thread.join()
             time.sleep(linger_seconds())
         if failure := call.result():
             raise failure
@@ -146,8 +152,8 @@ class AsyncWorker(BaseWorker):
         """As `Worker.run`. If it is cancelled, it cancels the async handlers, and their messages go back without losing an attempt."""
         loop, mailbox = Loop(), caller_mailbox()
         ended: asyncio.Future[None] = mailbox.loop.create_future()
-        with self._running(loop, signals, until_empty) as run:
-            call = Call(run.work(), lambda: mailbox.post(resolve, ended, None))
+        with self._running(shared_loop(), loop, signals, until_empty) as run:
+            call = Call(shared_loop(), run.work(), lambda: mailbox.post(resolve, ended, None))
             try:
                 while not ended.done():
                     await asyncio.wait([ended], timeout=WAKE_SECONDS)

@@ -1,14 +1,15 @@
 """A broker in memory, for tests without a server."""
 
-import asyncio
 import json
+import threading
 import time
 from urllib.parse import parse_qsl, unquote
 
 from ._fake_queue import SETTINGS, FakeQueue, Fields, Refusal, read_line
-from ._io import now_ms
+from ._process import PerProcess, now_ms
 from ._transport import Transport
 from ._values import Duration, time_limit
+from ._waits import sleep
 
 __all__ = ["FakeBroker"]
 
@@ -22,7 +23,9 @@ class FakeBroker:
 
     def __init__(self) -> None:
         self._queues: dict[str, FakeQueue] = {}
-        self._offset_ms = time.time() * 1_000 - now_ms()
+        self._lock = PerProcess(lambda: threading.RLock())
+        # Unlike the client's clock, this one follows a test that freezes or moves the time.
+        self._offset_ms = (time.time() - time.monotonic()) * 1_000
 
     def __enter__(self) -> "FakeBroker":
         self._previous, Transport.fake = Transport.fake, self._respond
@@ -43,10 +46,11 @@ class FakeBroker:
         end_ms = now_ms() + body.get("wait_ms", 0)
         try:
             while True:
-                fields = self._route(method, unquote(name), below, body, lines)
+                with self._lock.get():
+                    fields = self._route(method, unquote(name), below, body, lines)
                 if fields.get("messages") or fields.get("how") or now_ms() >= end_ms:
                     return 200, fields
-                await asyncio.sleep(0.005)
+                await sleep(5)
         except Refusal as refusal:
             return refusal.status, refusal.fields
 
@@ -55,7 +59,7 @@ class FakeBroker:
             self._queues.setdefault(name, FakeQueue(name, body))
         if not (queue := self._queues.get(name)):
             raise Refusal(404, "QUEUE_NOT_FOUND", f"there is no queue {name!r}")
-        queue.set_time(now_ms() + self._offset_ms)
+        queue.set_time(time.monotonic() * 1_000 + self._offset_ms)
         match method, *below:
             case ["PUT"]:
                 pairs = {key: {"is": queue.settings.get(key), "asked": value} for key, value in {**SETTINGS, **body}.items()}
