@@ -3,12 +3,15 @@
 #
 #   scripts/check-clients.sh PROGRAM [ARGUMENTS OF UNITTEST]     for example: target/release/plimsoll -k restart
 #
-# Uses the python3 and the node on PATH. Needs git, openssl, and the registries of pip and npm for the build tools.
+# With PLIMSOLL_FULL=1 it also runs the whole suite inside each web server, and the suites of the releases.
+# Uses the python3 and the node on PATH. Needs git, openssl, uwsgi with its Python plugin, and the registries of pip and npm for the build tools.
 # shellcheck disable=SC2030,SC2031 # Each side has its own this_side.
 # shellcheck source=../tools/testkit/shell/testkit.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
 readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests CLONE=$SCRATCH/clone
+readonly RELEASES=(2173a34 24d5fc9) FULL=${PLIMSOLL_FULL:-0}
+HOSTS=$TOOLS/hosts-$(python3 --version | tr -d ' ')
 cd "$ROOT"
 export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 SKIPPED=$TARGET/skipped.txt npm_config_prefer_offline=true
 
@@ -29,6 +32,7 @@ join() {
         }
         sed "s/^/$name: /" "$SCRATCH/$name.log"
     done
+    sides=()
     touch "$SCRATCH/$this_side.joined"
     return "$code"
 }
@@ -60,46 +64,130 @@ install() {
     eval "${commands//THE-URL/file://$CLONE}"
 }
 
-# suite CLIENT FILES…
+# suite CLIENT FILES…: those of $tree, with the driver in the current directory.
+tree=$ROOT
 suite() {
-    local project=$PWD python=$PWD/venv/bin/python code=0
-    [[ $1 != node ]] || python=python3
-    cd "$TESTS"
-    CLIENT=$1 PROJECT=$project PYTHONPATH=$ROOT/tools/testkit/python TMPDIR=$data \
+    local project=$PWD python=$SCRATCH/python-2/venv/bin/python driver=driver.py code=0
+    [[ $1 != node ]] || python=python3 driver=driver.mjs
+    cd "$tree/clients/tests"
+    CLIENT=$1 PROJECT=$project DRIVER=$project/$driver PYTHONPATH=$tree/tools/testkit/python:$HOSTS TMPDIR=$data \
         timeout 900 "$python" -m unittest "${@:2}" "${ARGUMENTS[@]}" || code=$?
     # 5 says that the arguments have chosen no test of these files.
     ((code == 0 || (code == 5 && ${#ARGUMENTS[@]} > 0)))
 }
 
-# suites CLIENT FILES…: the shared suite and these files, in four parts side by side, because the tests often wait.
+# suites NAME PARTS CLIENT FILES…: the shared suite and these files, in parts side by side, because the tests often wait.
 suites() {
-    local files=("$TESTS"/test_*.py "${@:2}") part at names
-    for part in 0 1 2 3; do
+    local files=("$tree"/clients/tests/test_*.py "${@:4}") part at names
+    for ((part = 0; part < $2; part++)); do
         names=()
-        for ((at = part; at < ${#files[@]}; at += 4)); do names+=("${files[at]##*/}"); done
-        side "$1-$part" suite "$1" "${names[@]}"
+        for ((at = part; at < ${#files[@]}; at += $2)); do names+=("${files[at]##*/}"); done
+        side "$1-$part" suite "$3" "${names[@]}"
+    done
+}
+
+python_types() {
+    local file
+    for file in "$@"; do
+        "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python "$file"
+    done
+}
+
+# unpack_release COMMIT: puts its suite into $SCRATCH/COMMIT. No assertion is changed.
+unpack_release() {
+    local tests=$SCRATCH/$1/clients/tests commit name reason
+    mkdir "$SCRATCH/$1"
+    git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json | xargs git archive "$1" | tar -x -C "$SCRATCH/$1"
+    # The drivers also use private modules, which may change.
+    sed -i -E 's/\._io import block/._waits import block/; s/(Retry\(job[^,]*), (\{ )?keyed/\1, 0, \2keyed/' "$tests"/driver.*
+    # No client can pass both these tests and those of the same names in the next release.
+    while read -r commit name reason; do
+        [[ $commit == "$1" && $FULL == 1 ]] || continue
+        sed -i "s/def $name(/def replaced_$name(/" "$tests"/*.py
+        skipped "$name of $commit: $reason"
+    done <"$TESTS/released/replaced.txt"
+    # All demo clusters take turns by one lock.
+    sed -i -e '/fcntl.flock/d' -e "/def test_worker_and_publisher_survive/a\\
+        import fcntl; fcntl.flock(self.closing(open('$TESTS/test_addresses.py')), fcntl.LOCK_EX)" "$tests/test_addresses.py"
+}
+
+# copy_programs PATTERN: the drivers and the typed programs, with a folder for those of each release.
+copy_programs() {
+    local commit
+    copy() { find "$1" -maxdepth 1 \( -name "driver.$3" -o -name "typed.$3" \) -exec cp -t "$2" {} +; }
+    copy "$TESTS" . "$1"
+    for commit in "${releases[@]}"; do
+        mkdir "$commit"
+        copy "$SCRATCH/$commit/clients/tests" "$commit" "$1"
+        [[ ! -d node_modules ]] || ln -s ../node_modules "$commit"
     done
 }
 
 from_python_package() {
+    local typed=(typed.py) commit
     install python 2
-    cp "$TESTS/driver.py" "$TESTS/typed.py" .
-    suites threads python_only.py
-    suites asyncio
+    copy_programs py
+    # The first release has its types in its driver.
+    for commit in "${releases[@]}"; do
+        if [[ -e $commit/typed.py ]]; then typed+=("$commit/typed.py"); else typed+=("$commit/driver.py"); fi
+    done
+    suites threads 4 threads python_only.py
+    suites asyncio 4 asyncio
+    side python-hosts suite threads python_hosts.py
     FAKE=1 side python-fake suite threads test_jobs.py test_publish.py test_worker.py
-    side python-types "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python typed.py
+    side python-types python_types "${typed[@]}"
+    side python-names venv/bin/python "$TESTS/released/names.py" "$TESTS/released/python.txt"
     join
 }
 
 from_node_package() {
-    local tools=$CLONE/clients/node/node_modules
+    local tools=$CLONE/clients/node/node_modules typed
     install node 2
-    cp "$TESTS/driver.mjs" "$TESTS/typed.mts" .
-    suites node node_only.py
+    copy_programs 'm?s'
+    mapfile -t typed < <(find . -maxdepth 2 -name '*.mts')
+    suites node 4 node node_only.py
     FAKE=1 side node-fake suite node test_jobs.py test_publish.py test_worker.py
-    side node-types "$tools/.bin/tsc" --strict --noEmit --skipLibCheck --module nodenext --lib es2022 \
-        --typeRoots "$tools/@types" --types node typed.mts
+    # This also compiles the first release's driver.
+    side node-types "$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 \
+        --typeRoots "$tools/@types" --types node "${typed[@]}"
+    side node-names node "$TESTS/released/names.mjs" "$tools" "$(realpath node_modules/plimsoll-client)" "$TESTS/released/node.txt"
     join
+}
+
+in_web_servers() {
+    local server
+    cd "$SCRATCH/python-2"
+    for server in "${servers[@]}"; do
+        SERVER=$server suites "$server" 2 threads
+    done
+    SERVER=uvicorn suites uvicorn-asyncio 2 asyncio
+    join
+}
+
+released_suites() {
+    local commit
+    for commit in "${releases[@]}"; do
+        tree=$SCRATCH/$commit
+        cd "$SCRATCH/python-2/$commit"
+        suites "$commit-threads" 3 threads python_only.py
+        if [[ $commit != 2173a34 ]]; then
+            suites "$commit-asyncio" 3 asyncio
+            FAKE=1 side "$commit-python-fake" suite threads test_jobs.py test_publish.py test_worker.py
+        fi
+        cd "$SCRATCH/node-2/$commit"
+        suites "$commit-node" 3 node node_only.py
+        [[ $commit == 2173a34 ]] || FAKE=1 side "$commit-node-fake" suite node test_jobs.py test_publish.py test_worker.py
+    done
+    join
+}
+
+# together FUNCTION…
+together() {
+    local check
+    for check in "$@"; do
+        side "${check#from_}" "$check"
+    done
+    join || { cat "$SCRATCH"/*.failure && exit 1; }
 }
 
 from_python_url() {
@@ -125,6 +213,19 @@ git -C "$CLONE" init --quiet
 git -C "$CLONE" add .
 git -C "$CLONE" -c user.name=check -c user.email=check@localhost -c commit.gpgsign=false commit --quiet --no-verify --message=copy
 python_tools
+install_once "$HOSTS" "$(cksum <"$TESTS/requirements.txt")" \
+    "$PYTHON_TOOLS/pip" install --no-warn-conflicts --target "$HOSTS" --requirement "$TESTS/requirements.txt"
+
+servers=(gunicorn-sync gunicorn-threads gunicorn-gevent uvicorn) releases=()
+if command -v uwsgi >/dev/null; then servers+=(uwsgi uwsgi-threads); else skipped "the Python client under uWSGI: it is not installed"; fi
+for commit in "${RELEASES[@]}"; do
+    if git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        unpack_release "$commit"
+        releases+=("$commit")
+    else
+        skipped "the clients' suites of $commit: this clone lacks that commit"
+    fi
+done
 
 # The brokers' data is in memory if there is room. Beside a build a sync can take seconds, and some requests get only one.
 data=$SCRATCH
@@ -133,7 +234,10 @@ if [[ -w /dev/shm ]] && (($(df --output=avail -BG /dev/shm | tr -dc 0-9) >= 8));
     clean_up() { rm -rf "$data"; }
 fi
 
-for check in from_python_package from_node_package from_python_url from_node_url; do
-    side "${check#from_}" "$check"
-done
-join || { cat "$SCRATCH"/*.failure && exit 1; }
+together from_python_package from_node_package from_python_url from_node_url
+if [[ $FULL == 1 ]]; then
+    together released_suites
+    together in_web_servers
+else
+    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, and the whole suite under ${servers[*]}"
+fi

@@ -1,15 +1,18 @@
 """The base of all tests.
 
 CLIENT is threads, asyncio or node, PROJECT a folder in which that client is installed and that has its driver, and PLIMSOLL the
-broker's program. With FAKE set, the client's own fake stands in for the broker.
+broker's program. With FAKE set, the client's own fake stands in for the broker. With SERVER, one of those in servers.py, Python's
+driver runs inside a request to that web server.
 """
 
 import functools
 import json
 import os
+import signal
 import sys
 import tempfile
 import unittest
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote
 
@@ -21,6 +24,8 @@ CLIENT, IS_FAKE = os.environ["CLIENT"], bool(os.environ.get("FAKE"))
 LANGUAGE, INTERPRETER, SUFFIX = ("node", "node", ".mjs") if CLIENT == "node" else ("python", sys.executable, ".py")
 DRIVER = Path(os.environ["PROJECT"], f"driver{SUFFIX}")
 ROOT = Path(__file__).parents[2]
+SERVER = os.environ.get("SERVER")
+needs_own_process = unittest.skipIf(SERVER, "the process and its signals belong to the web server")
 
 
 def also_on_fake(test):
@@ -107,7 +112,18 @@ class Case(unittest.TestCase):
         return self.file(json.dumps(job), ".json")
 
     def start(self, do, *payloads, **options):
-        return self.program(DRIVER, self.job(do, *payloads, **options))
+        job = self.job(do, *payloads, **options)
+        return self.served(SERVER, job) if SERVER else self.program(DRIVER, job)
+
+    def served(self, server, job):
+        def end_group():
+            program.process.kill()
+            with suppress(ProcessLookupError):
+                os.killpg(program.process.pid, signal.SIGKILL)
+
+        program = self.program(Path(__file__).with_name("servers.py"), server, job)
+        self.addCleanup(end_group)
+        return program
 
     def publish(self, payload="a", **options):
         return self.start("publish", payload, **options).event()

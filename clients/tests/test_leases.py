@@ -1,6 +1,6 @@
 """Leases under blocked handlers, paused processes and silent connections. These tests mostly wait."""
 
-from case import Case
+from case import Case, needs_own_process
 from testkit import until
 
 
@@ -14,6 +14,7 @@ class Leases(Case):
         self.until_queue("depth", 0)
         self.assertHas(self.ask("GET")["totals"], delivered=24, acked=24, expired=0)
 
+    @needs_own_process
     def test_no_handler_begins_on_a_lease_that_ran_out_in_the_socket(self):
         worker = self.start("work", lease_ms=1_000)
         self.until_queue("waiting", 1)

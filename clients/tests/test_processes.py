@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from case import CLIENT, DRIVER, INTERPRETER, Case
+from case import CLIENT, DRIVER, INTERPRETER, Case, needs_own_process
 from testkit import Program, until
 
 NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]
@@ -34,6 +34,7 @@ class Processes(Case):
         if code == 0 or time.monotonic() - begun < 1:
             self.assertEqual((code, self.ask("GET")["totals"]["acked"]), (0, 1))
 
+    @needs_own_process
     def test_a_second_signal_ends_process_1_of_a_container(self):
         if subprocess.run(["sh", "-c", " ".join([*NAMESPACE, "true"])], capture_output=True).returncode:
             with Path(os.environ.get("SKIPPED", os.devnull)).open("a") as skipped:

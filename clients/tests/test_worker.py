@@ -3,7 +3,7 @@
 import re
 import signal
 
-from case import IS_FAKE, LANGUAGE, ROOT, Case, also_on_fake
+from case import IS_FAKE, LANGUAGE, ROOT, Case, also_on_fake, needs_own_process
 from testkit import until
 
 
@@ -130,6 +130,7 @@ class Worker(Case):
         worker.process.terminate()
         self.assertEqual(worker.exit_code(), 0)
 
+    @needs_own_process
     def test_a_second_signal_ends_the_process(self):
         self.add("hold")
         worker = self.start("work")
