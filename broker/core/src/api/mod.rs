@@ -6,6 +6,7 @@ mod audit;
 mod band;
 pub(crate) mod bounds;
 mod by_queue;
+mod config;
 mod contradictions;
 mod dead;
 mod fault;
@@ -26,6 +27,8 @@ pub use attributes::Attributes;
 pub use audit::{AuditEntry, Audited};
 pub use band::{Band, Turn};
 pub(crate) use by_queue::ByQueue;
+#[doc(hidden)]
+pub use config::{ExtraSettings, QueueConfig};
 pub use dead::DeadFilter;
 pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,

@@ -3,10 +3,11 @@
 use super::Inner;
 use super::cluster::{Agreed, shard_for};
 use crate::api::{
-    Counts, Declared, Deleted, Fault, QueueId, QueueSettings, QueueThrottle, RESTORING,
+    Counts, Declared, Deleted, ExtraSettings, Fault, QueueConfig, QueueId, QueueSettings,
+    QueueThrottle, RESTORING,
 };
 use crate::audit::{Action, counted};
-use crate::catalogue::{Catalogue, QueueMeta, Record};
+use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::logs::{CATALOGUE, open_whole};
 use crate::name::QueueName;
 use crate::owner::{Change, Command, Handle, stopping};
@@ -183,7 +184,7 @@ impl Inner {
     }
 
     /// Lists a queue that is declared or changed. Its owner is told before anybody can ask for it, and in the order of the catalogue.
-    pub(super) fn enlist(&self, meta: &QueueMeta) -> Result<Told<()>, Fault> {
+    pub(super) fn enlist(&self, meta: &QueueEntry) -> Result<Told<()>, Fault> {
         let owner = self.owner_of(meta)?;
         let told = tell(owner, |answer| Change::Declare(Box::new(meta.clone()), answer));
         self.registry.put(meta, owner);
@@ -197,17 +198,19 @@ impl Inner {
         tell(self.owner_of(meta)?, |answer| Change::Delete(meta.id, answer))
     }
 
+    /// Without `extra`, the queue keeps those that it has.
     pub(super) async fn declare(
         self: Arc<Self>,
         name: QueueName,
-        settings: QueueSettings,
+        (base, extra): (QueueSettings, Option<ExtraSettings>),
         if_match: Option<u64>,
         by: Declarer,
     ) -> Result<Declared, Fault> {
-        self.check_script(&name, &settings).await?;
+        self.check_script(&name, &base).await?;
         let mut keeper = self.current().await?;
         let now = self.time.wall_ms();
         let catalogue = &keeper.catalogue;
+        let settings = QueueConfig { base, extra: extra.unwrap_or_else(|| catalogue.extra(&name)) };
         let is_restoring = catalogue.get(&name).is_some_and(|of| of.settings.restoring.is_some());
         let shard = match by {
             Declarer::Restore(shard) => shard,
@@ -242,17 +245,18 @@ impl Inner {
             if settings.max_attempts == 0 {
                 cluster.check_upgraded("max_attempts can be 0").await?;
             }
+            cluster.check_extra(&settings.extra).await?;
         }
-        if let Record::Declare { id, .. } = &record {
+        if let Record::Declare { id, .. } = record.parts().0 {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;
         }
         self.stuck.write(&self.time, &mut keeper, &record).await?;
-        let meta = keeper.catalogue.get(&name).cloned();
+        let meta = keeper.catalogue.entry(&name).cloned();
         let meta = meta.ok_or_else(|| Fault::NoQueue(name.clone()))?;
         // Its owner's answer is not waited for with the catalogue in hand: a shard whose disk fails would keep all others from being
         // declared.
         let told = self.enlist(&meta);
-        let settings = meta.settings.clone().without_secrets();
+        let settings = meta.config().without_secrets();
         let settings = serde_json::to_string(&settings).unwrap_or_default();
         let said = format!("revision {}: {settings}", meta.revision);
         self.audit.note(Action::Declare, Some(name.as_str()), &said);

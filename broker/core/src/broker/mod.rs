@@ -51,9 +51,10 @@ use crate::access::Keyring;
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
-    Attributes, Consumer, Declaration, Declared, Deleted, Explained, Fault, FullQueue, NewMessage,
-    Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary, QueueTotals, QueueView,
-    RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb, bounds,
+    Attributes, Consumer, Declaration, Declared, Deleted, Explained, ExtraSettings, Fault,
+    FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary,
+    QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb,
+    bounds,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
@@ -364,6 +365,16 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
+        self.declare_with(name, (settings, None), if_match).await
+    }
+
+    /// The same. The queue keeps its extra settings unless they are given.
+    pub(crate) async fn declare_with(
+        &self,
+        name: &QueueName,
+        settings: (QueueSettings, Option<ExtraSettings>),
+        if_match: Option<u64>,
+    ) -> Result<Declared, Fault> {
         let name = name.clone();
         let declare = move |inner: Arc<Inner>| {
             inner.declare(name.clone(), settings.clone(), if_match, declare::Declarer::Client)
@@ -404,6 +415,14 @@ impl Broker {
     /// # Errors
     /// No such queue.
     pub async fn show(&self, name: &QueueName) -> Result<QueueView, Fault> {
+        Ok(self.show_all(name).await?.0)
+    }
+
+    /// The same with its extra settings.
+    pub(crate) async fn show_all(
+        &self,
+        name: &QueueName,
+    ) -> Result<(QueueView, ExtraSettings), Fault> {
         self.look(name, Command::Show).await
     }
 

@@ -2,7 +2,7 @@
 
 use super::declare::Declarer;
 use super::{Broker, Inner, detached, in_time};
-use crate::api::{Fault, QueueSettings, Restoring};
+use crate::api::{Fault, QueueConfig, Restoring};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -128,10 +128,10 @@ impl Broker {
     async fn declare_restored(
         &self,
         name: &QueueName,
-        settings: QueueSettings,
+        QueueConfig { base, extra }: QueueConfig,
         (if_match, shard): (Option<u64>, Option<u8>),
     ) -> Result<(), Fault> {
-        let (name, by) = (name.clone(), Declarer::Restore(shard));
+        let (name, settings, by) = (name.clone(), (base, Some(extra)), Declarer::Restore(shard));
         let declare =
             move |inner: Arc<Inner>| inner.declare(name.clone(), settings.clone(), if_match, by);
         let work = Arc::clone(&self.inner).again(declare);
@@ -152,7 +152,7 @@ impl Broker {
             )));
         }
         let restoring = Some(Restoring { backup: backup.to_owned(), verified: false });
-        let mut settings = QueueSettings { restoring, ..queue.settings.clone() };
+        let mut settings = queue.settings.clone().with_restoring(restoring);
         if usize::from(settings.data_dir) >= self.nodes().len() {
             settings.data_dir = 0;
         }
@@ -216,7 +216,7 @@ impl Broker {
         detached(async move {
             let keeper = broker.inner.current().await?;
             let queues =
-                keeper.catalogue.iter().filter(|queue| restoring(queue, &backup).is_some());
+                keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
             let mut queues = Vec::from_iter(queues.cloned());
             let is_alone = queues.len() == keeper.catalogue.len();
             drop(keeper);
@@ -228,14 +228,16 @@ impl Broker {
             queues.sort_by_key(|queue| restoring(queue, &backup).map(|of| of.verified));
             if let Some(last) = queues.last_mut() {
                 let restoring = Some(Restoring { backup: backup.clone(), verified: true });
-                let settings = QueueSettings { restoring, ..last.settings.clone() };
+                let settings = last.config().with_restoring(restoring);
                 let at = (Some(last.revision), None);
-                last.revision += u64::from(settings != last.settings);
+                last.meta.revision += u64::from(settings.base != last.settings);
                 broker.declare_restored(&last.name, settings, at).await?;
             }
-            for QueueMeta { name, settings, revision, .. } in &queues {
-                let settings = QueueSettings { restoring: None, ..settings.clone() };
-                broker.declare_restored(name, settings, (Some(*revision), None)).await?;
+            for queue in &queues {
+                let settings = queue.config().with_restoring(None);
+                broker
+                    .declare_restored(&queue.name, settings, (Some(queue.revision), None))
+                    .await?;
             }
             let said = format!("{} of {backup}", counted(queues.len() as u64, "queue"));
             broker.inner.audit.note(Action::Restore, None, &said);

@@ -68,7 +68,7 @@ impl Salvage {
         let (mut export, mut shards) = (Export::default(), Vec::new());
         export.skips_damaged = true;
         for shard in 0..logs::SHARDS {
-            let queues = catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard);
+            let queues = catalogue.entries().filter(|queue| catalogue.shard(queue.id) == shard);
             let listed = Vec::from_iter(queues.map(|queue| (queue.clone(), None)));
             let mut found =
                 SalvagedShard { shard, queues: listed.len(), ..SalvagedShard::default() };

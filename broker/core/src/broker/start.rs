@@ -10,7 +10,7 @@ use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
 use crate::boot::Time;
-use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueMeta, Record};
+use crate::catalogue::{Catalogue, DIRECTORIES_MAX, Format, Id, Loader, Newer, QueueEntry, Record};
 use crate::feed::Feed;
 use crate::logs::{self, Directory, Store, ends, ends::lock};
 use crate::outcome::{self, Outcomes, Writing};
@@ -493,8 +493,9 @@ pub(super) async fn start(
                 });
                 owners.push(handle);
             }
-            let owner_of = |meta: &QueueMeta| &owners[usize::from(keeper.catalogue.shard(meta.id))];
-            keeper.catalogue.iter().for_each(|meta| registry.put(meta, owner_of(meta)));
+            let owner_of =
+                |meta: &QueueEntry| &owners[usize::from(keeper.catalogue.shard(meta.id))];
+            keeper.catalogue.entries().for_each(|meta| registry.put(meta, owner_of(meta)));
             continue;
         }
         let (sweeping, catalogue) = (node.clone(), keeper.catalogue.clone());
@@ -504,8 +505,8 @@ pub(super) async fn start(
         let files = Files { given_up, ..files(&fs, node) };
         for shard in 0..format.shards {
             let (layout, catalogue) = (layout(shard), &keeper.catalogue);
-            let listed: Vec<(QueueMeta, _)> = catalogue
-                .iter()
+            let listed: Vec<(QueueEntry, _)> = catalogue
+                .entries()
                 .filter(|meta| {
                     meta.settings.data_dir == dir && logs::shard(meta.id, format.shards) == shard
                 })

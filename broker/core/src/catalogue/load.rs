@@ -1,6 +1,6 @@
 //! Reading a catalogue's log.
 
-use super::{Catalogue, Format, Misfit, Newer, QueueMeta, Record};
+use super::{Catalogue, Format, Misfit, Newer, QueueEntry, QueueMeta, Record};
 use crate::api::QueueId;
 use plimsoll::Offset;
 
@@ -158,7 +158,10 @@ impl Loader {
 impl Compaction {
     fn push(&mut self, queue: QueueMeta, newer: Option<Newer>) -> Result<(), Misfit> {
         self.queues += 1;
-        self.catalogue.newer.extend(newer.map(|newer| (queue.id, newer)));
+        let queue = QueueEntry::new(queue, newer.as_ref())?;
+        self.catalogue
+            .newer
+            .extend(newer.filter(Newer::has_unknown).map(|newer| (queue.id, newer)));
         self.catalogue.restore(queue)
     }
 
@@ -177,7 +180,7 @@ impl Compaction {
 
 impl Catalogue {
     /// Puts in a queue of a compaction: in the order of names, and so not in that of numbers.
-    fn restore(&mut self, queue: QueueMeta) -> Result<(), Misfit> {
+    fn restore(&mut self, queue: QueueEntry) -> Result<(), Misfit> {
         let id = queue.id;
         self.check_settings(&queue)?;
         if queue.revision == 0 {

@@ -17,6 +17,7 @@ mod tests;
 pub(crate) use admin::Admin;
 pub use admin::AdminChange;
 pub use load::{BadCatalogue, Loader};
+pub(crate) use record::QueueEntry;
 pub use record::{Format, Id, Newer, QueueMeta, Record, VERSION};
 
 use crate::api::QueueId;
@@ -45,7 +46,7 @@ pub struct Misfit(String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Catalogue {
     format: Format,
-    by_name: BTreeMap<QueueName, QueueMeta>,
+    by_name: BTreeMap<QueueName, QueueEntry>,
     names: BTreeMap<QueueId, QueueName>,
     /// Of the queues that a later version gave settings which are not known here: these, as they were written.
     newer: BTreeMap<QueueId, Newer>,
@@ -108,13 +109,17 @@ impl Catalogue {
     /// A queue by its name.
     #[must_use]
     pub fn get(&self, name: &QueueName) -> Option<&QueueMeta> {
+        self.entry(name).map(|queue| &queue.meta)
+    }
+
+    pub(crate) fn entry(&self, name: &QueueName) -> Option<&QueueEntry> {
         self.by_name.get(name)
     }
 
     /// A queue by its number.
     #[must_use]
     pub fn get_id(&self, id: QueueId) -> Option<&QueueMeta> {
-        self.by_name.get(self.names.get(&id)?)
+        self.get(self.names.get(&id)?)
     }
 
     /// The settings of a queue of which this version does not know all: it must not be served, nor changed.
@@ -125,13 +130,17 @@ impl Catalogue {
 
     /// All, by name.
     pub fn iter(&self) -> impl Iterator<Item = &QueueMeta> {
+        self.entries().map(|queue| &queue.meta)
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &QueueEntry> {
         self.by_name.values()
     }
 
     /// Those whose name comes after this text, by name; all for `None`.
     pub fn after(&self, name: Option<&str>) -> impl Iterator<Item = &QueueMeta> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, queue)| queue)
+        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, queue)| &queue.meta)
     }
 
     /// How many there are.
@@ -163,27 +172,23 @@ impl Catalogue {
     /// # Errors
     /// A record that does not fit, or of another kind. Nothing is changed then.
     pub fn apply(&mut self, record: &Record) -> Result<(), Misfit> {
+        let (record, newer) = record.parts();
         match record {
             Record::Declare { id, name, settings, revision, at_ms } => {
                 let at_ms = *at_ms;
                 let created_ms = self.get_id(*id).map_or(at_ms, |queue| queue.created_ms);
-                self.set(QueueMeta {
+                let meta = QueueMeta {
                     id: *id,
                     name: name.clone(),
                     settings: settings.clone(),
                     revision: *revision,
                     created_ms,
                     changed_ms: at_ms,
-                })
+                };
+                self.set(QueueEntry::new(meta, newer)?)?;
+                self.newer.extend(newer.filter(|of| of.has_unknown()).map(|of| (*id, of.clone())));
+                Ok(())
             }
-            Record::Newer(record, newer) => match &**record {
-                Record::Declare { id, .. } => {
-                    self.apply(record)?;
-                    self.newer.insert(*id, newer.clone());
-                    Ok(())
-                }
-                _ => Err(Misfit("a record that declares and deletes nothing".to_owned())),
-            },
             Record::Delete { id, .. } => {
                 self.newer.remove(id);
                 let name = self.names.remove(id);
@@ -200,6 +205,7 @@ impl Catalogue {
             | Record::Carried(_)
             | Record::Begin { .. }
             | Record::Queue(_)
+            | Record::Newer(..)
             | Record::End { .. } => {
                 Err(Misfit("a record that declares and deletes nothing".to_owned()))
             }
@@ -207,7 +213,7 @@ impl Catalogue {
     }
 
     /// Puts a new queue in, or an old one's new settings.
-    fn set(&mut self, queue: QueueMeta) -> Result<(), Misfit> {
+    fn set(&mut self, queue: QueueEntry) -> Result<(), Misfit> {
         let (id, name) = (queue.id, &queue.name);
         self.check_settings(&queue)?;
         match self.get_id(id) {
@@ -261,10 +267,9 @@ impl Catalogue {
     #[must_use]
     pub fn compaction(&self) -> Vec<Record> {
         let begin = Record::Begin { format: self.format.clone(), next_id: self.next_id };
-        let queues = self.iter().cloned();
-        let queues = queues.map(|queue| {
-            let newer = self.newer(queue.id).cloned();
-            Record::Queue(queue).with(newer)
+        let queues = self.entries().map(|queue| {
+            let newer = self.newer(queue.id).cloned().or_else(|| Newer::of(&queue.config()));
+            Record::Queue(queue.meta.clone()).with(newer)
         });
         let end = Record::End { queues: self.len() as u64 };
         let routing = self.topology.changes().map(AdminChange::Routing);

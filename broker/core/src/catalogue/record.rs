@@ -1,7 +1,7 @@
 //! The catalogue's records: one JSON object each, on one line, so that `plimsoll read` shows them as they are.
 
-use super::AdminChange;
-use crate::api::{QueueId, QueueSettings};
+use super::{AdminChange, Misfit};
+use crate::api::{ExtraSettings, QueueConfig, QueueId, QueueSettings, is_default};
 use crate::name::QueueName;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value};
@@ -84,7 +84,34 @@ pub struct QueueMeta {
     pub changed_ms: u64,
 }
 
-/// Settings of a queue of which this version does not know all. They are written back as they are.
+/// A queue with all its settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueEntry {
+    pub(crate) meta: QueueMeta,
+    pub(crate) extra: ExtraSettings,
+}
+
+impl QueueEntry {
+    /// From the parts of a record.
+    pub(super) fn new(meta: QueueMeta, newer: Option<&Newer>) -> Result<Self, Misfit> {
+        let read = newer.map(|of| read_settings(of.all.clone())).transpose().map_err(Misfit)?;
+        Ok(Self { meta, extra: read.map(|(config, _)| config.extra).unwrap_or_default() })
+    }
+
+    pub(crate) fn config(&self) -> QueueConfig {
+        QueueConfig { base: self.settings.clone(), extra: self.extra.clone() }
+    }
+}
+
+impl std::ops::Deref for QueueEntry {
+    type Target = QueueMeta;
+
+    fn deref(&self) -> &QueueMeta {
+        &self.meta
+    }
+}
+
+/// Settings of a queue that [`QueueSettings`] cannot hold, such as those of a later version. They are written back as they are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newer {
     all: Map<String, Value>,
@@ -92,6 +119,16 @@ pub struct Newer {
 }
 
 impl Newer {
+    /// What a record needs beside its [`QueueSettings`], if anything.
+    pub(super) fn of(config: &QueueConfig) -> Option<Self> {
+        (!is_default(&config.extra)).then(|| Self { all: declared(config), unknown: Vec::new() })
+    }
+
+    /// Whether this version cannot read some of them.
+    pub(crate) const fn has_unknown(&self) -> bool {
+        !self.unknown.is_empty()
+    }
+
     /// Why the queue is not served, and what helps.
     #[must_use]
     pub fn why(&self) -> String {
@@ -145,7 +182,7 @@ pub enum Record {
         /// How many queues it has.
         queues: u64,
     },
-    /// A [`Record::Declare`] or [`Record::Queue`] with the settings that this version knows, and all settings as they were written.
+    /// A [`Record::Declare`] or [`Record::Queue`] with the settings that it can hold, and all settings as they were written.
     Newer(Box<Record>, Newer),
     /// Tokens or kept limits change.
     Admin(AdminChange),
@@ -155,26 +192,28 @@ pub enum Record {
 
 /// The settings that are not the defaults. So a new setting changes no record of a queue that does not use it, and a version that does
 /// not know it serves that queue.
-fn declared(settings: &QueueSettings) -> Map<String, Value> {
-    let all = |settings: &QueueSettings| match serde_json::to_value(settings) {
+fn declared(settings: &QueueConfig) -> Map<String, Value> {
+    let all = |settings: &QueueConfig| match serde_json::to_value(settings) {
         Ok(Value::Object(all)) => all,
         // A struct is always an object.
         _ => Map::new(),
     };
-    let defaults = all(&QueueSettings::default());
+    let defaults = all(&QueueConfig::default());
     let changed = |(name, value): &(String, Value)| defaults.get(name) != Some(value);
     all(settings).into_iter().filter(changed).collect()
 }
 
-/// What this version knows of settings, and all of them if that is not all. The directory that has the queue's files must be known.
-fn read_settings(all: Map<String, Value>) -> Result<(QueueSettings, Option<Newer>), String> {
+/// What this version knows of settings, and all of them if [`QueueSettings`] cannot hold all. The directory that has the queue's files
+/// must be known.
+fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>), String> {
     let read = |settings: &Map<String, Value>| {
-        let read = QueueSettings::deserialize(Value::Object(settings.clone()));
+        let read = QueueConfig::deserialize(Value::Object(settings.clone()));
         read.map_err(|error| error.to_string())
             .and_then(|read| read.check().map(|()| read).map_err(|error| error.to_string()))
     };
     if let Ok(settings) = read(&all) {
-        return Ok((settings, None));
+        let newer = Newer::of(&settings);
+        return Ok((settings, newer));
     }
     let (mut known, mut unknown) = (Map::new(), Vec::new());
     for (name, value) in &all {
@@ -290,14 +329,14 @@ impl Record {
         match self.clone() {
             Self::Format(format) => Line::Format { v, format },
             Self::Declare { id, name, settings, revision, at_ms } => {
-                let settings = declared(&settings);
+                let settings = declared(&settings.into());
                 Line::Declare { v, id, name, settings, revision, at_ms }
             }
             Self::Delete { id, at_ms } => Line::Delete { v, id, at_ms },
             Self::Begin { format, next_id } => Line::Begin { v, format, next_id },
             Self::Queue(queue) => {
                 let QueueMeta { id, name, settings, revision, created_ms, changed_ms } = queue;
-                let settings = declared(&settings);
+                let settings = declared(&settings.into());
                 let queue = QueueLine { id, name, settings, revision, created_ms, changed_ms };
                 Line::Queue { v, queue }
             }
@@ -331,14 +370,14 @@ impl Record {
         Ok(match line {
             Line::Format { format, .. } => Self::Format(format),
             Line::Declare { id, name, settings, revision, at_ms, .. } => {
-                let (settings, newer) = read_settings(settings)?;
+                let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
                 Self::Declare { id, name, settings, revision, at_ms }.with(newer)
             }
             Line::Delete { id, at_ms, .. } => Self::Delete { id, at_ms },
             Line::Begin { format, next_id, .. } => Self::Begin { format, next_id },
             Line::Queue { queue, .. } => {
                 let QueueLine { id, name, settings, revision, created_ms, changed_ms } = queue;
-                let (settings, newer) = read_settings(settings)?;
+                let (QueueConfig { base: settings, .. }, newer) = read_settings(settings)?;
                 let queue = QueueMeta { id, name, settings, revision, created_ms, changed_ms };
                 Self::Queue(queue).with(newer)
             }
@@ -348,7 +387,19 @@ impl Record {
         })
     }
 
-    /// The same, if there are settings that are not known.
+    /// The reverse of [`Record::with`].
+    pub(crate) fn parts(&self) -> (&Self, Option<&Newer>) {
+        match self {
+            Self::Newer(record, newer)
+                if matches!(**record, Self::Declare { .. } | Self::Queue(_)) =>
+            {
+                (record, Some(newer))
+            }
+            record => (record, None),
+        }
+    }
+
+    /// The same, if there are settings that it cannot hold.
     pub(super) fn with(self, newer: Option<Newer>) -> Self {
         match newer {
             Some(newer) => Self::Newer(Box::new(self), newer),

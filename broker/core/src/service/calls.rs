@@ -2,14 +2,15 @@
 //!
 //! Each line of the table becomes a method of [`Caller`] that checks and forwards, and a method of the RPC. The method of the same
 //! name of [`Local`](super::caller::Local) does the work. Nodes of two versions call each other, so name and arguments of a line stay.
+//! `as` gives the name in the RPC, where that differs.
 
 use super::forward::{Effect, Target};
 use super::serve::reply;
-use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueDetails, Redrive};
+use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, MessageView, Moved,
-    Paused, Purged, QueueSettings, RunNow, ScheduleDefinition, ScheduleSelection, ScheduleView,
+    Paused, Purged, QueueConfig, RunNow, ScheduleDefinition, ScheduleSelection, ScheduleView,
     Search, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
@@ -21,7 +22,7 @@ use std::io;
 use std::time::Duration;
 
 macro_rules! calls {
-    ($($(#[$doc:meta])+ $operation:ident, $effect:ident, $target:ident: $method:ident($($argument:ident: $type:ty),*) -> $result:ty;)+) => {
+    ($($(#[$doc:meta])+ $operation:ident, $effect:ident, $target:ident: $method:ident $(as $rpc:ident)? ($($argument:ident: $type:ty),*) -> $result:ty;)+) => {
         // The futures are boxed, so that their code is compiled once, and not again for each protocol.
         impl Caller {$(
             $(#[$doc])+
@@ -31,7 +32,7 @@ macro_rules! calls {
                     let target = Target::$target(name);
                     if !self.is_local(target) {
                         let arguments = |packet: &mut Packet| packet.push_json(&($(&$argument,)*));
-                        let method = (stringify!($method), Effect::$effect);
+                        let method = ([$(stringify!($rpc),)? stringify!($method)][0], Effect::$effect);
                         if let Some(mut reply) = Box::pin(self.forward(target, method, &arguments)).await? {
                             return reply.result();
                         }
@@ -51,7 +52,7 @@ macro_rules! calls {
             name: &QueueName,
             mut packet: Packet,
         ) -> io::Result<Packet> {
-            $(if method == stringify!($method).as_bytes() {
+            $(if method == [$(stringify!($rpc),)? stringify!($method)][0].as_bytes() {
                 let ($($argument,)*) = packet.take_json()?;
                 return reply(caller.$method(name, $($argument),*).await);
             })+
@@ -61,12 +62,15 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Declares a queue, and returns its settings. `named` are the settings that the client has given.
-    Declare, Write, Queue: declare(settings: QueueSettings, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
-    /// Changes a queue's settings by a JSON merge patch, and returns them.
-    Manage, Write, Queue: change(patch: Value, wanted: Option<IfMatch>) -> (QueueSettings, Declared);
-    /// All that can be seen of a queue.
-    ShowQueues, Read, Queue: show() -> QueueDetails;
+    /// [`Caller::declare`] with all settings.
+    #[doc(hidden)]
+    Declare, Write, Queue: declare_config as declare(settings: QueueConfig, named: Vec<String>, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
+    /// [`Caller::change`] with all settings.
+    #[doc(hidden)]
+    Manage, Write, Queue: change_config as change(patch: Value, wanted: Option<IfMatch>) -> (QueueConfig, Declared);
+    /// [`Caller::show`] with all settings.
+    #[doc(hidden)]
+    ShowQueues, Read, Queue: report as show() -> QueueReport;
     /// Fails unless a queue has one of these revisions.
     ShowQueues, Read, Queue: check_revision(wanted: IfMatch) -> ();
     /// Deletes a queue. Also says whether it is known what the queue held.

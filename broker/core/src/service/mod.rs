@@ -11,6 +11,8 @@ mod calls;
 mod connections;
 mod consume;
 mod error;
+#[cfg(test)]
+mod extra_tests;
 mod forward;
 mod history;
 mod intake;
@@ -65,6 +67,8 @@ pub use login::{Address, Credentials};
 pub use messages::{Charged, Purge, Redrive};
 pub use pace::Pace;
 pub use publish::{Admitted, Bill, Body, PublishResult};
+#[doc(hidden)]
+pub use queue::QueueReport;
 pub use queue::{IfMatch, QueueDetails};
 pub use rights::Operation;
 pub use routing::RoutingRefusal;

@@ -1,13 +1,15 @@
 //! Queues: declared, shown, paused, deleted.
 
 use super::caller::Local;
-use super::{Error, lately, rights, settings};
+use super::{Caller, Error, lately, rights, settings};
 use crate::access::Right;
 use crate::api::{
-    Consumer, Declared, Deleted, Explained, Fault, Paused, QueueSettings, QueueThrottles,
-    QueueTotals, QueueView,
+    Consumer, Declared, Deleted, Explained, ExtraSettings, Fault, Paused, QueueConfig,
+    QueueSettings, QueueThrottles, QueueTotals, QueueView, is_default,
 };
 use crate::broker::QueueHistory;
+use crate::name::QueueName;
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -56,22 +58,79 @@ pub struct QueueDetails {
     pub shard: Option<u8>,
 }
 
-type Declaration = Result<(QueueSettings, Declared), Error>;
+/// [`QueueDetails`], and what that released type has no field for. Nodes of earlier versions send none of that.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "as in `QueueDetails`")]
+pub struct QueueReport {
+    pub view: QueueView,
+    pub totals: QueueTotals,
+    pub throttles: QueueThrottles,
+    pub shard: Option<u8>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub extra: ExtraSettings,
+}
+
+impl Caller {
+    /// Declares a queue, and returns its settings. `named` are the settings that the client has given.
+    pub fn declare<'a>(
+        &'a self,
+        name: &'a QueueName,
+        settings: QueueSettings,
+        named: Vec<String>,
+        wanted: Option<IfMatch>,
+    ) -> BoxFuture<'a, Result<(QueueSettings, Declared), Error>> {
+        let call = self.declare_config(name, settings.into(), named, wanted);
+        Box::pin(async { call.await.map(|(config, declared)| (config.base, declared)) })
+    }
+
+    /// Changes a queue's settings by a JSON merge patch, and returns them.
+    pub fn change<'a>(
+        &'a self,
+        name: &'a QueueName,
+        patch: Value,
+        wanted: Option<IfMatch>,
+    ) -> BoxFuture<'a, Result<(QueueSettings, Declared), Error>> {
+        let call = self.change_config(name, patch, wanted);
+        Box::pin(async { call.await.map(|(config, declared)| (config.base, declared)) })
+    }
+
+    /// All that can be seen of a queue.
+    pub fn show<'a>(&'a self, name: &'a QueueName) -> BoxFuture<'a, Result<QueueDetails, Error>> {
+        Box::pin(async {
+            let QueueReport { view, totals, throttles, shard, .. } = self.report(name).await?;
+            Ok(QueueDetails { view, totals, throttles, shard })
+        })
+    }
+}
+
+/// A queue's settings as the caller may see them.
+struct View {
+    settings: QueueConfig,
+    revision: u64,
+}
+
+type Declaration = Result<(QueueConfig, Declared), Error>;
 
 fn keeps_changing() -> Error {
     Fault::Unavailable("the queue's settings keep changing; try again".into()).into()
 }
 
 impl Local<'_> {
-    async fn view(&self) -> Result<QueueView, Fault> {
-        let mut view = self.broker.show(self.name).await?;
+    async fn concealed(&self) -> Result<(QueueView, ExtraSettings), Fault> {
+        let (mut view, extra) = self.broker.show_all(self.name).await?;
         view.settings = view.settings.without_secrets();
         view.settings.dead_letter_queue.take_if(|target| !self.grant.covers(target));
         self.caller.conceal_trouble(&mut view.summary);
-        Ok(view)
+        Ok((view, extra))
     }
 
-    async fn view_if_any(&self) -> Result<Option<QueueView>, Fault> {
+    async fn view(&self) -> Result<View, Fault> {
+        let (QueueView { settings: base, summary, .. }, extra) = self.concealed().await?;
+        Ok(View { settings: QueueConfig { base, extra }, revision: summary.revision })
+    }
+
+    async fn view_if_any(&self) -> Result<Option<View>, Fault> {
         match self.view().await {
             Err(Fault::NoQueue(_)) => Ok(None),
             view => view.map(Some),
@@ -79,8 +138,8 @@ impl Local<'_> {
     }
 
     /// The revision that the queue has, if it is one of those that are wanted.
-    fn revision(&self, wanted: Option<&IfMatch>, view: Option<&QueueView>) -> Result<u64, Fault> {
-        let revision = view.map(|view| view.summary.revision);
+    fn revision(&self, wanted: Option<&IfMatch>, view: Option<&View>) -> Result<u64, Fault> {
+        let revision = view.map(|view| view.revision);
         let holds = |revision: &u64| wanted.is_none_or(|of| of.holds(&revision.to_string()));
         revision.filter(holds).ok_or_else(|| Fault::OtherRevision {
             queue: self.name.clone(),
@@ -89,7 +148,7 @@ impl Local<'_> {
     }
 
     /// A token may name only queues and throttles that it covers. It may leave a throttle as another token has set it.
-    async fn check_names(&self, settings: &QueueSettings) -> Result<(), Error> {
+    async fn check_names(&self, settings: &QueueConfig) -> Result<(), Error> {
         settings.dead_letter_queue.iter().try_for_each(|of| rights::check_name(self.grant, of))?;
         for throttle in settings.throttles.iter().filter(|of| !self.grant.covers(&of.name)) {
             let view = self.view_if_any().await?;
@@ -101,7 +160,7 @@ impl Local<'_> {
     }
 
     /// What the caller does not see stays, unless the settings name something else: a dead-letter queue, and secrets.
-    async fn store(&self, mut settings: QueueSettings, at: Option<u64>) -> Result<Declared, Fault> {
+    async fn store(&self, mut settings: QueueConfig, at: Option<u64>) -> Result<Declared, Fault> {
         if !self.grant.covers_all() && settings.dead_letter_queue.is_none() {
             settings.dead_letter_queue = match self.broker.show(self.name).await {
                 Ok(view) => view.settings.dead_letter_queue.filter(|of| !self.grant.covers(of)),
@@ -116,7 +175,8 @@ impl Local<'_> {
         }
         // Each node checks signatures itself.
         let concerns_peers = settings.webhook.as_deref() != old_hook.as_deref();
-        let declared = self.broker.declare(self.name, settings, at).await;
+        let settings = (settings.base, Some(settings.extra));
+        let declared = self.broker.declare_with(self.name, settings, at).await;
         let declared = declared.map_err(|fault| self.conceal_queues(fault))?;
         if declared == Declared::Created || concerns_peers {
             self.caller.let_peers_catch_up().await;
@@ -124,9 +184,9 @@ impl Local<'_> {
         Ok(declared)
     }
 
-    pub(super) async fn declare(
+    pub(super) async fn declare_config(
         &self,
-        asked: QueueSettings,
+        asked: QueueConfig,
         named: Vec<String>,
         wanted: Option<IfMatch>,
     ) -> Declaration {
@@ -164,7 +224,7 @@ impl Local<'_> {
                 Ok(declared) => return Ok((settings.without_secrets(), declared)),
                 Err(Fault::OtherRevision { .. }) if single.is_none() => {}
                 Err(fault @ Fault::OtherSettings { revision, .. }) => {
-                    if view.is_none_or(|view| view.summary.revision == revision) {
+                    if view.is_none_or(|view| view.revision == revision) {
                         return Err(self.conflict(&settings.without_secrets(), fault.into()).await);
                     }
                 }
@@ -175,7 +235,7 @@ impl Local<'_> {
     }
 
     /// Says which settings differ.
-    async fn conflict(&self, asked: &QueueSettings, mut error: Error) -> Error {
+    async fn conflict(&self, asked: &QueueConfig, mut error: Error) -> Error {
         // Without them it is still a conflict.
         let Ok(view) = self.view().await else { return error };
         let (said, values) = settings::told(&settings::differences(asked, &view.settings));
@@ -185,7 +245,7 @@ impl Local<'_> {
         error
     }
 
-    pub(super) async fn change(&self, patch: Value, wanted: Option<IfMatch>) -> Declaration {
+    pub(super) async fn change_config(&self, patch: Value, wanted: Option<IfMatch>) -> Declaration {
         for _ in 0..TRIES {
             let view = self.view().await?;
             let at = self.revision(wanted.as_ref(), Some(&view))?;
@@ -199,9 +259,11 @@ impl Local<'_> {
         Err(keeps_changing())
     }
 
-    pub(super) async fn show(&self) -> Result<QueueDetails, Error> {
-        Ok(QueueDetails {
-            view: self.view().await?,
+    pub(super) async fn report(&self) -> Result<QueueReport, Error> {
+        let (view, extra) = self.concealed().await?;
+        Ok(QueueReport {
+            view,
+            extra,
             totals: self.broker.totals_of(self.name)?,
             throttles: self.broker.queue_throttles(self.name).await?,
             shard: self.broker.cluster().and_then(|_| self.broker.known_shard(self.name)),

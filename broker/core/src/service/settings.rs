@@ -1,7 +1,7 @@
 //! Changes and comparisons of a queue's settings, apart from the broker.
 
 use super::Error;
-use crate::api::QueueSettings;
+use crate::api::QueueConfig;
 use crate::json;
 use serde_json::{Map, Value, json};
 
@@ -44,7 +44,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
     // The merge drops each null, also one that removes an entry of an object.
     let mut alone = json!({ name: now[name] });
     json::merge(&mut alone, &json!({ name: value }));
-    let read = serde_json::from_value::<QueueSettings>(alone);
+    let read = serde_json::from_value::<QueueConfig>(alone);
     read.map(drop)
         .map_err(|error| Error::invalid(format!("{name}: {}", json::plain(&error.to_string()))))
 }
@@ -53,7 +53,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
 ///
 /// # Errors
 /// The first setting that is not known, or does not fit.
-pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSettings, Error> {
+pub(super) fn patched(now: &QueueConfig, patch: &Value) -> Result<QueueConfig, Error> {
     let Value::Object(named) = patch else {
         return Err(Error::invalid("the body must be a JSON object of settings"));
     };
@@ -62,7 +62,7 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
     // Merged as a whole: a setting that is an object one day is merged, too.
     let mut merged = Value::Object(std::mem::take(&mut all));
     json::merge(&mut merged, patch);
-    let settings: QueueSettings =
+    let settings: QueueConfig =
         serde_json::from_value(merged).map_err(|error| Error::invalid(error.to_string()))?;
     settings.check().map_err(|error| Error::invalid(error.to_string()))?;
     Ok(settings)
@@ -70,16 +70,16 @@ pub(super) fn patched(now: &QueueSettings, patch: &Value) -> Result<QueueSetting
 
 /// The newer settings that a declaration leaves out.
 pub(super) fn left_out(named: &[String]) -> Vec<String> {
-    let all = QueueSettings::default().all_fields().into_iter().map(|(name, _)| name);
+    let all = QueueConfig::default().all_fields().into_iter().map(|(name, _)| name);
     all.filter(|name| !FIRST.contains(&name.as_str()) && !named.contains(name)).collect()
 }
 
 /// A declaration that keeps these settings as the queue has them.
 pub(super) fn keeping(
-    asked: &QueueSettings,
-    now: &QueueSettings,
+    asked: &QueueConfig,
+    now: &QueueConfig,
     kept: &[String],
-) -> Result<QueueSettings, Error> {
+) -> Result<QueueConfig, Error> {
     let (mut all, now) = (asked.all_fields(), now.all_fields());
     for name in kept {
         if let Some(value) = now.get(name) {
@@ -90,7 +90,7 @@ pub(super) fn keeping(
 }
 
 /// What a queue has otherwise than it was asked for.
-pub(super) fn differences(asked: &QueueSettings, now: &QueueSettings) -> Vec<Difference> {
+pub(super) fn differences(asked: &QueueConfig, now: &QueueConfig) -> Vec<Difference> {
     let asked = asked.all_fields();
     let differs = |(name, is): (String, Value)| {
         let asked = asked.get(&name).filter(|asked| **asked != is)?.clone();
@@ -111,10 +111,10 @@ pub(super) fn told(differences: &[Difference]) -> (String, Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Overflow;
+    use crate::api::{Overflow, QueueSettings};
 
-    fn mine() -> QueueSettings {
-        QueueSettings { max_attempts: 9, lease_ms: 500, ..QueueSettings::default() }
+    fn mine() -> QueueConfig {
+        QueueSettings { max_attempts: 9, lease_ms: 500, ..QueueSettings::default() }.into()
     }
 
     #[test]
@@ -127,7 +127,7 @@ mod tests {
             max_messages: 5,
             ..QueueSettings::default()
         };
-        assert_eq!(new, wanted);
+        assert_eq!(new, wanted.into());
         assert_eq!(patched(&mine(), &json!({})).unwrap(), mine());
     }
 
@@ -153,7 +153,7 @@ mod tests {
     /// `max_attempts` stands for a setting that clients of the first release did not know.
     #[test]
     fn a_declaration_keeps_a_newer_setting_that_it_leaves_out() {
-        let asked = QueueSettings { lease_ms: 700, ..QueueSettings::default() };
+        let asked = QueueSettings { lease_ms: 700, ..QueueSettings::default() }.into();
         let kept = keeping(&asked, &mine(), &["max_attempts".to_owned()]).unwrap();
         assert_eq!((kept.max_attempts, kept.lease_ms), (9, 700));
         assert_eq!(keeping(&asked, &mine(), &[]).unwrap(), asked);
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn differences_are_told_by_name_with_both_values() {
-        let found = differences(&QueueSettings::default(), &mine());
+        let found = differences(&QueueConfig::default(), &mine());
         let (said, values) = told(&found);
         assert!(
             said.contains("max_attempts is 9, not 5")

@@ -1,7 +1,7 @@
 //! Queues: declared, shown, emptied, paused, deleted.
 
 use super::{Call, Given, field, limit};
-use crate::api::{Declared, QueueSettings};
+use crate::api::{Declared, QueueConfig};
 use crate::http::answer::Answer;
 use crate::http::condition::if_match;
 use crate::http::error::Problem;
@@ -10,7 +10,7 @@ use crate::http::wire::{
     PurgeRequest, QueueResponse, QueuesResponse, request,
 };
 use crate::name::QueueName;
-use crate::service::{Purge, QueueDetails};
+use crate::service::{Purge, QueueReport};
 use http::HeaderName;
 use http::header::ETAG;
 use serde_json::{Map, Value};
@@ -35,25 +35,26 @@ pub(super) async fn declare(mut call: Call<'_>) -> Given {
     let (settings, name) = (request::read_or_default(&body)?, call.queue()?);
     let named: Map<String, Value> = request::read_or_default(&body).unwrap_or_default();
     let named = named.into_iter().map(|(name, _)| name).collect();
-    Ok(declared(name, call.caller.declare(name, settings, named, wanted).await?))
+    Ok(declared(name, call.caller.declare_config(name, settings, named, wanted).await?))
 }
 
 /// A merge patch of the settings.
 pub(super) async fn change(mut call: Call<'_>) -> Given {
     let (wanted, patch) = (if_match(&call.parts.headers)?, call.json().await?);
     let name = call.queue()?;
-    Ok(declared(name, call.caller.change(name, patch, wanted).await?))
+    Ok(declared(name, call.caller.change_config(name, patch, wanted).await?))
 }
 
-fn declared(name: &QueueName, (settings, declared): (QueueSettings, Declared)) -> Answer {
+fn declared(name: &QueueName, (settings, declared): (QueueConfig, Declared)) -> Answer {
     let status = if declared == Declared::Created { 201 } else { 200 };
     let give = DeclaredResponse::new(name.as_str(), settings, declared);
     Answer::json(status, &give).with(ETAG, &etag(give.revision))
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Given {
-    let QueueDetails { view, totals, throttles, shard } = call.caller.show(call.queue()?).await?;
-    let mut answer = Answer::json(200, &QueueResponse::new(&view, totals, throttles));
+    let QueueReport { view, totals, throttles, shard, extra, .. } =
+        call.caller.report(call.queue()?).await?;
+    let mut answer = Answer::json(200, &QueueResponse::new(&view, extra, totals, throttles));
     answer.headers.extend(shard.map(|shard| (SHARD, u16::from(shard).into())));
     Ok(answer.with(ETAG, &etag(view.summary.revision)))
 }

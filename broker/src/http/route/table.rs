@@ -7,7 +7,7 @@ use super::{
     webhook,
 };
 use crate::access::Grant;
-use crate::api::{FaultKind, Moved, Purged, QueueSettings, ThrottleView};
+use crate::api::{FaultKind, Moved, Purged, QueueConfig, ThrottleView};
 use crate::http::error::Code;
 use crate::http::node_view::NodeResponse;
 use crate::http::wire;
@@ -87,7 +87,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         summary: "Declares a queue. Fields that you leave out have their defaults, and so has a missing body.",
         query: NO_QUERY,
         headers: NO_HEADERS,
-        body: &[json(schema!(QueueSettings))],
+        body: &[json(schema!(QueueConfig))],
         successes: &[
             Success {
                 status: 200,
@@ -112,8 +112,8 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         query: NO_QUERY,
         headers: NO_HEADERS,
         body: &[
-            json(schema!(QueueSettings)),
-            Content { media: "application/merge-patch+json", schema: schema!(QueueSettings) },
+            json(schema!(QueueConfig)),
+            Content { media: "application/merge-patch+json", schema: schema!(QueueConfig) },
         ],
         successes: &[Success {
             status: 200,

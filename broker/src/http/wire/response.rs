@@ -4,8 +4,8 @@ use super::MessageOut;
 use super::survey::FiguresResponse;
 use crate::api::{
     ActiveThrottle, AttentionItem, Audited, Consumer, Counts, Declared, Deleted, Explained,
-    NoMessages, Published, QueueSettings, QueueSummary, QueueThrottles, QueueTotals, QueueView,
-    Settled, Waits,
+    ExtraSettings, NoMessages, Published, QueueConfig, QueueSummary, QueueThrottles, QueueTotals,
+    QueueView, Settled, Waits,
 };
 use crate::http::error::{Problem, ProblemBody};
 use crate::service::Concern;
@@ -30,14 +30,14 @@ pub(in crate::http) struct DeclaredResponse {
     result: &'static str,
     /// Changes with the settings; the same as `ETag`.
     pub(in crate::http) revision: u64,
-    settings: QueueSettings,
+    settings: QueueConfig,
     /// A sentence for each setting that others keep from working as it says. Left out if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
 impl DeclaredResponse {
-    pub(in crate::http) fn new(name: &str, settings: QueueSettings, declared: Declared) -> Self {
+    pub(in crate::http) fn new(name: &str, settings: QueueConfig, declared: Declared) -> Self {
         let (result, revision) = match declared {
             Declared::Created => ("created", 1),
             Declared::Same(revision) => ("same", revision),
@@ -171,7 +171,7 @@ pub struct QueuesResponse {
 pub struct QueueResponse {
     #[serde(flatten)]
     pub summary: SummaryResponse,
-    pub settings: QueueSettings,
+    pub settings: QueueConfig,
     /// Messages ready and in flight, which `max_queue_depth` bounds. 0 while the queue has `trouble`, and then it means nothing.
     pub depth: u64,
     /// Bytes of the payloads and headers that it holds. 0 while the queue has `trouble`, and then it means nothing.
@@ -197,7 +197,12 @@ pub struct QueueResponse {
 }
 
 impl QueueResponse {
-    pub(in crate::http) fn new(of: &QueueView, totals: QueueTotals, paced: QueueThrottles) -> Self {
+    pub(in crate::http) fn new(
+        of: &QueueView,
+        extra: ExtraSettings,
+        totals: QueueTotals,
+        paced: QueueThrottles,
+    ) -> Self {
         let mut summary = SummaryResponse::from(&of.summary);
         if summary.trouble.is_none() && (paced.throttled > 0 || !paced.throttles.is_empty()) {
             summary.messages.throttled = Some(paced.throttled);
@@ -207,7 +212,7 @@ impl QueueResponse {
         let known = |number| if of.summary.trouble.is_some() { 0 } else { number };
         Self {
             summary,
-            settings: of.settings.clone(),
+            settings: QueueConfig { base: of.settings.clone(), extra },
             depth: known(of.summary.counts.depth()),
             bytes: known(of.bytes),
             bytes_on_disk: of.bytes_on_disk,

@@ -7,7 +7,7 @@ use super::Cluster;
 use crate::api::Fault;
 use crate::broker::Inner;
 use crate::broker::declare::Keeper;
-use crate::catalogue::{Admin, AdminChange, Catalogue, QueueMeta, Record};
+use crate::catalogue::{Admin, AdminChange, Catalogue, QueueEntry, Record};
 use crate::logs::{self, SHARDS};
 use plimsoll::Offset;
 use plimsoll_cluster::id::ShardId;
@@ -212,15 +212,15 @@ impl Inner {
             self.topology().clone_from(catalogue.topology());
             let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
             deleted.for_each(|queue| drop(self.unlist(queue)));
-            let changed = |queue: &&QueueMeta| old.get_id(queue.id) != Some(queue);
-            catalogue.iter().filter(changed).for_each(|queue| drop(self.enlist(queue)));
+            let changed = |queue: &&QueueEntry| old.entry(&queue.name) != Some(queue);
+            catalogue.entries().filter(changed).for_each(|queue| drop(self.enlist(queue)));
             self.follow_admin(old.admin(), catalogue.admin());
             (agreed.next, *since) = (new.end(), 0);
             return Ok(());
         }
         for record in &new.records {
             let record = Record::decode(record).map_err(unreadable)?;
-            if matches!(&record, Record::Declare { settings, .. } if !settings.throttles.is_empty())
+            if matches!(record.parts().0, Record::Declare { settings, .. } if !settings.throttles.is_empty())
             {
                 note_shared().await;
             }
@@ -233,10 +233,14 @@ impl Inner {
 
     fn follow_record(&self, catalogue: &mut Catalogue, record: &Record) -> Result<(), String> {
         let apply = |to: &mut Catalogue| to.apply(record).map_err(|why| why.to_string());
-        match record {
-            Record::Declare { id, .. } => {
+        let (known, newer) = record.parts();
+        if let Some(newer) = newer.filter(|of| of.has_unknown()) {
+            return Err(newer.why());
+        }
+        match known {
+            Record::Declare { name, .. } => {
                 apply(catalogue)?;
-                drop(catalogue.get_id(*id).map(|queue| self.enlist(queue)));
+                drop(catalogue.entry(name).map(|queue| self.enlist(queue)));
             }
             Record::Delete { id, .. } => {
                 if let Some(queue) = catalogue.get_id(*id) {
@@ -263,7 +267,6 @@ impl Inner {
                 apply(catalogue)?;
                 self.follow_admin(&old, catalogue.admin());
             }
-            Record::Newer(_, newer) => return Err(newer.why()),
             // A compaction says what is known already.
             _ => {}
         }

@@ -4,7 +4,7 @@
 use super::catalogue::{fault_of, is_overtaken};
 use super::lending::{LENDER, Question};
 use super::{Cluster, lock};
-use crate::api::{Declaration, Fault, QueueId, Throttle};
+use crate::api::{Declaration, ExtraSettings, Fault, QueueId, Throttle};
 use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
 use crate::logs::{SHARDS, shard};
@@ -25,6 +25,8 @@ const KNOWN_MAX: usize = 100_000;
 const PREFIX: &str = "throttle/";
 /// The cluster's format from which shards share throttles, and queues have them as a setting.
 const SHARING: u32 = 2;
+/// The cluster's format from which all nodes read every field of [`ExtraSettings`].
+const EXTRA_SETTINGS: u32 = 3;
 
 /// The claims that this node has seen.
 pub(super) type Known = Mutex<HashSet<(QueueId, String)>>;
@@ -210,6 +212,16 @@ impl Cluster {
     /// Refuses a setting while a node may run that would not serve a queue with it.
     pub(in crate::broker) async fn check_upgraded(&self, what: &str) -> Result<(), Fault> {
         if self.format().await < SHARING { Err(needs_upgrade(what)) } else { Ok(()) }
+    }
+
+    /// Refuses settings that some node cannot read, as that node would stop following the catalogue.
+    pub(in crate::broker) async fn check_extra(&self, extra: &ExtraSettings) -> Result<(), Fault> {
+        match extra.without_defaults().keys().next() {
+            Some(name) if self.format().await < EXTRA_SETTINGS => {
+                Err(needs_upgrade(&format!("a queue can have the setting {name}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Claims and checks the new throttles of a queue's settings, before those are written.

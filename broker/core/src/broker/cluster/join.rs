@@ -71,7 +71,7 @@ fn load_alone(
     files: &Files,
 ) -> Result<LoadedShard, StartError> {
     let names = || names.iter().map(LogName::as_str);
-    let queues = catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard);
+    let queues = catalogue.entries().filter(|queue| catalogue.shard(queue.id) == shard);
     let listed = queues.map(|queue| (queue.clone(), None)).collect();
     let present = names().filter_map(logs::parse_queue).collect();
     let files = Files { given_up: ends::given_up(names(), logs::SHARDS), ..files.clone() };

@@ -3,7 +3,7 @@
 use super::{Cluster, Vacant, lending};
 use crate::api::{Band, Fault, QueueId, Settled};
 use crate::broker::{Broker, Inner};
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::logs::{self, Store};
 use crate::name::QueueName;
 use crate::owner::{self, Arrivals, Files, Layout, LoadedShard, Owner, Shared};
@@ -40,8 +40,8 @@ pub(super) async fn run(
             sleep(AGAIN / 10).await;
             continue;
         };
-        let is_own = |queue: &&QueueMeta| keeper.catalogue.shard(queue.id) == layout.shard;
-        let queues: Vec<_> = keeper.catalogue.iter().filter(is_own).cloned().collect();
+        let is_own = |queue: &&QueueEntry| keeper.catalogue.shard(queue.id) == layout.shard;
+        let queues: Vec<_> = keeper.catalogue.entries().filter(is_own).cloned().collect();
         let next_id = keeper.catalogue.next_id();
         // A lender may have gathered from the last owner.
         let shared_throttles = async {
@@ -100,7 +100,7 @@ fn load(
     shared: &Shared,
     layout: Layout,
     lead: &Lead,
-    (queues, next_id): (Vec<QueueMeta>, QueueId),
+    (queues, next_id): (Vec<QueueEntry>, QueueId),
     files: Files,
 ) -> Result<(LoadedShard, Arrivals), String> {
     let ids: HashSet<_> = queues.iter().map(|queue| queue.id).collect();

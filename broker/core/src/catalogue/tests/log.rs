@@ -245,3 +245,22 @@ proptest! {
         let _ = written.load();
     }
 }
+
+#[test]
+fn an_extra_setting_survives_a_released_declaration_and_a_compaction() {
+    let (mut written, mut config) = (Written::new(), crate::api::QueueConfig::default());
+    config.extra.trial = 7;
+    let planned = written.catalogue.plan_declare_among(1, &name("a"), &config, None, 5);
+    let record = planned.unwrap().1.unwrap();
+    assert!(String::from_utf8(record.encode()).unwrap().contains(r#""settings":{"trial":7}"#));
+    written.catalogue.apply(&record).unwrap();
+    written.write(&record);
+    written.declare("a", &settings(500), Some(1));
+    written.compact();
+    for from in [0, 3] {
+        let loaded = written.load_from(from).unwrap();
+        let queue = loaded.entry(&name("a")).unwrap();
+        assert_eq!((queue.settings.lease_ms, queue.extra.trial), (500, 7));
+        assert_eq!(loaded.newer(queue.id), None);
+    }
+}

@@ -1,9 +1,9 @@
 //! Saves a queue: what was unfinished when it was pinned, and all that came until its cut. The reading needs no owner.
 
 use super::Sink;
-use crate::api::{Band, DeadReason, Fault, QueueId, QueueSettings, Seq, StoredMessage};
+use crate::api::{Band, DeadReason, Fault, QueueId, Seq, StoredMessage};
 use crate::backup::{self, CHUNK, Count, Message, Record};
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
 use crate::message::{self, BadMessage};
@@ -34,7 +34,7 @@ fn new_pin(
     let held_ms = state.held_ms(|| now);
     let record = backup::Queue {
         name: runtime.meta.name.clone(),
-        settings: QueueSettings { restoring: None, ..runtime.meta.settings.clone() },
+        settings: runtime.meta.config().with_restoring(None),
         paused: state.paused(),
         held_until_ms: (held_ms > 0).then_some(now.wall_ms + held_ms),
         next_id: 0,
@@ -265,10 +265,10 @@ impl Records for Reading {
 }
 
 /// A queue of which only the settings are left.
-pub(crate) fn lost(meta: &QueueMeta, why: String) -> (QueueId, Cut) {
+pub(crate) fn lost(meta: &QueueEntry, why: String) -> (QueueId, Cut) {
     let record = backup::Queue {
         name: meta.name.clone(),
-        settings: QueueSettings { restoring: None, ..meta.settings.clone() },
+        settings: meta.config().with_restoring(None),
         paused: false,
         held_until_ms: None,
         next_id: 1,

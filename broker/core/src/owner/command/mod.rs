@@ -24,11 +24,11 @@ pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
-    Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Explained, Fault,
-    FoundState, MessageView, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueView,
-    Receive, Redriven, Seq, Settled, StoredMessage, Verb,
+    Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Explained,
+    ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer, Purged,
+    QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage, Verb,
 };
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::event::{DeliveryId, Place};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -77,7 +77,7 @@ pub(crate) enum Command {
     Shard(ShardCommand),
     Schedule(QueueId, ScheduleCommand),
     Backup(QueueId, BackupStep),
-    Show(QueueId, ReplyTo<QueueView>),
+    Show(QueueId, ReplyTo<(QueueView, ExtraSettings)>),
     Explain(QueueId, ReplyTo<Explained>),
     Consumers(QueueId, ReplyTo<Vec<Consumer>>),
 }
@@ -155,7 +155,7 @@ impl Command {
 #[derive(Debug)]
 pub(crate) enum Change {
     /// There is a new queue, or it has other settings.
-    Declare(Box<QueueMeta>, ReplyTo<()>),
+    Declare(Box<QueueEntry>, ReplyTo<()>),
     /// A queue was deleted; forget it, and give its logs up.
     Delete(QueueId, ReplyTo<Deleted>),
 }

@@ -4,7 +4,7 @@
 use super::high_water::HighWaterMarks;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::dedup::{self, DedupEntry, DedupIndex, Digests};
 use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::ends::{self, Extent};
@@ -79,7 +79,7 @@ impl LoadedShard {
 }
 
 /// A queue of the catalogue; and why it is not to be served, if a later version gave it settings that are not known.
-pub(crate) type Catalogued = (QueueMeta, Option<String>);
+pub(crate) type Catalogued = (QueueEntry, Option<String>);
 
 /// Why a queue is not served of which a later version has written events that are not known.
 const NEWER_EVENTS: &str = "a later version of Plimsoll has written events of this queue that this version cannot read: start that \

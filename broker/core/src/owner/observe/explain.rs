@@ -2,7 +2,8 @@
 
 use super::Sink;
 use crate::api::{
-    Counts, Explained, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn, Waits,
+    Counts, Explained, ExtraSettings, NoMessages, QueueId, QueueSummary, QueueView, Receive, Turn,
+    Waits,
 };
 use crate::audit::counted;
 use crate::logs::Log;
@@ -18,15 +19,19 @@ pub(crate) fn show(
     shard: &Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-    answer: ReplyTo<QueueView>,
+    answer: ReplyTo<(QueueView, ExtraSettings)>,
 ) {
     let _ = answer.send(view(shard, deliveries, queue).ok_or_else(|| shard.no_queue(queue)));
 }
 
-fn view(shard: &Shard<impl Sink>, deliveries: &Deliveries, queue: QueueId) -> Option<QueueView> {
+fn view(
+    shard: &Shard<impl Sink>,
+    deliveries: &Deliveries,
+    queue: QueueId,
+) -> Option<(QueueView, ExtraSettings)> {
     let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
     let meta = &runtime.meta;
-    Some(QueueView {
+    let view = QueueView {
         summary: QueueSummary {
             name: meta.name.clone(),
             revision: meta.revision,
@@ -42,7 +47,8 @@ fn view(shard: &Shard<impl Sink>, deliveries: &Deliveries, queue: QueueId) -> Op
         published: runtime.totals.published,
         delivered: runtime.totals.delivered,
         acked: runtime.totals.acked,
-    })
+    };
+    Some((view, meta.extra.clone()))
 }
 
 /// Asks what a publish and a receive would be told now (Q7). Takes nothing, but counts as one decision of admission's.

@@ -39,7 +39,7 @@ use super::command::Tally;
 use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};
 use crate::audit::Action;
 use crate::boot::Time;
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::dedup::DedupIndex;
 use crate::logs::{Log, Store};
 use crate::name::QueueName;
@@ -197,7 +197,7 @@ impl<D: Sink> Shard<D> {
     }
 
     /// A queue is new, or has other settings.
-    pub(super) fn declare(&mut self, meta: QueueMeta) {
+    pub(super) fn declare(&mut self, meta: QueueEntry) {
         self.state.add(meta.id, &meta.settings);
         match self.queues.get_mut(&meta.id) {
             Some(runtime) => runtime.meta = meta,

@@ -5,7 +5,7 @@ use super::lane_log::{LaneLog, SharedUnmoved};
 use crate::api::{
     Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
 };
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::event::{Place, Stamp};
 use crate::logs::Log;
 use crate::message::Life;
@@ -196,7 +196,7 @@ pub(crate) struct HeldBack {
 /// A queue.
 #[derive(Debug)]
 pub(crate) struct Runtime {
-    pub(crate) meta: QueueMeta,
+    pub(crate) meta: QueueEntry,
     /// Why nothing is done here: a later version has written what is not known.
     pub(crate) newer: Option<String>,
     pub(crate) lanes: BTreeMap<Band, Lane>,
@@ -217,7 +217,7 @@ pub(crate) struct Runtime {
 }
 
 impl Runtime {
-    pub(crate) fn new(meta: QueueMeta) -> Self {
+    pub(crate) fn new(meta: QueueEntry) -> Self {
         Self {
             meta,
             newer: None,
@@ -243,11 +243,11 @@ impl Runtime {
         self.meta.settings.overflow == Overflow::DropOldest
     }
 
-    pub(crate) const fn is_ordered(&self) -> bool {
+    pub(crate) fn is_ordered(&self) -> bool {
         !self.meta.settings.ordering_key.is_empty()
     }
 
-    pub(crate) const fn is_restoring(&self) -> bool {
+    pub(crate) fn is_restoring(&self) -> bool {
         self.meta.settings.restoring.is_some()
     }
 

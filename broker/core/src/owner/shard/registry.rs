@@ -6,7 +6,7 @@ use crate::api::{
     QueueTotals, Waits, Webhook,
 };
 use crate::boot::Time;
-use crate::catalogue::QueueMeta;
+use crate::catalogue::QueueEntry;
 use crate::logs;
 use crate::name::QueueName;
 use crate::owner::command::Handle;
@@ -235,7 +235,7 @@ impl Registry {
     }
 
     /// A queue is there, or has another revision.
-    pub(crate) fn put(&self, meta: &QueueMeta, owner: &Handle) {
+    pub(crate) fn put(&self, meta: &QueueEntry, owner: &Handle) {
         let mut queues = self.write();
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
             listed.revision.store(meta.revision, Ordering::Relaxed);
@@ -296,12 +296,14 @@ impl Registry {
     }
 
     /// Another node owns a queue, so nothing is known of it here.
-    pub(crate) fn forget(&self, meta: &QueueMeta) {
+    pub(crate) fn forget(&self, meta: &QueueEntry) {
         let mut queues = self.write();
         let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
         let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
         *hold(&listed.letters.to) = old.letters.to();
         *hold(&listed.script) = old.script();
+        // Any node checks signatures, not only the owner.
+        listed.webhook().clone_from(&old.webhook());
         queues.insert(&meta.name, listed);
     }
 

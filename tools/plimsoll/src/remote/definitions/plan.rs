@@ -4,7 +4,7 @@ use super::schedules::Schedules;
 use crate::storage::bytes_json::Pairs;
 use plimsoll::Limits;
 use plimsoll_broker::access;
-use plimsoll_broker::api::{QueueSettings, Rates, Webhook};
+use plimsoll_broker::api::{QueueConfig, Rates, Webhook};
 use plimsoll_broker::json::{self, leaves};
 use plimsoll_broker::name::QueueName;
 use plimsoll_broker::routing::Routing;
@@ -107,12 +107,12 @@ pub(super) fn differences(old: &Value, new: &Value) -> Vec<(String, Value, Value
 
 const WEBHOOK: &str = "webhook";
 
-fn all_of(settings: &QueueSettings) -> Value {
+fn all_of(settings: &QueueConfig) -> Value {
     settings.all_fields().into()
 }
 
 pub(super) fn without_defaults(mut settings: Value) -> Value {
-    let defaults = all_of(&QueueSettings::default());
+    let defaults = all_of(&QueueConfig::default());
     settings
         .as_object_mut()
         .into_iter()
@@ -157,7 +157,7 @@ impl File {
         for (name, settings) in pairs.map(|of| of.0).unwrap_or_default() {
             QueueName::new(&name).map_err(|error| error.to_string())?;
             let wrong = |why: String| format!("queue {name:?}: {why}");
-            let settings: QueueSettings = object(settings.get()).map_err(wrong)?;
+            let settings: QueueConfig = object(settings.get()).map_err(wrong)?;
             settings.check().map_err(|error| wrong(error.to_string()))?;
             if settings.restoring.is_some() {
                 return Err(wrong("only the broker sets restoring".to_owned()));
@@ -234,7 +234,7 @@ impl File {
         let after = |name: &str| {
             self.queues.get(name).or(now.get(name).filter(|_| !prune).map(|of| &of.settings))
         };
-        let defaults = all_of(&QueueSettings::default());
+        let defaults = all_of(&QueueConfig::default());
         let mut steps = Vec::new();
         for (name, settings) in &self.queues {
             let wrong = |why: &str| Err(format!("queue {name:?}: {why}"));
@@ -271,10 +271,8 @@ impl File {
                 None => {
                     differs.iter_mut().for_each(|of| of.1 = Value::Null);
                     // An older broker would refuse the names of these.
-                    let newer = QueueSettings::omitted_defaults();
-                    let named = fields(settings).filter(|of| {
-                        !newer.iter().any(|(name, default)| name == of.0 && default == of.1)
-                    });
+                    let newer = QueueConfig::omitted_defaults();
+                    let named = fields(settings).filter(|of| newer.get(of.0) != Some(of.1));
                     Change::Declare(named.map(|(name, of)| (name, of.clone())).collect())
                 }
                 Some(_) if differs.is_empty() => continue,
