@@ -105,6 +105,7 @@ pub use queue::{
     Redriven, Stay, Totals, Waits,
 };
 pub use queue::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
+pub use queue::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};
 pub use receive::{Delivery, Nack, Receive, Received, Reject, Settled, Subscribe, Subscription};
 pub use schedule::{Missed, Schedule, ScheduleRun, ScheduleView};
 pub use throttle::{

@@ -1,7 +1,7 @@
 //! Declaring a queue and changing its settings.
 
-use super::settings::fields;
-use super::{Declared, Queue, QueueSettings};
+use super::settings::{Settings, fields};
+use super::{Declared, Queue, QueueConfig, QueueSettings};
 use crate::error::{Advice, Error};
 use crate::transport::{Ask, Lane, Reply, queue_path};
 use http::Method;
@@ -17,6 +17,14 @@ impl Queue {
         self.put(settings, None).await
     }
 
+    /// The same with all settings.
+    ///
+    /// # Errors
+    /// Those of [`declare`](Self::declare).
+    pub async fn declare_config(&self, config: &QueueConfig) -> Result<Declared, Error> {
+        self.put(config, None).await
+    }
+
     /// Declares the queue with the settings of a JSON object. They may include settings that only the broker knows.
     ///
     /// # Errors
@@ -29,12 +37,29 @@ impl Queue {
         self.put_json(&asked, None).await
     }
 
-    /// Gives the queue these settings if it is still at `revision`, which [`show`](Self::show) returns. Settings that are newer
-    /// than this client stay as they are.
+    /// Gives the queue these settings if it is still at `revision`, which [`show`](Self::show) returns. Settings that
+    /// [`QueueSettings`] has no field for stay as they are.
     ///
     /// # Errors
     /// `REVISION_MISMATCH` if the settings have changed since.
     pub async fn change(&self, settings: &QueueSettings, revision: u64) -> Result<Declared, Error> {
+        self.replace(settings, revision).await
+    }
+
+    /// The same with all settings, as [`QueueView::config`](super::QueueView::config) returns them. Settings that are newer than this
+    /// client stay as they are.
+    ///
+    /// # Errors
+    /// Those of [`change`](Self::change).
+    pub async fn change_config(
+        &self,
+        config: &QueueConfig,
+        revision: u64,
+    ) -> Result<Declared, Error> {
+        self.replace(config, revision).await
+    }
+
+    async fn replace(&self, settings: &impl Settings, revision: u64) -> Result<Declared, Error> {
         let now = self.settings().await?;
         let changes = settings.beside(&now).map_err(|error| Error::invalid(&error))?;
         let reply = self.patch(&changes, Some(revision)).await?;
@@ -76,7 +101,7 @@ impl Queue {
         self.put(&settings, Some(revision.unwrap_or(now.summary.revision))).await
     }
 
-    async fn put(&self, settings: &QueueSettings, at: Option<u64>) -> Result<Declared, Error> {
+    async fn put(&self, settings: &impl Settings, at: Option<u64>) -> Result<Declared, Error> {
         let asked = settings.asked().map_err(|error| Error::invalid(&error))?;
         self.put_json(&asked, at).await
     }
@@ -117,7 +142,7 @@ fn all_settings(reply: &Reply) -> Result<Map<String, Value>, Error> {
     reply.read::<View>().map(|view| view.settings)
 }
 
-/// The settings in a response that this client does not know.
+/// The settings in a response that [`QueueSettings`] has no field for.
 pub(super) fn other_settings(reply: &Reply) -> Result<Map<String, Value>, Error> {
     let known = fields(&QueueSettings::default()).map_err(|error| reply.unreadable(&error))?;
     let mut settings = all_settings(reply)?;

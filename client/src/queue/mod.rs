@@ -1,10 +1,12 @@
 //! A queue and its administration. Publishing and receiving are in `publish` and `receive`.
 
 mod change;
+mod config;
 mod search;
 mod settings;
 mod view;
 
+pub use config::{HeaderFilter, QueueConfig, QueueThrottle, Webhook, WhenDuplicate};
 pub use search::{DeadGroup, DeadGroups, FoundMessage, Search, SearchPage, Trace};
 pub use settings::{DeliveryMode, MissingOrderingKey, Overflow, QueueSettings};
 pub(crate) use view::Page;

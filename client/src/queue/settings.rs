@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// Settings of a queue.
+/// The older settings of a queue. [`QueueConfig`](super::QueueConfig) has all.
 ///
 /// ```
 /// use plimsoll_client::QueueSettings;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueSettings {
-    /// How often a message is delivered before it is dead, 1 to 1,000.
+    /// How often a message is delivered before it is dead, at most 1,000; 0 for no such limit.
     pub max_attempts: u32,
     /// How long a delivery is leased where the receiver does not say, in milliseconds, 100 to 43,200,000.
     pub lease_ms: u64,
@@ -129,10 +129,11 @@ impl Default for QueueSettings {
     }
 }
 
-impl QueueSettings {
+/// Some or all settings of a queue, as a JSON object.
+pub(super) trait Settings: Serialize + Default {
     /// The settings that differ from the defaults. A broker refuses settings that it does not know, so an older broker takes
     /// these as long as they do not use anything newer.
-    pub(crate) fn asked(&self) -> serde_json::Result<serde_json::Value> {
+    fn asked(&self) -> serde_json::Result<serde_json::Value> {
         let (mut asked, defaults) =
             (serde_json::to_value(self)?, serde_json::to_value(Self::default())?);
         if let Some(fields) = asked.as_object_mut() {
@@ -143,10 +144,7 @@ impl QueueSettings {
 
     /// The settings that differ from those that the queue has now. A setting that its broker does not know counts as the
     /// default.
-    pub(super) fn beside(
-        &self,
-        now: &Map<String, Value>,
-    ) -> serde_json::Result<Map<String, Value>> {
+    fn beside(&self, now: &Map<String, Value>) -> serde_json::Result<Map<String, Value>> {
         let defaults = fields(&Self::default())?;
         let mut wanted = fields(self)?;
         wanted.retain(|name, value| now.get(name).or_else(|| defaults.get(name)) != Some(value));
@@ -160,7 +158,11 @@ impl QueueSettings {
         }
         Ok(wanted)
     }
+}
 
+impl Settings for QueueSettings {}
+
+impl QueueSettings {
     /// These settings with some of them changed; null means the default.
     ///
     /// # Errors
@@ -181,7 +183,7 @@ impl QueueSettings {
     }
 }
 
-pub(super) fn fields(settings: &QueueSettings) -> serde_json::Result<Map<String, Value>> {
+pub(super) fn fields(settings: &impl Settings) -> serde_json::Result<Map<String, Value>> {
     serde_json::from_value(serde_json::to_value(settings)?)
 }
 

@@ -1,6 +1,7 @@
 //! What the broker says about queues, and the results of calls. As JSON these types look as the broker writes them.
 
-use super::QueueSettings;
+use super::{QueueConfig, QueueSettings};
+use crate::error::Error;
 use crate::message::{Stored, as_text, number};
 use crate::throttle::ActiveThrottle;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -103,6 +104,16 @@ pub struct QueueView {
     /// Whether [`Counts::throttled`] covers all messages. The broker reads a backlog only as far as receivers need.
     #[serde(default)]
     pub throttled_whole: bool,
+}
+
+impl QueueView {
+    /// All its settings that this client knows.
+    ///
+    /// # Errors
+    /// A setting has a value that only a later client knows.
+    pub fn config(&self) -> Result<QueueConfig, Error> {
+        QueueConfig::read(&self.settings, &self.other_settings)
+    }
 }
 
 /// What happened to the messages of a queue since the broker's start.

@@ -50,6 +50,23 @@ async fn a_change_names_only_what_it_changes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_keeps_what_a_later_broker_has_added_to_a_setting() {
+    let throttle = |count: u64| {
+        json!({
+            "name": "api", "key": [], "when_key_missing": "shared_bucket",
+            "limits": [{"count": count, "per_ms": 1}], "later": 1,
+        })
+    };
+    let hook = json!({"sender": "later", "secret": "(hidden)", "headers": [], "later": 2});
+    let server = broker(json!({"throttles": [throttle(1)], "webhook": hook, "later": 3}), true);
+    let queue = server.client().queue("jobs");
+    let mut config = queue.show().await.unwrap().config().unwrap();
+    config.throttles[0].throttle.limits[0].count = 2;
+    queue.change_config(&config, 7).await.unwrap();
+    assert_eq!(last(&server).2, json!({"throttles": [throttle(2)]}));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_older_broker_gets_all_settings_at_the_revision_that_they_were_read_at() {
     let server = broker(json!({"max_attempts": 3, "lease_ms": 500, "max_dead": 5}), false);
     let queue = server.client().queue("jobs");

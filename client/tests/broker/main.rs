@@ -6,6 +6,7 @@
     reason = "not the engine: a test waits, and panics when it fails"
 )]
 
+mod config;
 mod served;
 mod throttles;
 

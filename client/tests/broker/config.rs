@@ -1,0 +1,64 @@
+//! The settings of a queue, held to `openapi.json` and to a real broker.
+
+use crate::served::client_of;
+use broker_tests::served::Served;
+use plimsoll_client::{Key, QueueConfig, QueueThrottle, Throttle, Webhook, WhenDuplicate};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+fn full() -> QueueConfig {
+    let throttle = Throttle::named("api").limit(5, Duration::from_secs(1));
+    let mut hook = Webhook::new("github", "first-secret");
+    hook.previous_secret = Some("second-secret".into());
+    (hook.per_second, hook.tolerance_ms) = (Some(7), Some(2_000));
+    let mut config = QueueConfig::default();
+    config.max_attempts = 3;
+    config.throttles = vec![QueueThrottle::from(throttle).only("task", ["mail"])];
+    config.webhook = Some(hook);
+    config.unique_key = vec![Key::header("page")];
+    config.when_duplicate = WhenDuplicate::Replace;
+    config.max_in_flight_per_key = 2;
+    config.concurrency_key = vec![Key::header("account")];
+    config.delay_header = Some("eta".into());
+    config
+}
+
+#[test]
+fn the_client_has_each_setting_of_the_openapi_document() {
+    let document: Value =
+        serde_json::from_str(include_str!("../../../broker/openapi.json")).unwrap();
+    let names = |of: &Value| BTreeSet::from_iter(of.as_object().unwrap().keys().cloned());
+    let mut all = json!(full());
+    // Only the broker sets it.
+    all["restoring"] = Value::Null;
+    for (schema, ours) in [
+        ("QueueSettings", &all),
+        ("Webhook", &all["webhook"]),
+        ("QueueThrottle", &all["throttles"][0]),
+        ("HeaderFilter", &all["throttles"][0]["only"]),
+    ] {
+        assert_eq!(names(ours), names(&document["components"]["schemas"][schema]["properties"]));
+    }
+    let defaults = plimsoll_broker::api::QueueConfig::default().all_fields();
+    assert_eq!(json!(QueueConfig::default()), Value::Object(defaults));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_settings_are_declared_kept_by_the_older_type_and_removed() {
+    let served = Served::new().await;
+    let (queue, mut config) = (client_of(&served).queue("jobs"), full());
+    assert!(!format!("{config:?}").contains("-secret"));
+    let mut older = queue.declare_config(&config).await.unwrap().settings;
+    (older.lease_ms, config.lease_ms) = (500, 500);
+    queue.change(&older, 1).await.unwrap();
+    let hook = config.webhook.as_mut().unwrap();
+    (hook.secret, hook.previous_secret) = ("(hidden)".into(), Some("(hidden)".into()));
+    assert_eq!(queue.show().await.unwrap().config().unwrap(), config);
+    assert_eq!(queue.change_config(&config, 2).await.unwrap().result, "same");
+
+    let mut plain = QueueConfig::default();
+    plain.unique_key = config.unique_key;
+    queue.change_config(&plain, 2).await.unwrap();
+    assert_eq!(queue.show().await.unwrap().config().unwrap(), plain);
+}
