@@ -43,7 +43,7 @@ def idle(name: str, broker: Broker) -> tuple[int, float]:
 
 def set_all(broker: Broker, count: int, cron: str) -> None:
     def put(n: int) -> None:
-        path = f"queues/jobs-{n % QUEUES}/schedules/customer-{n}"
+        path = f"queue/jobs-{n % QUEUES}/schedules/customer-{n}"
         assert broker.ask("PUT", path, cron=cron, time_zone="Europe/London", message={"payload": "x" * 100})["next_ms"]
 
     with ThreadPoolExecutor(8) as threads:

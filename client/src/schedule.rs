@@ -152,6 +152,7 @@ impl Client {
 impl Queue {
     fn schedules_path(&self) -> Result<String, Error> {
         check_name(&self.name)?;
+        // A broker of version 0.2.0 knows only the plural.
         Ok(format!("/api/v1/queues/{}/schedules", segment(&self.name)))
     }
 

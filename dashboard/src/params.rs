@@ -57,7 +57,7 @@ pub(crate) fn queue_api(name: &str, rest: &str) -> String {
 }
 
 pub(crate) fn schedules_api(queue: &str) -> String {
-    format!("/queues/{}/schedules", segment(queue))
+    format!("/queue/{}/schedules", segment(queue))
 }
 
 /// The path of a schedule in the API, followed by `rest`.

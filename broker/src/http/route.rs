@@ -340,7 +340,11 @@ impl Route {
 
 /// Looks a request up. `HEAD` is answered as `GET` is, without the body; so is `OPTIONS` where load balancers look.
 pub(super) fn find<'a>(method: &Method, path: &'a str) -> Found<'a> {
-    let Some(segments) = path::segments(path) else { return Found::Nothing };
+    let Some(mut segments) = path::segments(path) else { return Found::Nothing };
+    // Version 0.2.0 has schedules only below `queues`, so the clients ask there. Rights and rates go by the route, not the path.
+    if let ["api", "v1", plural @ "queues", _, "schedules", ..] = &mut segments[..] {
+        *plural = "queue";
+    }
     let wanted = if *method == Method::HEAD { "GET" } else { method.as_str() };
     let mut others: Vec<&str> = Vec::new();
     for route in ROUTES {
@@ -420,6 +424,15 @@ mod tests {
         }
         for path in ["/api/v1/queue//messages", "/api/v1/queue/./messages", "*", ""] {
             assert!(matches!(find(&Method::GET, path), Found::Nothing), "{path}");
+        }
+    }
+
+    #[test]
+    fn all_routes_of_a_queue_are_below_it_and_only_schedules_have_a_plural() {
+        for route in ROUTES.iter().filter(|of| of.has_queue() && of.endpoint != Endpoint::Webhook) {
+            let below = route.path.strip_prefix("/api/v1/queue/{queue}").expect(route.path);
+            let found = endpoint(method(route), &format!("/api/v1/queues/schedules{below}"));
+            assert_eq!(found, below.starts_with("/schedules").then_some(route.endpoint), "{below}");
         }
     }
 

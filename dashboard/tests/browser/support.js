@@ -86,7 +86,7 @@ export class Broker {
   }
 
   schedule(method, queue, name, body = undefined) {
-    return this.api(method, `/queues/${encodeURIComponent(queue)}/schedules/${encodeURIComponent(name)}`, body);
+    return this.api(method, `/queue/${encodeURIComponent(queue)}/schedules/${encodeURIComponent(name)}`, body);
   }
 
   async counts(name) {

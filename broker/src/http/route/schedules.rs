@@ -21,7 +21,7 @@ pub(super) const ALL: Route = Route {
 };
 
 pub(super) const OF_QUEUE: Route = get(
-    "/api/v1/queues/{queue}/schedules",
+    "/api/v1/queue/{queue}/schedules",
     Endpoint::QueueSchedules,
     "Lists the schedules of a queue.",
     &[AFTER, LIMIT],
@@ -31,7 +31,7 @@ pub(super) const OF_QUEUE: Route = get(
 pub(super) const SHOW: Route = Route {
     errors: &[Code::NoSchedule],
     ..get(
-        "/api/v1/queues/{queue}/schedules/{name}",
+        "/api/v1/queue/{queue}/schedules/{name}",
         Endpoint::Schedule,
         "Shows a schedule with its next due times.",
         &[number("next", "How many due times, 0 to 100; 5 by default.")],
@@ -65,21 +65,21 @@ pub(super) const DELETE: Route = Route {
 
 pub(super) const PAUSE: Route = Route {
     method: RouteMethod::Post,
-    path: "/api/v1/queues/{queue}/schedules/{name}/pause",
+    path: "/api/v1/queue/{queue}/schedules/{name}/pause",
     endpoint: Endpoint::PauseSchedule,
     summary: "Pauses a schedule.",
     ..DELETE
 };
 
 pub(super) const RESUME: Route = Route {
-    path: "/api/v1/queues/{queue}/schedules/{name}/resume",
+    path: "/api/v1/queue/{queue}/schedules/{name}/resume",
     endpoint: Endpoint::ResumeSchedule,
     summary: "Lets a schedule go on with its first due time from now.",
     ..PAUSE
 };
 
 pub(super) const RUN: Route = Route {
-    path: "/api/v1/queues/{queue}/schedules/{name}/run",
+    path: "/api/v1/queue/{queue}/schedules/{name}/run",
     endpoint: Endpoint::RunSchedule,
     summary: "Publishes a schedule's message now, even if it is paused or its last one is unfinished.",
     successes: &[Success {

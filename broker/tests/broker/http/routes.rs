@@ -68,7 +68,7 @@ async fn every_route_answers_as_it_is_documented() {
             }
             if path.contains("{name}") {
                 served.ask("PUT", &format!("/api/v1/queue/{queue}"), "").await;
-                let schedule = format!("/api/v1/queues/{queue}/schedules/yearly");
+                let schedule = format!("/api/v1/queue/{queue}/schedules/yearly");
                 served.ask("PUT", &schedule, body("PUT", &schedule)).await;
                 path = path.replace("{name}", "yearly");
             }

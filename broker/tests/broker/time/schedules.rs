@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const STEP: Duration = Duration::from_millis(30);
 /// The last full hour before a scene begins.
 const BEGIN_MS: u64 = 1_699_999_200_000;
-const ONE: &str = "/queues/jobs/schedules/s";
+const ONE: &str = "/queue/jobs/schedules/s";
 
 struct Hourly {
     scene: Scene,
@@ -215,6 +215,37 @@ async fn a_time_is_skipped_while_the_last_message_is_unfinished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn both_spellings_of_the_path_have_the_same_schedules_and_rights() {
+    let served = Served::new().await;
+    served.declare("a%2Fb").await;
+    let admin = served.admin().await;
+    let grant = json!({ "rights": ["declare", "publish", "watch"], "prefix": "other" });
+    let stranger = served.token(&admin, grant).await.0;
+    let steps = [
+        ("PUT", "/s", r#"{"cron":"@yearly"}"#, 201),
+        ("GET", "", "", 200),
+        ("POST", "/s/pause", "", 200),
+        ("POST", "/s/resume", "", 200),
+        ("POST", "/s/run", "", 201),
+        ("GET", "/s", "", 200),
+        ("DELETE", "/s", "", 200),
+    ];
+    let mut conn = served.connect().await;
+    for spellings in [["queue", "queues"], ["queues", "queue"]] {
+        for ((method, below, body, status), word) in steps.iter().zip(spellings.iter().cycle()) {
+            let path = format!("/api/v1/{word}/a%2Fb/schedules{below}");
+            for (token, status) in [("", 401), (&stranger, 403), (&admin, *status)] {
+                let mut head = format!("Intended-Path: {path}\r\n");
+                if !token.is_empty() {
+                    head += &format!("Authorization: Bearer {token}\r\n");
+                }
+                conn.ask_with(method, &path, &head, body).await.has(status);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_are_published_and_listed_within_a_tokens_prefix() {
     let hourly = Hourly::new(json!({}), json!({ "message": { "payload": "secret" } })).await;
     let served = &hourly.served;
@@ -222,7 +253,7 @@ async fn many_are_published_and_listed_within_a_tokens_prefix() {
     for (queue, count) in [("mail.a", 2), ("mail.b", 300)] {
         served.declare(queue).await;
         for nth in 0..count {
-            let line = format!("PUT /queues/{queue}/schedules/{nth:03}");
+            let line = format!("PUT /queue/{queue}/schedules/{nth:03}");
             served.ask_as("", &line, r#"{"every_ms":3600000}"#).await.is(201, "");
             names.push(format!("{queue} {nth:03}"));
         }
@@ -253,7 +284,7 @@ async fn many_are_published_and_listed_within_a_tokens_prefix() {
     assert_eq!(list(&admin, "/schedules?").await, names);
     assert_eq!(list(&mail, "/schedules?").await, names[1..]);
     assert_eq!(list(&mail, "/schedules?queue=mail.a&").await, names[1..3]);
-    assert_eq!(list(&mail, "/queues/mail.b/schedules?").await, names[3..]);
+    assert_eq!(list(&mail, "/queue/mail.b/schedules?").await, names[3..]);
     assert!(list(&mail, "/schedules?queue=j&").await.is_empty());
     for (token, payload) in [(&watch, Value::Null), (&declare, json!("secret"))] {
         assert_eq!(

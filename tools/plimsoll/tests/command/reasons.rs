@@ -83,7 +83,7 @@ fn what_holds_messages_up_shows_everywhere() {
 #[test]
 fn a_refused_schedule_shows_everywhere_until_it_is_deleted() {
     let (broker, _dir) = broker("");
-    let (url, schedule) = (broker.url(), "/queues/jobs/schedules/often");
+    let (url, schedule) = (broker.url(), "/queue/jobs/schedules/often");
     let concerns = || ask(url, "GET /queue/jobs/explain", "").json()["concerns"].clone();
     fill(url, "jobs", json!({ "max_bytes": 20 }), 0);
     ask(url, &format!("PUT {schedule}"), r#"{"every_ms":1000}"#).has(201);
