@@ -17,12 +17,9 @@ fn _15<'s, M: plimsoll_cluster::Machine>(a0: &'s mut plimsoll_cluster::Member<M>
 fn _16<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>, a1: plimsoll_cluster::id::ShardId) -> Option<plimsoll_cluster::id::NodeId> { <plimsoll_cluster::Member<M>>::leader(a0, a1) }
 fn _17<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> plimsoll_cluster::member::View { <plimsoll_cluster::Member<M>>::view(a0) }
 fn _18<M: plimsoll_cluster::Machine>(a0: plimsoll_cluster::member::Start, a1: std::time::Duration, a2: impl Fn(plimsoll_cluster::id::ShardId, plimsoll_cluster::id::CopyId) -> M + Send + 'static) -> plimsoll_cluster::Member<M> { <plimsoll_cluster::Member<M>>::new(a0, a1, a2) }
-fn _19<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> plimsoll_cluster::id::NodeId { <plimsoll_cluster::Member<M>>::id(a0) }
-fn _20<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> &'s plimsoll_cluster::meta::Meta { <plimsoll_cluster::Member<M>>::meta(a0) }
 fn _21<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>, a1: plimsoll_cluster::id::ShardId) -> Option<&'s M> { <plimsoll_cluster::Member<M>>::machine(a0, a1) }
 fn _22<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>, a1: plimsoll_cluster::id::ShardId) -> Option<u64> { <plimsoll_cluster::Member<M>>::term(a0, a1) }
 fn _23<'s, M: plimsoll_cluster::Machine>(a0: &'s mut plimsoll_cluster::Member<M>) -> bool { <plimsoll_cluster::Member<M>>::resign(a0) }
-fn _24<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> std::time::Duration { <plimsoll_cluster::Member<M>>::next_tick(a0) }
 fn _25<'s, M: plimsoll_cluster::Machine>(a0: &'s mut plimsoll_cluster::Member<M>, a1: std::time::Duration, a2: plimsoll_cluster::levels::Label) -> () { <plimsoll_cluster::Member<M>>::tick(a0, a1, a2) }
 fn _26<'s, M: plimsoll_cluster::Machine>(a0: &'s mut plimsoll_cluster::Member<M>, a1: std::time::Duration, a2: plimsoll_cluster::disk::Done) -> () { <plimsoll_cluster::Member<M>>::done(a0, a1, a2) }
 fn _27<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>, a1: plimsoll_cluster::id::ShardId, a2: plimsoll_cluster::member::Class, a3: usize) -> Result<Option<u16>, plimsoll_cluster::member::Refusal> { <plimsoll_cluster::Member<M>>::admit(a0, a1, a2, a3) }
@@ -31,8 +28,6 @@ fn _29<'s, M: plimsoll_cluster::Machine>(a0: &'s mut plimsoll_cluster::Member<M>
 const _: () = { use plimsoll_cluster::TICK as _0; };
 fn _31() -> std::time::Duration { plimsoll_cluster::TICK }
 const _: () = { use plimsoll_cluster::Tuning as _0; };
-fn _33<'s>(a: &'s plimsoll_cluster::Tuning) -> (&'s std::time::Duration, &'s std::time::Duration, &'s std::time::Duration, &'s u64, &'s u64, &'s u64,) { let plimsoll_cluster::Tuning { stale_after: x0, sync_after: x1, warm_after: x2, snapshot_bytes: x3, cache_bytes: x4, pending_bytes: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
-fn _34(a: plimsoll_cluster::Tuning) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::disk::Disk as _0; };
 fn _36<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T) -> Result<Vec<String>, plimsoll_cluster::disk::DiskFault> { T::list(a0) }
 fn _37<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T, a1: &str) -> Result<std::ops::Range<u64>, plimsoll_cluster::disk::DiskFault> { T::open(a0, a1) }
@@ -42,180 +37,72 @@ fn _40<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T, a1: &str, a2: u64) -> Res
 fn _41<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T, a1: &str) -> Result<(), plimsoll_cluster::disk::DiskFault> { T::delete(a0, a1) }
 const _: () = { #[derive(Debug)] struct Own; impl plimsoll_cluster::disk::Disk for Own { fn list(self: &Self) -> Result<Vec<String>, plimsoll_cluster::disk::DiskFault> { loop {} } fn open(self: &Self, _: &str) -> Result<std::ops::Range<u64>, plimsoll_cluster::disk::DiskFault> { loop {} } fn append(self: &Self, _: &str, _: u64, _: &[plimsoll_cluster::disk::Record]) -> Result<(), plimsoll_cluster::disk::DiskFault> { loop {} } fn read(self: &Self, _: &str, _: u64, _: plimsoll_cluster::disk::Visitor<'_>) -> Result<(), plimsoll_cluster::disk::DiskFault> { loop {} } fn free(self: &Self, _: &str, _: u64) -> Result<(), plimsoll_cluster::disk::DiskFault> { loop {} } fn delete(self: &Self, _: &str) -> Result<(), plimsoll_cluster::disk::DiskFault> { loop {} } } };
 const _: () = { use plimsoll_cluster::disk::DiskFault as _0; };
-fn _44(a: &plimsoll_cluster::disk::DiskFault) -> bool { matches!(a, plimsoll_cluster::disk::DiskFault::NoRoom { .. } | plimsoll_cluster::disk::DiskFault::Failed { .. }) }
-fn _45<'s>(a: &'s plimsoll_cluster::disk::DiskFault) -> (&'s String,) { let plimsoll_cluster::disk::DiskFault::NoRoom { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _46<'s>(a: &'s plimsoll_cluster::disk::DiskFault) -> (&'s String,) { let plimsoll_cluster::disk::DiskFault::Failed { 0: x0, .. } = a else { loop {} }; (x0,) }
 fn _47(a: plimsoll_cluster::disk::DiskFault) -> impl Clone + Eq + From<plimsoll_cluster::disk::DiskFault> + From<plimsoll_cluster::wire::Unreadable> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::disk::Done as _0; };
-fn _49(a: plimsoll_cluster::disk::Done) -> impl Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::disk::Job as _0; };
 fn _51(a0: plimsoll_cluster::disk::Job, a1: &(dyn plimsoll_cluster::disk::Disk)) -> plimsoll_cluster::disk::Done { <plimsoll_cluster::disk::Job>::run(a0, a1) }
-fn _52(a: plimsoll_cluster::disk::Job) -> impl Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::disk::Record as _0; };
-fn _54<'s>(a: &'s plimsoll_cluster::disk::Record) -> (&'s Vec<u8>, &'s bytes::Bytes,) { let plimsoll_cluster::disk::Record { head: x0, body: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _55(a: plimsoll_cluster::disk::Record) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::disk::Visitor as _0; };
 const _: () = { use plimsoll_cluster::id::CopyId as _0; };
-fn _58<'s>(a: &'s plimsoll_cluster::id::CopyId) -> (&'s plimsoll_cluster::id::NodeId, &'s u32,) { let plimsoll_cluster::id::CopyId { node: x0, since: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _59(a0: plimsoll_cluster::id::NodeId) -> plimsoll_cluster::id::CopyId { <plimsoll_cluster::id::CopyId>::of_meta(a0) }
-fn _60(a: plimsoll_cluster::id::CopyId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::id::GroupId as _0; };
-fn _62(a: &plimsoll_cluster::id::GroupId) -> bool { matches!(a, plimsoll_cluster::id::GroupId::Meta { .. } | plimsoll_cluster::id::GroupId::Shard { .. }) }
-fn _63<'s>(a: &'s plimsoll_cluster::id::GroupId) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::id::GroupId::Shard { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _64(a: plimsoll_cluster::id::GroupId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::id::Key as _0; };
 const _: () = { use plimsoll_cluster::id::LogId as _0; };
-fn _67<'s>(a: &'s plimsoll_cluster::id::LogId) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::id::CopyId,) { let plimsoll_cluster::id::LogId { group: x0, copy: x1, .. } = a else { loop {} }; (x0, x1,) }
 fn _68(a0: &str, a1: plimsoll_cluster::id::NodeId) -> Option<plimsoll_cluster::id::LogId> { <plimsoll_cluster::id::LogId>::of_shard(a0, a1) }
-fn _69(a: plimsoll_cluster::id::LogId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::id::NodeId as _0; };
-fn _71<'s>(a: &'s plimsoll_cluster::id::NodeId) -> (&'s u32,) { let plimsoll_cluster::id::NodeId { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _72(a: plimsoll_cluster::id::NodeId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::id::Position as _0; };
-fn _74<'s>(a: &'s plimsoll_cluster::id::Position) -> (&'s u64, &'s u64,) { let plimsoll_cluster::id::Position { index: x0, term: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _75(a: plimsoll_cluster::id::Position) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::id::ShardId as _0; };
-fn _77<'s>(a: &'s plimsoll_cluster::id::ShardId) -> (&'s u32,) { let plimsoll_cluster::id::ShardId { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _78(a: plimsoll_cluster::id::ShardId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::identity::Identity as _0; };
-fn _80<'s>(a: &'s plimsoll_cluster::identity::Identity) -> (&'s plimsoll_cluster::id::Key, &'s Option<plimsoll_cluster::identity::Seat>,) { let plimsoll_cluster::identity::Identity { key: x0, seat: x1, .. } = a else { loop {} }; (x0, x1,) }
 fn _81(a0: &(dyn plimsoll_cluster::disk::Disk), a1: plimsoll_cluster::id::Key) -> Result<plimsoll_cluster::identity::Identity, plimsoll_cluster::identity::JoinError> { <plimsoll_cluster::identity::Identity>::open(a0, a1) }
 fn _82(a0: &(dyn plimsoll_cluster::disk::Disk)) -> Result<bool, plimsoll_cluster::disk::DiskFault> { <plimsoll_cluster::identity::Identity>::is_seated(a0) }
 fn _83(a0: plimsoll_cluster::identity::Identity, a1: &(dyn plimsoll_cluster::disk::Disk), a2: plimsoll_cluster::meta::About) -> Result<plimsoll_cluster::identity::Identity, plimsoll_cluster::identity::JoinError> { <plimsoll_cluster::identity::Identity>::found(a0, a1, a2) }
-fn _84<'s>(a0: &'s plimsoll_cluster::identity::Identity, a1: plimsoll_cluster::meta::About) -> plimsoll_cluster::wire::Frame { <plimsoll_cluster::identity::Identity>::ask(a0, a1) }
 fn _85(a0: plimsoll_cluster::identity::Identity, a1: &(dyn plimsoll_cluster::disk::Disk), a2: plimsoll_cluster::wire::Frame) -> Result<plimsoll_cluster::identity::Identity, plimsoll_cluster::identity::JoinError> { <plimsoll_cluster::identity::Identity>::answered(a0, a1, a2) }
-fn _86(a: plimsoll_cluster::identity::Identity) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::identity::JoinError as _0; };
-fn _88(a: &plimsoll_cluster::identity::JoinError) -> bool { matches!(a, plimsoll_cluster::identity::JoinError::Disk { .. } | plimsoll_cluster::identity::JoinError::Refused { .. } | plimsoll_cluster::identity::JoinError::NotEmpty { .. }) }
-fn _89<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s plimsoll_cluster::disk::DiskFault,) { let plimsoll_cluster::identity::JoinError::Disk { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _90<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::identity::JoinError::Refused { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _91<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s String,) { let plimsoll_cluster::identity::JoinError::NotEmpty { 0: x0, .. } = a else { loop {} }; (x0,) }
 fn _92(a: plimsoll_cluster::identity::JoinError) -> impl Clone + Eq + From<plimsoll_cluster::disk::DiskFault> + From<plimsoll_cluster::identity::JoinError> + From<plimsoll_cluster::meta::Refused> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::identity::Seat as _0; };
-fn _94<'s>(a: &'s plimsoll_cluster::identity::Seat) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::identity::Seat { cluster: x0, node: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _95(a: plimsoll_cluster::identity::Seat) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::levels::Label as _0; };
-fn _97<'s>(a: &'s plimsoll_cluster::levels::Label) -> (&'s plimsoll_cluster::levels::Level, &'s bool, &'s std::time::Duration, &'s u64,) { let plimsoll_cluster::levels::Label { level: x0, is_memory: x1, hard_for: x2, room: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _98(a: plimsoll_cluster::levels::Label) -> impl Clone + Copy + Default + Eq + From<&'static plimsoll::Pressure> + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::levels::Level as _0; };
-fn _100(a: &plimsoll_cluster::levels::Level) -> bool { matches!(a, plimsoll_cluster::levels::Level::Ok { .. } | plimsoll_cluster::levels::Level::Soft { .. } | plimsoll_cluster::levels::Level::Hard { .. } | plimsoll_cluster::levels::Level::Reserve { .. }) }
-fn _101<'s>(a: &'s plimsoll_cluster::levels::Level) -> (&'s u16,) { let plimsoll_cluster::levels::Level::Soft { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _102(a: plimsoll_cluster::levels::Level) -> impl Clone + Copy + Default + Eq + Ord + PartialEq + PartialOrd + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::levels::Limited as _0; };
-fn _104(a: &plimsoll_cluster::levels::Limited) -> bool { matches!(a, plimsoll_cluster::levels::Limited::Disk { .. } | plimsoll_cluster::levels::Limited::Memory { .. } | plimsoll_cluster::levels::Limited::Room { .. } | plimsoll_cluster::levels::Limited::State { .. }) }
-fn _105<'s>(a: &'s plimsoll_cluster::levels::Limited) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::levels::Limited::Disk { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _106<'s>(a: &'s plimsoll_cluster::levels::Limited) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::levels::Limited::Memory { 0: x0, .. } = a else { loop {} }; (x0,) }
 fn _107(a: plimsoll_cluster::levels::Limited) -> impl Clone + Copy + Eq + From<plimsoll_cluster::levels::Limited> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::levels::Standing as _0; };
-fn _109<'s>(a: &'s plimsoll_cluster::levels::Standing) -> (&'s plimsoll_cluster::id::CopyId, &'s bool, &'s u64, &'s Option<plimsoll_cluster::levels::Trouble>, &'s bool,) { let plimsoll_cluster::levels::Standing { copy: x0, is_voter: x1, matched: x2, trouble: x3, is_in_sync: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
-fn _110(a: plimsoll_cluster::levels::Standing) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::levels::Trouble as _0; };
-fn _112(a: &plimsoll_cluster::levels::Trouble) -> bool { matches!(a, plimsoll_cluster::levels::Trouble::Full { .. } | plimsoll_cluster::levels::Trouble::Silent { .. } | plimsoll_cluster::levels::Trouble::Behind { .. }) }
-fn _113(a: plimsoll_cluster::levels::Trouble) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::Class as _0; };
-fn _115(a: &plimsoll_cluster::member::Class) -> bool { matches!(a, plimsoll_cluster::member::Class::Publish { .. } | plimsoll_cluster::member::Class::Acknowledge { .. }) }
-fn _116(a: plimsoll_cluster::member::Class) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::CopyView as _0; };
-fn _118<'s>(a: &'s plimsoll_cluster::member::CopyView) -> (&'s Option<(plimsoll_cluster::id::Position, plimsoll_cluster::members::Members)>, &'s u64, &'s Option<String>, &'s bool,) { let plimsoll_cluster::member::CopyView { applied: x0, cached_bytes: x1, trouble: x2, is_listed: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _119(a: plimsoll_cluster::member::CopyView) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::Event as _0; };
-fn _121(a: &plimsoll_cluster::member::Event) -> bool { matches!(a, plimsoll_cluster::member::Event::Leads { .. } | plimsoll_cluster::member::Event::Committed { .. } | plimsoll_cluster::member::Event::Deposed { .. } | plimsoll_cluster::member::Event::Decided { .. } | plimsoll_cluster::member::Event::Failed { .. } | plimsoll_cluster::member::Event::Left { .. }) }
-fn _122<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s u64,) { let plimsoll_cluster::member::Event::Leads { shard: x0, term: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _123<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::Position,) { let plimsoll_cluster::member::Event::Committed { shard: x0, to: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _124<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s u64,) { let plimsoll_cluster::member::Event::Deposed { shard: x0, term: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _125<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::member::Request, &'s Result<u64, plimsoll_cluster::member::RequestError>,) { let plimsoll_cluster::member::Event::Decided { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _126<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::LogId, &'s String,) { let plimsoll_cluster::member::Event::Failed { log: x0, why: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _127(a: plimsoll_cluster::member::Event) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::GroupView as _0; };
-fn _129<'s>(a: &'s plimsoll_cluster::member::GroupView) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::Position, &'s Vec<plimsoll_cluster::levels::Standing>,) { let plimsoll_cluster::member::GroupView { leader: x0, committed: x1, copies: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _130(a: plimsoll_cluster::member::GroupView) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::NodeView as _0; };
-fn _132<'s>(a: &'s plimsoll_cluster::member::NodeView) -> (&'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::meta::Role, &'s Option<plimsoll_cluster::levels::Label>, &'s Vec<plimsoll_cluster::id::GroupId>,) { let plimsoll_cluster::member::NodeView { about: x0, role: x1, label: x2, unfit: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _133(a: plimsoll_cluster::member::NodeView) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::Refusal as _0; };
-fn _135(a: &plimsoll_cluster::member::Refusal) -> bool { matches!(a, plimsoll_cluster::member::Refusal::NotLeader { .. } | plimsoll_cluster::member::Refusal::Busy { .. } | plimsoll_cluster::member::Refusal::Limited { .. } | plimsoll_cluster::member::Refusal::Size { .. }) }
-fn _136<'s>(a: &'s plimsoll_cluster::member::Refusal) -> (&'s plimsoll_cluster::levels::Limited,) { let plimsoll_cluster::member::Refusal::Limited { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _137<'s>(a: &'s plimsoll_cluster::member::Refusal) -> (&'s usize,) { let plimsoll_cluster::member::Refusal::Size { 0: x0, .. } = a else { loop {} }; (x0,) }
 fn _138(a: plimsoll_cluster::member::Refusal) -> impl Clone + Copy + Eq + From<plimsoll_cluster::levels::Limited> + From<plimsoll_cluster::member::Refusal> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::member::Request as _0; };
-fn _140(a: plimsoll_cluster::member::Request) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::RequestError as _0; };
-fn _142(a: &plimsoll_cluster::member::RequestError) -> bool { matches!(a, plimsoll_cluster::member::RequestError::Refused { .. } | plimsoll_cluster::member::RequestError::Unavailable { .. } | plimsoll_cluster::member::RequestError::Unknown { .. }) }
-fn _143<'s>(a: &'s plimsoll_cluster::member::RequestError) -> (&'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::member::RequestError::Refused { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _144(a: plimsoll_cluster::member::RequestError) -> impl Clone + Eq + From<plimsoll_cluster::meta::Refused> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::member::Start as _0; };
-fn _146<'s>(a: &'s plimsoll_cluster::member::Start) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::identity::Seat, &'s plimsoll_cluster::meta::About, &'s Vec<String>, &'s Vec<String>, &'s u64, &'s plimsoll_cluster::Tuning,) { let plimsoll_cluster::member::Start { key: x0, seat: x1, about: x2, contacts: x3, logs: x4, seed: x5, tuning: x6, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5, x6,) }
-fn _147(a: plimsoll_cluster::member::Start) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::Turn as _0; };
-fn _149<'s>(a: &'s plimsoll_cluster::member::Turn) -> (&'s Vec<(String, plimsoll_cluster::wire::Frame)>, &'s Vec<plimsoll_cluster::disk::Job>, &'s Vec<plimsoll_cluster::member::Event>,) { let plimsoll_cluster::member::Turn { frames: x0, jobs: x1, events: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _150(a: plimsoll_cluster::member::Turn) -> impl Default + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::member::View as _0; };
-fn _152<'s>(a: &'s plimsoll_cluster::member::View) -> (&'s std::collections::BTreeMap<plimsoll_cluster::id::NodeId, plimsoll_cluster::member::NodeView>, &'s std::collections::BTreeMap<plimsoll_cluster::id::GroupId, plimsoll_cluster::member::GroupView>, &'s std::collections::BTreeMap<plimsoll_cluster::id::LogId, plimsoll_cluster::member::CopyView>,) { let plimsoll_cluster::member::View { nodes: x0, groups: x1, copies: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _153(a: plimsoll_cluster::member::View) -> impl Clone + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::members::Members as _0; };
-fn _155<'s>(a: &'s plimsoll_cluster::members::Members) -> (&'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>,) { let plimsoll_cluster::members::Members { epoch: x0, voters: x1, learners: x2, outgoing: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
 fn _156<'s>(a0: &'s plimsoll_cluster::members::Members) -> impl Iterator<Item = plimsoll_cluster::id::CopyId> { <plimsoll_cluster::members::Members>::all(a0) }
 fn _157<'s>(a0: &'s plimsoll_cluster::members::Members, a1: plimsoll_cluster::id::CopyId) -> bool { <plimsoll_cluster::members::Members>::votes(a0, a1) }
 fn _158<'s>(a0: &'s plimsoll_cluster::members::Members, a1: plimsoll_cluster::id::CopyId) -> bool { <plimsoll_cluster::members::Members>::contains(a0, a1) }
 fn _159<'s>(a0: &'s plimsoll_cluster::members::Members, a1: impl Fn(plimsoll_cluster::id::CopyId) -> bool) -> bool { <plimsoll_cluster::members::Members>::has_majority(a0, a1) }
-fn _160(a: plimsoll_cluster::members::Members) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::About as _0; };
-fn _162<'s>(a: &'s plimsoll_cluster::meta::About) -> (&'s String, &'s String, &'s String, &'s u32,) { let plimsoll_cluster::meta::About { address: x0, zone: x1, version: x2, format: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
 fn _163(a0: String, a1: String) -> plimsoll_cluster::meta::About { <plimsoll_cluster::meta::About>::new(a0, a1) }
-fn _164(a: plimsoll_cluster::meta::About) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::Command as _0; };
-fn _166(a: &plimsoll_cluster::meta::Command) -> bool { matches!(a, plimsoll_cluster::meta::Command::Join { .. } | plimsoll_cluster::meta::Command::SetRole { .. } | plimsoll_cluster::meta::Command::AddShard { .. } | plimsoll_cluster::meta::Command::Move { .. } | plimsoll_cluster::meta::Command::Place { .. } | plimsoll_cluster::meta::Command::Reached { .. } | plimsoll_cluster::meta::Command::Put { .. } | plimsoll_cluster::meta::Command::Append { .. } | plimsoll_cluster::meta::Command::Barrier { .. }) }
-fn _167<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About,) { let plimsoll_cluster::meta::Command::Join { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _168<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::meta::Role,) { let plimsoll_cluster::meta::Command::SetRole { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _169<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Command::AddShard { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _170<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Command::Move { shard: x0, from: x1, to: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _171<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::NodeId>,) { let plimsoll_cluster::meta::Command::Place { shard: x0, epoch: x1, nodes: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _172<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s u32,) { let plimsoll_cluster::meta::Command::Reached { shard: x0, epoch: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _173<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s String, &'s Option<u64>, &'s Option<bytes::Bytes>,) { let plimsoll_cluster::meta::Command::Put { name: x0, expected: x1, value: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _174<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s u64, &'s Vec<bytes::Bytes>, &'s bool,) { let plimsoll_cluster::meta::Command::Append { at: x0, records: x1, replaces: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
 fn _175<'s>(a0: &'s plimsoll_cluster::meta::Command) -> Result<(), plimsoll_cluster::meta::Refused> { <plimsoll_cluster::meta::Command>::check(a0) }
-fn _176(a: plimsoll_cluster::meta::Command) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::FORMAT as _0; };
 fn _178() -> u32 { plimsoll_cluster::meta::FORMAT }
 const _: () = { use plimsoll_cluster::meta::Journal as _0; };
-fn _180<'s>(a: &'s plimsoll_cluster::meta::Journal) -> (&'s u64, &'s Vec<bytes::Bytes>,) { let plimsoll_cluster::meta::Journal { first: x0, records: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _181<'s>(a0: &'s plimsoll_cluster::meta::Journal) -> u64 { <plimsoll_cluster::meta::Journal>::end(a0) }
-fn _182(a: plimsoll_cluster::meta::Journal) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::Meta as _0; };
-fn _184<'s>(a: &'s plimsoll_cluster::meta::Meta) -> (&'s u64, &'s u32, &'s std::collections::BTreeMap<plimsoll_cluster::id::NodeId, plimsoll_cluster::meta::Node>, &'s std::collections::BTreeMap<plimsoll_cluster::id::ShardId, plimsoll_cluster::meta::Placement>, &'s std::collections::BTreeMap<String, plimsoll_cluster::meta::Value>, &'s plimsoll_cluster::meta::Journal,) { let plimsoll_cluster::meta::Meta { revision: x0, format: x1, nodes: x2, shards: x3, values: x4, journal: x5, .. } = a else { loop {} }; (x0, x1, x2, x3, x4, x5,) }
 fn _185<'s>(a0: &'s plimsoll_cluster::meta::Meta, a1: &plimsoll_cluster::id::Key) -> Option<plimsoll_cluster::id::NodeId> { <plimsoll_cluster::meta::Meta>::find(a0, a1) }
 fn _186<'s>(a0: &'s plimsoll_cluster::meta::Meta, a1: u32) -> Result<(), plimsoll_cluster::meta::Refused> { <plimsoll_cluster::meta::Meta>::check_format(a0, a1) }
 fn _187<'s>(a0: &'s mut plimsoll_cluster::meta::Meta, a1: plimsoll_cluster::meta::Command) -> Result<u64, plimsoll_cluster::meta::Refused> { <plimsoll_cluster::meta::Meta>::apply(a0, a1) }
-fn _188(a: plimsoll_cluster::meta::Meta) -> impl Clone + Default + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::NODES_MAX as _0; };
 fn _190() -> usize { plimsoll_cluster::meta::NODES_MAX }
 const _: () = { use plimsoll_cluster::meta::Node as _0; };
-fn _192<'s>(a: &'s plimsoll_cluster::meta::Node) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::meta::Role,) { let plimsoll_cluster::meta::Node { key: x0, about: x1, role: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _193(a: plimsoll_cluster::meta::Node) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::Placement as _0; };
-fn _195<'s>(a: &'s plimsoll_cluster::meta::Placement) -> (&'s u32, &'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>,) { let plimsoll_cluster::meta::Placement { epoch: x0, reached: x1, copies: x2, former: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
 fn _196<'s>(a0: &'s plimsoll_cluster::meta::Placement) -> impl Iterator<Item = plimsoll_cluster::id::CopyId> { <plimsoll_cluster::meta::Placement>::holders(a0) }
-fn _197(a: plimsoll_cluster::meta::Placement) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::RECORDS_MAX as _0; };
 fn _199() -> usize { plimsoll_cluster::meta::RECORDS_MAX }
 const _: () = { use plimsoll_cluster::meta::Refused as _0; };
-fn _201(a: &plimsoll_cluster::meta::Refused) -> bool { matches!(a, plimsoll_cluster::meta::Refused::NoNode { .. } | plimsoll_cluster::meta::Refused::NoShard { .. } | plimsoll_cluster::meta::Refused::Gone { .. } | plimsoll_cluster::meta::Refused::NotActive { .. } | plimsoll_cluster::meta::Refused::LastNode { .. } | plimsoll_cluster::meta::Refused::ShardExists { .. } | plimsoll_cluster::meta::Refused::HasCopy { .. } | plimsoll_cluster::meta::Refused::HasNoCopy { .. } | plimsoll_cluster::meta::Refused::Moving { .. } | plimsoll_cluster::meta::Refused::OtherRevision { .. } | plimsoll_cluster::meta::Refused::Invalid { .. } | plimsoll_cluster::meta::Refused::TooOld { .. }) }
-fn _202<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::NoNode { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _203<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::NoShard { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _204<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::Gone { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _205<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::NotActive { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _206<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::LastNode { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _207<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::ShardExists { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _208<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::HasCopy { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _209<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::HasNoCopy { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _210<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::Moving { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _211<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s Option<u64>,) { let plimsoll_cluster::meta::Refused::OtherRevision { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _212<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s String,) { let plimsoll_cluster::meta::Refused::Invalid { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _213<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s u32, &'s u32,) { let plimsoll_cluster::meta::Refused::TooOld { writes: x0, reads: x1, .. } = a else { loop {} }; (x0, x1,) }
 fn _214(a: plimsoll_cluster::meta::Refused) -> impl Clone + Eq + From<plimsoll_cluster::meta::Refused> + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::meta::Role as _0; };
-fn _216(a: &plimsoll_cluster::meta::Role) -> bool { matches!(a, plimsoll_cluster::meta::Role::Active { .. } | plimsoll_cluster::meta::Role::Draining { .. } | plimsoll_cluster::meta::Role::Leaving { .. } | plimsoll_cluster::meta::Role::Left { .. }) }
-fn _217(a: plimsoll_cluster::meta::Role) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::meta::SHARDS_MAX as _0; };
 fn _219() -> usize { plimsoll_cluster::meta::SHARDS_MAX }
 const _: () = { use plimsoll_cluster::meta::TEXT_MAX as _0; };
@@ -225,11 +112,7 @@ fn _223() -> usize { plimsoll_cluster::meta::VALUES_MAX }
 const _: () = { use plimsoll_cluster::meta::VALUE_MAX as _0; };
 fn _225() -> usize { plimsoll_cluster::meta::VALUE_MAX }
 const _: () = { use plimsoll_cluster::meta::Value as _0; };
-fn _227<'s>(a: &'s plimsoll_cluster::meta::Value) -> (&'s u64, &'s bytes::Bytes,) { let plimsoll_cluster::meta::Value { revision: x0, bytes: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _228(a: plimsoll_cluster::meta::Value) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Layout as _0; };
-fn _230<'s>(a: &'s plimsoll_cluster::mirror::Layout) -> (&'s u32, &'s fn(&str) -> Option<plimsoll_cluster::id::ShardId>, &'s fn(&str) -> bool, &'s u64,) { let plimsoll_cluster::mirror::Layout { shards: x0, shard_of: x1, is_small: x2, record_max: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _231(a: plimsoll_cluster::mirror::Layout) -> impl Clone + Copy + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Lead as _0; };
 fn _233<'s>(a0: &'s plimsoll_cluster::mirror::Lead) -> u64 { <plimsoll_cluster::mirror::Lead>::term(a0) }
 fn _234<'s>(a0: &'s plimsoll_cluster::mirror::Lead) -> bool { <plimsoll_cluster::mirror::Lead>::has_ended(a0) }
@@ -240,7 +123,6 @@ fn _238<'s>(a0: &'s plimsoll_cluster::mirror::Lead) -> Vec<String> { <plimsoll_c
 fn _239<'s>(a0: &'s plimsoll_cluster::mirror::Lead, a1: &plimsoll::LogName) -> Result<plimsoll_cluster::mirror::Log, plimsoll::error::Stopped> { <plimsoll_cluster::mirror::Lead>::open(a0, a1) }
 fn _240<'s>(a0: &'s plimsoll_cluster::mirror::Lead, a1: &plimsoll::LogName) -> Result<(), plimsoll::error::CommitError> { <plimsoll_cluster::mirror::Lead>::delete(a0, a1) }
 fn _241<'s>(a0: &'s plimsoll_cluster::mirror::Lead, a1: plimsoll::permit::Decision) -> plimsoll::permit::Decision { <plimsoll_cluster::mirror::Lead>::admit(a0, a1) }
-fn _242(a: plimsoll_cluster::mirror::Lead) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Log as _0; };
 fn _244<'s>(a0: &'s plimsoll_cluster::mirror::Log) -> &'s plimsoll::LogName { <plimsoll_cluster::mirror::Log>::name(a0) }
 fn _245<'s>(a0: &'s plimsoll_cluster::mirror::Log) -> &'s plimsoll_cluster::mirror::Lead { <plimsoll_cluster::mirror::Log>::lead(a0) }
@@ -257,7 +139,6 @@ fn _255<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: &[plimsoll::Record]) -> R
 fn _256<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: plimsoll::Offset) -> Result<(), plimsoll::error::CommitError> { <plimsoll_cluster::mirror::Log>::truncate_before(a0, a1) }
 fn _257<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: plimsoll::Offset) -> Result<plimsoll_cluster::mirror::Reader, plimsoll::error::ReadError> { <plimsoll_cluster::mirror::Log>::read_from(a0, a1) }
 fn _258<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: u64) -> Result<plimsoll::Offset, plimsoll::error::ReadError> { <plimsoll_cluster::mirror::Log>::offset_for_time(a0, a1) }
-fn _259(a: plimsoll_cluster::mirror::Log) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Mirrors as _0; };
 fn _261(a0: &plimsoll::Node, a1: plimsoll_cluster::mirror::Layout) -> Result<plimsoll_cluster::mirror::Mirrors, String> { <plimsoll_cluster::mirror::Mirrors>::open(a0, a1) }
 fn _262<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors) -> Result<(), String> { <plimsoll_cluster::mirror::Mirrors>::check_whole(a0) }
@@ -269,36 +150,19 @@ fn _267<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors, a1: plimsoll_cluster::id:
 fn _268<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors, a1: plimsoll_cluster::id::ShardId) -> plimsoll_cluster::mirror::Progress { <plimsoll_cluster::mirror::Mirrors>::progress(a0, a1) }
 fn _269<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors, a1: Option<&str>) -> () { <plimsoll_cluster::mirror::Mirrors>::set_trouble(a0, a1) }
 fn _270<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors) -> () { <plimsoll_cluster::mirror::Mirrors>::close(a0) }
-fn _271(a: plimsoll_cluster::mirror::Mirrors) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Progress as _0; };
-fn _273<'s>(a: &'s plimsoll_cluster::mirror::Progress) -> (&'s u64, &'s u64, &'s u64, &'s Option<String>,) { let plimsoll_cluster::mirror::Progress { lacking: x0, fetched_bytes: x1, unwritten_bytes: x2, trouble: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _274(a: plimsoll_cluster::mirror::Progress) -> impl Clone + Default + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Reader as _0; };
-fn _276<'s>(a0: &'s plimsoll_cluster::mirror::Reader) -> plimsoll::Offset { <plimsoll_cluster::mirror::Reader>::position(a0) }
 fn _277<'s, T>(a0: &'s mut plimsoll_cluster::mirror::Reader, a1: impl FnOnce(plimsoll::Offset, u64, plimsoll::NewRecord<'_>) -> T) -> Result<Option<T>, plimsoll::error::ReadError> { <plimsoll_cluster::mirror::Reader>::next_with(a0, a1) }
-fn _278(a: plimsoll_cluster::mirror::Reader) -> impl Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Replica as _0; };
-fn _280(a: plimsoll_cluster::mirror::Replica) -> impl Send + Sync + plimsoll_cluster::Machine + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::mirror::Ticket as _0; };
-fn _282<'s>(a0: &'s plimsoll_cluster::mirror::Ticket) -> plimsoll::Offset { <plimsoll_cluster::mirror::Ticket>::expected_offset(a0) }
 fn _283(a0: plimsoll_cluster::mirror::Ticket) -> Result<plimsoll::Appended, plimsoll::error::CommitError> { <plimsoll_cluster::mirror::Ticket>::wait(a0) }
-fn _284(a: plimsoll_cluster::mirror::Ticket) -> impl Future<Output = Result<plimsoll::Appended, plimsoll::error::CommitError>> + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::net::Guest as _0; };
 const _: () = { use plimsoll_cluster::net::Options as _0; };
-fn _287<'s>(a: &'s plimsoll_cluster::net::Options) -> (&'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::net::Secret, &'s Vec<String>, &'s std::time::Duration, &'s plimsoll_cluster::Tuning,) { let plimsoll_cluster::net::Options { about: x0, secret: x1, join: x2, join_timeout: x3, tuning: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
-fn _288(a: plimsoll_cluster::net::Options) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::net::ProposeError as _0; };
-fn _290(a: &plimsoll_cluster::net::ProposeError) -> bool { matches!(a, plimsoll_cluster::net::ProposeError::Refused { .. } | plimsoll_cluster::net::ProposeError::Unknown { .. }) }
-fn _291<'s>(a: &'s plimsoll_cluster::net::ProposeError) -> (&'s plimsoll_cluster::member::Refusal,) { let plimsoll_cluster::net::ProposeError::Refused { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _292(a: plimsoll_cluster::net::ProposeError) -> impl Clone + Copy + Eq + From<plimsoll_cluster::member::Refusal> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::net::Purpose as _0; };
-fn _294(a: &plimsoll_cluster::net::Purpose) -> bool { matches!(a, plimsoll_cluster::net::Purpose::Fetch { .. } | plimsoll_cluster::net::Purpose::Requests { .. } | plimsoll_cluster::net::Purpose::Transfers { .. }) }
-fn _295(a: plimsoll_cluster::net::Purpose) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::net::Running as _0; };
 fn _297<M: plimsoll_cluster::Machine + Send + 'static>(a0: plimsoll::Node, a1: tokio::net::TcpListener, a2: plimsoll_cluster::net::Options) -> impl Future<Output = Result<plimsoll_cluster::net::Running<M>, plimsoll_cluster::net::StartError>> + Send where M: Default { <plimsoll_cluster::net::Running<M>>::start(a0, a1, a2) }
 fn _298<M: plimsoll_cluster::Machine + Send + 'static>(a0: plimsoll::Node, a1: tokio::net::TcpListener, a2: plimsoll_cluster::net::Options, a3: impl Fn(plimsoll_cluster::id::ShardId, plimsoll_cluster::id::CopyId) -> M + Send + 'static + Send) -> impl Future<Output = Result<(plimsoll_cluster::net::Running<M>, tokio::sync::mpsc::Receiver<(plimsoll_cluster::net::Purpose, plimsoll_cluster::net::Guest)>), plimsoll_cluster::net::StartError>> + Send { <plimsoll_cluster::net::Running<M>>::start_with(a0, a1, a2, a3) }
-fn _299<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> plimsoll_cluster::id::NodeId { <plimsoll_cluster::net::Running<M>>::id(a0) }
-fn _300<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> plimsoll_cluster::id::Key { <plimsoll_cluster::net::Running<M>>::cluster(a0) }
 fn _301<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> tokio::sync::watch::Receiver<u64> { <plimsoll_cluster::net::Running<M>>::revision(a0) }
 fn _302<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>, a1: &str, a2: plimsoll_cluster::net::Purpose) -> impl Future<Output = std::io::Result<plimsoll_cluster::net::Visit>> + Send { <plimsoll_cluster::net::Running<M>>::visit(a0, a1, a2) }
 fn _303<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>, a1: plimsoll_cluster::id::ShardId, a2: plimsoll_cluster::member::Class, a3: bytes::Bytes) -> impl Future<Output = Result<plimsoll_cluster::id::Position, plimsoll_cluster::net::ProposeError>> + Send { <plimsoll_cluster::net::Running<M>>::propose(a0, a1, a2, a3) }
@@ -309,68 +173,274 @@ fn _307<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_clus
 fn _308<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> impl Future<Output = ()> + Send { <plimsoll_cluster::net::Running<M>>::stop(a0) }
 const _: () = { use plimsoll_cluster::net::Secret as _0; };
 fn _310(a0: &[u8]) -> Result<plimsoll_cluster::net::Secret, String> { <plimsoll_cluster::net::Secret>::new(a0) }
-fn _311(a: plimsoll_cluster::net::Secret) -> impl Clone + Send + Sync + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::net::StartError as _0; };
-fn _313(a: &plimsoll_cluster::net::StartError) -> bool { matches!(a, plimsoll_cluster::net::StartError::Join { .. } | plimsoll_cluster::net::StartError::Address { .. } | plimsoll_cluster::net::StartError::Unanswered { .. }) }
-fn _314<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s plimsoll_cluster::identity::JoinError,) { let plimsoll_cluster::net::StartError::Join { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _315<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s String,) { let plimsoll_cluster::net::StartError::Address { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _316<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s String,) { let plimsoll_cluster::net::StartError::Unanswered { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _317(a: plimsoll_cluster::net::StartError) -> impl Clone + Eq + From<plimsoll_cluster::identity::JoinError> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
 const _: () = { use plimsoll_cluster::net::Visit as _0; };
 const _: () = { use plimsoll_cluster::net::receive as _0; };
 fn _320<T: serde::de::DeserializeOwned>(a0: &mut (impl Send + tokio::io::AsyncRead + std::marker::Unpin)) -> impl Future<Output = std::io::Result<T>> + Send { plimsoll_cluster::net::receive(a0) }
 const _: () = { use plimsoll_cluster::net::send as _0; };
 fn _322(a0: &mut (impl Send + tokio::io::AsyncWrite + std::marker::Unpin), a1: &(impl Sync + serde::ser::Serialize)) -> impl Future<Output = std::io::Result<()>> + Send { plimsoll_cluster::net::send(a0, a1) }
 const _: () = { use plimsoll_cluster::wire::Beat as _0; };
-fn _324<'s>(a: &'s plimsoll_cluster::wire::Beat) -> (&'s String, &'s std::time::Duration, &'s Vec<plimsoll_cluster::wire::Led>, &'s Vec<plimsoll_cluster::id::GroupId>,) { let plimsoll_cluster::wire::Beat { address: x0, uptime: x1, leads: x2, unfit: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _325(a: plimsoll_cluster::wire::Beat) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Body as _0; };
-fn _327(a: &plimsoll_cluster::wire::Body) -> bool { matches!(a, plimsoll_cluster::wire::Body::Append { .. } | plimsoll_cluster::wire::Body::Appended { .. } | plimsoll_cluster::wire::Body::Rejected { .. } | plimsoll_cluster::wire::Body::Heartbeat { .. } | plimsoll_cluster::wire::Body::Heard { .. } | plimsoll_cluster::wire::Body::Snapshot { .. } | plimsoll_cluster::wire::Body::Ask { .. } | plimsoll_cluster::wire::Body::Vote { .. } | plimsoll_cluster::wire::Body::TakeOver { .. }) }
-fn _328<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s plimsoll_cluster::id::Position, &'s u64, &'s Vec<plimsoll_cluster::wire::Entry>,) { let plimsoll_cluster::wire::Body::Append { after: x0, commit: x1, entries: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _329<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64, &'s u64,) { let plimsoll_cluster::wire::Body::Appended { index: x0, commit: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _330<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64, &'s plimsoll_cluster::id::Position, &'s u64,) { let plimsoll_cluster::wire::Body::Rejected { index: x0, hint: x1, commit: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _331<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64,) { let plimsoll_cluster::wire::Body::Heartbeat { commit: x0, .. } = a else { loop {} }; (x0,) }
-fn _332<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64,) { let plimsoll_cluster::wire::Body::Heard { commit: x0, .. } = a else { loop {} }; (x0,) }
-fn _333<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s plimsoll_cluster::wire::Snapshot,) { let plimsoll_cluster::wire::Body::Snapshot { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _334<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s bool, &'s plimsoll_cluster::id::Position, &'s plimsoll_cluster::id::Position, &'s bool,) { let plimsoll_cluster::wire::Body::Ask { is_pre_vote: x0, last: x1, commit: x2, is_handover: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _335<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s bool, &'s bool, &'s plimsoll_cluster::id::Position,) { let plimsoll_cluster::wire::Body::Vote { is_pre_vote: x0, is_granted: x1, commit: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _336(a: plimsoll_cluster::wire::Body) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::ENTRY_MAX as _0; };
 fn _338() -> usize { plimsoll_cluster::wire::ENTRY_MAX }
 const _: () = { use plimsoll_cluster::wire::Entry as _0; };
-fn _340<'s>(a: &'s plimsoll_cluster::wire::Entry) -> (&'s plimsoll_cluster::id::Position, &'s bool, &'s bytes::Bytes,) { let plimsoll_cluster::wire::Entry { at: x0, is_change: x1, data: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _341(a: plimsoll_cluster::wire::Entry) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Envelope as _0; };
-fn _343<'s>(a: &'s plimsoll_cluster::wire::Envelope) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::levels::Label, &'s Vec<plimsoll_cluster::wire::Part>,) { let plimsoll_cluster::wire::Envelope { cluster: x0, from: x1, to: x2, label: x3, parts: x4, .. } = a else { loop {} }; (x0, x1, x2, x3, x4,) }
-fn _344(a: plimsoll_cluster::wire::Envelope) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::FRAME_MAX as _0; };
 fn _346() -> usize { plimsoll_cluster::wire::FRAME_MAX }
 const _: () = { use plimsoll_cluster::wire::Frame as _0; };
-fn _348(a: &plimsoll_cluster::wire::Frame) -> bool { matches!(a, plimsoll_cluster::wire::Frame::Join { .. } | plimsoll_cluster::wire::Frame::Welcome { .. } | plimsoll_cluster::wire::Frame::Unwelcome { .. } | plimsoll_cluster::wire::Frame::Member { .. }) }
-fn _349<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About,) { let plimsoll_cluster::wire::Frame::Join { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _350<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::wire::Frame::Welcome { 0: x0, 1: x1, 2: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _351<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::wire::Frame::Unwelcome { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _352<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::wire::Envelope,) { let plimsoll_cluster::wire::Frame::Member { 0: x0, .. } = a else { loop {} }; (x0,) }
 fn _353<'s>(a0: &'s plimsoll_cluster::wire::Frame) -> Vec<u8> { <plimsoll_cluster::wire::Frame>::encode(a0) }
 fn _354(a0: &[u8]) -> Result<plimsoll_cluster::wire::Frame, plimsoll_cluster::wire::Unreadable> { <plimsoll_cluster::wire::Frame>::decode(a0) }
-fn _355(a: plimsoll_cluster::wire::Frame) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Led as _0; };
-fn _357<'s>(a: &'s plimsoll_cluster::wire::Led) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::id::Position, &'s Vec<plimsoll_cluster::levels::Standing>,) { let plimsoll_cluster::wire::Led { group: x0, committed: x1, copies: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _358(a: plimsoll_cluster::wire::Led) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Message as _0; };
-fn _360<'s>(a: &'s plimsoll_cluster::wire::Message) -> (&'s plimsoll_cluster::id::CopyId, &'s plimsoll_cluster::id::CopyId, &'s u64, &'s plimsoll_cluster::wire::Body,) { let plimsoll_cluster::wire::Message { from: x0, to: x1, term: x2, body: x3, .. } = a else { loop {} }; (x0, x1, x2, x3,) }
-fn _361(a: plimsoll_cluster::wire::Message) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Part as _0; };
-fn _363(a: &plimsoll_cluster::wire::Part) -> bool { matches!(a, plimsoll_cluster::wire::Part::Beat { .. } | plimsoll_cluster::wire::Part::Raft { .. } | plimsoll_cluster::wire::Part::Request { .. } | plimsoll_cluster::wire::Part::Declined { .. } | plimsoll_cluster::wire::Part::HasLeft { .. }) }
-fn _364<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s plimsoll_cluster::wire::Beat,) { let plimsoll_cluster::wire::Part::Beat { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _365<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::wire::Message,) { let plimsoll_cluster::wire::Part::Raft { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _366<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s u64, &'s plimsoll_cluster::meta::Command,) { let plimsoll_cluster::wire::Part::Request { 0: x0, 1: x1, .. } = a else { loop {} }; (x0, x1,) }
-fn _367<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s u64,) { let plimsoll_cluster::wire::Part::Declined { 0: x0, .. } = a else { loop {} }; (x0,) }
-fn _368(a: plimsoll_cluster::wire::Part) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::SNAPSHOT_MAX as _0; };
 fn _370() -> usize { plimsoll_cluster::wire::SNAPSHOT_MAX }
 const _: () = { use plimsoll_cluster::wire::Snapshot as _0; };
-fn _372<'s>(a: &'s plimsoll_cluster::wire::Snapshot) -> (&'s plimsoll_cluster::id::Position, &'s plimsoll_cluster::members::Members, &'s bytes::Bytes,) { let plimsoll_cluster::wire::Snapshot { at: x0, members: x1, state: x2, .. } = a else { loop {} }; (x0, x1, x2,) }
-fn _373(a: plimsoll_cluster::wire::Snapshot) -> impl Clone + Eq + PartialEq + Send + Sync + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug { a }
 const _: () = { use plimsoll_cluster::wire::Unreadable as _0; };
 fn _375(a: plimsoll_cluster::wire::Unreadable) -> impl Clone + Eq + From<plimsoll_cluster::wire::Unreadable> + PartialEq + Send + Sync + std::error::Error + std::fmt::Debug + std::fmt::Display { a }
+fn _376<'s, T: plimsoll_cluster::Machine>(a0: &'s T) -> Option<u64> { T::needs_entries(a0) }
+fn _377<'s, T: plimsoll_cluster::Machine>(a0: &'s mut T, a1: &[bytes::Bytes]) -> () { T::recover(a0, a1) }
+fn _378(_: &dyn plimsoll_cluster::Machine<>) {}
+fn _379(a: plimsoll_cluster::mirror::Replica) -> impl plimsoll_cluster::Machine { a }
+fn _380<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> Option<u64> { <plimsoll_cluster::Member<M>>::last_meta_index(a0) }
+fn _381<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>, a1: &std::collections::BTreeMap<plimsoll_cluster::id::NodeId, u64>) -> bool { <plimsoll_cluster::Member<M>>::has_applied(a0, a1) }
+const fn _382<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> plimsoll_cluster::id::NodeId { <plimsoll_cluster::Member<M>>::id(a0) }
+const fn _383<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> &'s plimsoll_cluster::meta::Meta { <plimsoll_cluster::Member<M>>::meta(a0) }
+const fn _384<'s, M: plimsoll_cluster::Machine>(a0: &'s plimsoll_cluster::Member<M>) -> std::time::Duration { <plimsoll_cluster::Member<M>>::next_tick(a0) }
+fn _385<M>(a: plimsoll_cluster::Member<M>) -> impl Send where M: Send { a }
+fn _386<M>(a: plimsoll_cluster::Member<M>) -> impl Unpin { a }
+fn _387<M: std::fmt::Debug>(a: plimsoll_cluster::Member<M>) -> impl std::fmt::Debug { a }
+fn _388<'s>(a: &'s plimsoll_cluster::Tuning) -> (&'s std::time::Duration, &'s std::time::Duration, &'s std::time::Duration, &'s u64, &'s u64, &'s u64,) { let plimsoll_cluster::Tuning { stale_after: x0, sync_after: x1, warm_after: x2, snapshot_bytes: x3, cache_bytes: x4, pending_bytes: x5 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4, x5,); all }
+fn _389(a: plimsoll_cluster::Tuning) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::disk as _0; };
+fn _391<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T, a1: &str) -> Result<u64, plimsoll_cluster::disk::DiskFault> { T::newest_file(a0, a1) }
+fn _392<'s, T: plimsoll_cluster::disk::Disk>(a0: &'s T, a1: &str) -> Option<String> { T::damage(a0, a1) }
+fn _393(_: &dyn plimsoll_cluster::disk::Disk<>) {}
+fn _394(a: plimsoll::Node) -> impl plimsoll_cluster::disk::Disk { a }
+fn _395(a: &plimsoll_cluster::disk::DiskFault) { match a { plimsoll_cluster::disk::DiskFault::NoRoom(_) | plimsoll_cluster::disk::DiskFault::Failed(_) => {} } }
+fn _396<'s>(a: &'s plimsoll_cluster::disk::DiskFault) -> (&'s String,) { let plimsoll_cluster::disk::DiskFault::NoRoom(x0) = a else { loop {} }; let all = (x0,); all }
+fn _397<'s>(a: &'s plimsoll_cluster::disk::DiskFault) -> (&'s String,) { let plimsoll_cluster::disk::DiskFault::Failed(x0) = a else { loop {} }; let all = (x0,); all }
+fn _398(a: plimsoll_cluster::identity::JoinError) -> impl From<plimsoll_cluster::disk::DiskFault> { a }
+fn _399(a: plimsoll_cluster::disk::DiskFault) -> impl Clone + Eq + From<plimsoll_cluster::wire::Unreadable> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _400(a: plimsoll_cluster::disk::Done) -> impl Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _401(a: plimsoll_cluster::disk::Job) -> impl Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _402<'s>(a: &'s plimsoll_cluster::disk::Record) -> (&'s Vec<u8>, &'s bytes::Bytes,) { let plimsoll_cluster::disk::Record { head: x0, body: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _403(a: plimsoll_cluster::disk::Record) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _404<'a>(a: plimsoll_cluster::disk::Visitor<'a>) -> &'a mut (dyn FnMut(u64, &[u8], &[u8]) -> std::ops::ControlFlow<()>) { a }
+const _: () = { use plimsoll_cluster::id as _0; };
+fn _406<'s>(a: &'s plimsoll_cluster::id::CopyId) -> (&'s plimsoll_cluster::id::NodeId, &'s u32,) { let plimsoll_cluster::id::CopyId { node: x0, since: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+const fn _407(a0: plimsoll_cluster::id::NodeId) -> plimsoll_cluster::id::CopyId { <plimsoll_cluster::id::CopyId>::of_meta(a0) }
+fn _408(a: plimsoll_cluster::id::CopyId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _409(a: &plimsoll_cluster::id::GroupId) { match a { plimsoll_cluster::id::GroupId::Meta | plimsoll_cluster::id::GroupId::Shard(_) => {} } }
+fn _410<'s>(a: &'s plimsoll_cluster::id::GroupId) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::id::GroupId::Shard(x0) = a else { loop {} }; let all = (x0,); all }
+fn _411(a: plimsoll_cluster::id::GroupId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _412(a: plimsoll_cluster::id::Key) -> [u8; 16] { a }
+fn _413<'s>(a: &'s plimsoll_cluster::id::LogId) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::id::CopyId,) { let plimsoll_cluster::id::LogId { group: x0, copy: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _414(a0: &str, a1: plimsoll_cluster::id::NodeId) -> Option<plimsoll_cluster::id::LogId> { <plimsoll_cluster::id::LogId>::owning(a0, a1) }
+fn _415(a: plimsoll_cluster::id::LogId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _416<'s>(a: &'s plimsoll_cluster::id::NodeId) -> (&'s u32,) { let plimsoll_cluster::id::NodeId(x0) = a else { loop {} }; let all = (x0,); all }
+fn _417(a: plimsoll_cluster::id::NodeId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _418<'s>(a: &'s plimsoll_cluster::id::Position) -> (&'s u64, &'s u64,) { let plimsoll_cluster::id::Position { index: x0, term: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _419(a: plimsoll_cluster::id::Position) -> impl Clone + Copy + Default + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _420<'s>(a: &'s plimsoll_cluster::id::ShardId) -> (&'s u32,) { let plimsoll_cluster::id::ShardId(x0) = a else { loop {} }; let all = (x0,); all }
+fn _421(a: plimsoll_cluster::id::ShardId) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::identity as _0; };
+fn _423<'s>(a: &'s plimsoll_cluster::identity::Identity) -> (&'s plimsoll_cluster::id::Key, &'s Option<plimsoll_cluster::identity::Seat>,) { let plimsoll_cluster::identity::Identity { key: x0, seat: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+const fn _424<'s>(a0: &'s plimsoll_cluster::identity::Identity, a1: plimsoll_cluster::meta::About) -> plimsoll_cluster::wire::Frame { <plimsoll_cluster::identity::Identity>::ask(a0, a1) }
+fn _425(a: plimsoll_cluster::identity::Identity) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _426(a: &plimsoll_cluster::identity::JoinError) { match a { plimsoll_cluster::identity::JoinError::Disk(_) | plimsoll_cluster::identity::JoinError::Refused(_) | plimsoll_cluster::identity::JoinError::NotEmpty(_) => {} } }
+fn _427<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s plimsoll_cluster::disk::DiskFault,) { let plimsoll_cluster::identity::JoinError::Disk(x0) = a else { loop {} }; let all = (x0,); all }
+fn _428<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::identity::JoinError::Refused(x0) = a else { loop {} }; let all = (x0,); all }
+fn _429<'s>(a: &'s plimsoll_cluster::identity::JoinError) -> (&'s String,) { let plimsoll_cluster::identity::JoinError::NotEmpty(x0) = a else { loop {} }; let all = (x0,); all }
+fn _430(a: plimsoll_cluster::net::StartError) -> impl From<plimsoll_cluster::identity::JoinError> { a }
+fn _431(a: plimsoll_cluster::identity::JoinError) -> impl Clone + Eq + From<plimsoll_cluster::disk::DiskFault> + From<plimsoll_cluster::meta::Refused> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _432<'s>(a: &'s plimsoll_cluster::identity::Seat) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::identity::Seat { cluster: x0, node: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _433(a: plimsoll_cluster::identity::Seat) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::levels as _0; };
+fn _435<'s>(a: &'s plimsoll_cluster::levels::Label) -> (&'s plimsoll_cluster::levels::Level, &'s bool, &'s std::time::Duration, &'s u64,) { let plimsoll_cluster::levels::Label { level: x0, is_memory: x1, hard_for: x2, room: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _436(a: plimsoll_cluster::levels::Label) -> impl Clone + Copy + Default + Eq + From<&'static plimsoll::Pressure> + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _437(a: &plimsoll_cluster::levels::Level) { match a { plimsoll_cluster::levels::Level::Ok | plimsoll_cluster::levels::Level::Soft(_) | plimsoll_cluster::levels::Level::Hard | plimsoll_cluster::levels::Level::Reserve => {} } }
+fn _438<'s>(a: &'s plimsoll_cluster::levels::Level) -> (&'s u16,) { let plimsoll_cluster::levels::Level::Soft(x0) = a else { loop {} }; let all = (x0,); all }
+fn _439(a: plimsoll_cluster::levels::Level) -> impl Clone + Copy + Default + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _440(a: &plimsoll_cluster::levels::Limited) { match a { plimsoll_cluster::levels::Limited::Disk(_) | plimsoll_cluster::levels::Limited::Memory(_) | plimsoll_cluster::levels::Limited::Room | plimsoll_cluster::levels::Limited::State => {} } }
+fn _441<'s>(a: &'s plimsoll_cluster::levels::Limited) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::levels::Limited::Disk(x0) = a else { loop {} }; let all = (x0,); all }
+fn _442<'s>(a: &'s plimsoll_cluster::levels::Limited) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::levels::Limited::Memory(x0) = a else { loop {} }; let all = (x0,); all }
+fn _443(a: plimsoll_cluster::member::Refusal) -> impl From<plimsoll_cluster::levels::Limited> { a }
+fn _444(a: plimsoll_cluster::levels::Limited) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _445<'s>(a: &'s plimsoll_cluster::levels::Standing) -> (&'s plimsoll_cluster::id::CopyId, &'s bool, &'s u64, &'s Option<plimsoll_cluster::levels::Trouble>, &'s bool,) { let plimsoll_cluster::levels::Standing { copy: x0, is_voter: x1, matched: x2, trouble: x3, is_in_sync: x4 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4,); all }
+fn _446(a: plimsoll_cluster::levels::Standing) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _447(a: &plimsoll_cluster::levels::Trouble) { match a { plimsoll_cluster::levels::Trouble::Full | plimsoll_cluster::levels::Trouble::Silent | plimsoll_cluster::levels::Trouble::Behind => {} } }
+const _: () = { use plimsoll_cluster::levels::Trouble as E; assert!(E::Full as i64 == 0 && E::Silent as i64 == 1 && E::Behind as i64 == 2) };
+fn _449(a: plimsoll_cluster::levels::Trouble) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::member as _0; };
+fn _451(a: &plimsoll_cluster::member::Class) { match a { plimsoll_cluster::member::Class::Publish | plimsoll_cluster::member::Class::Acknowledge => {} } }
+const _: () = { use plimsoll_cluster::member::Class as E; assert!(E::Publish as i64 == 0 && E::Acknowledge as i64 == 1) };
+fn _453(a: plimsoll_cluster::member::Class) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _454<'s>(a: &'s plimsoll_cluster::member::CopyView) -> (&'s Option<(plimsoll_cluster::id::Position, plimsoll_cluster::members::Members)>, &'s u64, &'s Option<String>, &'s bool,) { let plimsoll_cluster::member::CopyView { applied: x0, cached_bytes: x1, trouble: x2, is_listed: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _455(a: plimsoll_cluster::member::CopyView) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _456(a: &plimsoll_cluster::member::Event) { match a { plimsoll_cluster::member::Event::Leads { shard: _, term: _ } | plimsoll_cluster::member::Event::Committed { shard: _, to: _ } | plimsoll_cluster::member::Event::Deposed { shard: _, term: _ } | plimsoll_cluster::member::Event::Decided(_, _) | plimsoll_cluster::member::Event::Failed { log: _, why: _ } | plimsoll_cluster::member::Event::Left => {} } }
+fn _457<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s u64,) { let plimsoll_cluster::member::Event::Leads { shard: x0, term: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _458<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::Position,) { let plimsoll_cluster::member::Event::Committed { shard: x0, to: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _459<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::ShardId, &'s u64,) { let plimsoll_cluster::member::Event::Deposed { shard: x0, term: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _460<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::member::Request, &'s Result<u64, plimsoll_cluster::member::RequestError>,) { let plimsoll_cluster::member::Event::Decided(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _461<'s>(a: &'s plimsoll_cluster::member::Event) -> (&'s plimsoll_cluster::id::LogId, &'s String,) { let plimsoll_cluster::member::Event::Failed { log: x0, why: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _462(a: plimsoll_cluster::member::Event) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _463<'s>(a: &'s plimsoll_cluster::member::GroupView) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::Position, &'s Vec<plimsoll_cluster::levels::Standing>,) { let plimsoll_cluster::member::GroupView { leader: x0, committed: x1, copies: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _464(a: plimsoll_cluster::member::GroupView) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _465<'s>(a: &'s plimsoll_cluster::member::NodeView) -> (&'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::meta::Role, &'s Option<plimsoll_cluster::levels::Label>, &'s Vec<plimsoll_cluster::id::GroupId>,) { let plimsoll_cluster::member::NodeView { about: x0, role: x1, label: x2, unfit: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _466(a: plimsoll_cluster::member::NodeView) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _467(a: &plimsoll_cluster::member::Refusal) { match a { plimsoll_cluster::member::Refusal::NotLeader | plimsoll_cluster::member::Refusal::Busy | plimsoll_cluster::member::Refusal::Limited(_) | plimsoll_cluster::member::Refusal::Size(_) => {} } }
+fn _468<'s>(a: &'s plimsoll_cluster::member::Refusal) -> (&'s plimsoll_cluster::levels::Limited,) { let plimsoll_cluster::member::Refusal::Limited(x0) = a else { loop {} }; let all = (x0,); all }
+fn _469<'s>(a: &'s plimsoll_cluster::member::Refusal) -> (&'s usize,) { let plimsoll_cluster::member::Refusal::Size(x0) = a else { loop {} }; let all = (x0,); all }
+fn _470(a: plimsoll_cluster::net::ProposeError) -> impl From<plimsoll_cluster::member::Refusal> { a }
+fn _471(a: plimsoll_cluster::member::Refusal) -> impl Clone + Copy + Eq + From<plimsoll_cluster::levels::Limited> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _472(a: plimsoll_cluster::member::Request) -> impl Clone + Copy + Eq + Ord + PartialEq + PartialOrd + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _473(a: &plimsoll_cluster::member::RequestError) { match a { plimsoll_cluster::member::RequestError::Refused(_) | plimsoll_cluster::member::RequestError::Unavailable | plimsoll_cluster::member::RequestError::Unknown => {} } }
+fn _474<'s>(a: &'s plimsoll_cluster::member::RequestError) -> (&'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::member::RequestError::Refused(x0) = a else { loop {} }; let all = (x0,); all }
+fn _475(a: plimsoll_cluster::member::RequestError) -> impl Clone + Eq + From<plimsoll_cluster::meta::Refused> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _476<'s>(a: &'s plimsoll_cluster::member::Start) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::identity::Seat, &'s plimsoll_cluster::meta::About, &'s Vec<String>, &'s Vec<String>, &'s u64, &'s plimsoll_cluster::Tuning,) { let plimsoll_cluster::member::Start { key: x0, seat: x1, about: x2, contacts: x3, logs: x4, seed: x5, tuning: x6 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4, x5, x6,); all }
+fn _477(a: plimsoll_cluster::member::Start) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _478<'s>(a: &'s plimsoll_cluster::member::Turn) -> (&'s Vec<(String, plimsoll_cluster::wire::Frame)>, &'s Vec<plimsoll_cluster::disk::Job>, &'s Vec<plimsoll_cluster::member::Event>,) { let plimsoll_cluster::member::Turn { frames: x0, jobs: x1, events: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _479(a: plimsoll_cluster::member::Turn) -> impl Default + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _480<'s>(a: &'s plimsoll_cluster::member::View) -> (&'s std::collections::BTreeMap<plimsoll_cluster::id::NodeId, plimsoll_cluster::member::NodeView>, &'s std::collections::BTreeMap<plimsoll_cluster::id::GroupId, plimsoll_cluster::member::GroupView>, &'s std::collections::BTreeMap<plimsoll_cluster::id::LogId, plimsoll_cluster::member::CopyView>,) { let plimsoll_cluster::member::View { nodes: x0, groups: x1, copies: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _481(a: plimsoll_cluster::member::View) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::members as _0; };
+fn _483<'s>(a: &'s plimsoll_cluster::members::Members) -> (&'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>,) { let plimsoll_cluster::members::Members { epoch: x0, voters: x1, learners: x2, outgoing: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _484(a: plimsoll_cluster::members::Members) -> impl Clone + Default + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::meta as _0; };
+fn _486<'s>(a: &'s plimsoll_cluster::meta::About) -> (&'s String, &'s String, &'s String, &'s u32,) { let plimsoll_cluster::meta::About { address: x0, zone: x1, version: x2, format: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _487(a: plimsoll_cluster::meta::About) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _488(a: &plimsoll_cluster::meta::Command) { match a { plimsoll_cluster::meta::Command::Join(_, _) | plimsoll_cluster::meta::Command::SetRole(_, _) | plimsoll_cluster::meta::Command::AddShard(_, _) | plimsoll_cluster::meta::Command::Move { shard: _, from: _, to: _ } | plimsoll_cluster::meta::Command::Place { shard: _, epoch: _, nodes: _ } | plimsoll_cluster::meta::Command::Reached { shard: _, epoch: _ } | plimsoll_cluster::meta::Command::Put { name: _, expected: _, value: _ } | plimsoll_cluster::meta::Command::Append { at: _, records: _, replaces: _ } | plimsoll_cluster::meta::Command::Barrier => {} } }
+fn _489<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About,) { let plimsoll_cluster::meta::Command::Join(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _490<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::meta::Role,) { let plimsoll_cluster::meta::Command::SetRole(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _491<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Command::AddShard(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _492<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Command::Move { shard: x0, from: x1, to: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _493<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::NodeId>,) { let plimsoll_cluster::meta::Command::Place { shard: x0, epoch: x1, nodes: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _494<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s plimsoll_cluster::id::ShardId, &'s u32,) { let plimsoll_cluster::meta::Command::Reached { shard: x0, epoch: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _495<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s String, &'s Option<u64>, &'s Option<bytes::Bytes>,) { let plimsoll_cluster::meta::Command::Put { name: x0, expected: x1, value: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _496<'s>(a: &'s plimsoll_cluster::meta::Command) -> (&'s u64, &'s Vec<bytes::Bytes>, &'s bool,) { let plimsoll_cluster::meta::Command::Append { at: x0, records: x1, replaces: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _497(a: plimsoll_cluster::meta::Command) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _498<'s>(a: &'s plimsoll_cluster::meta::Journal) -> (&'s u64, &'s Vec<bytes::Bytes>,) { let plimsoll_cluster::meta::Journal { first: x0, records: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+const fn _499<'s>(a0: &'s plimsoll_cluster::meta::Journal) -> u64 { <plimsoll_cluster::meta::Journal>::end(a0) }
+fn _500(a: plimsoll_cluster::meta::Journal) -> impl Clone + Default + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _501<'s>(a: &'s plimsoll_cluster::meta::Meta) -> (&'s u64, &'s u32, &'s std::collections::BTreeMap<plimsoll_cluster::id::NodeId, plimsoll_cluster::meta::Node>, &'s std::collections::BTreeMap<plimsoll_cluster::id::ShardId, plimsoll_cluster::meta::Placement>, &'s std::collections::BTreeMap<String, plimsoll_cluster::meta::Value>, &'s plimsoll_cluster::meta::Journal,) { let plimsoll_cluster::meta::Meta { revision: x0, format: x1, nodes: x2, shards: x3, values: x4, journal: x5, .. } = a else { loop {} }; let all = (x0, x1, x2, x3, x4, x5,); all }
+fn _502(a: plimsoll_cluster::meta::Meta) -> impl Clone + Default + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _503<'s>(a: &'s plimsoll_cluster::meta::Node) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::meta::Role,) { let plimsoll_cluster::meta::Node { key: x0, about: x1, role: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _504(a: plimsoll_cluster::meta::Node) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _505<'s>(a: &'s plimsoll_cluster::meta::Placement) -> (&'s u32, &'s u32, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>, &'s std::collections::BTreeSet<plimsoll_cluster::id::CopyId>,) { let plimsoll_cluster::meta::Placement { epoch: x0, reached: x1, copies: x2, former: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _506(a: plimsoll_cluster::meta::Placement) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _507(a: &plimsoll_cluster::meta::Refused) { match a { plimsoll_cluster::meta::Refused::NoNode(_) | plimsoll_cluster::meta::Refused::NoShard(_) | plimsoll_cluster::meta::Refused::Gone(_) | plimsoll_cluster::meta::Refused::NotActive(_) | plimsoll_cluster::meta::Refused::LastNode(_) | plimsoll_cluster::meta::Refused::ShardExists(_) | plimsoll_cluster::meta::Refused::HasCopy(_, _) | plimsoll_cluster::meta::Refused::HasNoCopy(_, _) | plimsoll_cluster::meta::Refused::Moving(_) | plimsoll_cluster::meta::Refused::OtherRevision(_) | plimsoll_cluster::meta::Refused::Invalid(_) | plimsoll_cluster::meta::Refused::TooOld { writes: _, reads: _ } => {} } }
+fn _508<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::NoNode(x0) = a else { loop {} }; let all = (x0,); all }
+fn _509<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::NoShard(x0) = a else { loop {} }; let all = (x0,); all }
+fn _510<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::Gone(x0) = a else { loop {} }; let all = (x0,); all }
+fn _511<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::NotActive(x0) = a else { loop {} }; let all = (x0,); all }
+fn _512<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::meta::Refused::LastNode(x0) = a else { loop {} }; let all = (x0,); all }
+fn _513<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::ShardExists(x0) = a else { loop {} }; let all = (x0,); all }
+fn _514<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::HasCopy(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _515<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::HasNoCopy(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _516<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s plimsoll_cluster::id::ShardId,) { let plimsoll_cluster::meta::Refused::Moving(x0) = a else { loop {} }; let all = (x0,); all }
+fn _517<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s Option<u64>,) { let plimsoll_cluster::meta::Refused::OtherRevision(x0) = a else { loop {} }; let all = (x0,); all }
+fn _518<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s String,) { let plimsoll_cluster::meta::Refused::Invalid(x0) = a else { loop {} }; let all = (x0,); all }
+fn _519<'s>(a: &'s plimsoll_cluster::meta::Refused) -> (&'s u32, &'s u32,) { let plimsoll_cluster::meta::Refused::TooOld { writes: x0, reads: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _520(a: plimsoll_cluster::identity::JoinError) -> impl From<plimsoll_cluster::meta::Refused> { a }
+fn _521(a: plimsoll_cluster::member::RequestError) -> impl From<plimsoll_cluster::meta::Refused> { a }
+fn _522(a: plimsoll_cluster::meta::Refused) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _523(a: &plimsoll_cluster::meta::Role) { match a { plimsoll_cluster::meta::Role::Active | plimsoll_cluster::meta::Role::Draining | plimsoll_cluster::meta::Role::Leaving | plimsoll_cluster::meta::Role::Left => {} } }
+const _: () = { use plimsoll_cluster::meta::Role as E; assert!(E::Active as i64 == 0 && E::Draining as i64 == 1 && E::Leaving as i64 == 2 && E::Left as i64 == 3) };
+fn _525(a: plimsoll_cluster::meta::Role) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _526<'s>(a: &'s plimsoll_cluster::meta::Value) -> (&'s u64, &'s bytes::Bytes,) { let plimsoll_cluster::meta::Value { revision: x0, bytes: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _527(a: plimsoll_cluster::meta::Value) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const _: () = { use plimsoll_cluster::mirror as _0; };
+fn _529<'s>(a: &'s plimsoll_cluster::mirror::Layout) -> (&'s u32, &'s fn(&str) -> Option<plimsoll_cluster::id::ShardId>, &'s fn(&str) -> bool, &'s u64,) { let plimsoll_cluster::mirror::Layout { shards: x0, shard_of: x1, is_small: x2, record_max: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _530(a: plimsoll_cluster::mirror::Layout) -> impl Clone + Copy + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _531<'s>(a0: &'s plimsoll_cluster::mirror::Lead) -> plimsoll_cluster::mirror::Ticket { <plimsoll_cluster::mirror::Lead>::probe(a0) }
+fn _532(a: plimsoll_cluster::mirror::Lead) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
+fn _533<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: plimsoll::Offset) -> u64 { <plimsoll_cluster::mirror::Log>::saved_by_truncating(a0, a1) }
+fn _534<'s>(a0: &'s plimsoll_cluster::mirror::Log, a1: &[plimsoll::NewRecord<'_>]) -> Result<plimsoll_cluster::mirror::Ticket, plimsoll::error::AppendError> { <plimsoll_cluster::mirror::Log>::append_now(a0, a1) }
+fn _535(a: plimsoll_cluster::mirror::Log) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
+fn _536<'s>(a0: &'s plimsoll_cluster::mirror::Mirrors, a1: plimsoll_cluster::id::ShardId, a2: Option<String>) -> () { <plimsoll_cluster::mirror::Mirrors>::set_shard_trouble(a0, a1, a2) }
+fn _537(a: plimsoll_cluster::mirror::Mirrors) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
+fn _538<'s>(a: &'s plimsoll_cluster::mirror::Progress) -> (&'s u64, &'s u64, &'s u64, &'s Option<String>,) { let plimsoll_cluster::mirror::Progress { lacking: x0, fetched_bytes: x1, unwritten_bytes: x2, trouble: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _539(a: plimsoll_cluster::mirror::Progress) -> impl Clone + Default + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const fn _540<'s>(a0: &'s plimsoll_cluster::mirror::Reader) -> plimsoll::Offset { <plimsoll_cluster::mirror::Reader>::position(a0) }
+fn _541(a: plimsoll_cluster::mirror::Reader) -> impl Send + Sync + Unpin + std::fmt::Debug { a }
+fn _542(a: plimsoll_cluster::mirror::Replica) -> impl Send + Sync + Unpin + plimsoll_cluster::Machine + std::fmt::Debug { a }
+const _: () = { use plimsoll_cluster::mirror::Salvaged as _0; };
+fn _544<'s>(a: &'s plimsoll_cluster::mirror::Salvaged) -> (&'s plimsoll_cluster::meta::Journal,) { let plimsoll_cluster::mirror::Salvaged { journal: x0, .. } = a else { loop {} }; let all = (x0,); all }
+fn _545<'s>(a0: &'s plimsoll_cluster::mirror::Salvaged, a1: plimsoll_cluster::id::ShardId) -> Result<&'s plimsoll_cluster::mirror::SalvagedCopy, String> { <plimsoll_cluster::mirror::Salvaged>::shard(a0, a1) }
+fn _546(a: plimsoll_cluster::mirror::Salvaged) -> impl Send + Sync + Unpin + std::fmt::Debug { a }
+const _: () = { use plimsoll_cluster::mirror::SalvagedCopy as _0; };
+fn _548<'s>(a: &'s plimsoll_cluster::mirror::SalvagedCopy) -> (&'s usize, &'s plimsoll_cluster::id::Position, &'s plimsoll_cluster::mirror::Lead,) { let plimsoll_cluster::mirror::SalvagedCopy { node: x0, last: x1, lead: x2, .. } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _549(a: plimsoll_cluster::mirror::SalvagedCopy) -> impl Send + Sync + Unpin + std::fmt::Debug { a }
+const fn _550<'s>(a0: &'s plimsoll_cluster::mirror::Ticket) -> plimsoll::Offset { <plimsoll_cluster::mirror::Ticket>::expected_offset(a0) }
+fn _551(a: plimsoll_cluster::mirror::Ticket) -> impl Future<Output = Result<plimsoll::Appended, plimsoll::error::CommitError>> + Send + Sync + Unpin + std::fmt::Debug { a }
+const _: () = { use plimsoll_cluster::mirror::salvage as _0; };
+fn _553(a0: &[plimsoll::Node], a1: plimsoll_cluster::mirror::Layout) -> Result<plimsoll_cluster::mirror::Salvaged, String> { plimsoll_cluster::mirror::salvage(a0, a1) }
+const _: () = { use plimsoll_cluster::net as _0; };
+const _: () = { use plimsoll_cluster::net::CALLS as _0; };
+fn _556() -> &'static [u8] { plimsoll_cluster::net::CALLS }
+fn _557(a: plimsoll_cluster::net::Guest) -> tokio_rustls::server::TlsStream<tokio::net::TcpStream> { a }
+fn _558<'s>(a: &'s plimsoll_cluster::net::Options) -> (&'s plimsoll_cluster::meta::About, &'s plimsoll_cluster::net::Secret, &'s Vec<String>, &'s std::time::Duration, &'s plimsoll_cluster::Tuning,) { let plimsoll_cluster::net::Options { about: x0, secret: x1, join: x2, join_timeout: x3, tuning: x4 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4,); all }
+fn _559(a: plimsoll_cluster::net::Options) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
+fn _560(a: &plimsoll_cluster::net::ProposeError) { match a { plimsoll_cluster::net::ProposeError::Refused(_) | plimsoll_cluster::net::ProposeError::Unknown => {} } }
+fn _561<'s>(a: &'s plimsoll_cluster::net::ProposeError) -> (&'s plimsoll_cluster::member::Refusal,) { let plimsoll_cluster::net::ProposeError::Refused(x0) = a else { loop {} }; let all = (x0,); all }
+fn _562(a: plimsoll_cluster::net::ProposeError) -> impl Clone + Copy + Eq + From<plimsoll_cluster::member::Refusal> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _563(a: &plimsoll_cluster::net::Purpose) { match a { plimsoll_cluster::net::Purpose::Fetch | plimsoll_cluster::net::Purpose::Requests | plimsoll_cluster::net::Purpose::Transfers => {} } }
+const _: () = { use plimsoll_cluster::net::Purpose as E; assert!(E::Fetch as i64 == 4294967295 && E::Requests as i64 == 4294967294 && E::Transfers as i64 == 4294967293) };
+fn _565(a: plimsoll_cluster::net::Purpose) -> impl Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+const fn _566<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> plimsoll_cluster::id::NodeId { <plimsoll_cluster::net::Running<M>>::id(a0) }
+const fn _567<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> plimsoll_cluster::id::Key { <plimsoll_cluster::net::Running<M>>::cluster(a0) }
+fn _568<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>, a1: plimsoll_cluster::id::NodeId, a2: &str, a3: plimsoll_cluster::net::Purpose) -> impl Future<Output = std::io::Result<plimsoll_cluster::net::Visit>> + Send { <plimsoll_cluster::net::Running<M>>::visit_node(a0, a1, a2, a3) }
+fn _569<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>, a1: &str) -> Option<String> { <plimsoll_cluster::net::Running<M>>::failure(a0, a1) }
+fn _570<'s, M: plimsoll_cluster::Machine + Send + 'static>(a0: &'s plimsoll_cluster::net::Running<M>) -> Option<String> { <plimsoll_cluster::net::Running<M>>::refusal(a0) }
+fn _571<M>(a: plimsoll_cluster::net::Running<M>) -> impl Send { a }
+fn _572<M>(a: plimsoll_cluster::net::Running<M>) -> impl Sync { a }
+fn _573<M>(a: plimsoll_cluster::net::Running<M>) -> impl Unpin { a }
+fn _574<M: std::fmt::Debug>(a: plimsoll_cluster::net::Running<M>) -> impl std::fmt::Debug { a }
+fn _575<M>(a: plimsoll_cluster::net::Running<M>) -> impl Clone { a }
+fn _576(a: plimsoll_cluster::net::Secret) -> impl Clone + Send + Sync + Unpin + std::fmt::Debug { a }
+fn _577(a: &plimsoll_cluster::net::StartError) { match a { plimsoll_cluster::net::StartError::Join(_) | plimsoll_cluster::net::StartError::Address(_) | plimsoll_cluster::net::StartError::Unanswered(_) => {} } }
+fn _578<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s plimsoll_cluster::identity::JoinError,) { let plimsoll_cluster::net::StartError::Join(x0) = a else { loop {} }; let all = (x0,); all }
+fn _579<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s String,) { let plimsoll_cluster::net::StartError::Address(x0) = a else { loop {} }; let all = (x0,); all }
+fn _580<'s>(a: &'s plimsoll_cluster::net::StartError) -> (&'s String,) { let plimsoll_cluster::net::StartError::Unanswered(x0) = a else { loop {} }; let all = (x0,); all }
+fn _581(a: plimsoll_cluster::net::StartError) -> impl Clone + Eq + From<plimsoll_cluster::identity::JoinError> + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _582(a: plimsoll_cluster::net::Visit) -> tokio_rustls::client::TlsStream<tokio::net::TcpStream> { a }
+fn _583<T: serde::de::DeserializeOwned>(a0: &mut (impl Send + tokio::io::AsyncRead + Unpin)) -> impl Future<Output = std::io::Result<T>> + Send { plimsoll_cluster::net::receive(a0) }
+fn _584(a0: &mut (impl Send + tokio::io::AsyncWrite + Unpin), a1: &(impl Sync + serde::ser::Serialize)) -> impl Future<Output = std::io::Result<()>> + Send { plimsoll_cluster::net::send(a0, a1) }
+const _: () = { use plimsoll_cluster::wire as _0; };
+fn _586<'s>(a: &'s plimsoll_cluster::wire::Beat) -> (&'s String, &'s std::time::Duration, &'s Vec<plimsoll_cluster::wire::Led>, &'s Vec<plimsoll_cluster::id::GroupId>,) { let plimsoll_cluster::wire::Beat { address: x0, uptime: x1, leads: x2, unfit: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _587(a: plimsoll_cluster::wire::Beat) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _588(a: &plimsoll_cluster::wire::Body) { match a { plimsoll_cluster::wire::Body::Append { after: _, commit: _, entries: _ } | plimsoll_cluster::wire::Body::Appended { index: _, commit: _ } | plimsoll_cluster::wire::Body::Rejected { index: _, hint: _, commit: _ } | plimsoll_cluster::wire::Body::Heartbeat { commit: _ } | plimsoll_cluster::wire::Body::Heard { commit: _ } | plimsoll_cluster::wire::Body::Snapshot(_) | plimsoll_cluster::wire::Body::Ask { is_pre_vote: _, last: _, commit: _, is_handover: _ } | plimsoll_cluster::wire::Body::Vote { is_pre_vote: _, is_granted: _, commit: _ } | plimsoll_cluster::wire::Body::TakeOver => {} } }
+fn _589<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s plimsoll_cluster::id::Position, &'s u64, &'s Vec<plimsoll_cluster::wire::Entry>,) { let plimsoll_cluster::wire::Body::Append { after: x0, commit: x1, entries: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _590<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64, &'s u64,) { let plimsoll_cluster::wire::Body::Appended { index: x0, commit: x1 } = a else { loop {} }; let all = (x0, x1,); all }
+fn _591<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64, &'s plimsoll_cluster::id::Position, &'s u64,) { let plimsoll_cluster::wire::Body::Rejected { index: x0, hint: x1, commit: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _592<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64,) { let plimsoll_cluster::wire::Body::Heartbeat { commit: x0 } = a else { loop {} }; let all = (x0,); all }
+fn _593<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s u64,) { let plimsoll_cluster::wire::Body::Heard { commit: x0 } = a else { loop {} }; let all = (x0,); all }
+fn _594<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s plimsoll_cluster::wire::Snapshot,) { let plimsoll_cluster::wire::Body::Snapshot(x0) = a else { loop {} }; let all = (x0,); all }
+fn _595<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s bool, &'s plimsoll_cluster::id::Position, &'s plimsoll_cluster::id::Position, &'s bool,) { let plimsoll_cluster::wire::Body::Ask { is_pre_vote: x0, last: x1, commit: x2, is_handover: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _596<'s>(a: &'s plimsoll_cluster::wire::Body) -> (&'s bool, &'s bool, &'s plimsoll_cluster::id::Position,) { let plimsoll_cluster::wire::Body::Vote { is_pre_vote: x0, is_granted: x1, commit: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _597(a: plimsoll_cluster::wire::Body) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _598<'s>(a: &'s plimsoll_cluster::wire::Entry) -> (&'s plimsoll_cluster::id::Position, &'s bool, &'s bytes::Bytes,) { let plimsoll_cluster::wire::Entry { at: x0, is_change: x1, data: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _599(a: plimsoll_cluster::wire::Entry) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _600<'s>(a: &'s plimsoll_cluster::wire::Envelope) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::id::NodeId, &'s plimsoll_cluster::levels::Label, &'s Vec<plimsoll_cluster::wire::Part>,) { let plimsoll_cluster::wire::Envelope { cluster: x0, from: x1, to: x2, label: x3, parts: x4 } = a else { loop {} }; let all = (x0, x1, x2, x3, x4,); all }
+fn _601(a: plimsoll_cluster::wire::Envelope) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _602(a: &plimsoll_cluster::wire::Frame) { match a { plimsoll_cluster::wire::Frame::Join(_, _) | plimsoll_cluster::wire::Frame::Welcome(_, _, _) | plimsoll_cluster::wire::Frame::Unwelcome(_, _) | plimsoll_cluster::wire::Frame::Member(_) => {} } }
+fn _603<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::About,) { let plimsoll_cluster::wire::Frame::Join(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _604<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::id::NodeId,) { let plimsoll_cluster::wire::Frame::Welcome(x0, x1, x2) = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _605<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::id::Key, &'s plimsoll_cluster::meta::Refused,) { let plimsoll_cluster::wire::Frame::Unwelcome(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _606<'s>(a: &'s plimsoll_cluster::wire::Frame) -> (&'s plimsoll_cluster::wire::Envelope,) { let plimsoll_cluster::wire::Frame::Member(x0) = a else { loop {} }; let all = (x0,); all }
+fn _607(a: plimsoll_cluster::wire::Frame) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _608<'s>(a: &'s plimsoll_cluster::wire::Led) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::id::Position, &'s Vec<plimsoll_cluster::levels::Standing>,) { let plimsoll_cluster::wire::Led { group: x0, committed: x1, copies: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _609(a: plimsoll_cluster::wire::Led) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _610<'s>(a: &'s plimsoll_cluster::wire::Message) -> (&'s plimsoll_cluster::id::CopyId, &'s plimsoll_cluster::id::CopyId, &'s u64, &'s plimsoll_cluster::wire::Body,) { let plimsoll_cluster::wire::Message { from: x0, to: x1, term: x2, body: x3 } = a else { loop {} }; let all = (x0, x1, x2, x3,); all }
+fn _611(a: plimsoll_cluster::wire::Message) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _612(a: &plimsoll_cluster::wire::Part) { match a { plimsoll_cluster::wire::Part::Beat(_) | plimsoll_cluster::wire::Part::Raft(_, _) | plimsoll_cluster::wire::Part::Request(_, _) | plimsoll_cluster::wire::Part::Declined(_) | plimsoll_cluster::wire::Part::HasLeft => {} } }
+fn _613<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s plimsoll_cluster::wire::Beat,) { let plimsoll_cluster::wire::Part::Beat(x0) = a else { loop {} }; let all = (x0,); all }
+fn _614<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s plimsoll_cluster::id::GroupId, &'s plimsoll_cluster::wire::Message,) { let plimsoll_cluster::wire::Part::Raft(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _615<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s u64, &'s plimsoll_cluster::meta::Command,) { let plimsoll_cluster::wire::Part::Request(x0, x1) = a else { loop {} }; let all = (x0, x1,); all }
+fn _616<'s>(a: &'s plimsoll_cluster::wire::Part) -> (&'s u64,) { let plimsoll_cluster::wire::Part::Declined(x0) = a else { loop {} }; let all = (x0,); all }
+fn _617(a: plimsoll_cluster::wire::Part) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _618<'s>(a: &'s plimsoll_cluster::wire::Snapshot) -> (&'s plimsoll_cluster::id::Position, &'s plimsoll_cluster::members::Members, &'s bytes::Bytes,) { let plimsoll_cluster::wire::Snapshot { at: x0, members: x1, state: x2 } = a else { loop {} }; let all = (x0, x1, x2,); all }
+fn _619(a: plimsoll_cluster::wire::Snapshot) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + for<'de> serde::de::Deserialize<'de> + serde::ser::Serialize + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
+fn _620(a: plimsoll_cluster::disk::DiskFault) -> impl From<plimsoll_cluster::wire::Unreadable> { a }
+fn _621(a: plimsoll_cluster::wire::Unreadable) -> impl Clone + Eq + PartialEq + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe { a }
