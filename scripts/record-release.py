@@ -3,8 +3,9 @@
 
 record-release.py [PROGRAM]
 
-Writes data directories that it made, adds its public Rust names, and replaces the other lists of its interface. PROGRAM is its
-`plimsoll`, built by this script if it is not named. Needs git and tar; CARGO_TARGET_DIR is honoured.
+Stores its routes and data directories with queues, and adds its public Rust items, options and metrics to those of earlier
+releases. It does not make the files features.*. PROGRAM is its `plimsoll`, built by this script if it is not named.
+Needs git, tar and gzip; CARGO_TARGET_DIR is honoured.
 """
 import contextlib
 import json
@@ -13,7 +14,6 @@ import pathlib
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.parse
 
@@ -144,29 +144,17 @@ def record_data(program, folder):
         stored, routes = record_directory(program, folder / f"{how}.tar.gz", end, all_kinds)
         (folder / f"{how}.json").write_text(lines(stored, 2) + "\n")
     record_directory(program, folder / "early.tar.gz", signal.SIGKILL, read_early)
-    (RELEASED / "interface/openapi.json").write_text(lines(without_texts(routes), 3) + "\n")
-
-
-def record_names():
-    """Rustdoc's JSON is not stable yet. Only rustdoc is told to give it, so that nothing else is built anew."""
-    with tempfile.TemporaryDirectory() as scratch:
-        rustdoc = pathlib.Path(scratch, "rustdoc")
-        rustdoc.write_text('#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n')
-        rustdoc.chmod(0o755)
-        for crate in ("plimsoll", "plimsoll-broker-core", "plimsoll-broker", "plimsoll-client", "plimsoll-cluster"):
-            command = ["cargo", "rustdoc", "-p", crate, "--lib", "--", "-Zunstable-options", "--output-format=json"]
-            subprocess.run(command, check=True, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)})
-    subprocess.run([sys.executable, ROOT / "scripts/list-public-names.py", TARGET / "doc", RELEASED / "interface/names"], check=True)
+    (folder / "openapi.json").write_text(lines(without_texts(routes), 3) + "\n")
 
 
 def main():
     commit = subprocess.run(["git", "rev-parse", "--short=7", "HEAD"], check=True, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if len(sys.argv) == 1:
         subprocess.run(["cargo", "build", "-p", "plimsoll-command"], check=True, cwd=ROOT)
-    program = sys.argv[1] if len(sys.argv) > 1 else str(TARGET / "debug/plimsoll")
+    program = os.path.abspath(sys.argv[1]) if len(sys.argv) > 1 else str(TARGET / "debug/plimsoll")
     record_data(program, RELEASED / "stored" / commit.stdout.strip())
-    record_names()
-    # These tests write their lists for the program that is named here.
+    subprocess.run([sys.executable, ROOT / "scripts/list-public-names.py", "--release"], check=True)
+    # These tests extend their lists by the program that is named here.
     tests = ["cargo", "test", "-p", "plimsoll-command", "--test", "released", "command::"]
     subprocess.run(tests, check=True, cwd=ROOT, env={**os.environ, "PLIMSOLL_RELEASE": program})
 

@@ -3,7 +3,6 @@
 mod faults;
 mod keys;
 pub(crate) mod nodes;
-mod released;
 mod schedules;
 mod shared;
 mod skips;

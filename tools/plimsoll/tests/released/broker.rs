@@ -1,7 +1,7 @@
 //! A broker of today in this process, with a clock of the test's choice, and the simplest client.
 
 use plimsoll::clock::{Clock, SystemClock};
-use plimsoll_broker::broker::{Broker, BrokerOptions};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions};
 use plimsoll_broker::http::{HttpOptions, Listener, Server};
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -59,15 +59,31 @@ pub(crate) struct Served {
 impl Served {
     /// Opens a data directory with default settings.
     pub(crate) fn start(data: &Path, clock: &Arc<ClockFrom>) -> Self {
+        Self::open(data, clock, None)
+    }
+
+    /// The same, or a node of a cluster with its address and the secret.
+    pub(crate) fn open(data: &Path, clock: &Arc<ClockFrom>, node: Option<(String, &[u8])>) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         let mut options = BrokerOptions::new(vec![data.to_path_buf()]);
         options.clock = Some(Arc::<ClockFrom>::clone(clock));
-        let broker = runtime.block_on(Broker::start(options)).unwrap();
+        let broker = runtime.block_on(async {
+            let Some((address, secret)) = node else {
+                return Broker::start(options).await.unwrap();
+            };
+            let listener = tokio::net::TcpListener::bind(&address).await.unwrap();
+            let cluster = ClusterOptions::new(listener, address, secret).unwrap();
+            Box::pin(Broker::start_in_cluster(options, cluster)).await.unwrap()
+        });
         let entered = runtime.enter();
         let listener = Listener::bind(HttpOptions::new(SocketAddr::from(([127, 0, 0, 1], 0))));
         let server = listener.unwrap().serve(broker.clone());
         drop(entered);
         Self { runtime, broker, server }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.server.address())
     }
 
     /// Ends it in order.

@@ -94,12 +94,17 @@ fn described(words: &[String], all: &mut BTreeSet<String>) {
 }
 
 /// Each metric with its type and labels; values of a label where they are a fixed set.
-fn metrics() -> BTreeSet<String> {
+fn metrics(in_cluster: bool) -> BTreeSet<String> {
     let scratch = tempfile::tempdir().unwrap();
     let mut serve = program();
     serve
         .args(["serve", "--json", "--listen", "127.0.0.1:0", "--data"])
         .arg(scratch.path().join("data"));
+    if in_cluster {
+        let secret = scratch.path().join("secret");
+        std::fs::write(&secret, "a secret for this test and for nothing else").unwrap();
+        serve.args(["--cluster", "127.0.0.1:0", "--secret-file"]).arg(secret);
+    }
     let mut child = serve.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -113,8 +118,8 @@ fn metrics() -> BTreeSet<String> {
         stream.read_to_string(&mut answer).unwrap();
         answer
     };
-    ask("PUT /api/v1/queue/jobs");
-    let text = ask("GET /metrics");
+    testkit::until_long("a queue", || ask("PUT /api/v1/queue/jobs").starts_with("HTTP/1.1 2"));
+    let text = ask("GET /metrics") + &ask("GET /metrics?queue=jobs");
     child.kill().unwrap();
     child.wait().unwrap();
     let mut all = BTreeSet::new();
@@ -127,7 +132,11 @@ fn metrics() -> BTreeSet<String> {
             .flat_map(|(labels, _)| labels.split(','))
             .filter_map(|one| one.split_once('='))
         {
-            let value = if ["dir", "queue"].contains(&label) { "" } else { value };
+            let value = if ["dir", "queue", "shard", "trouble", "version"].contains(&label) {
+                ""
+            } else {
+                value
+            };
             all.insert(format!("{name}{{{label}={value}}}"));
         }
     }
@@ -135,14 +144,17 @@ fn metrics() -> BTreeSet<String> {
     all
 }
 
-/// What is lost of the stored list; writes the list instead where another program is named.
+/// What is lost of the stored list. Where another program is named, its lines are added first.
 fn lost(file: &str, now: &BTreeSet<String>) -> Vec<String> {
+    let file = released("interface").join(file);
+    let text = std::fs::read_to_string(&file).unwrap();
+    let mut then: BTreeSet<String> = text.lines().map(str::to_owned).collect();
     if std::env::var_os("PLIMSOLL_RELEASE").is_some() {
-        let text: String = now.iter().map(|line| format!("{line}\n")).collect();
-        std::fs::write(released("interface").join(file), text).unwrap();
+        // What has become optional must stay so.
+        then.retain(|line| !line.starts_with("needs: "));
+        then.extend(now.iter().cloned());
+        std::fs::write(file, String::from_iter(then.iter().map(|of| format!("{of}\n")))).unwrap();
     }
-    let text = std::fs::read_to_string(released("interface").join(file)).unwrap();
-    let then: BTreeSet<String> = text.lines().map(str::to_owned).collect();
     missing(&then, now)
 }
 
@@ -168,7 +180,7 @@ fn the_released_command_line_is_taken() {
 
 #[test]
 fn the_released_metrics_are_told() {
-    hold(&lost("metrics.txt", &metrics()), METRICS);
+    hold(&lost("metrics.txt", &(&metrics(false) | &metrics(true))), METRICS);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! What a later version took away on purpose, and why: the one list of it. Adding needs no entry.
 //!
+//! `docs/operating/upgrading.md` lists the Rust types that grew before 24d5fc9. Their earlier shapes cannot be held too.
+//!
 //! # Input that was accepted and is refused now
 //!
 //! The stored interface does not show these, so they have no line in the lists below.
@@ -15,8 +17,11 @@
 /// A line as the failing test prints it, and the reason: what was wrong, and what its users do now.
 type Corrected = (&'static str, &'static str);
 
-/// Of routes, parameters, fields and error codes.
-pub(crate) const ROUTES: &[Corrected] = &[
+/// Of routes, parameters, fields and error codes, by release.
+pub(crate) const ROUTES: &[(&str, &[Corrected])] =
+    &[("06809b9", FIRST_ROUTES), ("2173a34", SECOND_ROUTES)];
+
+const FIRST_ROUTES: &[Corrected] = &[
     ("GET /api/v1/queue: 200.queues[].messages: \"ready\" may be missing now", UNKNOWN),
     ("GET /api/v1/queue: 200.queues[].messages: \"in_flight\" may be missing now", UNKNOWN),
     ("GET /api/v1/queue: 200.queues[].messages: \"delayed\" may be missing now", UNKNOWN),
@@ -60,7 +65,7 @@ pub(crate) const ROUTES: &[Corrected] = &[
 ];
 
 /// Of those that the second release added.
-pub(crate) const SECOND_ROUTES: &[Corrected] = &[
+const SECOND_ROUTES: &[Corrected] = &[
     ("POST /api/v1/queue/{queue}/redrive: 200: \"stay\" may be missing now", OMITTED),
     ("POST /api/v1/queue/{queue}/redrive: 200: \"more\" may be missing now", OMITTED),
 ];

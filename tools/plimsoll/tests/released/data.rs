@@ -5,7 +5,7 @@
 //! Needs the programs `tar` and `gzip`, which each Linux has.
 
 use crate::broker::{ClockFrom, Served, queue};
-use crate::{read_json, released};
+use crate::{read_json, releases};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -98,20 +98,13 @@ fn keys_hold(broker: &Served) {
     }
 }
 
-fn releases() -> Vec<PathBuf> {
-    let releases = std::fs::read_dir(released("stored")).unwrap();
-    let releases: Vec<_> = releases.map(|release| release.unwrap().path()).collect();
-    assert!(!releases.is_empty());
-    releases
-}
-
 /// That of each release.
 fn each_opens_whole(how: &str) {
     releases().iter().for_each(|release| opens_whole(release, how));
 }
 
 /// The data directory, in a folder that goes when it is dropped.
-fn unpacked(release: &Path, how: &str) -> (tempfile::TempDir, PathBuf) {
+pub(crate) fn unpacked(release: &Path, how: &str) -> (tempfile::TempDir, PathBuf) {
     println!("{}, {how}", release.display());
     let scratch = tempfile::tempdir().unwrap();
     let mut unpack = Command::new("tar");

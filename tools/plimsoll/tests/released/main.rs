@@ -12,6 +12,7 @@ mod broker;
 mod command;
 mod corrections;
 mod data;
+mod features;
 mod names;
 mod routes;
 
@@ -20,6 +21,14 @@ use std::path::{Path, PathBuf};
 /// A file or folder of what was released.
 fn released(name: &str) -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released")).join(name)
+}
+
+/// The folder of each release.
+fn releases() -> Vec<PathBuf> {
+    let releases = std::fs::read_dir(released("stored")).unwrap();
+    let releases: Vec<_> = releases.map(|release| release.unwrap().path()).collect();
+    assert!(!releases.is_empty());
+    releases
 }
 
 fn read_json(path: &Path) -> serde_json::Value {

@@ -1,10 +1,11 @@
-//! The routes of the release are held to those of today: `openapi.json` of both. A unit test of the broker holds today's file
+//! The routes of each release are held to those of today: `openapi.json` of both. A unit test of the broker holds today's file
 //! to its code.
 //!
 //! What this does not see: rules that stand only in descriptions, such as the most bytes of a name, and what a route does.
 
-use super::corrections::{ROUTES, SECOND_ROUTES, hold};
-use super::{read_json, released};
+use super::broker::{ClockFrom, Served};
+use super::corrections::{ROUTES, hold};
+use super::{read_json, released, releases};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -263,20 +264,50 @@ fn narrowed(then: &Value, now: &Value) -> Vec<String> {
     comparison.lost
 }
 
+fn today() -> Value {
+    serde_json::from_str(include_str!("../../../../broker/openapi.json")).unwrap()
+}
+
 #[test]
-fn every_released_route_is_served() {
-    let text = include_str!("../../../../broker/openapi.json");
-    let now = serde_json::from_str(text).unwrap();
-    hold(&narrowed(&read_json(&released("interface/openapi.json")), &now), ROUTES);
+fn every_released_route_is_documented() {
+    let mut now = today();
+    // The document has each operation once. The next test shows that the plural answers too.
+    let schedules = members(now.get("paths")).filter(|(path, _)| path.contains("}/schedules"));
+    let plural = schedules.map(|(path, of)| (path.replace("/queue/", "/queues/"), of.clone()));
+    for (path, methods) in Vec::from_iter(plural) {
+        now["paths"][path] = methods;
+    }
+    for release in releases() {
+        println!("{}", release.display());
+        let corrected = ROUTES.iter().find(|(commit, _)| release.ends_with(commit));
+        let lost = narrowed(&read_json(&release.join("openapi.json")), &now);
+        hold(&lost, corrected.map_or(&[], |(_, lines)| lines));
+    }
+}
+
+#[test]
+fn every_released_path_takes_its_methods() {
+    let scratch = tempfile::tempdir().unwrap();
+    let broker = Served::start(&scratch.path().join("data"), &ClockFrom::new(2_000_000_000_000));
+    for release in releases() {
+        for (path, methods) in members(read_json(&release.join("openapi.json")).get("paths")) {
+            // No route has this method, so the answer lists the others.
+            let reply =
+                testkit::http::ask(&broker.url(), "TRACE", &path.replace(['{', '}'], ""), "");
+            let allowed = reply.header("allow").unwrap_or_default().to_lowercase();
+            assert!(
+                members(Some(methods)).all(|(of, _)| allowed.contains(of)),
+                "{path}: {reply:?}"
+            );
+        }
+    }
+    broker.stop();
 }
 
 /// Generated clients name their types by these. A name must stay with its fields or its values.
 #[test]
-fn schemas_keep_their_names_and_the_second_release_is_served() {
-    let now: Value = serde_json::from_str(include_str!("../../../../broker/openapi.json")).unwrap();
-    let second = read_json(&released("stored/2173a34/openapi.json"));
-    hold(&narrowed(&second, &now), SECOND_ROUTES);
-    let first = read_json(&released("interface/openapi.json"));
+fn schemas_keep_their_names() {
+    let now = today();
     let marks = |document: &Value, name: &str| {
         let ways = ways(document, &document["components"]["schemas"][name]);
         let fields = ways
@@ -287,8 +318,10 @@ fn schemas_keep_their_names_and_the_second_release_is_served() {
             fields.chain(ways.iter().filter_map(|way| Some(way.get("const")?.to_string()))),
         )
     };
-    // The second release had swapped these two.
-    for (then, swapped) in [(&first, &[][..]), (&second, &["Settled", "Settled2"])] {
+    for release in releases() {
+        let then = &read_json(&release.join("openapi.json"));
+        // The second release had swapped these two.
+        let swapped = if release.ends_with("2173a34") { &["Settled", "Settled2"][..] } else { &[] };
         for (name, _) in members(then.pointer("/components/schemas"))
             .filter(|(of, _)| !swapped.contains(&of.as_str()))
         {
@@ -305,7 +338,7 @@ fn schemas_keep_their_names_and_the_second_release_is_served() {
 #[test]
 fn a_break_is_found() {
     const QUEUE: &str = "/paths/~1api~1v1~1queue~1{queue}";
-    let then = read_json(&released("interface/openapi.json"));
+    let then = read_json(&released("stored/06809b9/openapi.json"));
     assert_eq!(narrowed(&then, &then), [""; 0]);
     let schema = |name: &str| format!("/components/schemas/{name}");
     let cases = [
@@ -372,7 +405,7 @@ fn a_break_is_found() {
 
 #[test]
 fn an_addition_is_free() {
-    let then = read_json(&released("interface/openapi.json"));
+    let then = read_json(&released("stored/06809b9/openapi.json"));
     let mut now = then.clone();
     let text = json!({"type": "string"});
     let mut add = |place: &str, key: &str, value: &Value| {
