@@ -14,5 +14,6 @@ pub mod report;
 pub mod scenario;
 pub mod server;
 pub mod stats;
+mod wall_clock;
 
 pub use testkit::{group, mounts};

@@ -2,24 +2,28 @@
 
 use super::fill::mount;
 use super::pulse::preload;
-use crate::client::{Answer, Publish, Receive, Refusal, Settled, Stored, Wire, raw, settings};
+use crate::client::{
+    Answer, Client, Publish, Receive, Refusal, Settled, Stored, Wire, raw, settings,
+};
 use crate::mounts::Mount;
 use crate::place::{Filler, room};
 use crate::report::Report;
 use crate::server::{Server, Setup};
 use crate::stats::{Millis, Times};
+use crate::wall_clock::WallClock;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use testkit::PATIENCE;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Runs the small cases
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Only this one: B11, F7, F8, J2, J5 or stop
+    /// Only this one: B11, F7, F8, J2, J5, K1 or stop
     #[arg(long)]
     pub only: Option<String>,
 }
@@ -30,7 +34,7 @@ pub struct Args {
 /// A broker does not start or answer.
 pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
     let wanted = |name: &str| args.only.as_deref().is_none_or(|only| only == name);
-    for name in ["B11", "F7", "F8", "J2", "J5", "stop"] {
+    for name in ["B11", "F7", "F8", "J2", "J5", "K1", "stop"] {
         if !wanted(name) {
             continue;
         }
@@ -41,6 +45,7 @@ pub async fn run(args: &Args, report: &mut Report) -> anyhow::Result<()> {
             "F8" => case_f8(&mut own).await,
             "J2" => case_j2(&mut own).await,
             "J5" => case_j5(&mut own).await,
+            "K1" => case_k1(&mut own).await,
             _ => stop(&mut own).await,
         };
         if let Err(error) = ran {
@@ -577,5 +582,56 @@ pub async fn stop(report: &mut Report) -> anyhow::Result<()> {
         ready == Some(confirmed),
         format!("{confirmed} were confirmed, {ready:?} are there"),
     );
+    Ok(())
+}
+
+/// K1: the wall clock is set an hour ahead, and then an hour behind. That ends no long lease, and keeps no short one.
+///
+/// # Errors
+/// The broker does not start or answer, or does not see the clock.
+pub async fn case_k1(report: &mut Report) -> anyhow::Result<()> {
+    let clock = match WallClock::new() {
+        Ok(clock) => clock,
+        Err(why) => {
+            *report = Report::skipped("K1", why);
+            return Ok(());
+        }
+    };
+    let home = tempfile::tempdir()?;
+    let server = Server::started(Setup { env: clock.env(), ..Setup::new(home.path()) }).await?;
+    let mut client = server.client(Wire::H1);
+    for queue in ["long", "short", "traffic"] {
+        client.declare(queue, &settings()).await.done()?;
+        client.publish(queue, &message("x", None)).await.done()?;
+    }
+    let lease = async |client: &mut Client, queue: &str, seconds| {
+        let lease = Some(Duration::from_secs(seconds));
+        let ask = Receive { wait: Duration::from_secs(20), lease, ..Receive::now(1) };
+        let (mut messages, _) = client.receive(queue, &ask).await.done()?;
+        messages.pop().with_context(|| format!("queue {queue} delivers nothing"))
+    };
+    let long = lease(&mut client, "long", 1_800).await?;
+    lease(&mut client, "short", 3).await?;
+    for hours in [1, -1] {
+        clock.set(hours)?;
+        let begun = Instant::now();
+        loop {
+            client.publish("traffic", &message("x", None)).await.done()?;
+            let stamp = lease(&mut client, "traffic", 1_800).await?.first_delivered_ms;
+            let stamp = Duration::from_millis(stamp.context("a delivery has no time")?);
+            let ahead = stamp.as_secs_f64() - UNIX_EPOCH.elapsed()?.as_secs_f64();
+            if (ahead / 3_600.0 - f64::from(hours)).abs() < 0.1 {
+                break;
+            }
+            anyhow::ensure!(begun.elapsed() < PATIENCE, "the broker's clock is not at {hours:+} h");
+            sleep(Duration::from_millis(50)).await;
+        }
+        lease(&mut client, "short", 3).await?;
+        let (again, _) = client.receive("long", &Receive::now(1)).await.done()?;
+        report.expect(again.is_empty(), format!("a lease has ended early at {hours:+} h"));
+    }
+    let acked = client.settle("long", "ack", &[long.receipt]).await.done()?;
+    report.expect(acked == [Settled::Done], format!("an ack within its lease gets {acked:?}"));
+    report.line("steps of the clock", 2);
     Ok(())
 }

@@ -115,8 +115,8 @@ fn case_J5_planted_links_lead_nowhere() {
 }
 
 #[test]
-fn case_K1_the_wall_clock_moves() {
-    testkit::skip("case_K1", "the wall clock of one process cannot be moved from outside");
+fn case_K1_steps_of_the_wall_clock_end_no_lease_and_keep_none() {
+    lab("case_K1", async |report| small::case_k1(report).await);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use crate::hangfs::HangFs;
 use crate::mounts::Mount;
 use crate::place::Filler;
 use crate::server::{Server, Setup};
+use crate::wall_clock::WallClock;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -22,8 +22,8 @@ pub(super) enum Fault {
 pub(super) struct Surroundings {
     fuse: HangFs,
     disk: Mount,
-    home: tempfile::TempDir,
-    faketime: String,
+    _home: tempfile::TempDir,
+    clock: WallClock,
     /// When the disk certainly hung.
     pub(super) hangs: Vec<Range<Duration>>,
 }
@@ -31,33 +31,23 @@ pub(super) struct Surroundings {
 impl Surroundings {
     /// The error says what this machine lacks.
     pub(super) fn new(disk_bytes: u64) -> Result<Self, String> {
-        let places = [&format!("lib/{}-linux-gnu", std::env::consts::ARCH), "lib64", "lib"];
-        let paths = places.map(|place| format!("/usr/{place}/faketime/libfaketimeMT.so.1"));
-        let faketime = paths.into_iter().find(|path| PathBuf::from(path).exists());
-        let faketime = faketime.ok_or("libfaketime is not installed")?;
+        let clock = WallClock::new()?;
         let home = tempfile::tempdir().map_err(|error| error.to_string())?;
         let (disk, at) = (Mount::tmpfs(disk_bytes)?, home.path().join("disk"));
         std::fs::create_dir(&at).map_err(|error| error.to_string())?;
-        Ok(Self { fuse: HangFs::mount(disk.path(), &at)?, disk, home, faketime, hangs: Vec::new() })
+        Ok(Self {
+            fuse: HangFs::mount(disk.path(), &at)?,
+            disk,
+            _home: home,
+            clock,
+            hangs: Vec::new(),
+        })
     }
 
     pub(super) async fn start(&self) -> anyhow::Result<Server> {
-        let clock = self.set_clock(0)?.display().to_string();
-        let env = [
-            ("LD_PRELOAD", self.faketime.as_str()),
-            ("FAKETIME_TIMESTAMP_FILE", &clock),
-            ("FAKETIME_CACHE_DURATION", "0"),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-            ("FAKETIME_DISABLE_SHM", "1"),
-        ];
-        let env = env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
+        self.clock.set(0)?;
+        let env = self.clock.env();
         Server::started(Setup { env, ..Setup::new(&self.fuse.path().join("data")) }).await
-    }
-
-    fn set_clock(&self, days: i32) -> std::io::Result<PathBuf> {
-        let [new, path] = ["clock.new", "clock"].map(|name| self.home.path().join(name));
-        std::fs::write(&new, format!("{days:+}d"))?;
-        std::fs::rename(new, &path).map(|()| path)
     }
 
     /// Causes a fault, and ends it after `time` if it lasts.
@@ -70,7 +60,7 @@ impl Surroundings {
     ) -> anyhow::Result<()> {
         match fault {
             Fault::Kill => drop(server.restart().await?),
-            Fault::Clock(days) => drop(self.set_clock(days)?),
+            Fault::Clock(days) => self.clock.set(24 * days)?,
             Fault::SlowSync => {
                 self.fuse.hang().set(true);
                 let from = begun.elapsed();
