@@ -11,7 +11,6 @@ use faultlab::sim::planted::{CAN_PLANT, Caught, KNOWN, Known, noticed_by_lives};
 use plimsoll::planted::Fault;
 use serde_json::json;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) const NOT_HERE: &str = "this build plants no fault: it needs debug assertions, as in \
                                    `cargo run --profile lab -p faultlab -- …`";
@@ -21,12 +20,12 @@ pub(crate) const NOT_HERE: &str = "this build plants no fault: it needs debug as
 pub(crate) struct Args {
     /// Which mistakes; all if none is named.
     fault: Vec<String>,
-    /// One by the day, or by --seed; and the engine without it, which must not trip.
-    #[arg(long, conflicts_with = "fault")]
-    daily: bool,
-    /// Which second crashes are taken, and which mistake is today's.
+    /// Also run each check without its mistake, where it must not trip.
     #[arg(long)]
-    seed: Option<u64>,
+    clean: bool,
+    /// Which second crashes are taken.
+    #[arg(long, default_value_t = 7)]
+    seed: u64,
     /// Also say which of so many nodes is the first whose random lives notice it; that none does is no failure.
     #[arg(long, value_name = "NODES", default_value_t = 0)]
     lives: u64,
@@ -50,25 +49,15 @@ struct Row {
     lives: Option<u64>,
 }
 
-/// Days since 1970.
-fn today() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs() / 86_400)
-}
-
 pub(crate) fn run(args: &Args, output: &Output) -> super::Result {
     let faults: Vec<Fault> = match &args.fault[..] {
-        _ if args.daily => {
-            let at = args.seed.unwrap_or_else(today) % Fault::ALL.len() as u64;
-            Fault::ALL.iter().copied().skip(usize::try_from(at).unwrap_or(0)).take(1).collect()
-        }
         [] => Fault::ALL.to_vec(),
         names => names.iter().map(|name| fault(name)).collect::<Result<_, _>>()?,
     };
     if !CAN_PLANT {
         return Err(NOT_HERE.to_owned());
     }
-    let effort = Effort { full: false, seed: if args.daily { 7 } else { args.seed.unwrap_or(7) } };
+    let effort = Effort { full: false, seed: args.seed };
     let shows = |known: &Known| {
         let paths = args.path.each().iter().filter(|path| known.paths().contains(path));
         paths.map(|path| (*known, *path)).collect::<Vec<_>>()
@@ -79,7 +68,7 @@ pub(crate) fn run(args: &Args, output: &Output) -> super::Result {
     let mut rows: Vec<Option<Row>> = known.iter().map(|_| None).collect();
     let work = |(known, path): &(Known, CommitPath)| -> Result<Row, String> {
         let caught = known.run(effort, *path);
-        let clean = args.daily.then(|| known.by.clean(effort, *path));
+        let clean = args.clean.then(|| known.by.clean(effort, *path));
         let mut written = None;
         if let (Some(dir), Some(caught)) = (&args.cases, &caught) {
             let smaller = case::smaller(caught.case.clone());
@@ -140,7 +129,7 @@ pub(crate) fn run(args: &Args, output: &Output) -> super::Result {
         "{caught} of {} caught, {} mistakes{}",
         rows.len(),
         faults.len(),
-        if args.daily && tripped.is_empty() { "; without it nothing trips" } else { "" }
+        if args.clean && tripped.is_empty() { "; without it nothing trips" } else { "" }
     ));
     let row = |((known, path), row): &(&(Known, CommitPath), Row)| {
         json!({
