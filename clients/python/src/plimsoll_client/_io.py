@@ -66,50 +66,50 @@ class Threads:
     """Runs blocking functions for an I/O thread. Unlike an executor, it works after the main thread has ended, and delays no exit."""
 
     def __init__(self, limit: int) -> None:
-        self.busy = 0
+        self._started = self.busy = 0
         self._limit = limit
         self._work: deque[tuple[Callable[[], object], asyncio.Future[Any]]] = deque()
-        # Plain locks, because under gevent a queue or a condition may switch to another greenlet.
-        self._locks: list[threading.Lock] = []
-        self._idle: list[threading.Lock] = []
+        # A plain lock, because under gevent a queue or a condition may switch to another greenlet. Idle threads wait for it.
+        self._wake_up = threading.Lock()
         self._is_closed = False
 
     def submit(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         loop = io_loop()
-        if not self._idle and len(self._locks) < self._limit:
-            lock = threading.Lock()
-            lock.acquire()
-            loop.outside(threading.Thread(target=self._serve, args=(loop.mailbox, lock), name="plimsoll-call", daemon=True).start)
-            self._locks.append(lock)
-            self._idle.append(lock)
+        if self._started <= self.busy < self._limit:
+            loop.outside(threading.Thread(target=self._serve, args=(loop.mailbox,), name="plimsoll-call", daemon=True).start)
+            self._started += 1
+        self.busy += 1
         future = loop.create_future()
         self._work.append((function, future))
-        self.busy += 1
-        if self._idle:
-            self._idle.pop().release()
+        self._wake_one()
         return future
 
     def close(self) -> None:
         self._is_closed = True
-        for lock in self._locks:
-            with suppress(RuntimeError):
-                lock.release()
+        self._wake_one()
 
-    def _serve(self, mailbox: Mailbox, lock: threading.Lock) -> None:
-        while not self._is_closed and lock.acquire() and not self._is_closed:
-            function, future = self._work.popleft()
+    def _wake_one(self) -> None:
+        with suppress(RuntimeError):
+            self._wake_up.release()
+
+    def _serve(self, mailbox: Mailbox) -> None:
+        while not self._is_closed or self._work:
             try:
-                mailbox.post(self._finish, lock, future, future.set_result, function())
+                function, future = self._work.popleft()
+            except IndexError:
+                self._wake_up.acquire()
+                continue
+            if self._work or self._is_closed:
+                self._wake_one()
+            try:
+                mailbox.post(self._finish, future, future.set_result, function())
             except Exception as error:
-                mailbox.post(self._finish, lock, future, future.set_exception, error)
+                mailbox.post(self._finish, future, future.set_exception, error)
             del function, future
+        self._wake_one()
 
-    def _finish(self, lock: threading.Lock, future: "asyncio.Future[Any]", report: Callable[[Any], None], value: object) -> None:
+    def _finish(self, future: "asyncio.Future[Any]", report: Callable[[Any], None], value: object) -> None:
         self.busy -= 1
-        if self.busy >= self._limit and not self._is_closed:
-            lock.release()
-        else:
-            self._idle.append(lock)
         if not future.done():
             report(value)
 
