@@ -98,9 +98,14 @@ fn keys_hold(broker: &Served) {
     }
 }
 
-/// That of each release.
+/// That of each release, side by side: most of the time is spent waiting.
 fn each_opens_whole(how: &str) {
-    releases().iter().for_each(|release| opens_whole(release, how));
+    std::thread::scope(|scope| {
+        for release in releases() {
+            let thread = std::thread::Builder::new().name(release.display().to_string());
+            thread.spawn_scoped(scope, move || opens_whole(&release, how)).unwrap();
+        }
+    });
 }
 
 /// The data directory, in a folder that goes when it is dropped.
