@@ -170,3 +170,18 @@ fn webhooks_reach_an_api_with_a_rate_limit_through_two_kills() {
     testkit::until_long("all are done, and none is dead", || counts(&broker) == [0; 4]);
     assert_eq!(BTreeSet::from_iter(arrivals.try_iter()).len(), COUNT);
 }
+
+#[test]
+fn a_node_that_has_handed_a_queue_over_still_takes_its_webhooks() {
+    let mut nodes = Nodes::none();
+    nodes.start(1);
+    nodes.ask(1, "PUT /queue/jobs", &settings("github", 1000).to_string()).has(201);
+    nodes.start(2);
+    nodes.command(1, "drain 1").exits(0);
+    testkit::until_long("node 2 owns it", || nodes.owner("jobs") == 2);
+    let sent = ["a", "b", "c"];
+    for body in sent {
+        nodes.ask(1, &github(SECRET, body), body).has(200);
+    }
+    assert_eq!(nodes.drain(1, "jobs"), sent);
+}
