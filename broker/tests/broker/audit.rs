@@ -87,14 +87,21 @@ async fn q3_an_audit_log_without_space_holds_nothing_up() {
     let broker = Broker::start(options.clone()).await.unwrap();
     fs.inject(Fault::nth(OpKind::Create, 0, What::Errno(28)).forever());
     let jobs = name("jobs");
-    let begun = std::time::Instant::now();
-    declare(&broker, &jobs).await;
-    broker.pause(&jobs, true).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(1));
+    // The disk stays full until both have returned, so they cannot have waited for their entries.
+    let both = async {
+        declare(&broker, &jobs).await;
+        broker.pause(&jobs, true).await.unwrap();
+    };
+    tokio::time::timeout(testkit::PATIENCE, both).await.expect("no action waits for its entry");
     assert_eq!(actions(&broker), ["declare", "pause"]);
+    let is_written = || {
+        let files = fs.files().into_iter().filter(|file| file.iter().any(|part| part == "audit"));
+        let mut contents = files.filter_map(|file| fs.durable(file).ok());
+        contents.any(|bytes| bytes.windows(7).any(|part| part == b"\"pause\""))
+    };
+    assert!(!is_written());
     fs.clear_faults();
-    // Tried once a second.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    until("the entries are written", async || is_written()).await;
     fs.process_death();
     drop(broker);
 

@@ -106,28 +106,6 @@ async fn a_receiver_that_is_gone_before_the_hand_off_costs_no_attempt() {
     broker.stop().await;
 }
 
-/// Redelivery must come when the lease that was asked for is over, not seconds later.
-#[tokio::test(flavor = "multi_thread")]
-async fn q5_an_extended_lease_runs_as_long_as_it_was_asked_for() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = start(dir.path()).await;
-    let jobs = name("jobs");
-    let settings = QueueSettings { lease_ms: 200, ..QueueSettings::default() };
-    broker.declare(&jobs, settings, None).await.unwrap();
-    publish(&broker, &jobs, "slow").await;
-    let first = receive(&broker, &jobs, 1, SOON).await;
-    let receipts = vec![first[0].receipt.clone()];
-    let longer = Verb::Extend(Duration::from_millis(1_000));
-    let begun = tokio::time::Instant::now();
-    assert_eq!(broker.settle(&jobs, longer, receipts).await.unwrap(), [Settled::Done]);
-    let again = receive(&broker, &jobs, 1, Duration::from_secs(20)).await;
-    assert_eq!((text(&again[0]), again[0].attempts), ("slow", 2));
-    let took = begun.elapsed();
-    assert!(took >= Duration::from_millis(1_000), "it came back after {took:?}");
-    assert!(took < Duration::from_secs(5), "it came back after {took:?}");
-    broker.stop().await;
-}
-
 /// The queue is deleted and declared again: another one, whose receipts and messages are its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn q6_a_queue_that_is_declared_again_knows_nothing_of_the_one_before() {

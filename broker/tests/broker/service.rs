@@ -44,12 +44,13 @@ fn login(node: &Served, token: &str) -> Result<Caller, Error> {
 /// Shards change their leaders while a cluster forms, and on a busy machine at any time.
 async fn certain<T>(mut call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let until = tokio::time::Instant::now() + LONG;
+    let may_repeat = |error: &Error| match error.kind {
+        ErrorKind::Fault(FaultKind::Unavailable) => testkit::is_failover(&error.message),
+        kind => kind == ErrorKind::Fault(FaultKind::Unknown),
+    };
     loop {
         match call().await {
-            Err(Error {
-                kind: ErrorKind::Fault(FaultKind::Unavailable | FaultKind::Unknown),
-                ..
-            }) if tokio::time::Instant::now() < until => {}
+            Err(error) if may_repeat(&error) && tokio::time::Instant::now() < until => {}
             result => return result,
         }
     }

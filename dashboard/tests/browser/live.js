@@ -1,13 +1,12 @@
 // Pages that stay open.
 
 import assert from "node:assert/strict";
-import { rmSync, statfsSync, writeFileSync } from "node:fs";
+import { statfsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, describe, it } from "node:test";
 import { Broker, closeBrowser, inTab, payloads, queuePage, refresh, sees, until } from "./support.js";
 
 const DISK = process.env.SMALL_DISK;
-const BANNER_MS = 2_000;
 
 describe("open pages", () => {
   after(closeBrowser);
@@ -44,7 +43,7 @@ describe("open pages", () => {
     });
   });
 
-  it("a filled disk turns the banner within 2 s", { skip: !DISK && "no small disk" }, async (t) => {
+  it("a filled disk turns the banner without waiting for a poll", { skip: !DISK && "no small disk" }, async (t) => {
     const broker = await Broker.start(join(DISK, "data"));
     t.after(() => broker.stop());
     await broker.declare("hoard", [{ payload: "x".repeat(200_000) }]);
@@ -55,19 +54,16 @@ describe("open pages", () => {
       await page.goto("/ui/");
       await page.locator("html[data-listening]").waitFor();
       const calm = await icon();
-      const times = [];
-      // A loaded machine can hold up one try. A page that is too slow is slow each time.
-      while (times.length < 3 && !times.some((ms) => ms < BANNER_MS)) {
-        rmSync(ballast, { force: true });
-        await until("the level is ok", isOk);
-        const { bavail, bsize } = statfsSync(DISK);
-        writeFileSync(ballast, Buffer.alloc((bavail - 16) * bsize));
-        const filled = performance.now();
-        await until("the banner turns", async () => !(await isOk()));
-        times.push(Math.round(performance.now() - filled));
-      }
-      t.diagnostic(`the banner turned after ${times.join(" ms, ")} ms`);
-      assert.ok(Math.min(...times) < BANNER_MS);
+      await until("the level is ok", isOk);
+      // A hidden tab does not poll, so only the broker's event can turn the banner.
+      await page.evaluate(() => Object.defineProperty(document, "hidden", { value: true, configurable: true }));
+      const { bavail, bsize } = statfsSync(DISK);
+      writeFileSync(ballast, Buffer.alloc((bavail - 16) * bsize));
+      await until("the banner turns", async () => !(await isOk()));
+      await page.evaluate(() => {
+        delete document.hidden;
+        document.dispatchEvent(new Event("visibilitychange"));
+      });
       await sees(page, "#banner", /Publishes are (refused|slowed).*Most space: hoard/);
       assert.match(await page.title(), /^\(\d+\) Plimsoll$/);
       assert.notEqual(await icon(), calm);

@@ -7,6 +7,7 @@
     reason = "test support: it uses the real machine, and panics when a test fails"
 )]
 
+mod failover;
 pub mod group;
 #[cfg(feature = "net")]
 pub mod http;
@@ -15,6 +16,7 @@ pub mod mounts;
 mod skip;
 mod wait;
 
+pub use failover::is_failover;
 pub use loopback::Network;
 pub use skip::{has, or_skip, skip};
 pub use wait::*;

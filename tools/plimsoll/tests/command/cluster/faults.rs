@@ -7,6 +7,7 @@ use serde_json::json;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 use testkit::until_long as until;
 
 const QUEUE_LOG: &str = "data/logs/broker/queue/0000000000000001/4";
@@ -182,14 +183,32 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
 #[ignore = "second tier"]
 fn a_404_writes_nothing() {
     let nodes = Nodes::three();
-    let records =
-        || run("read {}/data cluster/meta --json", &nodes.home(2)).exits(0).text().lines().count();
-    // On a busy machine, a node may not get its answer in time, and writes then.
-    until("ten in a row", || {
-        let before = records();
-        (0..10).for_each(|nth| drop(nodes.ask(1 + nth % 3, "GET /queue/missing", "").has(404)));
-        records() == before
-    });
+    let commands =
+        |node| run("read {}/data cluster/meta --raw", &nodes.home(node)).exits(0).stdout.len();
+    let terms = |node| {
+        let view = nodes.view(node);
+        let groups = view["shards"].as_array().unwrap().iter().chain([&view["meta"]]);
+        groups.map(|group| group["term"].as_u64()).collect::<Option<Vec<_>>>()
+    };
+    for node in [1, 2, 3].repeat(3) {
+        // A new leader writes, and so does a node that lags, or whose peers take 200 ms to answer. Whether a request is judged
+        // depends only on these, and never on what it has written.
+        let written = until("a request on a calm cluster", || {
+            let terms_before = terms(node)?;
+            // Each leader has taken its shard over when it can list its queues.
+            nodes.ask(node, "GET /queue", "").has(200);
+            let is_prompt = || {
+                let begun = Instant::now();
+                nodes.ask(node, "GET /queue/missing", "").has(404);
+                begun.elapsed() < Duration::from_millis(200)
+            };
+            // The first request makes the node catch up.
+            let (first, before) = (is_prompt(), commands(node));
+            let (second, after) = (is_prompt(), commands(node));
+            (first && second && terms(node)? == terms_before).then(|| after - before)
+        });
+        assert_eq!(written, 0, "bytes in the meta group's log of node {node}");
+    }
 }
 
 #[test]

@@ -32,9 +32,14 @@ pub(crate) fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
     Reply::read(&mut BufReader::new(send(url, line, body))).ok()
 }
 
-/// What was not done is asked again: a busy machine may cause elections.
+/// Asks again during a failover, which a busy machine may cause. Any other 503 fails the test.
 pub(crate) fn ask(url: &str, line: &str, body: &str) -> Reply {
-    until(line, || Some(ask_once(url, line, body)).filter(|reply| reply.status != 503))
+    until(line, || {
+        let reply = ask_once(url, line, body);
+        let is_refused = reply.status == 503;
+        assert!(!is_refused || testkit::is_failover(reply.text()), "{line}: {}", reply.text());
+        (!is_refused).then_some(reply)
+    })
 }
 
 /// Nodes by their numbers, from 1 on.
@@ -88,7 +93,7 @@ impl Nodes {
             Running::new(&format!("{} --log-level off", self.flags(node)), &self.home(node), &[]);
         self.adopt(node, running);
         // It may know the newest token only then.
-        ask(self.url(node), "GET /../readyz", "").has(200);
+        until("it is ready", || ask_once(self.url(node), "GET /../readyz", "").status == 200);
     }
 
     /// Starts nodes at once, with all three addresses to join. Returns when they have started, with or without a majority.
