@@ -54,16 +54,16 @@ enum Command {
     },
     /// One run, with its faults
     Run(run::Args),
-    /// Switches each known mistake on, and searches for a run that finds it
+    /// Switches each known mistake on, and checks that a run finds it
     Mutants {
         /// Only these
         #[arg(value_parser = mutants::names())]
         only: Vec<String>,
-        /// The seed of the first run
+        /// The first seed to try if the stored one does not find a mistake
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// The most runs for one mistake
-        #[arg(long, default_value_t = 300)]
+        /// The most such seeds for one mistake
+        #[arg(long, default_value_t = 40)]
         runs: u64,
         /// Searches at a time
         #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]

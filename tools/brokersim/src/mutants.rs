@@ -1,49 +1,61 @@
 //! Known mistakes of the product, which a run must find when they are switched on.
 
+use self::Finder::*;
 use crate::scenes::Scene::{self, *};
 use plimsoll_broker::failpoints::fail;
 use plimsoll_cluster::planted::{self, Fault};
 use std::sync::OnceLock;
 
-/// Each with the scene that finds it soonest. A name is a [`Fault`] of the cluster, or a `planted!` of the broker.
-pub(crate) const ALL: &[(&str, Scene)] = &[
-    ("ShortLogTakenForWhole", LostEntries),
-    ("NewFileNotNoted", LostEntries),
-    ("KeptEntriesFreed", FullDisks),
-    ("DamageNotLookedFor", BitRot),
-    ("ReachedNodeNotChecked", StaleNames),
-    ("EmptyFounderFoundsAgain", LostDisk),
-    ("failover_restarts_windows", Handovers),
-    ("failover_forgets_windows", Handovers),
-    ("returning_shard_counts_twice", Handovers),
-    ("no_gather", Handovers),
-    ("handover_goes_on", Handovers),
-    ("mode_without_barrier", Handovers),
-    ("not_found_writes", StaleNames),
-    ("schedule_mark_ignored", Schedules),
-    ("unique_keys_not_read", Storm),
-    ("skips_unfinished", Storm),
-];
+/// What finds a mistake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finder {
+    /// The small run of its scene with this seed.
+    Seed(u64),
+    /// This check outside the simulator, which switches it on too.
+    Check(&'static str),
+    /// No run is known to.
+    Unknown,
+}
 
-/// These are not known to be found within a few runs, so they are searched for only by name.
-pub(crate) const RARE: &[(&str, Scene)] = &[
-    ("UnwrittenDataBlocksSnapshots", FullDisks),
-    ("DamageIsFinal", BitRot),
-    ("RemovedFileNotNoticed", BitRot),
-    ("FailureOutlivesDamage", DamagedFiles),
-    ("broken_link_ignored", BrokenLink),
-    ("OldDirectoryWelcome", LostDisk),
-    ("longest_window_counts", Handovers),
-    ("RepairedCopyVotesAtOnce", LostEntries),
-    ("deletion_not_fenced", Storm),
-    ("gather_skips_silent", Storm),
-    ("no_leader_check", Storm),
+/// Each with the scene that suits it best. A name is a [`Fault`] of the cluster, or a `planted!` of the broker.
+pub(crate) const ALL: &[(&str, Scene, Finder)] = &[
+    ("ShortLogTakenForWhole", LostEntries, Seed(1)),
+    ("NewFileNotNoted", LostEntries, Seed(1)),
+    ("KeptEntriesFreed", FullDisks, Seed(16)),
+    ("DamageNotLookedFor", BitRot, Seed(7)),
+    ("ReachedNodeNotChecked", StaleNames, Seed(1)),
+    ("EmptyFounderFoundsAgain", LostDisk, Seed(2)),
+    ("failover_restarts_windows", Handovers, Seed(1)),
+    ("failover_forgets_windows", Handovers, Seed(1)),
+    ("returning_shard_counts_twice", Handovers, Seed(1)),
+    ("no_gather", Handovers, Seed(1)),
+    ("handover_goes_on", Handovers, Seed(1)),
+    ("mode_without_barrier", Handovers, Seed(1)),
+    ("not_found_writes", StaleNames, Seed(1)),
+    ("schedule_mark_ignored", Schedules, Seed(1)),
+    ("unique_keys_not_read", Storm, Seed(1)),
+    ("skips_unfinished", Storm, Seed(1)),
+    ("UnwrittenDataBlocksSnapshots", FullDisks, Check("clusterlab mutants")),
+    ("DamageIsFinal", BitRot, Unknown),
+    ("RemovedFileNotNoticed", BitRot, Unknown),
+    ("FailureOutlivesDamage", DamagedFiles, Unknown),
+    ("broken_link_ignored", BrokenLink, Unknown),
+    ("OldDirectoryWelcome", LostDisk, Unknown),
+    (
+        "longest_window_counts",
+        Handovers,
+        Check("the_shortest_window_decides_when_a_history_is_stale"),
+    ),
+    ("RepairedCopyVotesAtOnce", LostEntries, Check("clusterlab mutants")),
+    ("deletion_not_fenced", Storm, Unknown),
+    ("gather_skips_silent", Storm, Unknown),
+    ("no_leader_check", Storm, Unknown),
 ];
 
 static OF_CLUSTER: OnceLock<Fault> = OnceLock::new();
 
 pub(crate) fn names() -> Vec<&'static str> {
-    ALL.iter().chain(RARE).map(|(name, _)| *name).collect()
+    ALL.iter().map(|(name, ..)| *name).collect()
 }
 
 pub(crate) fn choose(name: Option<&str>) {

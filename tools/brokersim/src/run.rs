@@ -8,6 +8,7 @@ use crate::mutants;
 use crate::node::Settings;
 use crate::os;
 use crate::scenes::{self, Scene, storm::storm};
+use brokerlab::check::Seen;
 use fastrand::Rng;
 use std::fmt;
 use std::rc::Rc;
@@ -31,6 +32,9 @@ pub(crate) struct Args {
     /// Switch this known mistake on
     #[arg(long, value_parser = mutants::names())]
     pub(crate) mutant: Option<String>,
+    /// Three nodes, no storm before the scene, and only the clients that it needs
+    #[arg(long, requires = "scene")]
+    pub(crate) small: bool,
     /// Print the nodes' logs up to this level
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log: Option<Level>,
@@ -62,14 +66,14 @@ pub(crate) fn run(args: &Args) -> ! {
         tracing_subscriber::fmt().with_max_level(level).with_timer(TimeAndMachine).init();
     }
     mutants::choose(args.mutant.as_deref());
-    let (mut chance, scene) = (Rng::with_seed(args.seed), args.scene);
+    let (mut chance, args) = (Rng::with_seed(args.seed), args.clone());
     os::start(chance.u64(..), mutants::plant);
     os::with(|os| os.net.is_traced = args.requests);
     // This thread's hash maps already have keys from the real machine.
     let clients = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, async {
-            let play = tokio::time::timeout(Duration::from_secs(900), play(scene, chance));
+            let play = tokio::time::timeout(Duration::from_secs(900), play(&args, chance));
             let (confirmed, delivered) = play.await.expect("the run ends");
             let (seconds, digest) = (os::when_and_where().0.as_secs(), os::with(|os| os.digest()));
             println!("{HELD}{seconds} seconds, {confirmed} confirmed, {delivered} delivered, digest {digest:016x}");
@@ -80,12 +84,15 @@ pub(crate) fn run(args: &Args) -> ! {
 }
 
 /// Gives the numbers of confirmed and delivered messages.
-async fn play(scene: Option<Scene>, mut chance: Rng) -> (u64, u64) {
+async fn play(args: &Args, mut chance: Rng) -> (u64, u64) {
     let chance = &mut chance;
-    let (scene, mut settings) = (scene.unwrap_or(Scene::pick(chance)), Settings::new(chance));
+    let (scene, mut settings) = (args.scene.unwrap_or(Scene::pick(chance)), Settings::new(chance));
     settings.names |= scene == Scene::StaleNames;
+    let is_large = !args.small;
+    settings.nodes = if is_large { settings.nodes } else { 3 };
     say!("{scene:?}, {settings:?}");
-    let cluster = Rc::new(Cluster::start(settings, chance.u8(..3) == 0, chance).await);
+    let is_skewed = chance.u8(..3) == 0 || scene == Scene::ClockSteps;
+    let cluster = Rc::new(Cluster::start(settings, is_skewed, chance).await);
     if settings.nodes > 3 {
         // The first three have all replicas.
         for shard in 0..8 {
@@ -94,15 +101,25 @@ async fn play(scene: Option<Scene>, mut chance: Rng) -> (u64, u64) {
         cluster.healthy().await;
     }
     let backlog = Queues::backlog(chance).await;
-    let throttled = if chance.bool() { Some(Throttled::start(chance).await) } else { None };
-    let transfers = if chance.bool() { Some(Transfers::start(chance).await) } else { None };
-    let is_ordered = chance.bool() && scene.keeps_keys();
+    let throttled =
+        if is_large && chance.bool() { Some(Throttled::start(chance).await) } else { None };
+    let transfers =
+        if is_large && chance.bool() { Some(Transfers::start(chance).await) } else { None };
+    let is_ordered = is_large && chance.bool() && scene.keeps_keys();
     let ordered = if is_ordered { Some(Ordered::start(chance).await) } else { None };
     let unique = if scene == Scene::Storm { Some(Unique::start(chance).await) } else { None };
-    let busy = Queues::busy(scene.keeps_keys(), cluster.is_skewed, chance).await;
-    if scene != Scene::Storm && chance.u8(..3) == 0 {
+    let busy = match is_large || scene.needs_load() {
+        true => Some(Queues::busy(scene.keeps_keys(), cluster.is_skewed, chance).await),
+        false => None,
+    };
+    // Leaders still move for a while after a storm.
+    if is_large && !matches!(scene, Scene::Storm | Scene::ClockSteps) && chance.u8(..3) == 0 {
         storm(&cluster, 2, chance).await;
         cluster.healthy().await;
+    }
+    if args.small {
+        // So a stored seed picks the same faults, whatever the clients have drawn.
+        chance.seed(args.seed);
     }
     scene.play(&cluster, &backlog, chance).await;
 
@@ -122,7 +139,11 @@ async fn play(scene: Option<Scene>, mut chance: Rng) -> (u64, u64) {
             throttled.finish().await;
         }
     };
-    let (busy, backlog, ()) = tokio::join!(busy.finish(), backlog.finish(), others);
+    let busy = async {
+        let Some(busy) = busy else { return Seen::default() };
+        busy.finish().await
+    };
+    let (busy, backlog, ()) = tokio::join!(busy, backlog.finish(), others);
     assert!(backlog.confirmed > 0, "the run has tested nothing");
     cluster.healthy().await;
     scenes::missing_queues(&cluster).await;

@@ -1,20 +1,21 @@
 //! Many runs, each in a process of its own. That takes the frozen threads of crashed nodes with it.
 
-use crate::mutants;
+use crate::mutants::{self, Finder};
 use crate::run::{BROKEN, HELD};
 use crate::scenes::Scene;
 use clap::ValueEnum;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Gives the last line of a run that has held, or else all that it printed and the command to see more.
-fn run(seed: u64, scene: Option<Scene>, mutant: Option<&str>) -> Result<String, String> {
+fn run(seed: u64, scene: Option<Scene>, flags: &[&str]) -> Result<String, String> {
     let mut arguments = vec!["run".to_owned(), seed.to_string()];
     let scene = scene.and_then(|scene| scene.to_possible_value());
     arguments.extend(scene.map(|scene| format!("--scene={}", scene.get_name())));
-    arguments.extend(mutant.map(|mutant| format!("--mutant={mutant}")));
+    arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
     let program = std::env::current_exe().unwrap();
     let output = Command::new(&program).args(&arguments).output().unwrap();
     let mut said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -43,7 +44,7 @@ pub(crate) fn runs(seeds: Range<u64>, time: Duration, scene: Option<Scene>, jobs
         ["runs", "violations", "simulated seconds", "confirmed messages", "deliveries"];
     let (sums, begun) = (Mutex::new([0; NAMES.len()]), Instant::now());
     in_parallel(jobs, seeds.take_while(|_| begun.elapsed() < time), |seed| {
-        let result = run(seed, scene, None).inspect_err(|said| println!("seed {seed}:\n{said}\n"));
+        let result = run(seed, scene, &[]).inspect_err(|said| println!("seed {seed}:\n{said}\n"));
         let figures = result.iter().flat_map(|said| said.split(' ')).flat_map(str::parse::<u64>);
         let figures = [1, u64::from(result.is_err())].into_iter().chain(figures);
         sums.lock().unwrap().iter_mut().zip(figures).for_each(|(sum, figure)| *sum += figure);
@@ -54,25 +55,50 @@ pub(crate) fn runs(seeds: Range<u64>, time: Duration, scene: Option<Scene>, jobs
     sums[1] == 0
 }
 
-/// Says whether each is found. Any change of the product gives a seed another run, so no seed is stored.
+/// Says whether each that was tried is found: the named ones, or else those with a stored seed. That seed comes first. It keeps its
+/// faults when the product changes, but not its timing, so `seeds` follow, each as a small run and as a large one.
 pub(crate) fn mutants(only: &[String], seeds: &Range<u64>, jobs: u16) -> bool {
-    let all = mutants::ALL.iter().chain(if only.is_empty() { &[] } else { mutants::RARE });
-    let chosen = all.filter(|of| only.is_empty() || only.contains(&of.0.into()));
-    let all_found = Mutex::new(true);
-    in_parallel(jobs, chosen, |&(name, scene)| {
-        let found = seeds.clone().find_map(|seed| {
-            let said = run(seed, Some(scene), Some(name)).err()?;
-            let why = said.lines().find(|line| line.starts_with(BROKEN))?.to_owned();
+    let chosen = mutants::ALL.iter().filter(|of| only.is_empty() || only.contains(&of.0.into()));
+    let (tried, left): (Vec<(&str, Scene, Finder)>, _) =
+        chosen.copied().partition(|of| !only.is_empty() || matches!(of.2, Finder::Seed(_)));
+    // Many mistakes share a seed, and so the run without them.
+    let plain_runs = Mutex::new(HashMap::<_, Arc<OnceLock<_>>>::new());
+    let found_count = Mutex::new(0);
+    in_parallel(jobs, tried.iter().copied(), |(name, scene, finder)| {
+        const SMALL: &[&str] = &["--small"];
+        const LARGE: &[&str] = &[];
+        let stored = if let Finder::Seed(seed) = finder { Some((seed, SMALL)) } else { None };
+        let others = seeds.clone().flat_map(|seed| [(seed, SMALL), (seed, LARGE)]);
+        let mut runs = stored.into_iter().chain(others.filter(|of| Some(*of) != stored));
+        let found = runs.find_map(|(seed, size)| {
+            let said = run(seed, Some(scene), &[size, &["--mutant", name]].concat()).err()?;
+            let why = said.lines().find(|line| line.starts_with(BROKEN))?;
             // Otherwise it is not this mistake that was found.
-            let plain = run(seed, Some(scene), None);
-            Some(plain.map(|_| format!("seed {seed}: {why:.200}")))
+            let plain = plain_runs.lock().unwrap().entry((seed, scene, size)).or_default().clone();
+            let plain = plain.get_or_init(|| run(seed, Some(scene), size)).clone();
+            let which = match size {
+                _ if Some((seed, size)) == stored => "stored seed",
+                [] => "SEARCHED, large run",
+                _ => "SEARCHED, small run",
+            };
+            Some(plain.map(|_| format!("{which} {seed}: {why:.200}")))
         });
         match &found {
             Some(Ok(how)) => println!("{name:<30}{how}"),
             Some(Err(said)) => println!("{name:<30}A RUN FAILS WITHOUT IT:\n{said}"),
             None => println!("{name:<30}NOT FOUND"),
         }
-        *all_found.lock().unwrap() &= matches!(found, Some(Ok(_)));
+        *found_count.lock().unwrap() += usize::from(matches!(found, Some(Ok(_))));
     });
-    all_found.into_inner().unwrap()
+    for (name, _, finder) in &left {
+        match finder {
+            Finder::Check(check) => println!("{name:<30}left to `{check}`"),
+            _ => println!("{name:<30}NOT TRIED: no run is known to find it"),
+        }
+    }
+    let (found, tried) = (found_count.into_inner().unwrap(), tried.len());
+    let untried = left.iter().filter(|of| of.2 == Finder::Unknown).count();
+    let elsewhere = left.len() - untried;
+    println!("{found} of {tried} found, {elsewhere} left to other checks, {untried} not tried");
+    found == tried
 }

@@ -35,3 +35,10 @@ fn a_violation_is_told_with_its_faults() {
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("Handovers") && said.contains("a missing queue write nothing"), "{said}");
 }
+
+#[test]
+fn case_k1_steps_of_a_wall_clock_change_no_leader_and_end_no_lease() {
+    let arguments = ["run", "1", "--scene", "clock-steps", "--small"];
+    let Some((code, said)) = brokersim("case_k1", &arguments) else { return };
+    assert_eq!(code, Some(0), "{said}");
+}

@@ -163,6 +163,25 @@ fn g3_g4_g5_a_takeover_keeps_the_age_of_deliveries_and_allows_for_the_last_owner
     assert!(history(7).is_stale(108 * SECOND) && !history(7).is_stale(108 * SECOND - 1));
 }
 
+/// No other history of these tests has two windows, so the mistake can be switched on beside them.
+#[test]
+fn the_shortest_window_decides_when_a_history_is_stale() {
+    use crate::event::{Draws, ThrottleEvent};
+    let mut history = history(2);
+    let hour = Draws { throttle: 0, keep_us: 3_600 * SECOND, buckets: vec![0] };
+    for (at_us, draws) in [(103 * SECOND, vec![hour]), (107 * SECOND, Vec::new())] {
+        history.apply(&ThrottleEvent::Drawn { boot: 1, at_us, pending_since_us: at_us, draws });
+    }
+    assert!(history.is_stale(108 * SECOND));
+    #[cfg(all(feature = "failpoints", debug_assertions))]
+    {
+        fail::cfg("planted_longest_window_counts", "return").unwrap();
+        let is_noticed = !history.is_stale(108 * SECOND);
+        fail::remove("planted_longest_window_counts");
+        assert!(is_noticed);
+    }
+}
+
 #[test]
 fn g4_a_shard_that_returns_counts_once() {
     let (mut ledger, history) = (in_cluster(2), history(7));

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use fastrand::Rng;
 use std::rc::Rc;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub(crate) enum Scene {
     /// Crashes, pauses, partitions, full and hanging disks, and moves of shards, several at a time
     Storm,
@@ -34,20 +34,27 @@ pub(crate) enum Scene {
     LostDisk,
     /// Schedules publish while their leader is killed, and through a storm
     Schedules,
+    /// The wall clock of one node after the other is set an hour ahead, and an hour behind
+    ClockSteps,
 }
 
 impl Scene {
     /// Storms have the most variety, so they get half of the runs.
     pub(crate) fn pick(chance: &mut Rng) -> Self {
         let all = <Self as clap::ValueEnum>::value_variants();
-        // The last one is played only by name.
-        let any = *chance.choice(&all[..all.len() - 1]).unwrap();
+        // The last two are played only by name.
+        let any = *chance.choice(&all[..all.len() - 2]).unwrap();
         if chance.u8(..16) < 7 { Self::Storm } else { any }
     }
 
-    /// The manual allows a replica with a damaged queue to store a retried publish twice.
+    /// The manual allows a replica with a damaged queue, or with a clock far ahead, to store a retried publish twice.
     pub(crate) fn keeps_keys(self) -> bool {
-        self != Self::DamagedFiles
+        !matches!(self, Self::DamagedFiles | Self::ClockSteps)
+    }
+
+    /// The others bring their own requests, or check only that the cluster heals.
+    pub(crate) fn needs_load(self) -> bool {
+        matches!(self, Self::Storm | Self::LostEntries | Self::DamagedFiles | Self::ClockSteps)
     }
 
     pub(crate) async fn play(self, cluster: &Rc<Cluster>, backlog: &Queues, chance: &mut Rng) {
@@ -61,6 +68,7 @@ impl Scene {
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
             Self::Schedules => schedules::play(cluster, chance).await,
+            Self::ClockSteps => service::clock_steps(cluster).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }
     }

@@ -1,12 +1,12 @@
 //! What the manual promises about service while all nodes run.
 
 use super::storm::drain;
-use crate::clients::declare;
 use crate::clients::throttled::{share, take, take_all, throttle};
-use crate::cluster::{Cluster, Partition, both_ways, client};
+use crate::clients::{declare, fill, receipts, receive};
+use crate::cluster::{Cluster, Partition, both_ways, client, items};
 use crate::os::{self, BALANCER};
 use crate::wait::{self, done, until};
-use brokerlab::client::{Answer, Publish};
+use brokerlab::client::{Answer, Publish, Settled};
 use fastrand::Rng;
 use http::Method;
 use serde_json::json;
@@ -110,6 +110,34 @@ pub(super) async fn handovers(cluster: &Cluster, chance: &mut Rng) {
     }
     is_used_up().await;
     assert_eq!(take_all("window:hour", 4).await, 1, "what is left of a throttle's limit of 2");
+}
+
+/// A step of a wall clock makes no node look dead, changes no leader, and ends no lease.
+pub(super) async fn clock_steps(cluster: &Cluster) {
+    declare("leased", json!({})).await;
+    fill("leased", 1).await;
+    let mut worker = client(BALANCER);
+    let leased = receipts(&receive(&mut worker, "leased", 1, 600_000).await);
+    let standing = async |machine| {
+        let view = done(client(machine).get("/api/v1/cluster").await).unwrap();
+        let levels = Vec::from_iter(items(&view["nodes"]).map(|node| &node["level"]));
+        let terms = Vec::from_iter(items(&view["shards"]).map(|shard| &shard["term"]));
+        json!([view["trouble"], view["meta"]["term"], terms, levels])
+    };
+    cluster.healthy().await;
+    let before = standing(BALANCER).await;
+    for node in &cluster.nodes {
+        for (hours, millis) in [(1, 500), (-2, 2_500), (1, 0)] {
+            say!("the wall clock of machine {} moves by {hours:+} h", node.machine);
+            os::with(|os| os.machines[node.machine].wall_ahead_ms += hours * 3_600_000);
+            wait::millis(millis).await;
+            for viewer in &cluster.nodes {
+                assert_eq!(standing(viewer.machine).await, before, "after a step of a clock");
+            }
+        }
+    }
+    let acked = done(worker.settle("leased", "ack", &leased).await);
+    assert_eq!(acked, Ok(vec![Settled::Done]), "an ack within its lease");
 }
 
 /// Anybody can ask for a queue that does not exist, so that must not make the cluster write.
