@@ -24,7 +24,7 @@ fn random_runs_hold() {
 /// twice. The last three have data that is saved twice, a repair on a full disk, and a deleted copy that is made again.
 #[test]
 fn rare_runs_that_have_failed_hold() {
-    for seed in ["383228", "19732", "40335", "667209", "3099", "2173", "19189"] {
+    for seed in include_str!("failed-seeds.txt").lines() {
         holds(&["runs", "--seed", seed, "--runs", "1"]);
     }
 }
