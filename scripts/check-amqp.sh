@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs amqp/tests, which use pika, Celery and Dramatiq, the integration suite of kombu, and the tests of lapin.
+# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu. With PLIMSOLL_FULL=1 it also compiles and
+# runs the tests of lapin.
 #
 #   scripts/check-amqp.sh PROGRAM
 #
@@ -31,7 +32,9 @@ install_lapin() {
         cp "${manifest%/*}"/tests/{connection,publisher_confirms,channel_closed_by_broker,tokio}.rs "$LAPIN/tests" && lapin_tests --no-run
 }
 export CARGO_PROFILE_DEV_DEBUG=false
-install_once "$LAPIN" "$(cat "$BENCH/Cargo.lock" "$ROOT/amqp/tests/lapin.toml" | cksum)" install_lapin || fail "lapin's tests need cargo's registry"
+[[ -z ${PLIMSOLL_FULL:-} ]] ||
+    install_once "$LAPIN" "$(cat "$BENCH/Cargo.lock" "$ROOT/amqp/tests/lapin.toml" | cksum)" install_lapin ||
+    fail "lapin's tests need cargo's registry"
 
 # The tests mostly wait, so their files run side by side.
 declare -A running=()
@@ -45,7 +48,7 @@ code=0
 serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
 [[ $greeting =~ amqp://127.0.0.1:([0-9]+) ]] || fail "no address for AMQP in $greeting"
 readonly PORT=${BASH_REMATCH[1]}
-AMQP_ADDR=amqp://127.0.0.1:$PORT/%2f lapin_tests || code=1
+[[ -z ${PLIMSOLL_FULL:-} ]] || AMQP_ADDR=amqp://127.0.0.1:$PORT/%2f lapin_tests || code=1
 cd "$VENV/kombu"
 # The tests that are left out connect to a port that is not the broker's.
 RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=$PORT timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the cargo commands that .ci/run uses, where they are missing or older. Takes conda-forge's builds if micromamba is
-# there, and else compiles them.
+# there, and else compiles them. Arguments such as cargo-deny choose among them.
 set -euo pipefail
 readonly CARGO_DIR=${CARGO_HOME:-$HOME/.cargo}
 
@@ -23,11 +23,11 @@ compile() {
         cargo install --quiet --force --locked "$1" --version "$2"
 }
 
-for tool in cargo-nextest=0.9.132 cargo-deny=0.19.0; do
-    is_there "${tool%=*}" "${tool#*=}" || download "${tool%=*}" "${tool#*=}" || compile "${tool%=*}" "${tool#*=}"
-done
-# Neither conda-forge nor Debian 12 has it.
-is_there cargo-fuzz 0.13.2 || compile cargo-fuzz 0.13.2
-for tool in nextest deny fuzz; do
-    cargo "$tool" --version | sed -n 1p
+declare -A versions=([cargo-nextest]=0.9.132 [cargo-deny]=0.19.0 [cargo-fuzz]=0.13.2)
+(($# > 0)) || set -- "${!versions[@]}"
+for tool in "$@"; do
+    version=${versions[$tool]}
+    # Neither conda-forge nor Debian 12 has cargo-fuzz.
+    is_there "$tool" "$version" || { [[ $tool != cargo-fuzz ]] && download "$tool" "$version"; } || compile "$tool" "$version"
+    cargo "${tool#cargo-}" --version | sed -n 1p
 done

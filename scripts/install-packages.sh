@@ -23,6 +23,8 @@ readonly TOOLS=(
     npm:npm
     chromium:chromium      # the dashboard
     openssl:openssl        # certificates for the clients' tests
+    uwsgi:uwsgi-core       # a host of the Python client
+    uwsgi_python3:uwsgi-plugin-python3
     haproxy:haproxy        # the proxies of packaging/
     dpkg-shlibdeps:dpkg-dev
 )
