@@ -235,10 +235,7 @@ async fn both_spellings_of_the_path_have_the_same_schedules_and_rights() {
         for ((method, below, body, status), word) in steps.iter().zip(spellings.iter().cycle()) {
             let path = format!("/api/v1/{word}/a%2Fb/schedules{below}");
             for (token, status) in [("", 401), (&stranger, 403), (&admin, *status)] {
-                let mut head = format!("Intended-Path: {path}\r\n");
-                if !token.is_empty() {
-                    head += &format!("Authorization: Bearer {token}\r\n");
-                }
+                let head = format!("{token}Intended-Path: {path}\r\n");
                 conn.ask_with(method, &path, &head, body).await.has(status);
             }
         }
