@@ -50,7 +50,7 @@ async fn it_survives_released_calls_a_restart_and_a_restore() {
         file.extend(bytes);
     }
     caller.delete(name, None).await.unwrap();
-    let mut rest = &file[..];
+    let mut rest = file.strip_prefix(b"plimsoll backup 1\n").unwrap();
     let records = loop {
         let frame = backup::split(rest).unwrap().unwrap();
         if let Some(backup::Record::Queue(_)) = frame.record {
