@@ -36,6 +36,7 @@ mod schedule;
 pub mod script;
 pub mod service;
 pub mod state;
+mod task;
 mod throttle;
 mod timetable;
 pub mod tls;

@@ -13,6 +13,7 @@ mod write;
 
 use crate::api::{AuditEntry, Audited};
 use crate::boot::Time;
+use crate::task::spawn_blocking;
 pub(crate) use actor::Actor;
 use actor::{Asking, Waiting};
 use plimsoll::Node;
@@ -174,7 +175,7 @@ impl Audit {
         time: Time,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let reading = node.clone();
-        let read = tokio::task::spawn_blocking(move || write::read(&reading)).await;
+        let read = spawn_blocking(move || write::read(&reading)).await;
         let entries = match read {
             Ok(Ok(entries)) => entries,
             Ok(Err(why)) => {

@@ -4,6 +4,7 @@ use super::{ENTRIES_MAX, Shared, record};
 use crate::api::Audited;
 use crate::boot::Time;
 use crate::logs::{AUDIT, open_if_there, open_whole};
+use crate::task::spawn_blocking;
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,7 +55,7 @@ pub(super) async fn run(
         let batch = unwritten(&shared);
         if let Some(last) = batch.last().map(|entry| entry.id) {
             let (node, had) = (node.clone(), log.take());
-            let work = tokio::task::spawn_blocking(move || append(&node, had, &batch));
+            let work = spawn_blocking(move || append(&node, had, &batch));
             match work.await.unwrap_or_else(|error| Err(error.to_string())) {
                 Ok(open) => {
                     log = Some(open);

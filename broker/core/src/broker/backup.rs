@@ -12,6 +12,7 @@ use crate::catalogue::Catalogue;
 use crate::logs;
 use crate::name::QueueName;
 use crate::owner::{BackupStep, Command, Cut, Listed, Pin};
+use crate::task::{Boxed, boxed, spawn, spawn_blocking};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use plimsoll::Level;
@@ -157,26 +158,36 @@ impl Broker {
         Ok((opening(catalogue, self.inner.time.wall_ms(), prefix), queues))
     }
 
-    pub(crate) async fn ask_backup(&self, id: &str, question: Question) -> Result<Reply, Failed> {
-        let (answer, answered) = oneshot::channel();
-        {
-            let current = &self.inner.backups.current;
-            let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
-            current.take_if(|(_, task)| task.is_closed());
-            match (&*current, &question) {
-                (Some(_), Question::Begin) => return Err(failed("another backup is running")),
-                (None, Question::Begin) => {
-                    let (task, questions) = mpsc::unbounded_channel();
-                    tokio::spawn(run(self.clone(), questions));
-                    *current = Some((id.to_owned(), task));
-                    return Ok(Reply::default());
+    pub(crate) fn ask_backup<'a>(
+        &'a self,
+        id: &'a str,
+        question: Question,
+    ) -> Boxed<'a, Result<Reply, Failed>> {
+        boxed(async move {
+            let (answer, answered) = oneshot::channel();
+            {
+                let current = &self.inner.backups.current;
+                let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
+                current.take_if(|(_, task)| task.is_closed());
+                match (&*current, &question) {
+                    (Some(_), Question::Begin) => return Err(failed("another backup is running")),
+                    (None, Question::Begin) => {
+                        let (task, questions) = mpsc::unbounded_channel();
+                        spawn(run(self.clone(), questions));
+                        *current = Some((id.to_owned(), task));
+                        return Ok(Reply::default());
+                    }
+                    (Some((running, task)), _) if running == id => {
+                        drop(task.send((question, answer)))
+                    }
+                    _ => drop(answer),
                 }
-                (Some((running, task)), _) if running == id => drop(task.send((question, answer))),
-                _ => drop(answer),
             }
-        }
-        answered.await.unwrap_or_else(|_| {
-            Err(failed(format_args!("it was not read for {IDLE_MAX:?}, or a node has restarted")))
+            answered.await.unwrap_or_else(|_| {
+                Err(failed(format_args!(
+                    "it was not read for {IDLE_MAX:?}, or a node has restarted"
+                )))
+            })
         })
     }
 
@@ -251,7 +262,7 @@ impl Session {
                 let (registry, had_declared) =
                     (Arc::clone(&self.broker.inner.registry), export.has_declared);
                 let read = move || (export.read(|id| registry.by_id(id).is_some()), export);
-                let (records, export) = tokio::task::spawn_blocking(read).await.map_err(failed)?;
+                let (records, export) = spawn_blocking(read).await.map_err(failed)?;
                 (reply.records, self.export) = (records?.into(), export);
                 if had_declared && reply.records.is_empty() {
                     reply.end = Some(std::mem::take(&mut self.export.end));

@@ -8,6 +8,7 @@ use crate::audit::Action;
 use crate::event::ERROR_MAX;
 use crate::name::QueueName;
 use crate::owner::Command;
+use crate::task::{Boxed, boxed};
 use std::sync::Arc;
 
 /// The most messages that are redriven by name.
@@ -80,32 +81,34 @@ impl Broker {
     }
 
     /// The same, but messages move only to queues whose names begin with `prefix`.
-    pub(crate) async fn redrive_within(
-        &self,
-        name: &QueueName,
+    pub(crate) fn redrive_within<'a>(
+        &'a self,
+        name: &'a QueueName,
         ids: Option<Vec<Seq>>,
         to: Option<QueueName>,
-        prefix: &str,
-    ) -> Result<Moved, Fault> {
-        if ids.as_ref().is_some_and(|ids| !(1..=REDRIVE_MAX).contains(&ids.len())) {
-            return Err(Fault::Invalid("ids: 1 to 1000 are allowed".into()));
-        }
-        // Each number would move a copy.
-        let mut named = std::collections::HashSet::new();
-        let ids = ids.map(|ids| ids.into_iter().filter(|id| named.insert(*id)).collect());
-        self.inner.check_running()?;
-        let source = self.inner.registry.find(name)?;
-        if let Some(to) = &to {
-            self.inner.registry.find(to)?;
-        }
-        let id = source.id;
-        let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
-        let ask = Redrive { name: name.clone(), ids, to, prefix, time };
-        let (registry, cluster) = (Arc::clone(&self.inner.registry), self.cluster().cloned());
-        let way = Mover::new(registry, cluster, source, self.inner.time.clone());
-        let work = detached(ask.run(way, self.inner.audit.clone()));
-        let answer = in_time(self.inner.answer_max, work).await;
-        answer.map_err(|fault| self.or_deleted(name, id, fault))
+        prefix: &'a str,
+    ) -> Boxed<'a, Result<Moved, Fault>> {
+        boxed(async move {
+            if ids.as_ref().is_some_and(|ids| !(1..=REDRIVE_MAX).contains(&ids.len())) {
+                return Err(Fault::Invalid("ids: 1 to 1000 are allowed".into()));
+            }
+            // Each number would move a copy.
+            let mut named = std::collections::HashSet::new();
+            let ids = ids.map(|ids| ids.into_iter().filter(|id| named.insert(*id)).collect());
+            self.inner.check_running()?;
+            let source = self.inner.registry.find(name)?;
+            if let Some(to) = &to {
+                self.inner.registry.find(to)?;
+            }
+            let id = source.id;
+            let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
+            let ask = Redrive { name: name.clone(), ids, to, prefix, time };
+            let (registry, cluster) = (Arc::clone(&self.inner.registry), self.cluster().cloned());
+            let way = Mover::new(registry, cluster, source, self.inner.time.clone());
+            let work = detached(ask.run(way, self.inner.audit.clone()));
+            let answer = in_time(self.inner.answer_max, work).await;
+            answer.map_err(|fault| self.or_deleted(name, id, fault))
+        })
     }
 
     /// Deletes all dead messages and no others. What is just moving to another queue stays.

@@ -11,6 +11,7 @@ use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::logs::{CATALOGUE, open_whole};
 use crate::name::QueueName;
 use crate::owner::{Change, Command, Handle, stopping};
+use crate::task::{Boxed, boxed, spawn_blocking};
 use plimsoll::error::{Outcome, Stopped};
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::sync::Arc;
@@ -50,25 +51,27 @@ impl Keeper {
     }
 
     /// Writes a record and applies it.
-    pub(super) async fn write(&mut self, record: &Record) -> Result<(), Fault> {
-        match &mut self.agreed {
-            Some(agreed) => match agreed.append(vec![record.encode()], false).await {
-                // Few large records can fill the journal before a compaction is due.
-                Err(Fault::Invalid(_)) if self.since > 0 => {
-                    self.compact().await;
-                    return Box::pin(self.write(record)).await;
-                }
-                appended => appended?,
-            },
-            None => drop(self.append(vec![record.encode()]).await?),
-        }
-        let applied = self.catalogue.apply(record);
-        applied.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
-        self.since += 1;
-        if self.catalogue.wants_compaction(self.since) {
-            self.compact().await;
-        }
-        Ok(())
+    pub(super) fn write<'a>(&'a mut self, record: &'a Record) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move {
+            match &mut self.agreed {
+                Some(agreed) => match agreed.append(vec![record.encode()], false).await {
+                    // Few large records can fill the journal before a compaction is due.
+                    Err(Fault::Invalid(_)) if self.since > 0 => {
+                        self.compact().await;
+                        return Box::pin(self.write(record)).await;
+                    }
+                    appended => appended?,
+                },
+                None => drop(self.append(vec![record.encode()]).await?),
+            }
+            let applied = self.catalogue.apply(record);
+            applied.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
+            self.since += 1;
+            if self.catalogue.wants_compaction(self.since) {
+                self.compact().await;
+            }
+            Ok(())
+        })
     }
 
     async fn append(&mut self, records: Vec<Vec<u8>>) -> Result<Offset, Fault> {
@@ -77,7 +80,7 @@ impl Keeper {
             self.reopen().await?;
         }
         let log = self.log.clone();
-        let written = tokio::task::spawn_blocking(move || {
+        let written = spawn_blocking(move || {
             let records: Vec<_> = records.iter().map(|record| NewRecord::new(record)).collect();
             log.publish(WriteClass::Coordination, &records)
         });
@@ -96,7 +99,7 @@ impl Keeper {
     /// Opens the log again that has failed, so that a disk that failed for a while needs no restart.
     async fn reopen(&mut self) -> Result<(), Fault> {
         let node = self.node.clone();
-        let opened = tokio::task::spawn_blocking(move || open_whole(&node, CATALOGUE, true));
+        let opened = spawn_blocking(move || open_whole(&node, CATALOGUE, true));
         let opened = opened.await.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
         let log = opened.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
         // All that was confirmed is in the catalogue.
@@ -142,7 +145,7 @@ impl Keeper {
         let Some(first) = begin else { return };
         step!("catalogue_free", return);
         let log = self.log.clone();
-        let freed = tokio::task::spawn_blocking(move || log.truncate_before(first)).await;
+        let freed = spawn_blocking(move || log.truncate_before(first)).await;
         if let Ok(Err(error)) = freed {
             tracing::warn!(%error, "old records of the catalogue cannot be deleted");
         }

@@ -7,10 +7,10 @@ use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::{Admin, AdminChange, Record};
 use crate::json;
+use crate::task::{Blocking, spawn_blocking};
 use plimsoll::{Limits, Node};
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::task::JoinHandle;
 
 #[derive(Debug)]
 pub(super) struct Kept {
@@ -74,9 +74,9 @@ impl Kept {
     }
 
     /// On another thread: it may wait for locks that are held during disk calls.
-    fn apply(self: &Arc<Self>, nodes: &[Node]) -> JoinHandle<()> {
+    fn apply(self: &Arc<Self>, nodes: &[Node]) -> Blocking<()> {
         let (kept, nodes) = (Arc::clone(self), nodes.to_vec());
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let (_alone, live) = (lock(&kept.applying), lock(&kept.live).clone());
             let mut limits = kept.with_live(&live).unwrap_or_else(|_| kept.lasting());
             for node in nodes {
@@ -154,7 +154,7 @@ impl Broker {
 
     async fn apply_blocking(&self, patch: Value) -> Result<(), Fault> {
         let broker = self.clone();
-        let applied = tokio::task::spawn_blocking(move || broker.apply_limits(&patch)).await;
+        let applied = spawn_blocking(move || broker.apply_limits(&patch)).await;
         applied.map_err(|error| Fault::Unknown(error.to_string().into()))?
     }
 

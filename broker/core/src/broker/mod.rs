@@ -66,6 +66,7 @@ use crate::outcome::{Outcomes, Writing};
 use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
 use crate::rates::{Keeping, Limiter};
 use crate::receipt::Receipts;
+use crate::task::{Boxed, boxed, spawn, spawn_blocking};
 use crate::throttle::Grantor;
 use plimsoll::Node;
 use std::ops::Range;
@@ -192,16 +193,18 @@ impl Broker {
         Self::begin(options, Some(cluster)).await
     }
 
-    async fn begin(
+    fn begin(
         options: BrokerOptions,
         cluster: Option<ClusterOptions>,
-    ) -> Result<Self, StartError> {
-        let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
-        broker.apply_kept_limits().await;
-        if let Some(cluster) = broker.cluster() {
-            cluster.begin(&broker, &broker.inner.keeper.lock().await.log);
-        }
-        Ok(broker)
+    ) -> Boxed<'static, Result<Self, StartError>> {
+        boxed(async move {
+            let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
+            broker.apply_kept_limits().await;
+            if let Some(cluster) = broker.cluster() {
+                cluster.begin(&broker, &broker.inner.keeper.lock().await.log);
+            }
+            Ok(broker)
+        })
     }
 
     pub(crate) fn bounds(&self) -> Bounds {
@@ -267,7 +270,7 @@ impl Broker {
             .iter()
             .map(|node| {
                 let node = node.clone();
-                tokio::task::spawn_blocking(move || node.close())
+                spawn_blocking(move || node.close())
             })
             .collect();
         let until = tokio::time::Instant::now() + STOP_MAX;
@@ -369,18 +372,20 @@ impl Broker {
     }
 
     /// The same. The queue keeps its extra settings unless they are given.
-    pub(crate) async fn declare_with(
-        &self,
-        name: &QueueName,
+    pub(crate) fn declare_with<'a>(
+        &'a self,
+        name: &'a QueueName,
         settings: (QueueSettings, Option<ExtraSettings>),
         if_match: Option<u64>,
-    ) -> Result<Declared, Fault> {
-        let name = name.clone();
-        let declare = move |inner: Arc<Inner>| {
-            inner.declare(name.clone(), settings.clone(), if_match, declare::Declarer::Client)
-        };
-        let work = Arc::clone(&self.inner).again(declare);
-        in_time(self.inner.answer_max, detached(work)).await
+    ) -> Boxed<'a, Result<Declared, Fault>> {
+        boxed(async move {
+            let name = name.clone();
+            let declare = move |inner: Arc<Inner>| {
+                inner.declare(name.clone(), settings.clone(), if_match, declare::Declarer::Client)
+            };
+            let work = Arc::clone(&self.inner).again(declare);
+            in_time(self.inner.answer_max, detached(work)).await
+        })
     }
 
     /// Deletes a queue with all that it holds: gone for good when this returns. Goes on when the caller leaves.
@@ -392,16 +397,18 @@ impl Broker {
     }
 
     /// The same. With `as_owner`, a node of a cluster refuses unless it owns the queue. So no other owner can miss the deletion.
-    pub(crate) async fn delete_here(
-        &self,
-        name: &QueueName,
+    pub(crate) fn delete_here<'a>(
+        &'a self,
+        name: &'a QueueName,
         if_match: Option<u64>,
         as_owner: bool,
-    ) -> Result<Deleted, Fault> {
-        let name = name.clone();
-        let work = Arc::clone(&self.inner)
-            .again(move |inner| inner.delete(name.clone(), if_match, as_owner));
-        in_time(self.inner.answer_max, detached(work)).await
+    ) -> Boxed<'a, Result<Deleted, Fault>> {
+        boxed(async move {
+            let name = name.clone();
+            let work = Arc::clone(&self.inner)
+                .again(move |inner| inner.delete(name.clone(), if_match, as_owner));
+            in_time(self.inner.answer_max, detached(work)).await
+        })
     }
 
     /// At most `max` queues by name after `after`. Reads memory only and never waits.
@@ -649,6 +656,6 @@ async fn in_time<T>(
 async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Fault>> + Send + 'static,
 ) -> Result<T, Fault> {
-    let done = tokio::spawn(Actor::current().does(work)).await;
+    let done = spawn(Actor::current().does(work)).await;
     done.unwrap_or_else(|error| Err(Fault::Unknown(error.to_string().into())))
 }

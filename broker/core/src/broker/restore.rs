@@ -10,6 +10,7 @@ use crate::logs::SHARDS;
 use crate::name::QueueName;
 use crate::outcome::Entry;
 use crate::owner::{BackupStep, Batch};
+use crate::task::{Boxed, boxed};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -139,24 +140,26 @@ impl Broker {
     }
 
     /// Declares a queue of a backup, unless an earlier try has.
-    pub(crate) async fn begin_restore(
-        &self,
-        backup: &str,
-        queue: &backup::Queue,
+    pub(crate) fn begin_restore<'a>(
+        &'a self,
+        backup: &'a str,
+        queue: &'a backup::Queue,
         shard: Option<u8>,
-    ) -> Result<(), Fault> {
-        if shard.is_some_and(|shard| shard >= SHARDS || self.cluster().is_none()) {
-            return Err(invalid(format_args!(
-                "only a cluster has shards to choose: 0 to {}",
-                SHARDS - 1
-            )));
-        }
-        let restoring = Some(Restoring { backup: backup.to_owned(), verified: false });
-        let mut settings = queue.settings.clone().with_restoring(restoring);
-        if usize::from(settings.data_dir) >= self.nodes().len() {
-            settings.data_dir = 0;
-        }
-        self.declare_restored(&queue.name, settings, (None, shard)).await
+    ) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move {
+            if shard.is_some_and(|shard| shard >= SHARDS || self.cluster().is_none()) {
+                return Err(invalid(format_args!(
+                    "only a cluster has shards to choose: 0 to {}",
+                    SHARDS - 1
+                )));
+            }
+            let restoring = Some(Restoring { backup: backup.to_owned(), verified: false });
+            let mut settings = queue.settings.clone().with_restoring(restoring);
+            if usize::from(settings.data_dir) >= self.nodes().len() {
+                settings.data_dir = 0;
+            }
+            self.declare_restored(&queue.name, settings, (None, shard)).await
+        })
     }
 
     /// Stores records of a queue that this node leads.
@@ -207,43 +210,45 @@ impl Broker {
 
     /// Lets the queues of a backup be served. Says whether the broker has taken its tokens, limits and rates. Goes on when the caller
     /// leaves.
-    pub(crate) async fn finish_restore(
+    pub(crate) fn finish_restore(
         &self,
         backup: String,
         admin: Option<backup::Admin>,
-    ) -> Result<bool, Fault> {
-        let broker = self.clone();
-        detached(async move {
-            let keeper = broker.inner.current().await?;
-            let queues =
-                keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
-            let mut queues = Vec::from_iter(queues.cloned());
-            let is_alone = queues.len() == keeper.catalogue.len();
-            drop(keeper);
-            let has_admin = match admin {
-                Some(admin) => broker.restore_admin(admin, is_alone).await?,
-                None => false,
-            };
-            // The last queue says that all are whole. So a try after a crash knows that the others are not somebody else's.
-            queues.sort_by_key(|queue| restoring(queue, &backup).map(|of| of.verified));
-            if let Some(last) = queues.last_mut() {
-                let restoring = Some(Restoring { backup: backup.clone(), verified: true });
-                let settings = last.config().with_restoring(restoring);
-                let at = (Some(last.revision), None);
-                last.meta.revision += u64::from(settings.base != last.settings);
-                broker.declare_restored(&last.name, settings, at).await?;
-            }
-            for queue in &queues {
-                let settings = queue.config().with_restoring(None);
-                broker
-                    .declare_restored(&queue.name, settings, (Some(queue.revision), None))
-                    .await?;
-            }
-            let said = format!("{} of {backup}", counted(queues.len() as u64, "queue"));
-            broker.inner.audit.note(Action::Restore, None, &said);
-            Ok(has_admin)
+    ) -> Boxed<'_, Result<bool, Fault>> {
+        boxed(async move {
+            let broker = self.clone();
+            detached(async move {
+                let keeper = broker.inner.current().await?;
+                let queues =
+                    keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
+                let mut queues = Vec::from_iter(queues.cloned());
+                let is_alone = queues.len() == keeper.catalogue.len();
+                drop(keeper);
+                let has_admin = match admin {
+                    Some(admin) => broker.restore_admin(admin, is_alone).await?,
+                    None => false,
+                };
+                // The last queue says that all are whole. So a try after a crash knows that the others are not somebody else's.
+                queues.sort_by_key(|queue| restoring(queue, &backup).map(|of| of.verified));
+                if let Some(last) = queues.last_mut() {
+                    let restoring = Some(Restoring { backup: backup.clone(), verified: true });
+                    let settings = last.config().with_restoring(restoring);
+                    let at = (Some(last.revision), None);
+                    last.meta.revision += u64::from(settings.base != last.settings);
+                    broker.declare_restored(&last.name, settings, at).await?;
+                }
+                for queue in &queues {
+                    let settings = queue.config().with_restoring(None);
+                    broker
+                        .declare_restored(&queue.name, settings, (Some(queue.revision), None))
+                        .await?;
+                }
+                let said = format!("{} of {backup}", counted(queues.len() as u64, "queue"));
+                broker.inner.audit.note(Action::Restore, None, &said);
+                Ok(has_admin)
+            })
+            .await
         })
-        .await
     }
 
     /// Only a broker that has nothing of its own takes them. Says whether it has them now.

@@ -7,6 +7,7 @@ use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
 use crate::owner::Listed;
 use crate::routing::{CLUSTER_BYTES_MAX, Change, Destination, ENTRIES_MAX, Host, Topology};
+use crate::task::{Boxed, boxed, spawn};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::Instant;
@@ -37,19 +38,21 @@ impl Broker {
     }
 
     /// On a single broker, a change that is not durable waits for no disk.
-    pub(crate) async fn change_routing(&self, change: Change) -> Result<(), RoutingError> {
-        let inner = Arc::clone(&self.inner);
-        let work = async move {
-            let made = inner.change_routing(change).await;
-            Ok(match made {
-                Ok(unused) => {
-                    inner.delete_unused(unused).await;
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            })
-        };
-        in_time(self.inner.answer_max, detached(work)).await?
+    pub(crate) fn change_routing(&self, change: Change) -> Boxed<'_, Result<(), RoutingError>> {
+        boxed(async move {
+            let inner = Arc::clone(&self.inner);
+            let work = async move {
+                let made = inner.change_routing(change).await;
+                Ok(match made {
+                    Ok(unused) => {
+                        inner.delete_unused(unused).await;
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                })
+            };
+            in_time(self.inner.answer_max, detached(work)).await?
+        })
     }
 
     /// The stored queues that may have a dead-letter exchange in place of a dead-letter queue.
@@ -73,7 +76,7 @@ impl Broker {
         let (broker, change) = (self.clone(), Change::DeleteQueue(name.clone(), host));
         if !self.topology().has(&change) {
             // If that fails, whoever meets the record next removes it.
-            tokio::spawn(async move { broker.change_routing(change).await });
+            spawn(async move { broker.change_routing(change).await });
         }
     }
 }
@@ -88,7 +91,7 @@ impl Inner {
     pub(super) fn forget_routing(self: &Arc<Self>, name: &QueueName, in_memory: bool) {
         let (unused, inner) = (self.topology().delete_queue(name, in_memory), Arc::clone(self));
         if !unused.is_empty() {
-            tokio::spawn(async move { inner.delete_unused(unused).await });
+            spawn(async move { inner.delete_unused(unused).await });
         }
     }
 

@@ -5,6 +5,7 @@ use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, Seq};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo, ScheduleCommand, Shown};
+use crate::task::spawn_blocking;
 use std::sync::Arc;
 
 /// Checks a schedule as far as that can be done without a broker.
@@ -57,7 +58,7 @@ impl Broker {
         // To find that no date matches takes milliseconds: not on a thread that carries publishes.
         let check =
             move || crate::timetable::check(&copy, &definition, max, now_ms).map(|()| definition);
-        let checked = tokio::task::spawn_blocking(check).await;
+        let checked = spawn_blocking(check).await;
         let definition = checked.map_err(|why| Fault::Unavailable(why.to_string().into()))??;
         let new = Box::new(definition.clone());
         let set = |name, answer| ScheduleCommand::Set(name, new, tenant, answer);

@@ -11,12 +11,12 @@ use crate::message::{Excerpt, Matcher};
 use crate::name::QueueName;
 use crate::outcome::{Entry, Outcomes};
 use crate::owner::{Command, Wish, stopping};
+use crate::task::{Blocking, spawn_blocking};
 use plimsoll::Offset;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinHandle, spawn_blocking};
 
 /// A step begins no further round of windows after so many messages, bytes or windows.
 const STEP_MESSAGES: u64 = 250_000;
@@ -51,7 +51,7 @@ impl Threads {
 fn on_thread<T: Send + 'static>(
     thread: OwnedSemaphorePermit,
     work: impl FnOnce() -> T + Send + 'static,
-) -> JoinHandle<T> {
+) -> Blocking<T> {
     spawn_blocking(move || {
         let _held = thread;
         work()

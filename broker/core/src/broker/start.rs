@@ -18,6 +18,7 @@ use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
 use crate::schedule::Budget;
+use crate::task::{spawn, spawn_blocking};
 use crate::throttle::Grantor;
 use plimsoll::fs::FileSystem;
 use plimsoll::{Log, LogName, NewRecord, Node, SpareBudget, WriteClass};
@@ -59,11 +60,11 @@ async fn open_nodes(
     let spares = SpareBudget::default();
     let (dirs, looking) = (options.data.clone(), Arc::clone(fs));
     let look = move || dirs.into_iter().partition(|dir| is_there(&*looking, dir));
-    let (there, new): (Vec<_>, Vec<_>) = tokio::task::spawn_blocking(look).await.map_err(data)?;
+    let (there, new): (Vec<_>, Vec<_>) = spawn_blocking(look).await.map_err(data)?;
     let mut nodes = open_all(options, &there, &spares).await?;
     if !there.is_empty() && !new.is_empty() {
         let (known, fs, named) = (nodes.clone(), Arc::clone(fs), new.clone());
-        let check = tokio::task::spawn_blocking(move || check_takes_new(known, &fs, &named));
+        let check = spawn_blocking(move || check_takes_new(known, &fs, &named));
         check.await.map_err(data)??;
     }
     nodes.extend(open_all(options, &new, &spares).await?);
@@ -88,7 +89,7 @@ async fn open_all(
             if let Some(clock) = &options.clock {
                 builder = builder.clock(Arc::clone(clock));
             }
-            tokio::task::spawn_blocking(move || builder.open())
+            spawn_blocking(move || builder.open())
         })
         .collect();
     let mut nodes = Vec::with_capacity(opening.len());
@@ -411,7 +412,7 @@ pub(super) async fn start(
     let nodes = open_nodes(&options, &fs).await?;
     step!("start_catalogue");
     let of_logs = Arc::clone(&fs);
-    let opened = tokio::task::spawn_blocking(move || open_catalogue(nodes, &of_logs));
+    let opened = spawn_blocking(move || open_catalogue(nodes, &of_logs));
     let (nodes, mut keeper) = opened.await.map_err(data)??;
     let cluster = match cluster {
         Some(cluster) => {
@@ -441,9 +442,9 @@ pub(super) async fn start(
         budgets.map(|(subject, max)| Outcomes::open(subject, &node, clock.clone(), max, exists))
     };
     let [(outcomes, results_log), (traces, traces_log)] =
-        tokio::task::spawn_blocking(open).await.map_err(data)?;
+        spawn_blocking(open).await.map_err(data)?;
     let node = first.clone();
-    let quotas = tokio::task::spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
+    let quotas = spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
     let number = cluster.as_ref().map_or(0, |cluster| cluster.node());
     let limiter = Limiter::new(&quotas, number, time.clone(), audit.clone());
     let admin = keeper.catalogue.admin();
@@ -499,7 +500,7 @@ pub(super) async fn start(
             continue;
         }
         let (sweeping, catalogue) = (node.clone(), keeper.catalogue.clone());
-        let present = tokio::task::spawn_blocking(move || sweep(&sweeping, &catalogue, dir));
+        let present = spawn_blocking(move || sweep(&sweeping, &catalogue, dir));
         let (present, given_up) = present.await.map_err(data)??;
         let present = Arc::new(present);
         let files = Files { given_up, ..files(&fs, node) };
@@ -515,7 +516,7 @@ pub(super) async fn start(
             let (shared, present, files) =
                 (Arc::clone(&shared), Arc::clone(&present), files.clone());
             let time = time.clone();
-            loading.push(tokio::task::spawn_blocking(move || {
+            loading.push(spawn_blocking(move || {
                 let loaded = owner::load(&time, layout, listed.clone(), &present, files);
                 (shared, layout, listed, loaded)
             }));
@@ -582,7 +583,7 @@ pub(super) async fn start(
         in_flight,
         answer_max: options.answer_max,
         audit,
-        audit_writer: Mutex::new(Some(tokio::spawn(audit_writer))),
+        audit_writer: Mutex::new(Some(spawn(audit_writer))),
         transfers,
         stuck: Stuck::default(),
         backups: Default::default(),

@@ -5,6 +5,7 @@ use crate::activity::{Figures, Series};
 use crate::api::Fault;
 use crate::name::QueueName;
 use crate::owner::Command;
+use crate::task::{Boxed, boxed, spawn_blocking};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -34,23 +35,25 @@ pub struct QueueHistory {
 
 impl Broker {
     /// All queues, by name.
-    pub(crate) async fn survey(&self) -> Arc<[Figures]> {
-        let inner = &self.inner;
-        let asked = inner.time.elapsed();
-        let mut last = inner.last_survey.lock().await;
-        if asked < last.1 {
-            return Arc::clone(&last.0);
-        }
-        let surveys = inner.owners.iter().map(|owner| declare::ask(owner, Command::Survey));
-        let _ = timeout(WAIT_MAX, join_all(surveys)).await;
-        let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
-        // Many queues take milliseconds: not on a thread that carries publishes.
-        let all = tokio::task::spawn_blocking(move || registry.figures(&time).into());
-        let all: Arc<[Figures]> = all.await.unwrap_or_default();
-        // A few queues are always fresh, so that a caller sees what it has just done.
-        let counted = u32::try_from(all.len().saturating_sub(100)).unwrap_or(u32::MAX);
-        *last = (Arc::clone(&all), inner.time.elapsed() + KEPT_FOR_A_QUEUE * counted);
-        all
+    pub(crate) fn survey(&self) -> Boxed<'_, Arc<[Figures]>> {
+        boxed(async move {
+            let inner = &self.inner;
+            let asked = inner.time.elapsed();
+            let mut last = inner.last_survey.lock().await;
+            if asked < last.1 {
+                return Arc::clone(&last.0);
+            }
+            let surveys = inner.owners.iter().map(|owner| declare::ask(owner, Command::Survey));
+            let _ = timeout(WAIT_MAX, join_all(surveys)).await;
+            let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
+            // Many queues take milliseconds: not on a thread that carries publishes.
+            let all = spawn_blocking(move || registry.figures(&time).into());
+            let all: Arc<[Figures]> = all.await.unwrap_or_default();
+            // A few queues are always fresh, so that a caller sees what it has just done.
+            let counted = u32::try_from(all.len().saturating_sub(100)).unwrap_or(u32::MAX);
+            *last = (Arc::clone(&all), inner.time.elapsed() + KEPT_FOR_A_QUEUE * counted);
+            all
+        })
     }
 
     /// # Errors

@@ -13,6 +13,7 @@ use crate::event::DeliveryId;
 use crate::name::QueueName;
 use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Taken, elsewhere};
 use crate::state::Transfer;
+use crate::task::spawn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Transfers {
         cluster: Option<Arc<Cluster>>,
         time: Time,
     ) -> Self {
-        Self(tokio::spawn(watch(registry, cluster, time)))
+        Self(spawn(watch(registry, cluster, time)))
     }
 
     pub(super) fn stop(&self) {

@@ -19,6 +19,7 @@ use crate::event::Stamp;
 use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
+use crate::task::spawn;
 use kept::Kept;
 use plimsoll::{Log, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -350,7 +351,7 @@ pub(crate) struct Writing(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
 impl Writing {
     pub(crate) fn start(outcomes: Arc<Outcomes>, node: Node, log: Option<Log>) -> Self {
         let (stop, stopped) = oneshot::channel();
-        Self(Mutex::new(Some((stop, tokio::spawn(write::run(outcomes, node, log, stopped))))))
+        Self(Mutex::new(Some((stop, spawn(write::run(outcomes, node, log, stopped))))))
     }
 
     /// Ends the task when it has written what it can, or after a moment.

@@ -5,6 +5,7 @@ use super::{Entry, Outcomes, record};
 use crate::api::QueueId;
 use crate::boot::Time;
 use crate::logs::{open_if_there, open_whole};
+use crate::task::spawn_blocking;
 use plimsoll::{Log, Node, Offset, SegmentView, WriteClass};
 use std::error::Error;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ pub(super) async fn run(
             sleep(if has_failed { AGAIN } else { PAUSE }).await;
         };
         let stops = tokio::select! { () = due => false, _ = &mut stop => true };
-        let round = tokio::task::spawn_blocking(move || (writer.round(), writer));
+        let round = spawn_blocking(move || (writer.round(), writer));
         let Ok((result, back)) = round.await else { return };
         if let (Err(why), false) = (&result, has_failed) {
             tracing::info!(%why, log = outcomes.subject.log, "results cannot be written; they wait in memory");

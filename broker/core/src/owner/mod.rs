@@ -36,6 +36,7 @@ pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{Layout, Listed, Registry, STOP_MAX, Shared};
 
+use crate::task::spawn;
 use dead::DeadLetters;
 use deliver::Deliveries;
 use futures_util::{FutureExt, StreamExt};
@@ -83,7 +84,7 @@ impl Owner {
     ) -> Handle {
         let (handle, inbox) = Inbox::open();
         list(&handle);
-        tokio::spawn(Self::new(shared, layout, loaded, inbox).run());
+        spawn(Self::new(shared, layout, loaded, inbox).run());
         handle
     }
 

@@ -4,6 +4,7 @@ use super::Limiter;
 use super::ledger::Ledger;
 use super::quota::{BYTES, Count, MESSAGES, SLOT};
 use crate::logs::{QUOTAS, open_if_there, open_whole};
+use crate::task::{spawn, spawn_blocking};
 use plimsoll::{Log, NewRecord, Node, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -137,7 +138,7 @@ pub(crate) struct Keeping(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
 impl Keeping {
     pub(crate) fn start(limiter: Arc<Limiter>, node: Node, stored: &Stored) -> Self {
         let (stop, stopped) = oneshot::channel();
-        Self(Mutex::new(Some((stop, tokio::spawn(run(limiter, node, stored.records, stopped))))))
+        Self(Mutex::new(Some((stop, spawn(run(limiter, node, stored.records, stopped))))))
     }
 
     /// Writes what is not written yet, if the disk lets it.
@@ -165,7 +166,7 @@ async fn run(limiter: Arc<Limiter>, node: Node, mut count: usize, mut stop: ones
             count = records.len() + if is_all { 0 } else { count };
             let (node, had) = (node.clone(), log.take());
             let write = move || append(&node, had, &records, is_all);
-            let Ok(result) = tokio::task::spawn_blocking(write).await else { return };
+            let Ok(result) = spawn_blocking(write).await else { return };
             if let (Err(why), false) = (&result, has_failed) {
                 tracing::info!(%why, "daily quotas cannot be written; they wait in memory");
             }

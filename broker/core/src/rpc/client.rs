@@ -2,6 +2,7 @@
 
 use super::frame::{self, CHUNK, Frame, Kind, Packet, Silence};
 use super::{Io, Lane, Network, Peer, lock};
+use crate::task::{Boxed, boxed, spawn};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use std::collections::{BTreeMap, VecDeque};
@@ -95,7 +96,7 @@ impl Client {
                     });
                     let connecting = open.boxed().shared();
                     // It goes on for the next call if this one leaves.
-                    tokio::spawn(connecting.clone());
+                    spawn(connecting.clone());
                     all.insert((peer.node, lane), (peer.clone(), connecting.clone()));
                     connecting
                 }
@@ -128,15 +129,17 @@ impl Client {
     }
 
     /// A call with one reply.
-    pub(crate) async fn call(
-        &self,
-        peer: &Peer,
+    pub(crate) fn call<'a>(
+        &'a self,
+        peer: &'a Peer,
         lane: Lane,
         packet: Packet,
-    ) -> Result<Packet, Failed> {
-        let (Reply::Item(packet) | Reply::Last(packet)) =
-            self.begin(peer, lane, packet).await?.next().await?;
-        Ok(packet)
+    ) -> Boxed<'a, Result<Packet, Failed>> {
+        boxed(async move {
+            let (Reply::Item(packet) | Reply::Last(packet)) =
+                self.begin(peer, lane, packet).await?.next().await?;
+            Ok(packet)
+        })
     }
 
     /// Each connection ends with its last call.
@@ -148,7 +151,7 @@ impl Client {
 impl Connection {
     fn start(io: Box<dyn Io>) -> Arc<Self> {
         let link = Arc::new(Link::default());
-        let task = tokio::spawn(Arc::clone(&link).run(io)).abort_handle();
+        let task = spawn(Arc::clone(&link).run(io)).abort_handle();
         Arc::new(Self { link, task })
     }
 }

@@ -5,6 +5,7 @@ use crate::access::{Grant, Secret, Token};
 use crate::api::{FaultKind, Rates, Setting};
 use crate::broker::{BrokerStats, ClusterChange, ClusterView, Section};
 use crate::machine::Usage;
+use crate::task::spawn_blocking;
 use plimsoll::{Limits, Node, Pressure};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
@@ -90,7 +91,7 @@ impl Caller {
         } else {
             // Locks of the pool, under which others call the disk: not on a thread of the runtime.
             let change = move || actor.does_blocking(|| broker.change_limits(&patch));
-            let changed = tokio::task::spawn_blocking(change).await;
+            let changed = spawn_blocking(change).await;
             let said = "internal error; the limits may have been changed";
             changed.map_err(|_| Error::new(ErrorKind::Internal, said))??
         };

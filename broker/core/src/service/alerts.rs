@@ -5,6 +5,7 @@ use super::lately::Refusing;
 use super::peers::leads;
 use crate::activity::{Concern, Figures};
 use crate::api::AttentionItem;
+use crate::task::{Boxed, boxed, spawn_blocking};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In a queue that works, ready messages wait for a moment all the time.
@@ -13,20 +14,23 @@ const READY_FOR_MS: u64 = 2_000;
 const QUEUES_MAX: usize = 100;
 
 impl Service {
-    pub(super) async fn attention(&self) -> Vec<AttentionItem> {
-        let (all, broker) = (self.broker.survey().await, self.broker.clone());
-        let mut items = self.broker.attention();
-        items.extend(self.options.certificates.iter().flat_map(|of| of.attention()));
-        items.extend(self.refusals().into_iter().map(Refusing::into_alert));
-        items.extend(self.loss_attention());
-        let known = items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect();
-        // Many queues take milliseconds: not on a thread that carries publishes.
-        let more = tokio::task::spawn_blocking(move || {
-            let is_own = |of: &&Figures| broker.cluster().is_none() || leads(&broker, of);
-            of_queues(all.iter().filter(is_own), known, broker.time().wall_ms())
-        });
-        items.extend(more.await.unwrap_or_default());
-        items
+    pub(super) fn attention(&self) -> Boxed<'_, Vec<AttentionItem>> {
+        boxed(async move {
+            let (all, broker) = (self.broker.survey().await, self.broker.clone());
+            let mut items = self.broker.attention();
+            items.extend(self.options.certificates.iter().flat_map(|of| of.attention()));
+            items.extend(self.refusals().into_iter().map(Refusing::into_alert));
+            items.extend(self.loss_attention());
+            let known =
+                items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect();
+            // Many queues take milliseconds: not on a thread that carries publishes.
+            let more = spawn_blocking(move || {
+                let is_own = |of: &&Figures| broker.cluster().is_none() || leads(&broker, of);
+                of_queues(all.iter().filter(is_own), known, broker.time().wall_ms())
+            });
+            items.extend(more.await.unwrap_or_default());
+            items
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use crate::backup::{self, End, Failed, Hash, Record};
 use crate::broker::backup::{Question, Reply, failed};
 use crate::broker::{RestoreNeeds, RestorePart, restore};
 use crate::rpc::{Lane, Packet, Peer};
+use crate::task::spawn_blocking;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -133,7 +134,7 @@ impl Backup {
         let read = self.read().await;
         if let Some(records) = read.as_ref().ok().filter(|records| !records.is_empty()) {
             let copy = records.clone();
-            let add = tokio::task::spawn_blocking(move || {
+            let add = spawn_blocking(move || {
                 hash.add(&copy);
                 hash
             });

@@ -33,7 +33,7 @@ macro_rules! calls {
                     if !self.is_local(target) {
                         let arguments = |packet: &mut Packet| packet.push_json(&($(&$argument,)*));
                         let method = ([$(stringify!($rpc),)? stringify!($method)][0], Effect::$effect);
-                        if let Some(mut reply) = Box::pin(self.forward(target, method, &arguments)).await? {
+                        if let Some(mut reply) = self.forward(target, method, &arguments).await? {
                             return reply.result();
                         }
                     }

@@ -6,6 +6,7 @@ use crate::api::Fault;
 use crate::broker::{Cluster, Route};
 use crate::name::QueueName;
 use crate::rpc::{self, Failed, Lane, PACKET_MAX, Packet, Peer, Reply};
+use crate::task::{Boxed, boxed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -167,52 +168,56 @@ impl Caller {
     }
 
     /// Sends a call to its leader, and waits for one during a failover. None if this node is to do it.
-    pub(super) async fn forward(
-        &self,
-        target: Target<'_>,
+    pub(super) fn forward<'a>(
+        &'a self,
+        target: Target<'a>,
         (method, effect): (&'static str, Effect),
-        arguments: Arguments<'_>,
-    ) -> Result<Option<Forwarded>, Error> {
-        let Some(cluster) = self.broker().cluster() else { return Ok(None) };
-        let (Target::Queue(name) | Target::Throttle(name)) = target;
-        let until = Cluster::deadline();
-        let shard = self.shard(cluster, target).await?;
-        loop {
-            let route = cluster.route(shard, until).await?;
-            // Catching up may have shown that its token is revoked.
-            self.check_login()?;
-            let (Route::There(leader), Some(shard)) = (route, shard) else { return Ok(None) };
-            if self.is_remote {
-                return Err(Error::new(ErrorKind::NotLeader, "the queue has another owner"));
-            }
-            let mut packet = self.packet(method, Some(name));
-            arguments(&mut packet);
-            if packet.size() > PACKET_MAX {
-                let said = format!("another node takes at most {PACKET_MAX} bytes in one call");
-                return Err(Error::invalid(said));
-            }
-            let exchange = exchange(cluster, (shard, &leader), effect.lane(), packet);
-            let exchanged = tokio::select! {
-                biased;
-                exchanged = exchange => exchanged,
-                error = self.ended(), if matches!(effect, Effect::Wait | Effect::Receive) => return Err(error),
-            };
-            let node = leader.node;
-            let why = match exchanged {
-                Ok((packet, rest)) => {
-                    self.note_forwarded(node);
-                    return Ok(Some(Forwarded { packet, rest, shard, leader }));
+        arguments: Arguments<'a>,
+    ) -> Boxed<'a, Result<Option<Forwarded>, Error>> {
+        boxed(async move {
+            let Some(cluster) = self.broker().cluster() else { return Ok(None) };
+            let (Target::Queue(name) | Target::Throttle(name)) = target;
+            let until = Cluster::deadline();
+            let shard = self.shard(cluster, target).await?;
+            loop {
+                let route = cluster.route(shard, until).await?;
+                // Catching up may have shown that its token is revoked.
+                self.check_login()?;
+                let (Route::There(leader), Some(shard)) = (route, shard) else { return Ok(None) };
+                if self.is_remote {
+                    return Err(Error::new(ErrorKind::NotLeader, "the queue has another owner"));
                 }
-                Err(Failed::Unanswered(why)) if !matches!(effect, Effect::Read | Effect::Wait) => {
-                    return Err(unanswered(node, &why).into());
+                let mut packet = self.packet(method, Some(name));
+                arguments(&mut packet);
+                if packet.size() > PACKET_MAX {
+                    let said = format!("another node takes at most {PACKET_MAX} bytes in one call");
+                    return Err(Error::invalid(said));
                 }
-                Err(Failed::NotDone(why) | Failed::Unanswered(why)) => why,
-            };
-            if Instant::now() + RETRY >= until {
-                return Err(not_taken(node, &why).into());
+                let exchange = exchange(cluster, (shard, &leader), effect.lane(), packet);
+                let exchanged = tokio::select! {
+                    biased;
+                    exchanged = exchange => exchanged,
+                    error = self.ended(), if matches!(effect, Effect::Wait | Effect::Receive) => return Err(error),
+                };
+                let node = leader.node;
+                let why = match exchanged {
+                    Ok((packet, rest)) => {
+                        self.note_forwarded(node);
+                        return Ok(Some(Forwarded { packet, rest, shard, leader }));
+                    }
+                    Err(Failed::Unanswered(why))
+                        if !matches!(effect, Effect::Read | Effect::Wait) =>
+                    {
+                        return Err(unanswered(node, &why).into());
+                    }
+                    Err(Failed::NotDone(why) | Failed::Unanswered(why)) => why,
+                };
+                if Instant::now() + RETRY >= until {
+                    return Err(not_taken(node, &why).into());
+                }
+                sleep(RETRY).await;
             }
-            sleep(RETRY).await;
-        }
+        })
     }
 
     pub(super) fn note_forwarded(&self, node: u32) {

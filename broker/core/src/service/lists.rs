@@ -5,6 +5,7 @@ use crate::activity::{Figures, Order};
 use crate::api::{AttentionItem, Audited, QueueSummary, ThrottleView};
 use crate::name::QueueName;
 use crate::outcome::Outcome;
+use crate::task::spawn_blocking;
 use std::ptr;
 use std::sync::Arc;
 
@@ -69,7 +70,7 @@ impl Caller {
             page(all.iter().filter(is_wanted).collect(), &wanted)
         };
         // Many queues take milliseconds: not on a thread that carries publishes.
-        let (page, total) = tokio::task::spawn_blocking(choose).await.unwrap_or_default();
+        let (page, total) = spawn_blocking(choose).await.unwrap_or_default();
         Ok((page.into_iter().map(|of| self.conceal_figures(of)).collect(), total))
     }
 

@@ -79,6 +79,7 @@ use crate::access::Keyring;
 use crate::api::Setting;
 use crate::broker::Broker;
 use crate::machine::{Meter, Usage};
+use crate::task::spawn_blocking;
 use crate::tls::Certificate;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -226,6 +227,6 @@ impl Service {
     async fn usage(&self) -> Usage {
         let meter = Arc::clone(&self.meter);
         // The kernel counts descriptors one by one: not on a thread that carries publishes.
-        tokio::task::spawn_blocking(move || meter.read()).await.unwrap_or_default()
+        spawn_blocking(move || meter.read()).await.unwrap_or_default()
     }
 }

@@ -7,6 +7,7 @@ use crate::activity::Figures;
 use crate::api::{AttentionItem, ThrottleView};
 use crate::broker::{Broker, CatchingUp, ClusterView};
 use crate::rpc::{Lane, Packet, Peer};
+use crate::task::{Boxed, boxed, spawn_blocking};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
@@ -15,7 +16,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 /// How long other nodes are waited for. Their own surveys take half of that at most.
@@ -65,26 +65,33 @@ pub(super) async fn serve(caller: &Caller, method: &[u8]) -> io::Result<Packet> 
 
 impl Service {
     /// What does not depend on who asks.
-    pub(super) async fn answer_peer(self: &Arc<Self>, method: &str) -> io::Result<Packet> {
-        match (method, self.broker.cluster()) {
-            (FIGURES, _) => {
-                let (all, service) = (self.broker.survey().await, Arc::clone(self));
-                let own = move || {
-                    Packet::of(&Vec::from_iter(all.iter().filter(|of| leads(&service.broker, of))))
-                };
-                Ok(spawn_blocking(own).await?)
+    pub(super) fn answer_peer<'a>(
+        self: &'a Arc<Self>,
+        method: &'a str,
+    ) -> Boxed<'a, io::Result<Packet>> {
+        boxed(async move {
+            match (method, self.broker.cluster()) {
+                (FIGURES, _) => {
+                    let (all, service) = (self.broker.survey().await, Arc::clone(self));
+                    let own = move || {
+                        Packet::of(&Vec::from_iter(
+                            all.iter().filter(|of| leads(&service.broker, of)),
+                        ))
+                    };
+                    Ok(spawn_blocking(own).await?)
+                }
+                (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
+                (AMQP_CONNECTIONS, _) => Ok(Packet::of(&self.amqp_connections())),
+                (AMQP_CONSUMERS, _) => Ok(Packet::of(&self.amqp_consumers())),
+                (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
+                (CATCH_UP, _) => {
+                    self.broker.catch_up().await.map_err(io::Error::other)?;
+                    self.broker.follow_live_changes().await;
+                    Ok(Packet::of(&()))
+                }
+                _ => Err(io::Error::other("this node knows no such question")),
             }
-            (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
-            (AMQP_CONNECTIONS, _) => Ok(Packet::of(&self.amqp_connections())),
-            (AMQP_CONSUMERS, _) => Ok(Packet::of(&self.amqp_consumers())),
-            (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
-            (CATCH_UP, _) => {
-                self.broker.catch_up().await.map_err(io::Error::other)?;
-                self.broker.follow_live_changes().await;
-                Ok(Packet::of(&()))
-            }
-            _ => Err(io::Error::other("this node knows no such question")),
-        }
+        })
     }
 }
 
@@ -140,10 +147,12 @@ impl Caller {
     }
 
     /// Those of all nodes: any of them may refuse a publish before the queue's leader hears of it.
-    pub(super) async fn refusals(&self) -> Vec<Refusing> {
-        let (others, mut all) = (self.ask_peers(REFUSALS).await, self.service.refusals());
-        all.extend(others.iter().flat_map(read::<Vec<Refusing>>));
-        all
+    pub(super) fn refusals(&self) -> Boxed<'_, Vec<Refusing>> {
+        boxed(async move {
+            let (others, mut all) = (self.ask_peers(REFUSALS).await, self.service.refusals());
+            all.extend(others.iter().flat_map(read::<Vec<Refusing>>));
+            all
+        })
     }
 
     pub(super) async fn peers_throttles(&self) -> Vec<ThrottleView> {
@@ -151,30 +160,33 @@ impl Caller {
     }
 
     /// All queues by name, each as its leader sees it.
-    pub(super) async fn survey_all(&self) -> Arc<[Figures]> {
-        if self.broker().cluster().is_none() {
-            return self.broker().survey().await;
-        }
-        let (asked, mut last) = (Instant::now(), self.service.last_survey.lock().await);
-        if let Some((all, _)) = last.as_ref().filter(|(_, until)| asked < *until) {
-            return Arc::clone(all);
-        }
-        let (begun, service) = (Instant::now(), Arc::clone(&self.service));
-        let (own, others) = tokio::join!(self.broker().survey(), self.ask_peers(FIGURES));
-        let merge = move || {
-            let told = others.iter().flat_map(read::<Vec<Figures>>);
-            let mut told: BTreeMap<_, _> = told.map(|of| (of.summary.name.clone(), of)).collect();
-            let best = |own: &Figures| match told.remove(&own.summary.name) {
-                _ if leads(&service.broker, own) => own.clone(),
-                Some(told) => told,
-                None => own.clone().in_trouble("its owner does not answer"),
+    pub(super) fn survey_all(&self) -> Boxed<'_, Arc<[Figures]>> {
+        boxed(async move {
+            if self.broker().cluster().is_none() {
+                return self.broker().survey().await;
+            }
+            let (asked, mut last) = (Instant::now(), self.service.last_survey.lock().await);
+            if let Some((all, _)) = last.as_ref().filter(|(_, until)| asked < *until) {
+                return Arc::clone(all);
+            }
+            let (begun, service) = (Instant::now(), Arc::clone(&self.service));
+            let (own, others) = tokio::join!(self.broker().survey(), self.ask_peers(FIGURES));
+            let merge = move || {
+                let told = others.iter().flat_map(read::<Vec<Figures>>);
+                let mut told: BTreeMap<_, _> =
+                    told.map(|of| (of.summary.name.clone(), of)).collect();
+                let best = |own: &Figures| match told.remove(&own.summary.name) {
+                    _ if leads(&service.broker, own) => own.clone(),
+                    Some(told) => told,
+                    None => own.clone().in_trouble("its owner does not answer"),
+                };
+                own.iter().map(best).collect()
             };
-            own.iter().map(best).collect()
-        };
-        let all: Arc<[Figures]> = spawn_blocking(merge).await.unwrap_or_default();
-        let counted = u32::try_from(all.len().saturating_sub(100)).unwrap_or(u32::MAX);
-        *last = Some((Arc::clone(&all), begun + KEPT_FOR_A_QUEUE * counted));
-        all
+            let all: Arc<[Figures]> = spawn_blocking(merge).await.unwrap_or_default();
+            let counted = u32::try_from(all.len().saturating_sub(100)).unwrap_or(u32::MAX);
+            *last = Some((Arc::clone(&all), begun + KEPT_FOR_A_QUEUE * counted));
+            all
+        })
     }
 
     /// The cluster, with what each node says of its replicas.

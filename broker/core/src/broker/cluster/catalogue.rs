@@ -9,6 +9,7 @@ use crate::broker::Inner;
 use crate::broker::declare::Keeper;
 use crate::catalogue::{Admin, AdminChange, Catalogue, QueueEntry, Record};
 use crate::logs::{self, SHARDS};
+use crate::task::{Boxed, boxed};
 use plimsoll::Offset;
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::member::RequestError;
@@ -72,32 +73,35 @@ pub(in crate::broker) fn load(journal: &Journal) -> Result<Catalogue, String> {
 
 impl Cluster {
     /// Returns when this node's meta group has all that was agreed before the call. Callers share barriers.
-    pub(super) async fn barrier(&self) -> Result<(), Fault> {
-        let asked = Instant::now();
-        let pass = async {
-            let mut last = self.barrier.lock().await;
-            while last.is_none_or(|begun| begun < asked) {
-                let begun = Instant::now();
-                // Anybody can ask for a queue that does not exist, so this must usually write nothing.
-                if !planted!("not_found_writes") && self.is_up_to_date().await {
-                    *last = Some(begun);
-                    continue;
-                }
-                // The earlier ones go on, for a disk that is slower than that.
-                let one = || Box::pin(self.running.request(Command::Barrier));
-                let mut sent = futures_util::stream::FuturesUnordered::from_iter([one()]);
-                loop {
-                    match timeout(BARRIER_AGAIN, futures_util::StreamExt::next(&mut sent)).await {
-                        Ok(Some(Ok(_))) => break,
-                        Ok(_) => sleep(BARRIER_AGAIN).await,
-                        Err(_) => {}
+    pub(super) fn barrier(&self) -> Boxed<'_, Result<(), Fault>> {
+        boxed(async move {
+            let asked = Instant::now();
+            let pass = async {
+                let mut last = self.barrier.lock().await;
+                while last.is_none_or(|begun| begun < asked) {
+                    let begun = Instant::now();
+                    // Anybody can ask for a queue that does not exist, so this must usually write nothing.
+                    if !planted!("not_found_writes") && self.is_up_to_date().await {
+                        *last = Some(begun);
+                        continue;
                     }
-                    sent.push(one());
+                    // The earlier ones go on, for a disk that is slower than that.
+                    let one = || Box::pin(self.running.request(Command::Barrier));
+                    let mut sent = futures_util::stream::FuturesUnordered::from_iter([one()]);
+                    loop {
+                        match timeout(BARRIER_AGAIN, futures_util::StreamExt::next(&mut sent)).await
+                        {
+                            Ok(Some(Ok(_))) => break,
+                            Ok(_) => sleep(BARRIER_AGAIN).await,
+                            Err(_) => {}
+                        }
+                        sent.push(one());
+                    }
+                    *last = Some(begun);
                 }
-                *last = Some(begun);
-            }
-        };
-        timeout_at(asked + WAIT, pass).await.map_err(|_| no_majority())
+            };
+            timeout_at(asked + WAIT, pass).await.map_err(|_| no_majority())
+        })
     }
 }
 
@@ -133,14 +137,16 @@ pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
 
 impl Inner {
     /// The catalogue, with all that was confirmed anywhere before the call.
-    pub(in crate::broker) async fn current(&self) -> Result<MutexGuard<'_, Keeper>, Fault> {
-        if let Some(cluster) = self.cluster() {
-            cluster.barrier().await?;
-        }
-        let mut keeper = self.keeper.lock().await;
-        self.check_running()?;
-        self.catch_up(&mut keeper).await?;
-        Ok(keeper)
+    pub(in crate::broker) fn current(&self) -> Boxed<'_, Result<MutexGuard<'_, Keeper>, Fault>> {
+        boxed(async move {
+            if let Some(cluster) = self.cluster() {
+                cluster.barrier().await?;
+            }
+            let mut keeper = self.keeper.lock().await;
+            self.check_running()?;
+            self.catch_up(&mut keeper).await?;
+            Ok(keeper)
+        })
     }
 
     /// The same for a shard's new owner. It first writes a record that changes nothing, so that no deletion by an earlier owner can

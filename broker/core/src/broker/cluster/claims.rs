@@ -9,6 +9,7 @@ use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
 use crate::logs::{SHARDS, shard};
 use crate::name::QueueName;
+use crate::task::{Boxed, boxed};
 use crate::throttle::Counts;
 use plimsoll_cluster::Member;
 use plimsoll_cluster::meta::{Command, Value};
@@ -210,8 +211,13 @@ impl Cluster {
     }
 
     /// Refuses a setting while a node may run that would not serve a queue with it.
-    pub(in crate::broker) async fn check_upgraded(&self, what: &str) -> Result<(), Fault> {
-        if self.format().await < SHARING { Err(needs_upgrade(what)) } else { Ok(()) }
+    pub(in crate::broker) fn check_upgraded<'a>(
+        &'a self,
+        what: &'a str,
+    ) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move {
+            if self.format().await < SHARING { Err(needs_upgrade(what)) } else { Ok(()) }
+        })
     }
 
     /// Refuses settings that some node cannot read, as that node would stop following the catalogue.
@@ -225,19 +231,21 @@ impl Cluster {
     }
 
     /// Claims and checks the new throttles of a queue's settings, before those are written.
-    pub(in crate::broker) async fn claim_settings(
-        self: &Arc<Self>,
-        inner: &Inner,
-        catalogue: &Catalogue,
-        queue: (QueueId, &QueueName),
-        throttles: &[Throttle],
-    ) -> Result<(), Fault> {
-        self.check_upgraded("a queue can have the setting throttles").await?;
-        for throttle in throttles {
-            self.claim(inner, Some(catalogue), queue.0, &throttle.name).await?;
-            self.check(inner, queue, throttle).await?;
-        }
-        Ok(())
+    pub(in crate::broker) fn claim_settings<'a>(
+        self: &'a Arc<Self>,
+        inner: &'a Inner,
+        catalogue: &'a Catalogue,
+        queue: (QueueId, &'a QueueName),
+        throttles: &'a [Throttle],
+    ) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move {
+            self.check_upgraded("a queue can have the setting throttles").await?;
+            for throttle in throttles {
+                self.claim(inner, Some(catalogue), queue.0, &throttle.name).await?;
+                self.check(inner, queue, throttle).await?;
+            }
+            Ok(())
+        })
     }
 }
 

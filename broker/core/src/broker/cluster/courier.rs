@@ -11,6 +11,7 @@ use crate::logs::{self, SHARDS};
 use crate::message::{self, MessageHead};
 use crate::owner::{self, Command, Expected, Handle, Listed, Step};
 use crate::rpc::{self, Failed, Lane, Packet, Peer, Responder};
+use crate::task::{Boxed, boxed};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
 use plimsoll::Offset;
@@ -230,26 +231,30 @@ impl Cluster {
     }
 
     /// Whether this node has applied all that was agreed before the call. It writes nothing. False if that cannot be shown at once.
-    pub(super) async fn is_up_to_date(&self) -> bool {
-        let ask = |peer: Peer| async move {
-            match self.ask(&peer, QueueId(0), Question::LastIndex).await {
-                Ok(Ok(Answer::LastIndex(last))) => Some((NodeId(peer.node), last?)),
-                _ => None,
-            }
-        };
-        let mut asked =
-            futures_util::stream::FuturesUnordered::from_iter(self.peers().into_iter().map(ask));
-        let (mut told, until) = (BTreeMap::new(), Instant::now() + TOLD_WITHIN);
-        loop {
-            let so_far = told.clone();
-            if self.running.look(move |member| member.has_applied(&so_far)).await == Some(true) {
-                return true;
-            }
-            let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await else {
-                return false;
+    pub(super) fn is_up_to_date(&self) -> Boxed<'_, bool> {
+        boxed(async move {
+            let ask = |peer: Peer| async move {
+                match self.ask(&peer, QueueId(0), Question::LastIndex).await {
+                    Ok(Ok(Answer::LastIndex(last))) => Some((NodeId(peer.node), last?)),
+                    _ => None,
+                }
             };
-            told.extend(answer);
-        }
+            let mut asked = futures_util::stream::FuturesUnordered::from_iter(
+                self.peers().into_iter().map(ask),
+            );
+            let (mut told, until) = (BTreeMap::new(), Instant::now() + TOLD_WITHIN);
+            loop {
+                let so_far = told.clone();
+                if self.running.look(move |member| member.has_applied(&so_far)).await == Some(true)
+                {
+                    return true;
+                }
+                let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.next()).await else {
+                    return false;
+                };
+                told.extend(answer);
+            }
+        })
     }
 
     async fn ask(

@@ -11,6 +11,7 @@ use crate::catalogue::{Admin, Catalogue, Record};
 use crate::logs::{self, ends};
 use crate::owner::{self, Files, LoadedShard};
 use crate::rpc;
+use crate::task::spawn_blocking;
 use plimsoll::clock::SystemClock;
 use plimsoll::{LogName, NewRecord, Node, WriteClass};
 use plimsoll_cluster::id::{NodeId, ShardId};
@@ -23,7 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The last record of a node's own catalogue. Versions that know no cluster quote its kind when they refuse it.

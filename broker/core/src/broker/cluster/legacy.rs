@@ -6,6 +6,7 @@ use super::courier::{self, Answer, Failure, Question};
 use super::{Cluster, lock};
 use crate::api::QueueId;
 use crate::rpc::{Failed, Lane, Peer};
+use crate::task::{Boxed, boxed};
 use bytes::Bytes;
 use plimsoll_cluster::id::NodeId;
 use plimsoll_cluster::net::{CALLS, Guest, Purpose, Visit, receive, send};
@@ -61,24 +62,37 @@ impl Cluster {
     }
 
     /// Fails if the node has been upgraded.
-    pub(crate) async fn connect_legacy(&self, peer: &Peer, purpose: Purpose) -> io::Result<Visit> {
-        let visit = self.running.visit_node(NodeId(peer.node), &peer.address, purpose).await?;
-        match self.versions.note(peer, &visit) && purpose == Purpose::Requests {
-            true => Err(io::Error::other("it has just been upgraded")),
-            false => Ok(visit),
-        }
+    pub(crate) fn connect_legacy<'a>(
+        &'a self,
+        peer: &'a Peer,
+        purpose: Purpose,
+    ) -> Boxed<'a, io::Result<Visit>> {
+        boxed(async move {
+            let visit = self.running.visit_node(NodeId(peer.node), &peer.address, purpose).await?;
+            match self.versions.note(peer, &visit) && purpose == Purpose::Requests {
+                true => Err(io::Error::other("it has just been upgraded")),
+                false => Ok(visit),
+            }
+        })
     }
 
     /// The body of a successful `GET`, with one more header.
-    pub(crate) async fn get_legacy(&self, peer: &Peer, path: &str, header: &str) -> Option<Bytes> {
-        let mut visit = self.connect_legacy(peer, Purpose::Requests).await.ok()?;
-        let request = format!("GET {path} HTTP/1.0\r\nHost: node\r\n{header}\r\n\r\n");
-        visit.write_all(request.as_bytes()).await.and(visit.flush().await).ok()?;
-        let mut response = Vec::new();
-        // TLS may end without its last message. JSON shows by itself whether it is complete.
-        let _ = visit.read_to_end(&mut response).await;
-        let body = response.windows(4).position(|of| of == b"\r\n\r\n")? + 4;
-        (response.get(9..12)? == b"200").then(|| Bytes::from(response).slice(body..))
+    pub(crate) fn get_legacy<'a>(
+        &'a self,
+        peer: &'a Peer,
+        path: &'a str,
+        header: &'a str,
+    ) -> Boxed<'a, Option<Bytes>> {
+        boxed(async move {
+            let mut visit = self.connect_legacy(peer, Purpose::Requests).await.ok()?;
+            let request = format!("GET {path} HTTP/1.0\r\nHost: node\r\n{header}\r\n\r\n");
+            visit.write_all(request.as_bytes()).await.and(visit.flush().await).ok()?;
+            let mut response = Vec::new();
+            // TLS may end without its last message. JSON shows by itself whether it is complete.
+            let _ = visit.read_to_end(&mut response).await;
+            let body = response.windows(4).position(|of| of == b"\r\n\r\n")? + 4;
+            (response.get(9..12)? == b"200").then(|| Bytes::from(response).slice(body..))
+        })
     }
 
     pub(super) async fn ask_legacy(

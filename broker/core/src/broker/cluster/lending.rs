@@ -10,6 +10,7 @@ use crate::event::BucketId;
 use crate::name::QueueName;
 use crate::owner::{self, Command, Select, ShardCommand};
 use crate::rpc::{Lane, Packet, Responder};
+use crate::task::{Boxed, boxed};
 use crate::throttle::{Counts, Lender, Request, Response};
 use futures_util::future::join_all;
 use plimsoll_cluster::id::ShardId;
@@ -249,52 +250,58 @@ impl Cluster {
         })
     }
 
-    async fn try_answer(self: &Arc<Self>, shard: u8, question: Question) -> Result<Packet, Fault> {
-        fn answer(answer: impl Serialize) -> Packet {
-            Packet::of(&Ok::<_, Failure>(answer))
-        }
-        let inner = &self.inner()?;
-        let owner = inner.owners.get(usize::from(shard)).ok_or_else(owner::elsewhere)?;
-        let gathered = async |name: &str| {
-            let lending = self.lending_of(inner, name)?;
-            lending.gathered(name, Instant::now() + PATIENCE / 4).await.map(|()| lending)
-        };
-        if shard == LENDER && matches!(question, Question::Check(..)) {
-            // Its claim may be news to this node.
-            self.barrier().await?;
-        }
-        Ok(match question {
-            Question::Lease(request) => answer(self.lend(inner, &request).await?),
-            Question::Check(queue, name, asked) if self.is_shared(&asked.name).await => {
-                let lending = gathered(&asked.name).await?;
-                answer(lending.lender().check((queue, &name), &asked, inner.time.boot_us())?)
+    fn try_answer(
+        self: &Arc<Self>,
+        shard: u8,
+        question: Question,
+    ) -> Boxed<'_, Result<Packet, Fault>> {
+        boxed(async move {
+            fn answer(answer: impl Serialize) -> Packet {
+                Packet::of(&Ok::<_, Failure>(answer))
             }
-            Question::Check(queue, name, asked) => {
-                answer(inner.grantor.ledger().check(queue, &name, &[], &[asked])?)
+            let inner = &self.inner()?;
+            let owner = inner.owners.get(usize::from(shard)).ok_or_else(owner::elsewhere)?;
+            let gathered = async |name: &str| {
+                let lending = self.lending_of(inner, name)?;
+                lending.gathered(name, Instant::now() + PATIENCE / 4).await.map(|()| lending)
+            };
+            if shard == LENDER && matches!(question, Question::Check(..)) {
+                // Its claim may be news to this node.
+                self.barrier().await?;
             }
-            Question::Bucket(name, key) => {
-                let (lending, now) = (gathered(&name).await?, inner.time.boot_us());
-                let view: BucketView = lending.lender().ledger.bucket(&name, key, 0, now);
-                answer(view)
-            }
-            Question::Counts(name, from, term) => {
-                let command =
-                    |to| Command::Shard(ShardCommand::Counts(name.clone(), from, term, to));
-                let mut counts = ask(owner, command).await?;
-                for _ in 1..DRAIN_TRIES {
-                    if counts.is_open() {
-                        sleep(POLL).await;
-                        counts = ask(owner, command).await?;
-                    }
+            Ok(match question {
+                Question::Lease(request) => answer(self.lend(inner, &request).await?),
+                Question::Check(queue, name, asked) if self.is_shared(&asked.name).await => {
+                    let lending = gathered(&asked.name).await?;
+                    answer(lending.lender().check((queue, &name), &asked, inner.time.boot_us())?)
                 }
-                answer(counts)
-            }
-            Question::Hold(bucket, time) => {
-                answer(ask(owner, |to| Command::Shard(ShardCommand::Hold(bucket, time, to))).await?)
-            }
-            Question::Waiting(queues, select) => {
-                answer(Broker { inner: Arc::clone(inner) }.waiting_here(&queues, select).await?)
-            }
+                Question::Check(queue, name, asked) => {
+                    answer(inner.grantor.ledger().check(queue, &name, &[], &[asked])?)
+                }
+                Question::Bucket(name, key) => {
+                    let (lending, now) = (gathered(&name).await?, inner.time.boot_us());
+                    let view: BucketView = lending.lender().ledger.bucket(&name, key, 0, now);
+                    answer(view)
+                }
+                Question::Counts(name, from, term) => {
+                    let command =
+                        |to| Command::Shard(ShardCommand::Counts(name.clone(), from, term, to));
+                    let mut counts = ask(owner, command).await?;
+                    for _ in 1..DRAIN_TRIES {
+                        if counts.is_open() {
+                            sleep(POLL).await;
+                            counts = ask(owner, command).await?;
+                        }
+                    }
+                    answer(counts)
+                }
+                Question::Hold(bucket, time) => answer(
+                    ask(owner, |to| Command::Shard(ShardCommand::Hold(bucket, time, to))).await?,
+                ),
+                Question::Waiting(queues, select) => {
+                    answer(Broker { inner: Arc::clone(inner) }.waiting_here(&queues, select).await?)
+                }
+            })
         })
     }
 

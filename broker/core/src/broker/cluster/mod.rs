@@ -29,6 +29,7 @@ use super::{Broker, Inner};
 use crate::api::{AttentionItem, Fault};
 use crate::owner::{Files, Inbox, Layout, Shared};
 use crate::rpc;
+use crate::task::{Boxed, boxed};
 use futures_util::FutureExt;
 use plimsoll_cluster::mirror::{Mirrors, Replica};
 use plimsoll_cluster::net::{Guest, Running, Secret};
@@ -186,12 +187,14 @@ impl Cluster {
     }
 
     /// After the owners have ended.
-    pub(super) async fn stop(&self) {
-        let mut tasks = std::mem::take(&mut *lock(&self.tasks));
-        tasks.shutdown().await;
-        self.rpc.close();
-        let _ = tokio::time::timeout(crate::owner::STOP_MAX, self.running.stop()).await;
-        self.mirrors.close();
+    pub(super) fn stop(&self) -> Boxed<'_, ()> {
+        boxed(async move {
+            let mut tasks = std::mem::take(&mut *lock(&self.tasks));
+            tasks.shutdown().await;
+            self.rpc.close();
+            let _ = tokio::time::timeout(crate::owner::STOP_MAX, self.running.stop()).await;
+            self.mirrors.close();
+        })
     }
 }
 

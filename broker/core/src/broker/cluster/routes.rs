@@ -7,6 +7,7 @@ use crate::broker::{Broker, Inner};
 use crate::logs::{self, SHARDS};
 use crate::name::QueueName;
 use crate::rpc::Peer;
+use crate::task::{Boxed, boxed};
 use plimsoll_cluster::TICK;
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Trouble};
@@ -313,8 +314,8 @@ impl Broker {
     }
 
     /// Applies all that was confirmed on any node.
-    pub(crate) async fn catch_up(&self) -> Result<(), Fault> {
-        self.inner.current().await.map(drop)
+    pub(crate) fn catch_up(&self) -> Boxed<'_, Result<(), Fault>> {
+        boxed(async move { self.inner.current().await.map(drop) })
     }
 }
 

@@ -7,6 +7,7 @@ use crate::catalogue::QueueEntry;
 use crate::logs::{self, Store};
 use crate::name::QueueName;
 use crate::owner::{self, Arrivals, Files, Layout, LoadedShard, Owner, Shared};
+use crate::task::spawn_blocking;
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::mirror::Lead;
 use std::collections::HashSet;
@@ -54,8 +55,7 @@ pub(super) async fn run(
         drop(keeper);
         let files = Files { store: Store::Replicated(lead.clone(), gate.clone()), ..files.clone() };
         let (of, at) = (Arc::clone(&shared), lead.clone());
-        let loading =
-            tokio::task::spawn_blocking(move || load(&of, layout, &at, (queues, next_id), files));
+        let loading = spawn_blocking(move || load(&of, layout, &at, (queues, next_id), files));
         let Some(loaded) = inbox.hold(loading).await else { return };
         match loaded.unwrap_or_else(|error| Err(error.to_string())) {
             Ok((loaded, arrivals)) => {

@@ -6,6 +6,7 @@ use crate::api::{AttentionItem, Fault};
 use crate::audit::Action;
 use crate::broker::Broker;
 use crate::logs::SHARDS;
+use crate::task::{Boxed, boxed};
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Standing, Trouble};
 use plimsoll_cluster::member::{Member, NodeView, RequestError, View};
@@ -372,14 +373,16 @@ impl Cluster {
 
 impl Broker {
     /// The cluster, without what copies say of themselves.
-    pub(crate) async fn cluster_view(&self) -> ClusterView {
-        let Some(cluster) = self.cluster() else { return ClusterView::default() };
-        let view = cluster.running.look(|member| status(member, &member.view())).await;
-        let mut view = view.unwrap_or_default();
-        view.trouble = cluster.trouble().map(|why| why.to_string());
-        let counts = self.inner.registry.count_by_shard();
-        view.shards.iter_mut().zip(counts).for_each(|(shard, count)| shard.queues = count);
-        view
+    pub(crate) fn cluster_view(&self) -> Boxed<'_, ClusterView> {
+        boxed(async move {
+            let Some(cluster) = self.cluster() else { return ClusterView::default() };
+            let view = cluster.running.look(|member| status(member, &member.view())).await;
+            let mut view = view.unwrap_or_default();
+            view.trouble = cluster.trouble().map(|why| why.to_string());
+            let counts = self.inner.registry.count_by_shard();
+            view.shards.iter_mut().zip(counts).for_each(|(shard, count)| shard.queues = count);
+            view
+        })
     }
 
     /// Returns when the cluster has agreed to it. Copies move afterwards.

@@ -45,6 +45,7 @@ use crate::logs::{Log, Store};
 use crate::name::QueueName;
 use crate::outcome::Replicated;
 use crate::state::{self, Frame};
+use crate::task::spawn_blocking;
 use announce::Announcer;
 use events::Trouble;
 use futures_util::FutureExt;
@@ -245,7 +246,7 @@ impl<D: Sink> Shard<D> {
         let blocking = Arc::clone(&self.shared.blocking);
         async move {
             let _held = blocking.acquire_owned().await.ok()?;
-            tokio::task::spawn_blocking(work).await.ok()
+            spawn_blocking(work).await.ok()
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::Text;
 use crate::machine::Usage;
+use crate::task::spawn_blocking;
 use plimsoll::fs::allocator_bytes;
 use std::fmt::Write;
 
@@ -21,7 +22,7 @@ pub(super) fn write(text: &mut Text, usage: &Usage) {
 }
 
 pub(super) async fn write_allocator(text: &mut Text) {
-    let Ok(Some((used, free))) = tokio::task::spawn_blocking(allocator_bytes).await else {
+    let Ok(Some((used, free))) = spawn_blocking(allocator_bytes).await else {
         return;
     };
     text.single("allocator_used_bytes", "gauge", "Memory that the allocator has handed out.", used);

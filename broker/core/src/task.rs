@@ -1,0 +1,57 @@
+//! Futures and tasks whose types are erased, so that their code is compiled once.
+
+use futures_util::future::BoxFuture;
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
+use std::task::{Context, Poll};
+use tokio::task::{JoinError, JoinHandle};
+
+/// What a function returns in place of being `async`, if other crates reach it and it does not run for each message. An `async fn`
+/// is compiled again in each crate that awaits it, with all that it awaits or spawns, and with that crate's optimisation.
+///
+/// The mutex is never locked. It keeps the released futures that await this one `Sync`.
+#[must_use = "it does nothing unless it is awaited"]
+pub(crate) struct Boxed<'a, T>(Mutex<BoxFuture<'a, T>>);
+
+pub(crate) fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> Boxed<'a, T> {
+    Boxed(Mutex::new(Box::pin(work)))
+}
+
+impl<T> Future for Boxed<'_, T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context)
+    }
+}
+
+/// Like `tokio::spawn`, which compiles several kilobytes for each type of future.
+pub(crate) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    tokio::spawn(boxed(work))
+}
+
+type Erased = Box<dyn Any + Send>;
+
+/// The result of [`spawn_blocking`]. The work goes on if this is dropped.
+pub(crate) struct Blocking<T>(JoinHandle<Erased>, PhantomData<fn() -> T>);
+
+/// The same for tokio's `spawn_blocking`.
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Blocking<T> {
+    let work: Box<dyn FnOnce() -> Erased + Send> = Box::new(move || Box::new(work()));
+    Blocking(tokio::task::spawn_blocking(work), PhantomData)
+}
+
+impl<T: 'static> Future for Blocking<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let done = Pin::new(&mut self.0).poll(context);
+        done.map_ok(|result| *result.downcast().expect("the work returns this type"))
+    }
+}
