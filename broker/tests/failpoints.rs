@@ -214,6 +214,7 @@ async fn q8_a_dead_letter_whose_step_fails_moves_all_the_same() {
 /// A check that never fails proves nothing.
 #[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn each_planted_fault_is_found_by_its_check() {
     async fn finds(fault: &str, check: impl Future<Output = ()> + Send + 'static, says: &str) {
         let _alone = fail::FailScenario::setup();

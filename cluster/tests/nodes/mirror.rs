@@ -242,6 +242,7 @@ async fn hand_to_last(hosts: &[Host]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn every_copy_has_all_records_after_a_stop_and_after_the_loss_of_its_files() {
     let dir = tempfile::tempdir().unwrap();
     // The founder's own records are there for all.

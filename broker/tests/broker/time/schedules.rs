@@ -3,6 +3,7 @@
 use broker_tests::common::message;
 use broker_tests::scene::{DAY, Scene};
 use broker_tests::served::Served;
+use futures_util::future::join_all;
 use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, What};
 use plimsoll_broker::api::{Delivered, NewMessage, Verb};
@@ -130,6 +131,7 @@ async fn each_time_comes_once_through_restarts_pauses_and_changes_of_the_clock()
 
 /// The outage is far longer than the window of idempotency keys.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_crash_at_any_disk_call_neither_repeats_nor_loses_a_time() {
     for way in [ShardLog::Never, ShardLog::Always] {
         for nth in 0.. {
@@ -164,7 +166,8 @@ async fn a_crash_at_any_disk_call_neither_repeats_nor_loses_a_time() {
 async fn a_write_with_an_unknown_outcome_is_looked_for() {
     let logs = [("queue/", 0), ("events/", 0), ("events/", 1)];
     let cases = logs.into_iter().flat_map(|of| [(of, Reached::Everything), (of, Reached::Nothing)]);
-    for ((log, nth), reached) in cases {
+    // Side by side, because each mostly waits.
+    join_all(cases.map(async |((log, nth), reached)| {
         let own = |options: &mut BrokerOptions| options.shard_log = ShardLog::Never;
         let mut hourly = Hourly::with(json!({}), json!({ "missed": "all" }), own).await;
         assert_eq!(hourly.at(1).await, [1]);
@@ -176,7 +179,8 @@ async fn a_write_with_an_unknown_outcome_is_looked_for() {
         hourly.settled().await;
         hourly.crash().await;
         assert_eq!(hourly.at(4).await, [2, 3, 4], "{log} {nth} {reached:?}");
-    }
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

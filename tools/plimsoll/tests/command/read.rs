@@ -174,7 +174,8 @@ fn reading_beside_a_process_that_appends_and_rolls_shows_a_prefix() {
                     (next..next + 500).flat_map(|n| format!("{n}\n").into_bytes()).collect();
                 stdin.write_all(&block).unwrap();
                 next += 500;
-                std::thread::sleep(std::time::Duration::from_millis(3));
+                // Ever slower, or each look would take longer than all before it.
+                std::thread::sleep(std::time::Duration::from_millis(3 + next / 250));
             }
             drop(stdin);
             next

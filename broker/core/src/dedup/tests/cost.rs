@@ -33,6 +33,7 @@ fn case_g8_many_keys_used_once_take_what_is_allowed_and_give_it_back() {
 }
 
 #[test]
+#[ignore = "second tier"]
 fn what_is_counted_is_what_is_taken_at_every_size() {
     let mut marks = DedupIndex::new(KEY, 64 * MIB, WINDOW);
     for key in 0..200_000_usize {

@@ -309,6 +309,7 @@ fn q1_what_only_the_event_of_its_copy_names_is_found_in_the_side_log() {
 
 /// Many that wait have no entries, and a snapshot does not grow with them.
 #[test]
+#[ignore = "second tier"]
 fn q4_a_million_that_wait_cost_sixteen_bytes_each() {
     let count = 1_000_000;
     let mut bench = Bench::new();
