@@ -9,7 +9,7 @@ SCRATCH=$(mktemp -d)
 readonly SCRATCH
 touch "$SCRATCH"/{summary,left-out}
 declare -A lanes=() GROUP_PATHS=() hashes=()
-trap 'for lane in "${lanes[@]}"; do kill -- "-$lane" 2>/dev/null || true; done; rm -rf "$SCRATCH"' EXIT
+trap 'kill -- "${lanes[@]/#/-}" 2>/dev/null || true; rm -rf "$SCRATCH"' EXIT
 # The group whose steps are running.
 group=
 

@@ -62,11 +62,14 @@ debian_tool shellcheck shellcheck || fail "shellcheck is missing"
 # SC2317 takes a function that is passed as an argument for dead code.
 check shell shellcheck --exclude SC2317 --external-sources --source-path=SCRIPTDIR
 check python "$PYTHON_TOOLS/ruff" check --quiet --isolated --no-cache --target-version py310 --select E,F,W,B,UP --line-length 140
-# One at a time, because files of different folders may have the same name.
-for file in "${python_source[@]}"; do
-    echo "mypy: $file"
-    "$PYTHON_TOOLS/mypy" --strict --follow-imports silent --no-error-summary --cache-dir "$TOOLS/mypy" "$file" || code=1
-done
+# A folder at a time, because files of different folders may have the same name.
+while IFS= read -r folder; do
+    together=()
+    for file in "${python_source[@]}"; do
+        [[ ${file%/*} != "$folder" ]] || together+=("$file")
+    done
+    check together "$PYTHON_TOOLS/mypy" --strict --follow-imports silent --no-error-summary --cache-dir "$TOOLS/mypy"
+done < <(printf '%s\n' "${python_source[@]%/*}" | sort -u)
 check javascript "$NODE_TOOLS/.bin/eslint" --config tools/lint/eslint.config.mjs --max-warnings 0
 # Only a project file can say where the client's package is, for the programs that use it.
 check_types() {
