@@ -3,7 +3,6 @@
 use broker_tests::common::message;
 use broker_tests::scene::{DAY, Scene};
 use broker_tests::served::Served;
-use futures_util::future::join_all;
 use plimsoll::clock::Clock;
 use plimsoll::fs::sim::{Fault, OpKind, Reached, What};
 use plimsoll_broker::api::{Delivered, NewMessage, Verb};
@@ -163,11 +162,11 @@ async fn a_crash_at_any_disk_call_neither_repeats_nor_loses_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
 async fn a_write_with_an_unknown_outcome_is_looked_for() {
     let logs = [("queue/", 0), ("events/", 0), ("events/", 1)];
     let cases = logs.into_iter().flat_map(|of| [(of, Reached::Everything), (of, Reached::Nothing)]);
-    // Side by side, because each mostly waits.
-    join_all(cases.map(async |((log, nth), reached)| {
+    for ((log, nth), reached) in cases {
         let own = |options: &mut BrokerOptions| options.shard_log = ShardLog::Never;
         let mut hourly = Hourly::with(json!({}), json!({ "missed": "all" }), own).await;
         assert_eq!(hourly.at(1).await, [1]);
@@ -179,8 +178,7 @@ async fn a_write_with_an_unknown_outcome_is_looked_for() {
         hourly.settled().await;
         hourly.crash().await;
         assert_eq!(hourly.at(4).await, [2, 3, 4], "{log} {nth} {reached:?}");
-    }))
-    .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
