@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu. With PLIMSOLL_FULL=1 it also compiles and
-# runs the tests of lapin.
+# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu. With PLIMSOLL_FULL=1 it also runs the tests of
+# lapin, and those of clusters, which need an optimised program.
 #
 #   scripts/check-amqp.sh PROGRAM
 #
@@ -40,6 +40,7 @@ export CARGO_PROFILE_DEV_DEBUG=false
 declare -A running=()
 cd "$ROOT/amqp/tests"
 for file in test_*.py; do
+    [[ -n ${PLIMSOLL_FULL:-} || $file != test_cluster* ]] || continue
     timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" >"$SCRATCH/$file.log" 2>&1 &
     running[$file]=$!
 done
