@@ -121,9 +121,18 @@ fn a_damaged_copy_is_shown_kills_no_message_and_is_repaired() {
     nodes.whole();
     let mut got = Vec::new();
     until("all come again", || {
-        got.extend(nodes.drain(3, "jobs"));
+        let reply = ask_once(nodes.url(3), "POST /queue/jobs/receive", r#"{"max":32}"#);
+        // A queue waits a second before it repeats a read that has failed.
+        let waits = reply.text().contains("cannot be read") || testkit::is_failover(reply.text());
+        if reply.status == 503 && waits {
+            return false;
+        }
+        let received = reply.has(200).json();
+        let messages = received["messages"].as_array().unwrap();
+        got.extend(messages.iter().map(|of| of["payload"].as_str().unwrap().to_owned()));
         got.len() >= sent.len()
     });
+    got.extend(nodes.drain(3, "jobs"));
     got.sort();
     sent.sort();
     assert_eq!(got, sent);
