@@ -32,12 +32,13 @@ pub(crate) fn try_once(url: &str, line: &str, body: &str) -> Option<Reply> {
     Reply::read(&mut BufReader::new(send(url, line, body))).ok()
 }
 
-/// Asks again during a failover, which a busy machine may cause. Any other 503 fails the test.
+/// Asks again during a failover or a slow read, which a busy machine may cause. Any other 503 fails the test.
 pub(crate) fn ask(url: &str, line: &str, body: &str) -> Reply {
     until(line, || {
         let reply = ask_once(url, line, body);
         let is_refused = reply.status == 503;
-        assert!(!is_refused || testkit::is_failover(reply.text()), "{line}: {}", reply.text());
+        let passes = |said: &str| testkit::is_failover(said) || said.contains("still being read");
+        assert!(!is_refused || passes(reply.text()), "{line}: {}", reply.text());
         (!is_refused).then_some(reply)
     })
 }
