@@ -24,8 +24,7 @@ import struct
 import subprocess
 import sys
 import tempfile
-import time
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -39,8 +38,8 @@ TOLERANCE = 1.1
 SKIPPED = 77
 CONNECTIONS = 64
 LEASE_MS = 600_000
-# The broker closes no connection as idle sooner.
-IDLE_SECONDS = 10
+# Under valgrind on a busy machine, a connection waits long for its turn.
+TIMEOUTS = [f"--set=http.{name}_timeout=1h" for name in ("header", "idle")]
 # Whether all requests take binary connections; the queues; the messages of a request; the requests of each connection.
 WORKLOADS = [(False, 1, 1, 12), (True, 1, 1, 12), (False, 64, 1, 12), (True, 64, 1, 12), (True, 1, 32, 2)]
 BINARY = {"messages": 1, "ack": 2}
@@ -53,15 +52,10 @@ KEYS = itertools.count()
 Counts = dict[str, tuple[int, int]]
 
 
-class Stalled(Exception):
-    """The machine was so slow that the broker closed a connection as idle."""
-
-
 class Client:
     """A connection on which sending and reading are apart. A build without binary connections is asked over HTTP."""
 
     def __init__(self, url: str, wants_binary: bool) -> None:
-        self.used = time.monotonic()
         self.socket = socket.create_connection(("127.0.0.1", urlsplit(url).port), 120)
         self.file, self.is_binary, self.has_numbers = self.socket.makefile("rb"), False, False
         if wants_binary:
@@ -79,13 +73,8 @@ class Client:
         self.socket.sendall(head + body)
 
     def wait(self) -> None:
-        with suppress(ConnectionResetError):
-            if self.file.peek(1):
-                self.used = time.monotonic()
-                return
-        if time.monotonic() - self.used > IDLE_SECONDS:
-            raise Stalled
-        raise ConnectionResetError("the broker closed a connection that was in use")
+        if not self.file.peek(1):
+            raise ConnectionResetError("the broker closed a connection")
 
     def read_http(self) -> tuple[int, bytes]:
         self.wait()
@@ -239,14 +228,10 @@ def count(program: str) -> Counts:
         options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
         # Counting begins switched on, so these switch it off.
         periodic = [*(f"--toggle-collect=*{name}" for name in PERIODIC), "--collect-atstart=yes"]
-        with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=["--log-level", "off", "--threads", "1"])) as broker:
+        flags = ["--log-level", "off", "--threads", "1", *TIMEOUTS]
+        with closing(Broker("valgrind", "-q", *options, *periodic, program, flags=flags)) as broker:
             counter = Counter(broker, scratch)
-            try:
-                return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
-            except Stalled:
-                # This fails if the broker has ended.
-                broker.send("GET /healthz").expect_success()
-                raise
+            return {row: values for workload in WORKLOADS for row, values in counter.rows(*workload).items()}
 
 
 def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
@@ -256,17 +241,8 @@ def show(names: tuple[str, str], old: Counts, new: Counts) -> None:
 
 
 def median_counts(program: str) -> Counts:
-    runs: list[Counts] = []
-    # A stalled run has no counts, so replacing it favours no result.
-    for _ in range(5):
-        try:
-            runs.append(count(program))
-        except Stalled:
-            print(Stalled.__doc__)
-        if len(runs) == 3:
-            middle = statistics.median_low
-            return {row: (middle(run[row][0] for run in runs), middle(run[row][1] for run in runs)) for row in runs[0]}
-    sys.exit("not counted: three runs have stalled")
+    runs, middle = [count(program) for _ in range(3)], statistics.median_low
+    return {row: (middle(run[row][0] for run in runs), middle(run[row][1] for run in runs)) for row in runs[0]}
 
 
 def check(program: str) -> None:
