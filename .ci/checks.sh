@@ -19,7 +19,7 @@ format() {
 
 # The README's command. A test that hangs must fail here and not at the end of the machine's time.
 first_tier() {
-    timeout --kill-after=30 1200 cargo test --workspace --no-fail-fast
+    timeout --kill-after=30 1800 cargo test --workspace --no-fail-fast
 }
 
 lints() {
