@@ -67,8 +67,8 @@ leave_out() {
 hash_of() {
     local paths file
     read -ra paths <<<"${GROUP_PATHS[$1]}"
-    git ls-files -z --cached --others --exclude-standard -- "${paths[@]}" ':!*.md' | LC_ALL=C sort -zu |
-        while IFS= read -r -d '' file; do [[ ! -f $file ]] || printf '%s\0' "$file"; done |
+    git ls-files -z --cached --others --exclude-standard -- "${paths[@]}" | LC_ALL=C sort -zu |
+        while IFS= read -r -d '' file; do [[ ! -f $file || $file == *.md ]] || printf '%s\0' "$file"; done |
         xargs -0r sha256sum | git hash-object --stdin
 }
 
@@ -76,6 +76,7 @@ hash_of() {
 define_group() {
     GROUP_PATHS[$1]=${*:2}
     hashes[$1]=$(hash_of "$1")
+    [[ ${hashes[$1]} != "$(git hash-object /dev/null)" ]] || { echo "the group $1 has no files: ${*:2}" >&2 && false; }
 }
 
 has_changed() {

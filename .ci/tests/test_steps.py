@@ -49,6 +49,15 @@ class Steps(unittest.TestCase):
             self.shell("touch other src/README.md && git add .").check_returncode()
             self.assertFalse(self.runs_group(), change)
 
+    def test_a_group_of_folders_with_one_parent_has_their_files(self):
+        self.shell("mkdir -p benches/{a,b} && touch benches/a/f && git add .").check_returncode()
+        done = self.steps("define_group part benches/{a,b}; hash_of part; echo more >benches/a/f; hash_of part")
+        self.assertNotEqual(*done.stdout.splitlines()[:2])
+
+    def test_a_group_without_files_fails_the_run(self):
+        done = self.steps("define_group part moved; step one true")
+        self.assertEqual((done.returncode, done.stderr), (1, "the group part has no files: moved\n"))
+
     def test_a_group_runs_again_unless_all_of_it_has_passed(self):
         for how in [{"check": "false"}, {"check": "return 77"}, {"only": "first"}, {"check": "echo more >>src/a"}, {}]:
             self.assertTrue(self.runs_group(**how), how)
