@@ -27,6 +27,8 @@ describe("access", () => {
 
   it("the first token logs its creator in, and is shown once", () =>
     inTab(broker, {}, async (page) => {
+      // No polls: one that overlaps the first token or the logout rightly gets 401.
+      await page.addInitScript("window.fetch = () => new Promise(() => {})");
       await page.goto("/ui/tokens");
       await page.getByLabel("Name", { exact: true }).fill("boss");
       await press(page, "Create token");
