@@ -72,7 +72,7 @@ pub use node::{
     Attention, Node, NodeBuilder, NodeOptions, NodeStats, Pressure, PressureChanges, PrivateLog,
 };
 pub use permit::{LimitReason, Limited};
-pub use pool::{Allowance, PoolStats, SpareBudget};
+pub use pool::{Allowance, PoolStats, Reserve, SpareBudget};
 pub use types::{Level, LogName, Offset, WriteClass};
 
 // The examples of these pages run as doctests.

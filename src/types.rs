@@ -220,7 +220,7 @@ pub enum WriteClass {
     Acknowledge,
     /// Metadata and consensus.
     Coordination,
-    /// Recovery and healing.
+    /// Recovery, healing, and copies of records that let a larger file be freed.
     Recovery,
 }
 

@@ -425,6 +425,16 @@ impl Log {
         LogBytes { held, on_disk }
     }
 
+    /// Bytes that it can still take without a new file.
+    #[must_use]
+    pub fn room(&self) -> u64 {
+        self.shared
+            .lock()
+            .active
+            .as_ref()
+            .map_or(0, |of| of.segment.capacity.saturating_sub(of.staged))
+    }
+
     /// Its segments, oldest first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentView> {

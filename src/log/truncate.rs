@@ -16,6 +16,14 @@ impl Shared {
         pinned.chain(state.retired.iter().map(|segment| segment.capacity)).sum()
     }
 
+    /// Where those files of a closed log begin that may serve again: nobody reads them, and no write to them has failed.
+    pub(crate) fn reusable_files(&self) -> Vec<Offset> {
+        let is_reusable = |file: &&Arc<Segment>| {
+            Arc::strong_count(file) == 1 && file.is_committed() && !file.is_failed()
+        };
+        self.lock().segments.iter().filter(is_reusable).map(|file| file.base).collect()
+    }
+
     pub(super) fn truncate_before(&self, offset: Offset) -> Result<Truncated, TruncateError> {
         let (segments_freed, bytes_freed, head) = {
             let mut state = self.lock();

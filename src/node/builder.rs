@@ -11,6 +11,7 @@ use crate::log::{BufferPool, Indexes, RecentBudget};
 use crate::pool::{Ledger, SpareBudget, SparePool};
 use crate::pressure::{MemoryMonitor, MemorySource, NoMemory, SystemMemory};
 use crate::segment::Files;
+use crate::segment::SegmentSource;
 use crate::types::SizeClass;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -28,6 +29,7 @@ pub struct NodeBuilder {
     memory: Option<Arc<dyn MemorySource>>,
     budget: SpareBudget,
     threads: bool,
+    keeps_reserve: bool,
     #[cfg(feature = "sim")]
     last_generation: Option<crate::types::Generation>,
     #[cfg(feature = "sim")]
@@ -44,6 +46,7 @@ impl NodeBuilder {
             memory: None,
             budget: SpareBudget::default(),
             threads: true,
+            keeps_reserve: false,
             #[cfg(feature = "sim")]
             last_generation: None,
             #[cfg(feature = "sim")]
@@ -95,6 +98,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Keeps the reserve at the size that it is found with, until the first [`Node::set_reserve`]. Otherwise a start on a full disk
+    /// deletes all of it above the limits, before you have read your state.
+    #[must_use]
+    pub fn keep_reserve(mut self) -> Self {
+        self.keeps_reserve = true;
+        self
+    }
+
     /// Starts no threads: whoever built the node calls [`Node::step`]. For simulation.
     #[must_use]
     pub fn without_threads(mut self) -> Self {
@@ -127,7 +138,7 @@ impl NodeBuilder {
     pub fn open(self) -> Result<Node, OpenError> {
         #[cfg(feature = "sim")]
         let (last_generation, pressure) = (self.last_generation, self.pressure);
-        let Self { dirs, options, fs, clock, memory, budget, threads, .. } = self;
+        let Self { dirs, options, fs, clock, memory, budget, threads, keeps_reserve, .. } = self;
         options.check()?;
         let memory = memory.unwrap_or_else(|| match threads {
             true => Arc::new(SystemMemory::new(Path::new("/"), Arc::new(OsFileSystem))),
@@ -154,6 +165,9 @@ impl NodeBuilder {
             DataDir::open(&fs, &clock, dir, options.segment_size, options.create, &mut pool)
         };
         let dirs = dirs.iter().map(&mut open).collect::<Result<Vec<_>, _>>()?;
+        if keeps_reserve {
+            dirs.iter().for_each(|dir| dir.source.keep_reserve());
+        }
         let pool = Arc::new(pool);
         watch.set_pool(&pool);
         watch.sample_memory(0);
@@ -176,6 +190,7 @@ impl NodeBuilder {
             closed: AtomicBool::new(false),
             threads,
             turn: AtomicUsize::new(0),
+            turned_at: Mutex::new(clock.elapsed()),
             options,
             fs,
             clock,

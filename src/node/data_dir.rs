@@ -5,14 +5,13 @@ use crate::clock::Clock;
 use crate::error::{DiskContext, DiskError, OpenError};
 use crate::format::header::Header;
 use crate::format::layout::{self, ClassSizes, LayoutError};
-use crate::format::name::{LogName, parse_segment_file};
+use crate::format::name::{LogName, parse_segment_file, segment_file};
 use crate::format::{LAYOUT_VERSION, SECTOR_LEN};
 use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
 use crate::planted::{self, Fault};
-use crate::pool::{SparePool, sync_below};
+use crate::pool::{Shelf, SparePool, sync_below};
 use crate::recovery::NotSynced;
-use crate::segment::SegmentSource;
-use crate::types::SizeClass;
+use crate::types::{Offset, SizeClass};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,7 +22,7 @@ pub(super) struct DataDir {
     pub(super) path: PathBuf,
     pub(super) logs: PathBuf,
     pub(super) trash: PathBuf,
-    pub(super) source: Arc<dyn SegmentSource>,
+    pub(super) source: Arc<Shelf>,
     lock: Mutex<Option<Arc<dyn Lock>>>,
     /// Held while folders are made, and while empty ones are removed: else a log is made in one that is just going.
     folders: Mutex<Folders>,
@@ -139,12 +138,13 @@ impl DataDir {
         log_dir: &Path,
         parents: &[PathBuf],
         unique: u64,
+        reusable: &[Offset],
     ) -> Result<(), DiskError> {
         // Or another deletion could remove a folder before it is synced here, and a listing could take an empty one for a log.
         let mut folders = self.hold_folders();
         let parent = parents.first().unwrap_or(&self.logs);
         folders.changes(parent);
-        self.bury(fs, log_dir, parent, unique)?;
+        self.bury(fs, log_dir, parent, unique, reusable)?;
         remove_folders(fs, &mut folders, parents)
     }
 
@@ -158,6 +158,7 @@ impl DataDir {
         log_dir: &Path,
         parent: &Path,
         unique: u64,
+        reusable: &[Offset],
     ) -> Result<(), DiskError> {
         let target = self.trash.join(format!("{unique:016x}"));
         let moving = target.with_extension(MOVING);
@@ -169,6 +170,8 @@ impl DataDir {
             fs.sync_dir(parent).disk("sync", parent)?;
             fs.sync_dir(&self.trash).disk("sync", &self.trash)?;
         }
+        // Before the worker may delete them.
+        reusable.iter().for_each(|base| self.source.refill_from(&first.join(segment_file(*base))));
         if emptied_early { Ok(()) } else { fs.rename(&moving, &target).disk("rename", &moving) }
     }
 

@@ -25,8 +25,9 @@ use crate::fs::FileSystem;
 use crate::limits::{Limits, LimitsError};
 use crate::log::{BufferPool, CommitCounts, Indexes, Log, LogOptions, Parts, RecentBudget, Shared};
 use crate::planted::{self, Fault};
-use crate::pool::{SparePool, Step};
+use crate::pool::{Reserve, SparePool, Step};
 use crate::segment::Files;
+use crate::segment::SegmentSource;
 use crate::types::{SizeClass, WriteClass};
 use data_dir::DataDir;
 use hub::{Hub, Job};
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use threads::Threads;
 
 /// How many idle logs get their checkpoint in one turn of the worker, so that a sync of theirs does not stand before
@@ -64,6 +66,8 @@ struct Inner {
     threads: bool,
     /// Which log the worker looks at next.
     turn: AtomicUsize,
+    /// When the last turn ended.
+    turned_at: Mutex<Duration>,
 }
 
 /// The owner of one or more data directories. Cheap to clone.
@@ -130,6 +134,7 @@ impl Inner {
     }
 
     /// One turn of the worker: checkpoints of idle logs, files whose last reader has left, the trash.
+    #[inline(never)]
     fn take_turn(&self) {
         let names = Vec::from_iter(std::mem::take(&mut *self.hub.in_use()));
         let from = self.turn.load(Ordering::Relaxed) % names.len().max(1);
@@ -180,6 +185,15 @@ impl Inner {
         // A sample that does not come grows old by itself.
         self.watch.set_buffers(self.buffers.bytes());
         self.watch.look();
+        *self.turned_at.lock().unwrap_or_else(PoisonError::into_inner) = self.clock.elapsed();
+    }
+
+    /// Takes a turn that requests have put off for too long.
+    fn take_overdue_turn(&self) {
+        let last = *self.turned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.clock.elapsed() >= last + threads::TURN {
+            self.take_turn();
+        }
     }
 
     /// Starts the thread that samples a device. Nobody waits for its end: it may hang in a call for as long as the device
@@ -209,7 +223,7 @@ impl Inner {
             dir: log_dir,
             fs: Arc::clone(&self.fs),
             clock: Arc::clone(&self.clock),
-            source: Arc::clone(&dir.source),
+            source: Arc::clone(&dir.source) as Arc<dyn SegmentSource>,
             files: Arc::clone(&self.files),
             buffers: Arc::clone(&self.buffers),
             indexes: Arc::clone(&self.indexes),
@@ -356,13 +370,15 @@ impl Node {
             let options = LogOptions { create: false, ..LogOptions::default() };
             let (dir, log_dir, parents) = self.inner.find(name, &options)?;
             dir.check_no_folder(&*self.inner.fs, name, &log_dir)?;
+            let mut reusable = Vec::new();
             if let Some(log) = open.take() {
                 log.shared().close(Stopped::Deleted)?;
+                reusable = log.shared().reusable_files();
             }
             let fs = &*self.inner.fs;
             let mut unique = [0; 8];
             fs.random(&mut unique).disk("name the remains of", &log_dir)?;
-            Ok(dir.delete(fs, &log_dir, &parents, u64::from_le_bytes(unique))?)
+            Ok(dir.delete(fs, &log_dir, &parents, u64::from_le_bytes(unique), &reusable)?)
         })
     }
 
@@ -426,6 +442,23 @@ impl Node {
         Ok(())
     }
 
+    /// The reserve of a data directory, counted from 0; an empty one if there is no such directory. Reads memory only.
+    #[must_use]
+    pub fn reserve(&self, data_dir: usize) -> Reserve {
+        self.inner.dirs.get(data_dir).map(|dir| dir.source.reserve()).unwrap_or_default()
+    }
+
+    /// Sets how many bytes a data directory reserves for a full disk, if that is more than [the limits](crate::PoolLimits) say. Ask for
+    /// all that you must write before you can truncate, such as a snapshot of your state. Does nothing if there is no such directory.
+    ///
+    /// The files are made in the background, and count as used space. While the disk has no room for them, publishes get no new file.
+    /// The size is not stored: see [`NodeBuilder::keep_reserve`].
+    pub fn set_reserve(&self, data_dir: usize, bytes: u64) {
+        if let Some(dir) = self.inner.dirs.get(data_dir) {
+            dir.source.set_reserve(bytes);
+        }
+    }
+
     /// Deletes every spare that is not kept back, and gives their sizes in bytes. New ones follow as the settings allow: to
     /// have none, set the budget to nothing. Blocks on the disk.
     pub fn release_spares(&self) -> u64 {
@@ -451,6 +484,7 @@ impl Node {
                 return false;
             }
         }
+        self.inner.take_overdue_turn();
         true
     }
 

@@ -265,6 +265,7 @@ impl Watch {
         !disk.started.swap(true, Ordering::Relaxed)
     }
 
+    #[inline(never)]
     pub(super) fn sample_memory(&self, buffers: u64) {
         done(&self.memory_sampled, self.clock.elapsed());
         self.memory.set_buffers(buffers);

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How often the worker takes a turn without being asked.
-const TURN: Duration = Duration::from_millis(250);
+/// How often the worker takes a turn, however busy it is.
+pub(super) const TURN: Duration = Duration::from_millis(250);
 
 /// How long the pool waits between two parts of a file that it makes ahead: 250 MB a second at most.
 const PACE: Duration = Duration::from_millis(4);
@@ -38,6 +38,7 @@ impl Threads {
                     None if closing => break,
                     None => this.take_turn(),
                 }
+                this.take_overdue_turn();
             }
         };
         threads.spawn(inner, "plimsoll-worker".to_owned(), body)?;

@@ -37,13 +37,34 @@ pub(crate) struct Holding {
     pub(crate) kept_back: u64,
     /// Bytes of the device's budget that no other directory's spares take.
     pub(crate) budget: u64,
+    /// The device is short of space, so what is deleted may go to another program.
+    pub(crate) short: bool,
 }
 
 impl Holding {
     /// Files of a class that count against the budget: the first tiny ones are kept back and do not.
     pub(crate) fn counted(&self, class: SizeClass) -> u64 {
         let held = *self.held.of(class);
-        if class == SizeClass::Tiny { held.saturating_sub(self.kept_back) } else { held }
+        let reserved =
+            if class == SizeClass::Tiny { self.kept_back } else { self.substitutes(class) };
+        held.saturating_sub(reserved)
+    }
+
+    /// Larger files that replace missing tiny ones, and do not count against the budget either.
+    pub(crate) fn substitutes(&self, class: SizeClass) -> u64 {
+        self.substitutes_wanted(class).min(*self.held.of(class))
+    }
+
+    fn substitutes_wanted(&self, class: SizeClass) -> u64 {
+        let ClassSizes { tiny, small, main } = self.sizes;
+        let missing = self.kept_back_missing().saturating_mul(tiny);
+        match class {
+            SizeClass::Small if self.short => missing.div_ceil(small),
+            SizeClass::Main if self.short => {
+                missing.saturating_sub(self.held.small * small).div_ceil(main)
+            }
+            _ => 0,
+        }
     }
 
     /// Bytes that count against the budget.
@@ -64,7 +85,8 @@ impl Holding {
     /// Room is left for the smaller classes' share: a few large files would else take all of the budget, and every new
     /// log, which begins with a tiny file, would wait for one to be made.
     pub(crate) fn keeps(&self, class: SizeClass) -> bool {
-        if class == SizeClass::Tiny && self.kept_back_missing() > 0 {
+        let is_substitute = *self.held.of(class) < self.substitutes_wanted(class);
+        if is_substitute || class == SizeClass::Tiny && self.kept_back_missing() > 0 {
             return true;
         }
         let smaller = SizeClass::ALL.iter().filter(|&&smaller| smaller < class);
@@ -121,6 +143,7 @@ mod tests {
             wanted: ByClass { tiny: 1, small: 1, main: 1 },
             kept_back: 4,
             budget,
+            short: false,
         }
     }
 

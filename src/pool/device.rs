@@ -49,6 +49,10 @@ pub(super) struct Book {
     pub(super) space: Option<Space>,
     /// Its node has closed: what stands there is nobody's of this process.
     pub(super) closed: bool,
+    /// Bytes that its user wants kept back.
+    pub(super) reserve: u64,
+    /// Tiny files that the reserve no longer needs. They are deleted, or they would keep larger spares out of the budget.
+    pub(super) surplus: u64,
     pub(super) counters: Counters,
 }
 
@@ -67,6 +71,8 @@ impl Book {
             short: false,
             space: None,
             closed: false,
+            reserve: 0,
+            surplus: 0,
             counters: Counters::default(),
         }
     }
@@ -188,6 +194,12 @@ impl DeviceState {
         }
     }
 
+    /// How many files the limits keep back in one data directory.
+    pub(super) fn least_kept_back(&self, at: usize) -> u64 {
+        let files = self.allowance(at).kept_back / self.books[at].sizes.tiny;
+        files.min(self.kept_back_files()) / (self.open_books().count() as u64).max(1)
+    }
+
     /// The share of one data directory, with the whole budget.
     fn alone(&self, at: usize) -> Holding {
         let (book, allowance) = (&self.books[at], self.allowance(at));
@@ -197,12 +209,15 @@ impl DeviceState {
             main: book.held(SizeClass::Main),
         };
         let prepared = u64::from(self.options.prepared);
+        let most = self.space.filter(|_| allowance.kept_back > 0).map_or(0, |space| space.total);
         Holding {
             sizes: book.sizes,
             held,
             wanted: book.in_use.each(|&in_use| if in_use { prepared } else { 0 }),
-            kept_back: (allowance.kept_back / book.sizes.tiny).min(self.kept_back_files())
-                / (self.open_books().count() as u64).max(1),
+            kept_back: self
+                .least_kept_back(at)
+                .max(book.reserve.min(most).div_ceil(book.sizes.tiny)),
+            short: book.short,
             budget: allowance.budget,
         }
     }

@@ -15,6 +15,9 @@ use std::path::Path;
 /// A name that no file has: what an earlier life left under it, a start removes.
 const NOTHING: &str = "nothing.tmp";
 
+/// So many tiny files are left for other logs while there is a larger one.
+const LAST_TINY: u64 = 4;
+
 impl Shelf {
     /// What is ready, or made now; for what may have it also what is kept back.
     pub(super) fn take_spare(&self, want: &Want<'_>) -> Result<Spare, TakeError> {
@@ -104,7 +107,7 @@ impl Shelf {
 
     /// The same for one that stands in a log's directory: it leaves as a file does that the log gives up, stamped again
     /// when its name there is gone for good.
-    fn put_back_from_log(&self, path: &Path) {
+    pub(super) fn put_back_from_log(&self, path: &Path) {
         let Some(log) = path.parent() else { return };
         let gone = match self.take_out(path, Reuse::Allowed) {
             Ok(gone) => gone,
@@ -309,11 +312,11 @@ impl Shelf {
         if let Some(spare) = there {
             return Ok(spare);
         }
-        if holds(&SizeClass::Tiny)
-            && let Some(spare) = self.find(SizeClass::Tiny, true, want.purpose)
-        {
-            return Ok(spare);
-        }
-        Err(error)
+        let mut classes = SizeClass::ALL;
+        // A copy that frees a file gives a large one back. Any other log might keep it for long.
+        let are_few = self.with(|state| state.holding(self.at).held.tiny <= LAST_TINY);
+        classes.rotate_left(usize::from(want.purpose == WriteClass::Recovery || are_few));
+        let mut classes = classes.into_iter().filter(holds);
+        classes.find_map(|class| self.find(class, true, want.purpose)).ok_or(error)
     }
 }

@@ -77,7 +77,11 @@ impl Shelf {
     /// Deletes one file that the budget does not allow, as after a change of the settings.
     fn trim(&self) -> bool {
         let over = self.with(|state| {
-            let class = state.holding(self.at).over()?;
+            let holding = state.holding(self.at);
+            let unwanted = holding.counted(SizeClass::Tiny).saturating_sub(holding.wanted.tiny);
+            let surplus = state.books[self.at].surplus.min(unwanted);
+            state.books[self.at].surplus = surplus.saturating_sub(1);
+            let class = if surplus > 0 { SizeClass::Tiny } else { holding.over()? };
             Some((class, state.give_away(self.at, class)?))
         });
         let Some((class, path)) = over else { return false };
@@ -101,12 +105,12 @@ impl Shelf {
         self.release_at(self.at)
     }
 
-    /// Deletes one of the files that are kept back, for something that frees space as they do. Half of them stay: what does
+    /// Deletes one of the files that are kept back, for something that frees space as they do. Half of the minimum stays: what does
     /// not fit with the others gone would not with these, and they serve logs whose directory has room.
     pub(super) fn sacrifice(&self) -> bool {
         let path = self.with(|state| {
             let holding = state.holding(self.at);
-            let spared = holding.held.tiny > holding.kept_back.div_ceil(2);
+            let spared = holding.held.tiny > state.least_kept_back(self.at).div_ceil(2);
             if spared { state.give_away(self.at, SizeClass::Tiny) } else { None }
         });
         let Some(path) = path else { return false };

@@ -39,6 +39,7 @@ mod recent;
 mod recovery_os;
 mod regressions;
 mod repair;
+mod reserve;
 mod rooms;
 mod slow_sync;
 mod store;
