@@ -27,3 +27,18 @@ class Node(Case):
         """
         self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
         self.assertHas(self.ask("GET", "/messages/1"), headers={"b": "c"})
+
+    def test_standard_error_on_a_full_disk_does_no_harm(self):
+        self.proxy(messages=[(503, {}, b"")] * 3)
+        source = f"""
+            import {{ spawnSync }} from 'node:child_process'
+            import {{ openSync }} from 'node:fs'
+            import {{ Client }} from 'plimsoll-client'
+            if (!process.argv.includes('child')) {{
+                const stdio = ['ignore', 'ignore', openSync('/dev/full', 'w')]
+                process.exit(spawnSync(process.execPath, [process.argv[1], 'child'], {{ stdio }}).status ?? 1)
+            }}
+            await new Client().queue({json.dumps(self.queue)}).publish('a')
+        """
+        self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
+        self.assertHas(self.ask("GET"), depth=1)

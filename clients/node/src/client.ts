@@ -10,6 +10,12 @@ import { parseUrls } from './urls.js'
 import { timeLimit } from './values.js'
 import { Worker, type WorkerOptions } from './worker.js'
 
+const warn: Log = (...parts) => {
+  // The console ignores only the first failed write. Without a listener, a later one ends the process.
+  if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => undefined)
+  console.warn('plimsoll:', ...parts)
+}
+
 /** Files are read again when they change. */
 export interface ClientOptions {
   /** PLIMSOLL_URL by default, or else http://127.0.0.1:7272. For a cluster, up to 64 URLs with commas between them. */
@@ -44,7 +50,7 @@ export class Client {
       certFile,
       keyFile,
       timeoutMs = 30_000,
-      log = (...parts) => console.warn('plimsoll:', ...parts),
+      log = warn,
       ...unknown
     } = options
     refuseUnknown(unknown)

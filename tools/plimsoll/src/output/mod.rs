@@ -46,6 +46,32 @@ pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
     writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
 }
 
+/// Standard output as the log of a command whose work must go on. Lines that cannot be written are dropped and counted, so this is
+/// not for data.
+#[derive(Debug)]
+pub(crate) struct Log(Lines);
+
+impl Log {
+    pub(crate) fn start(as_json: bool) -> Result<Self, Failure> {
+        let missing = move |lines: u64| match as_json {
+            true => format!("{}\n", json!({ "missing_lines": lines })).into_bytes(),
+            false => format!("plimsoll: lines missing here: {lines}\n").into_bytes(),
+        };
+        let lines = Stream::of(io::stdout().as_fd()).and_then(|to| Lines::start(to, missing));
+        lines.map(Self).map_err(|error| Failure::output(&error))
+    }
+
+    pub(crate) fn line(&self, text: impl Display) {
+        self.0.push(format!("{text}\n").into_bytes());
+    }
+}
+
+impl Drop for Log {
+    fn drop(&mut self) {
+        self.0.flush(LAST_WAIT);
+    }
+}
+
 /// The way to standard error. Nobody waits for whoever reads it.
 static ERRORS: OnceLock<Lines> = OnceLock::new();
 /// Once `serve` logs, lines follow each other by themselves. Before that each one is waited for, for a moment: what is written
@@ -54,7 +80,7 @@ static LOGS: AtomicBool = AtomicBool::new(false);
 /// `serve` logs JSON, so notes and errors are objects too.
 static LOGS_JSON: AtomicBool = AtomicBool::new(false);
 const LINE_WAIT: Duration = Duration::from_millis(100);
-/// How long the end of the process waits for standard error.
+/// How long the end of the process waits for standard error, or for a [`Log`].
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
 /// From now on all lines for standard error go this way, in their order.

@@ -2,12 +2,13 @@
 
 use crate::support::scripted::{response, verbatim};
 use crate::support::served::{Running, line};
-use crate::support::{Dir, Run, feed, finish, run, signal, spawn};
+use crate::support::{Dir, Run, command, feed, finish, run, signal, spawn, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
+use std::fs::File;
 use std::io::BufReader;
-use std::process::{Child, ChildStdout};
+use std::process::{Child, ChildStdout, Stdio};
 use std::sync::mpsc::channel;
 use testkit::http::ask;
 
@@ -182,4 +183,19 @@ fn wrong_input_is_named_and_no_secret_is_repeated() {
         assert!(!forward(&rest).exits(2).says(&[says]).stderr.contains("s3cret"), "{rest}");
     }
     forward(own).exits(3).says(&["queue declare"]);
+}
+
+#[test]
+fn it_goes_on_when_its_output_is_full_or_closed() {
+    let full = || Stdio::from(File::options().write(true).open("/dev/full").unwrap());
+    for out in [full(), std::io::pipe().unwrap().1.into()] {
+        let dir = Dir::new();
+        let broker = broker(&dir, "", &vec![json!({ "payload": "x" }); 10]);
+        let api = verbatim(|_, _| response(200, "", ""));
+        let line = format!("forward --url {} jobs {api} --concurrency 1", broker.url());
+        let mut child = command(&line, &dir.data()).stdout(out).stderr(full()).spawn().unwrap();
+        until("all are acknowledged", || counts(&broker) == [0; 4]);
+        signal(&child, Signal::SIGTERM);
+        assert!(child.wait().unwrap().success());
+    }
 }

@@ -3,7 +3,6 @@
 use super::request::Template;
 use super::verdict::{self, Verdict};
 use crate::output;
-use crate::output::failure::Failure;
 use crate::remote::queue::printable;
 use plimsoll_client::{Delivery, Key, Pacer, QueueSettings, Stored, Target};
 use serde::Serialize;
@@ -132,18 +131,18 @@ impl Caller {
 }
 
 impl Report {
-    pub(super) fn print(&self, as_json: bool) -> Result<(), Failure> {
+    pub(super) fn print(&self, log: &output::Log, as_json: bool) {
         let Self { id, attempt, .. } = self;
         if let Some(error) = &self.unsettled {
             output::note(format_args!("message {id} may be posted again: {error}"));
         }
         let why = printable(self.error.as_deref().unwrap_or_default());
-        output::line(match self.result {
+        log.line(match self.result {
             _ if as_json => json!(self).to_string(),
             Verdict::Done => format!("{id} done"),
             Verdict::Held => format!("{id} held for {} ms: {why}", self.hold_ms.unwrap_or(0)),
             Verdict::Failed => format!("{id} failed in attempt {attempt}: {why}"),
             Verdict::Rejected => format!("{id} rejected: {why}"),
-        })
+        });
     }
 }

@@ -85,6 +85,7 @@ impl Forward {
         let signal = Arc::new(Notify::new());
         let told = Arc::clone(&signal);
         signals::on_interrupt(move |_| told.notify_one())?;
+        let log = output::Log::start(as_json)?;
         let queue = client.queue(&self.queue);
         let view = queue.show().await?;
         let keys = view.throttles.iter().map(|of| &of.throttle).chain(&self.throttle);
@@ -97,7 +98,8 @@ impl Forward {
         let (mut calls, mut looks, mut trouble) =
             (JoinSet::new(), tokio::time::interval(LOOK), None);
         let print = |done: Result<Report, JoinError>| {
-            done.map_err(|error| Failure::io("wait for", "a call", &error.into()))?.print(as_json)
+            done.map(|report| report.print(&log, as_json))
+                .map_err(|error| Failure::io("wait for", "a call", &error.into()))
         };
         let mut ended = Ok(());
         while ended.is_ok() {
