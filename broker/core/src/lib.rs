@@ -40,6 +40,7 @@ mod task;
 mod throttle;
 mod timetable;
 pub mod tls;
+mod tree;
 mod wire;
 #[doc(hidden)]
 pub mod young;

@@ -189,7 +189,7 @@ pub(super) const BROKER: House = House {
         // What it names, others only reach by a macro.
         ("failpoints", &["api", "broker"]),
     ],
-    open_to_all: &["task"],
+    open_to_all: &["task", "tree"],
     reserved: &[
         ("OsFileSystem", &["broker"], "the real disk is handed in; only the start names it"),
         (

@@ -2,6 +2,7 @@
 
 use super::Digest;
 use crate::api::Fault;
+use crate::tree::CollectTree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -61,7 +62,7 @@ pub struct Grant {
 impl Grant {
     /// These rights for all queues, for ever.
     pub fn new(rights: impl IntoIterator<Item = Right>) -> Self {
-        Self { rights: rights.into_iter().collect(), ..Self::default() }
+        Self { rights: rights.into_iter().collect_tree(), ..Self::default() }
     }
 
     pub(crate) fn has(&self, right: Right) -> bool {

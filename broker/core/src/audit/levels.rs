@@ -3,6 +3,7 @@
 
 use super::{Action, Notes};
 use crate::api::Audited;
+use crate::tree::CollectTree;
 use futures_util::future::join_all;
 use plimsoll::{Level, Node, Pressure};
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ impl Told {
             let (gauge, said) = entry.detail.split_once(IS_AT)?;
             Some((gauge.to_owned(), said.split(',').next()?.to_owned()))
         });
-        Self(levels.collect())
+        Self(levels.collect_tree())
     }
 
     /// What to say of a gauge; nothing if its level is the one that was told.

@@ -6,6 +6,7 @@ use crate::api::{Fault, Moved, Redriven, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
 use crate::name::QueueName;
 use crate::owner::{Command, Movable, Registry, Step, Which};
+use crate::tree::CollectTree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,7 @@ impl Redrive {
         let own = back.to.is_none() && !matches!(ended, Ok(false));
         let own = match own {
             true => {
-                let ids = ids.map(|ids| ids.into_iter().collect());
+                let ids = ids.map(|ids| ids.into_iter().collect_tree());
                 let _asking = audit.asking(Action::Redrive, back.name.as_str());
                 ask(&source.owner, |answer| Command::Redrive(source.id, ids, answer)).await
             }

@@ -10,6 +10,7 @@ use crate::json;
 use crate::name::QueueName;
 use crate::owner::Command;
 use crate::rates::Limiter;
+use crate::tree::CollectTree;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -191,7 +192,7 @@ impl Broker {
         let (configured, now) = (json!(sources.configured), json!(self.rates()));
         let lasting = json!(sources.lasting());
         let [configured, lasting, mut now] = [&configured, &lasting, &now]
-            .map(|of| json::leaves("rates", of).into_iter().collect::<BTreeMap<_, _>>());
+            .map(|of| json::leaves("rates", of).into_iter().collect_tree::<BTreeMap<_, _>>());
         for name in configured.keys() {
             now.entry(name.clone()).or_insert(&Value::Null);
         }

@@ -11,6 +11,7 @@ use crate::name::QueueName;
 use crate::outcome::Entry;
 use crate::owner::{BackupStep, Batch};
 use crate::task::{Boxed, boxed};
+use crate::tree::CollectTree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -254,7 +255,7 @@ impl Broker {
     /// Only a broker that has nothing of its own takes them. Says whether it has them now.
     async fn restore_admin(&self, saved: backup::Admin, is_alone: bool) -> Result<bool, Fault> {
         let backup::Admin { tokens, needs_tokens, limits, rates } = saved;
-        let tokens = tokens.into_iter().map(|token| (token.sha256, token)).collect();
+        let tokens = tokens.into_iter().map(|token| (token.sha256, token)).collect_tree();
         let saved = Arc::new(Admin { tokens, needs_tokens, limits, rates });
         let restore = move |inner: Arc<Inner>| {
             let saved = Arc::clone(&saved);

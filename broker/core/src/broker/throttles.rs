@@ -10,6 +10,7 @@ use crate::audit::counted;
 use crate::name::QueueName;
 use crate::owner::{Command, Handle, Select, ShardCommand, ThrottleCommand, Waiting};
 use crate::throttle::{ByHash, Ledger};
+use crate::tree::CollectTree;
 use futures_util::future::join_all;
 use plimsoll::Level;
 use std::cmp::Reverse;
@@ -203,7 +204,8 @@ impl Broker {
         queues.retain(|queue| queue.as_str().starts_with(prefix));
         // Keys are read only for the fullest buckets, and which those are only the sums over all queues show.
         let (all, mut partial) = self.waiting(counter, &queues, Select::All(name.into())).await?;
-        let mut sums = BTreeMap::from_iter(throttle.key.is_empty().then_some((Vec::new(), 0)));
+        let mut sums: BTreeMap<_, _> =
+            throttle.key.is_empty().then_some((Vec::new(), 0)).into_iter().collect_tree();
         let select = Select::Hashes(name.into(), fullest(all, top.max(sums.len())));
         queues.retain(|queue| self.known_shard(queue).is_none_or(|of| !partial.contains(&of)));
         let (named, silent) = self.waiting(counter, &queues, select).await?;

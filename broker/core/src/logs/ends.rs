@@ -5,6 +5,7 @@ pub mod lock;
 
 use super::{ENDS, QUEUES};
 use crate::api::QueueId;
+use crate::tree::CollectTree;
 use plimsoll::Offset;
 use plimsoll::fs::FileSystem;
 use plimsoll::recovery::{self, RecoverError};
@@ -52,7 +53,7 @@ pub fn encode(ends: &Ends) -> Vec<Vec<u8>> {
     let lines = ends.chunks(NAMES_MAX).map(|part| {
         let pair = |extent: Extent| (extent.from.0, extent.to.0);
         let of = |one: &(&String, &Option<Extent>)| (one.0.clone(), one.1.map(pair));
-        Line { v: VERSION, ends: part.iter().map(of).collect() }
+        Line { v: VERSION, ends: part.iter().map(of).collect_tree() }
     });
     // A map of names to numbers is always JSON.
     lines.filter_map(|line| serde_json::to_vec(&line).ok()).collect()
@@ -138,7 +139,7 @@ pub fn no_young(fs: &dyn FileSystem, logs: &Path, name: &str, needed: Offset) ->
 /// none at all an older version wrote the directory, or more is missing.
 #[must_use]
 pub fn given_up<'a>(names: impl Iterator<Item = &'a str>, shards: u8) -> BTreeSet<u8> {
-    let there: BTreeSet<&str> = names.filter(|name| name.starts_with(ENDS)).collect();
+    let there: BTreeSet<&str> = names.filter(|name| name.starts_with(ENDS)).collect_tree();
     let deleted = |shard: &u8| !there.is_empty() && !there.contains(super::ends(*shard).as_str());
     (0..shards).filter(deleted).collect()
 }

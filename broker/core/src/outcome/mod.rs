@@ -20,6 +20,7 @@ use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
 use crate::task::spawn;
+use crate::tree::CollectTree;
 use kept::Kept;
 use plimsoll::{Log, Node};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -263,7 +264,9 @@ impl Outcomes {
         }
         let logs = [&state.kept].into_iter().chain(state.shards.get(&shard));
         let all = logs.flat_map(|kept| kept.of_queue(queue, from, &now).take(max));
-        Ok(BTreeMap::from_iter(all.map(|of| (of.outcome.seq, of)))
+        Ok(all
+            .map(|of| (of.outcome.seq, of))
+            .collect_tree::<BTreeMap<_, _>>()
             .into_values()
             .take(max)
             .cloned()

@@ -10,6 +10,7 @@ use crate::api::QueueId;
 use crate::boot::Time;
 use crate::event::Place;
 use crate::logs::{self, Log, SHARDS, Store};
+use crate::tree::CollectTree;
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, WriteClass};
 use std::collections::BTreeMap;
@@ -225,7 +226,10 @@ pub(crate) fn read_all(subject: Subject, store: &Store, shard: u8, time: &Time) 
         let _ = read(&log, log.durable(), &mut found);
     }
     let last = found.into_iter().map(|(of, _)| ((of.outcome.queue, of.outcome.seq), of));
-    BTreeMap::from_iter(last).into_values().filter(|of| of.life.left_ms(&now) > 0).collect()
+    last.collect_tree::<BTreeMap<_, _>>()
+        .into_values()
+        .filter(|of| of.life.left_ms(&now) > 0)
+        .collect()
 }
 
 impl Drop for Replicated {

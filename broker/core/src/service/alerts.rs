@@ -6,6 +6,7 @@ use super::peers::leads;
 use crate::activity::{Concern, Figures};
 use crate::api::AttentionItem;
 use crate::task::{Boxed, boxed, spawn_blocking};
+use crate::tree::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In a queue that works, ready messages wait for a moment all the time.
@@ -22,7 +23,7 @@ impl Service {
             items.extend(self.refusals().into_iter().map(Refusing::into_alert));
             items.extend(self.loss_attention());
             let known =
-                items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect();
+                items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect_tree();
             // Many queues take milliseconds: not on a thread that carries publishes.
             let more = spawn_blocking(move || {
                 let is_own = |of: &&Figures| broker.cluster().is_none() || leads(&broker, of);

@@ -2,6 +2,7 @@
 
 use super::{Budget, Error, lock};
 use crate::api::FaultKind;
+use crate::tree::CollectTree;
 use plimsoll::LimitReason;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ impl Refused {
         disks: impl Iterator<Item = String>,
     ) -> BTreeMap<Cause, u64> {
         let zero = |dir| ((Some(dir), LimitReason::Disk.name()), 0);
-        let mut counts: BTreeMap<Cause, u64> = disks.map(zero).collect();
+        let mut counts: BTreeMap<Cause, u64> = disks.map(zero).collect_tree();
         let others = [LimitReason::Memory, LimitReason::QueueFull].map(LimitReason::name);
         let others = others.into_iter().chain([FaultKind::RateLimited.code()]);
         counts.extend(others.map(|reason| ((None, reason), 0)));

@@ -5,6 +5,7 @@ use super::history::{STEP, Sample};
 use crate::api::AttentionItem;
 use crate::broker::Broker;
 use crate::feed::Kind;
+use crate::tree::CollectTree;
 use futures_util::future::join_all;
 use plimsoll::{Level, Node, Pressure};
 use serde_json::json;
@@ -88,7 +89,7 @@ fn gauges(pressure: &Pressure, with_memory: bool) -> BTreeMap<Option<String>, Le
             disk.level,
         )
     });
-    disks.chain(with_memory.then_some((None, pressure.memory.level))).collect()
+    disks.chain(with_memory.then_some((None, pressure.memory.level))).collect_tree()
 }
 
 /// Tells of each change of level at once.

@@ -6,6 +6,7 @@ use super::{Queue, Shard};
 use crate::api::{Band, LEASE_MAX, QueueId, RETRY_DELAY_MAX, Seq};
 use crate::backup::{Dead, Progress};
 use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp, unpack_delay};
+use crate::tree::CollectTree;
 use plimsoll::Offset;
 use std::collections::BTreeMap;
 
@@ -53,9 +54,13 @@ impl Shard {
             (*place, Known { seq, bytes, relocated, is_redriven, is_ready, progress })
         };
         Unfinished {
-            cursors: queue.bands().map(|(band, state)| (band, state.cursor)).collect(),
-            taken: queue.unordered.iter().map(|(band, of)| (*band, of.taken.clone())).collect(),
-            known: queue.tracked.iter().map(known).collect(),
+            cursors: queue.bands().map(|(band, state)| (band, state.cursor)).collect_tree(),
+            taken: queue
+                .unordered
+                .iter()
+                .map(|(band, of)| (*band, of.taken.clone()))
+                .collect_tree(),
+            known: queue.tracked.iter().map(known).collect_tree(),
         }
     }
 

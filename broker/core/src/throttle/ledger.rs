@@ -9,6 +9,7 @@ use crate::api::{
 };
 use crate::event::{BucketId, Stamp};
 use crate::name::QueueName;
+use crate::tree::CollectTree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -462,7 +463,7 @@ impl Ledger {
         let name =
             |of: &Account| Some((of.active.as_ref()?.throttle.name.clone(), of.overflows_since));
         let counted = self.accounts.iter().filter(|(id, _)| !self.is_shared(**id));
-        counted.filter_map(|(_, account)| name(account)).collect()
+        counted.filter_map(|(_, account)| name(account)).collect_tree()
     }
 
     pub(crate) fn view(&self, name: &str, now: u64) -> Option<ThrottleView> {

@@ -8,6 +8,7 @@ use super::ledger::{Ledger, Token};
 use super::{handed_by, merge};
 use crate::api::{Fault, QueueId, Throttle};
 use crate::name::QueueName;
+use crate::tree::CollectTree;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long a declaration that was checked may take to come.
@@ -108,7 +109,7 @@ impl Lender {
         }
         (*version, *old) = (request.version, new.clone());
         let all = new.values().flat_map(|(_, all)| all);
-        let names = BTreeSet::from_iter(all.map(|of| of.throttle.name.clone()));
+        let names: BTreeSet<_> = all.map(|of| of.throttle.name.clone()).collect_tree();
         self.checked.retain(|name, _| !names.contains(name));
         names
     }

@@ -6,6 +6,7 @@ use crate::api::{
 };
 use crate::event::BucketId;
 use crate::message::Properties;
+use crate::tree::CollectTree;
 use siphasher::sip::SipHasher24;
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -120,7 +121,7 @@ impl Rules {
         });
         Self {
             secret,
-            only: only.collect(),
+            only: only.collect_tree(),
             throttles: throttles
                 .iter()
                 .map(|of| (id(&of.throttle.name), of.throttle.clone()))

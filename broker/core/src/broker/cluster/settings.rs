@@ -9,6 +9,7 @@ use crate::api::{AttentionItem, Fault};
 use crate::audit::Action;
 use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time, limits, rates};
 use crate::json;
+use crate::tree::CollectTree;
 use plimsoll_cluster::meta::{Command, Role};
 use serde_json::{Value, json};
 use siphasher::sip::SipHasher13;
@@ -60,7 +61,7 @@ impl Following {
             all.filter(|(name, _)| !matches!(&**name, "limits.memory.limit" | "rates.node"));
         let hash = |value: &Value| SipHasher13::new().hash(value.to_string().as_bytes());
         Self {
-            digests: alike.map(|(name, value)| (name, hash(value))).collect(),
+            digests: alike.map(|(name, value)| (name, hash(value))).collect_tree(),
             ..Self::default()
         }
     }

@@ -5,6 +5,7 @@
 
 use super::{Ends, Extent, apply, encode};
 use crate::logs::{CATALOGUE, DIRECTORY};
+use crate::tree::CollectTree;
 use plimsoll::Offset;
 use plimsoll::fs::{FileSystem, Write};
 use std::io;
@@ -20,7 +21,7 @@ const LEN: usize = 512;
 pub fn noted(with_catalogue: bool) -> Ends {
     let names = [DIRECTORY].into_iter().chain(with_catalogue.then_some(CATALOGUE));
     let first = Extent { from: Offset(0), to: Offset(1) };
-    names.map(|name| (name.to_owned(), Some(first))).collect()
+    names.map(|name| (name.to_owned(), Some(first))).collect_tree()
 }
 
 /// Reads what is noted of the data directory `dir`. Nothing is, where that cannot be read: an older version notes nothing, and

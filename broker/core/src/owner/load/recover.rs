@@ -16,6 +16,7 @@ use crate::owner::shard::{
     confirmed_bytes, message_of, unwrap_relocated,
 };
 use crate::state::{self, Frame, Queue, Replay, Waiting};
+use crate::tree::CollectTree;
 use crate::young::YoungReplay;
 use plimsoll::error::{OpenError, PublishError, ReadError};
 use plimsoll::fs::FileSystem;
@@ -365,7 +366,7 @@ fn replay(
     time: &Time,
     dedup: &mut DedupIndex,
 ) -> Result<(state::Shard, YoungReplay), LoadError> {
-    let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect();
+    let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
     let now = time.stamp();
     let (mut replay, mut young) =
         (Replay::new(catalogue, Frame::from(now)), YoungReplay::default());

@@ -17,6 +17,7 @@ use crate::owner::command::{Held, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{After, Amount, Lane, LaneState, Mode, Runtime, Shard, append_fault};
 use crate::throttle::check_order;
+use crate::tree::CollectTree;
 use plimsoll::error::AppendError;
 use plimsoll::permit::{Decision, Permit, PermitError};
 use plimsoll::{Offset, WriteClass};
@@ -453,7 +454,7 @@ fn admitted(
     if longest.is_zero() {
         return Admitted::Lanes(admitted);
     }
-    job.permits = admitted.into_iter().map(|(band, _, permit)| (band, permit)).collect();
+    job.permits = admitted.into_iter().map(|(band, _, permit)| (band, permit)).collect_tree();
     Admitted::Delay(longest)
 }
 

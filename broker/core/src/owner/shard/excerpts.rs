@@ -6,6 +6,7 @@ use super::{Loaded, Mode, Shard, Sink, Sources, Wanted, read_places, wanted};
 use crate::api::{Fault, QueueId, Seq, StoredMessage, Verb};
 use crate::message::Excerpt;
 use crate::owner::command::Command;
+use crate::tree::CollectTree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl<D: Sink> Shard<D> {
         messages: impl IntoIterator<Item = &'a StoredMessage>,
     ) {
         if self.keeps_outcomes(queue) {
-            self.add_excerpts(messages.into_iter().map(|of| excerpt(queue, of)).collect());
+            self.add_excerpts(messages.into_iter().map(|of| excerpt(queue, of)).collect_tree());
         }
     }
 
@@ -81,7 +82,7 @@ impl<D: Sink> Shard<D> {
 /// Reads few messages at a time, as each is read whole. Blocks.
 pub(crate) fn read_excerpts(sources: &Sources, messages: &[Wanted]) -> Excerpts {
     let found = messages.chunks(16).flat_map(|some| read_places(sources, some.to_vec()).found);
-    found.map(|Loaded { message, .. }| excerpt(sources.queue, &message)).collect()
+    found.map(|Loaded { message, .. }| excerpt(sources.queue, &message)).collect_tree()
 }
 
 fn excerpt(queue: QueueId, of: &StoredMessage) -> ((QueueId, Seq), Arc<Excerpt>) {

@@ -14,6 +14,7 @@ use crate::api::{Fault, QueueId, Seq, Waits};
 use crate::audit::counted;
 use crate::name::QueueName;
 use crate::timetable::{Schedule, Times};
+use crate::tree::CollectTree;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -130,7 +131,7 @@ impl Timetables {
             self.advance(shard, queue);
         }
         let refused = self.busy.iter().filter_map(|(queue, busy)| Some((*queue, busy.refusal()?)));
-        shard.refused_schedules = refused.collect();
+        shard.refused_schedules = refused.collect_tree();
         self.set_timer(shard);
     }
 

@@ -8,6 +8,7 @@ use crate::owner::command::ReplyTo;
 use crate::owner::deliver::settle::settle_results;
 use crate::owner::deliver::{Deliveries, FollowUp, Sink};
 use crate::owner::shard::{Mode, Shard, Wanted, not_written, read_places, wanted};
+use crate::tree::CollectTree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl Deliveries {
             nack.ids.iter().flatten().map(|id| wanted(state, id.seq, id.place)).collect();
         start_read(shard, queue, move || {
             let found = messages.into_iter().flat_map(|one| read_places(&sources, vec![one]).found);
-            nack.buckets = found.map(|of| (of.place, rules.to_hold(&of.message.content))).collect();
+            nack.buckets =
+                found.map(|of| (of.place, rules.to_hold(&of.message.content))).collect_tree();
             Read::Hold(nack)
         });
         FollowUp::Nothing

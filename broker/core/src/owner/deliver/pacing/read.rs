@@ -13,6 +13,7 @@ use crate::owner::shard::{
 use crate::schedule::{Found, Look, Unread};
 use crate::state::Phase;
 use crate::throttle::Rules;
+use crate::tree::CollectTree;
 use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Record};
 use std::collections::BTreeMap;
@@ -143,7 +144,7 @@ impl Deliveries {
             let found =
                 read.found.iter().map(|of| (of.place, Some(rules.label(&of.message.content))));
             let known: BTreeMap<_, _> =
-                found.chain(lost.into_iter().map(|place| (place, None))).collect();
+                found.chain(lost.into_iter().map(|place| (place, None))).collect_tree();
             let labels: Vec<_> =
                 unread.places.iter().map_while(|place| known.get(place).copied()).collect();
             scheduler.schedule.read(&state, &unread, &labels);
