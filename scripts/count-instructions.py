@@ -224,6 +224,9 @@ class Counter:
 
 
 def count(program: str) -> Counts:
+    symbols = subprocess.run(["nm", "--demangle", program], check=True, capture_output=True, text=True).stdout
+    if inlined := [name for name in PERIODIC if name not in symbols]:
+        sys.exit(f"periodic work would be counted, because the program has no function {inlined[0]}")
     with tempfile.TemporaryDirectory() as scratch:
         options = ["--tool=callgrind", "--compress-strings=no", f"--vgdb-prefix={scratch}/pipe", f"--callgrind-out-file={scratch}/out"]
         # Counting begins switched on, so these switch it off.
