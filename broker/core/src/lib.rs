@@ -30,6 +30,7 @@ mod outcome;
 mod owner;
 mod rates;
 pub mod receipt;
+mod reserve;
 pub mod routing;
 mod rpc;
 mod schedule;

@@ -122,6 +122,7 @@ pub(super) const BROKER: House = House {
         ("feed", &[]),
         ("outcome", &["api", "backup", "boot", "event", "feed", "logs", "message", "name"]),
         ("rates", &["api", "audit", "boot", "logs"]),
+        ("reserve", &["api", "boot", "catalogue", "event", "routing", "timetable"]),
         (
             "owner",
             &[
@@ -139,6 +140,7 @@ pub(super) const BROKER: House = House {
                 "name",
                 "outcome",
                 "receipt",
+                "reserve",
                 "schedule",
                 "script",
                 "state",
@@ -168,6 +170,7 @@ pub(super) const BROKER: House = House {
                 "owner",
                 "rates",
                 "receipt",
+                "reserve",
                 "routing",
                 "rpc",
                 "schedule",

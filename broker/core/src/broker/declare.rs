@@ -11,6 +11,7 @@ use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::logs::{CATALOGUE, open_whole};
 use crate::name::QueueName;
 use crate::owner::{Change, Command, Handle, stopping};
+use crate::reserve::{Account, Class};
 use crate::task::{Boxed, boxed, spawn_blocking};
 use plimsoll::error::{Outcome, Stopped};
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
@@ -43,11 +44,33 @@ pub(super) struct Keeper {
     pub(super) is_marked: bool,
     /// In a cluster, records go there and not to the log.
     pub(super) agreed: Option<Agreed>,
+    /// That of its data directory, once the shards are loaded.
+    pub(super) account: Option<Arc<Account>>,
 }
 
 impl Keeper {
     pub(super) const fn new(catalogue: Catalogue, log: Log, node: Node, since: u64) -> Self {
-        Self { catalogue, log, node, since, is_behind: false, is_marked: false, agreed: None }
+        Self {
+            catalogue,
+            log,
+            node,
+            since,
+            is_behind: false,
+            is_marked: false,
+            agreed: None,
+            account: None,
+        }
+    }
+
+    /// Refuses what the reserve cannot pay for.
+    pub(super) fn admit(&self, class: Class, bytes: usize) -> Result<(), Fault> {
+        let Some(account) = &self.account else { return Ok(()) };
+        account.set_catalogue(self.catalogue.records());
+        account.balance().admit(
+            class,
+            bytes as u64,
+            if self.agreed.is_some() { 0 } else { self.log.room() },
+        )
     }
 
     /// Writes a record and applies it.
@@ -118,6 +141,9 @@ impl Keeper {
         self.since = 0;
         step!("catalogue_compact", return);
         let mut records: Vec<_> = self.catalogue.compaction().iter().map(Record::encode).collect();
+        if self.admit(Class::Bookkeeping, records.iter().map(Vec::len).sum()).is_err() {
+            return;
+        }
         if let Some(agreed) = &mut self.agreed {
             if let Err(error) = agreed.append(records, true).await {
                 tracing::warn!(%error, "the catalogue cannot be compacted");

@@ -17,6 +17,7 @@ use crate::outcome::{self, Outcomes, Writing};
 use crate::owner::{self, Files, Inbox, Layout, Owner, Registry, Shared};
 use crate::rates::{Keeping, Limiter, Stored};
 use crate::receipt::Receipts;
+use crate::reserve::Account;
 use crate::schedule::Budget;
 use crate::task::{spawn, spawn_blocking};
 use crate::throttle::Grantor;
@@ -82,7 +83,10 @@ async fn open_all(
     let opening: Vec<_> = dirs
         .iter()
         .map(|dir| {
-            let mut builder = Node::builder(dir).options(options.node.clone()).spare_budget(spares);
+            let mut builder = Node::builder(dir)
+                .options(options.node.clone())
+                .spare_budget(spares)
+                .keep_reserve();
             if let Some(fs) = &options.fs {
                 builder = builder.file_system(Arc::clone(fs));
             }
@@ -453,8 +457,15 @@ pub(super) async fn start(
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;
+        let account =
+            Arc::new(Account::new(node.clone(), time.clone(), format.shards, cluster.is_some()));
+        if dir == 0 {
+            account.set_catalogue(keeper.catalogue.records());
+            keeper.account = Some(Arc::clone(&account));
+        }
         let shared = Arc::new(Shared {
             node: node.clone(),
+            account,
             receipts: Receipts::new(format.receipt_key),
             time: time.clone(),
             blocking: Arc::new(Semaphore::new(BLOCKING)),

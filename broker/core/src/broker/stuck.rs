@@ -7,6 +7,7 @@ use crate::api::Fault;
 use crate::boot::Time;
 use crate::catalogue::Record;
 use crate::name::QueueName;
+use crate::reserve::Class;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -68,6 +69,7 @@ impl Stuck {
         keeper: &mut Keeper,
         record: &Record,
     ) -> Result<(), Fault> {
+        keeper.admit(Class::of_record(record), record.encode().len())?;
         self.hold().writing = Some(Begun::now(time));
         let written = keeper.write(record).await;
         let mut state = self.hold();

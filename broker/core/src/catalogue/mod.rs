@@ -281,8 +281,11 @@ impl Catalogue {
     #[must_use]
     pub fn wants_compaction(&self, records_since: u64) -> bool {
         // Four times what it writes: the log stays in proportion, and so does the work.
-        records_since >= COMPACT_AFTER
-            && records_since / 4
-                >= (self.len() + self.admin.tokens.len() + self.topology.records()) as u64
+        records_since >= COMPACT_AFTER && records_since / 4 >= self.records() as u64
+    }
+
+    /// How many queues, tokens, exchanges and bindings it has.
+    pub(crate) fn records(&self) -> usize {
+        self.len() + self.admin.tokens.len() + self.topology.records()
     }
 }

@@ -14,7 +14,7 @@ pub const RECORD_MAX: usize = 32 << 10;
 
 /// Version and stamp.
 const HEAD_LEN: usize = 1 + 24;
-const ENTRY_LEN: usize = 16 + 8 + 8 + 8 + 4 + 1 + 8 + 8;
+pub(crate) const ENTRY_LEN: usize = 16 + 8 + 8 + 8 + 4 + 1 + 8 + 8;
 const ENTRIES_MAX: usize = (RECORD_MAX - HEAD_LEN) / ENTRY_LEN;
 
 /// An entry on its way to the dedup log, or from there.

@@ -15,6 +15,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use carry::ENTRY_LEN;
 pub use carry::{BadEntries, CarriedEntries, CarriedEntry, RECORD_MAX, VERSION, decode, encode};
 pub use digest::Digests;
 pub use store::ENTRY_BYTES;

@@ -46,6 +46,11 @@ impl Log {
         }
     }
 
+    /// The replicas of a log each have other files.
+    pub(crate) fn room(&self) -> u64 {
+        if let Self::Local(log) = self { log.room() } else { 0 }
+    }
+
     /// See [`mirror::Log::saved_by_truncating`].
     pub(crate) fn saved_by_truncating(&self, offset: Offset) -> u64 {
         match self {

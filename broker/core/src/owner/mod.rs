@@ -120,6 +120,7 @@ impl Owner {
 
     fn start(&mut self) {
         let Self { shard, loader, observer, publishes, deliveries, .. } = self;
+        reclaim::measure(shard);
         deliveries.restore_throttles(shard);
         self.timetables.load(shard);
         observer.report_troubles(shard, shard.time.elapsed());
@@ -138,7 +139,7 @@ impl Owner {
         let (mut timer, mut set_for) = (pin!(sleep(Duration::ZERO)), None);
         loop {
             let runs = self.shard.mode == Mode::Running;
-            let takes = runs && !self.shard.journal.is_full() && self.shard.stopping.is_none();
+            let takes = self.shard.takes_commands();
             if set_for.replace(self.shard.next_tick) != Some(self.shard.next_tick) {
                 timer.set(sleep(self.shard.next_tick.saturating_sub(self.shard.time.elapsed())));
             }
@@ -201,6 +202,7 @@ impl Owner {
             && !self.reclaimer.is_under_way()
             && self.shard.stopping.is_none()
             && !self.shard.awaits_space()
+            && !self.shard.funds.is_paused
     }
 
     /// Takes what else is done: one commit ends many publishes.
@@ -221,10 +223,7 @@ impl Owner {
     /// Takes what else is there, so that one append serves many.
     fn take_commands(&mut self) {
         for _ in 0..COMMANDS_A_TURN {
-            if self.shard.mode != Mode::Running
-                || self.shard.journal.is_full()
-                || self.shard.stopping.is_some()
-            {
+            if !self.shard.takes_commands() {
                 return;
             }
             let Ok(command) = self.inbox.commands.try_recv() else { return };

@@ -38,6 +38,7 @@ impl Owner {
         reclaimer.reset();
         let contents = loader.reset(shard, loaded);
         let lost = shard.reset(contents);
+        super::reclaim::measure(shard);
         deliver::keep_sets(shard, &lost);
         publishes.resume(shard, deliveries);
         self.timetables.load(shard);

@@ -54,6 +54,11 @@ impl Owner {
         } else if runtime.is_some_and(Runtime::is_restoring) {
             return command.refuse(&Fault::Unavailable(RESTORING.into()));
         }
+        if self.shard.funds.used_up.is_some()
+            && let Err(fault) = self.shard.admit(command.class(), 1)
+        {
+            return command.refuse(&fault);
+        }
         if let Some(command) = self.shard.read_excerpts_first(command) {
             self.perform(command);
         }

@@ -50,6 +50,10 @@ impl Buried {
         self.all.retain(|(of, _)| keep(*of));
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.order.len()
+    }
+
     /// The oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (QueueId, Seq)> {
         self.order.iter().map(|(_, queue, seq)| (*queue, *seq))

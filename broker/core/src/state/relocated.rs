@@ -28,6 +28,10 @@ pub struct Unnamed {
 }
 
 impl Relocated {
+    pub(super) fn len(&self) -> usize {
+        self.places.len()
+    }
+
     pub(super) fn put(&mut self, place: Place, at: Offset) {
         self.remove(place);
         self.places.insert(place, at);

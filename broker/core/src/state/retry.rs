@@ -6,7 +6,7 @@ use crate::api::QueueSettings;
 
 /// The most messages of a queue that may wait for their retry while others are delivered: each has an entry in memory, and
 /// consumers that fail would make as many as there are messages.
-const RETRIES_MAX: usize = 100_000;
+pub(super) const RETRIES_MAX: usize = 100_000;
 
 /// Of messages that were never delivered, so many times as many are made ready at once: they have no entries.
 const WAITS_TIMES: usize = 16;

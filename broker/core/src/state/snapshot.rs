@@ -45,10 +45,25 @@ const ACKED: u8 = 0;
 const PURGED: u8 = 1;
 const DIED: u8 = 2;
 
+/// Small parts leave little unused at the end of a reserved file.
+const SMALL_PART: usize = 4 << 10;
+
+/// How much a snapshot holds, from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Detail {
+    /// Without retry times, times of first deliveries, consumers' names and finished messages.
+    Least,
+    /// Without error texts.
+    Times,
+    All,
+}
+
 /// Fills parts with items, none of which is cut.
 struct Writer {
     parts: Vec<Vec<u8>>,
     item: Vec<u8>,
+    part_max: usize,
+    bytes: u64,
 }
 
 impl Writer {
@@ -68,7 +83,8 @@ impl Writer {
     }
 
     fn end_item(&mut self) {
-        let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= PART_MAX;
+        self.bytes += self.item.len() as u64;
+        let fits = |part: &&mut Vec<u8>| part.len() + self.item.len() <= self.part_max;
         match self.parts.last_mut().filter(fits) {
             Some(part) => part.append(&mut self.item),
             None => self.parts.push(std::mem::take(&mut self.item)),
@@ -80,7 +96,16 @@ impl Shard {
     /// The state as the bodies of a snapshot's parts, in order, each at most [`PART_MAX`] bytes; at least one.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Vec<u8>> {
-        let mut to = Writer { parts: Vec::new(), item: Vec::new() };
+        self.encode(Detail::All, PART_MAX, u64::MAX).unwrap_or_default()
+    }
+
+    /// The same, unless it takes more than `max` bytes.
+    pub(crate) fn snapshot_within(&self, detail: Detail, max: u64) -> Option<Vec<Vec<u8>>> {
+        self.encode(detail, SMALL_PART, max)
+    }
+
+    fn encode(&self, detail: Detail, part_max: usize, max: u64) -> Option<Vec<Vec<u8>>> {
+        let mut to = Writer { parts: Vec::new(), item: Vec::new(), part_max, bytes: 0 };
         to.item.push(VERSION);
         wire::put_fixed(&mut to.item, self.boot);
         to.end_item();
@@ -108,8 +133,13 @@ impl Shard {
             let mut before = (0, 0);
             for (place, tracked) in &queue.tracked {
                 to.item.push(LIVE);
-                put_live(&mut to.item, *place, tracked, self.errors.get(tracked.error), before);
+                let error = self.errors.get(tracked.error).filter(|_| detail == Detail::All);
+                let least = (detail == Detail::Least).then(|| tracked.without_details());
+                put_live(&mut to.item, *place, least.as_ref().unwrap_or(tracked), error, before);
                 to.end_item();
+                if to.bytes > max {
+                    return None;
+                }
                 before = (place.offset.0, tracked.seq.0);
             }
             for (place, at) in queue.relocated.iter() {
@@ -130,7 +160,7 @@ impl Shard {
             }
         }
         let mut before = 0;
-        for (id, seq) in &self.finished {
+        for (id, seq) in self.finished.iter().take_while(|_| detail > Detail::Least) {
             let finished = self.queues.get(id).and_then(|queue| queue.finished.get(seq));
             let Some(finished) = finished else { continue };
             to.item.push(FINISHED);
@@ -154,7 +184,7 @@ impl Shard {
             before = seq.0;
         }
         self.history.snapshot().for_each(|event| to.put_throttle(NO_QUEUE, &event));
-        to.parts
+        (to.bytes <= max).then_some(to.parts)
     }
 
     /// Reads a snapshot's parts. Queues have default settings until they are [added](Self::add), and bands no end until
@@ -321,7 +351,10 @@ impl Load<'_> {
         self.seq = from.step(self.seq)?;
         let place = Place { band, offset: Offset(self.offset) };
         let (bytes, attempts) = (from.small()?, from.small()?);
-        let first_ms = from.number()?;
+        let first_ms = match from.number()? {
+            0 if attempts > 0 => self.frame.wall_ms,
+            known => known,
+        };
         let code = from.byte()?;
         let state = match code & !(RETURNED_BEFORE | FAILED | REDRIVEN) {
             LEASED => State::Leased,

@@ -93,6 +93,17 @@ impl Tracked {
         }
     }
 
+    /// As the smallest snapshot has it. The delay of a first delivery stays.
+    pub(super) fn without_details(&self) -> Self {
+        let is_retry = self.state == State::Delayed && self.counted() > 0;
+        Self {
+            first_ms: 0,
+            consumer: None,
+            state: if is_retry { State::Returned } else { self.state },
+            ..*self
+        }
+    }
+
     /// How many deliveries count.
     pub(super) fn counted(&self) -> u32 {
         self.attempts.saturating_sub(self.spent)

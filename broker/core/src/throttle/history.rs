@@ -156,6 +156,11 @@ impl History {
         self.buckets.keys().chain(self.holds.keys()).map(|id| id.throttle).chain(open).collect()
     }
 
+    /// Buckets and holds.
+    pub(crate) fn len(&self) -> usize {
+        self.buckets.len() + self.holds.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty() && self.buckets.is_empty() && self.holds.is_empty()
     }

@@ -1,7 +1,7 @@
 //! Joins the [RPC](crate::rpc) to the cluster's connections.
 
 use super::legacy::{self, Versions};
-use super::{Cluster, courier, lending, lock, tallies};
+use super::{Cluster, courier, lending, lock, reserve, tallies};
 use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -47,6 +47,9 @@ impl Handler for Cluster {
         }
         if call.peek() == Some(tallies::METHOD.as_bytes()) {
             return Box::pin(tallies::serve(self, call, responder));
+        }
+        if call.peek() == Some(reserve::METHOD.as_bytes()) {
+            return Box::pin(async move { reserve::serve(&self, responder) });
         }
         let service = lock(&self.service).as_ref().and_then(Weak::upgrade);
         match service {

@@ -207,6 +207,7 @@ pub(in crate::broker) async fn join(
         running: running.clone(),
         mirrors: mirrors.clone(),
         inner: Default::default(),
+        account: Default::default(),
         routes: watch::Sender::default(),
         rpc: rpc::Client::new(Dialer(running.clone(), versions.clone())),
         service: Mutex::default(),

@@ -8,6 +8,7 @@ mod join;
 mod legacy;
 pub(super) mod lending;
 mod place;
+mod reserve;
 mod routes;
 mod settings;
 mod shards;
@@ -90,6 +91,7 @@ pub(crate) struct Cluster {
     mirrors: Mirrors,
     /// Its broker, once that has started.
     inner: OnceLock<Weak<Inner>>,
+    account: OnceLock<Arc<crate::reserve::Account>>,
     routes: watch::Sender<Routes>,
     pub(crate) rpc: rpc::Client,
     /// Answers the calls that other nodes forward.
@@ -142,6 +144,7 @@ impl Cluster {
     }
 
     pub(super) fn add(&self, shard: Vacant) {
+        self.account.get_or_init(|| Arc::clone(&shard.shared.account));
         lock(&self.vacant).push(shard);
     }
 
@@ -181,6 +184,9 @@ impl Cluster {
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
+        if let Some(account) = self.account.get() {
+            self.need(inner, reserve::run(Arc::clone(self), Arc::clone(account)));
+        }
         for shard in lock(&self.vacant).drain(..) {
             self.need(inner, shards::run(Arc::clone(self), Arc::clone(inner), shard, gate.clone()));
         }

@@ -13,8 +13,9 @@ use crate::name::QueueName;
 use crate::owner::command::{Batch, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Mode, Shard, append_fault};
+use crate::reserve::Class;
 use crate::state::plan_restore;
-use crate::timetable::Change;
+use crate::timetable::{self, Change};
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, Record, WriteClass};
 
@@ -44,6 +45,11 @@ pub(super) fn store(
     if restoring.is_none_or(|of| of.backup != backup || of.verified) {
         let why = "the queue is not being restored from this backup";
         return drop(answer.send(Err(Fault::Invalid(why.into()))));
+    }
+    let schedules =
+        batch.schedules.iter().map(|of| timetable::size(&of.name, &of.schedule.definition) as u64);
+    if let Err(fault) = shard.admit(Class::NewWork, 1 + schedules.sum::<u64>()) {
+        return drop(answer.send(Err(fault)));
     }
     let Some(band) = batch.messages.first().map(|(first, _)| first.content.band()) else {
         return finish(shard, deliveries, queue, batch, answer);

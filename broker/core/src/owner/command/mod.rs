@@ -1,6 +1,7 @@
 //! What an owner is asked, and what it answers.
 
 mod backup;
+mod class;
 mod credit;
 mod handoff;
 mod inbox;

@@ -138,7 +138,7 @@ impl Deliveries {
             return Err(NoMessages::Paused);
         }
         // A delivery that cannot be written would wait without an end, its message held by nobody.
-        if shard.journal.waits().is_some() {
+        if shard.journal.waits().is_some() || shard.funds.used_up.is_some() {
             return Err(NoMessages::Storage);
         }
         let counts = state.counts();
@@ -171,7 +171,11 @@ impl Deliveries {
         if own == 0 {
             return Err(NoMessages::Concurrency);
         }
-        let most = cap.min(node).min(own);
+        let paid = if shard.funds.is_low { state.deliveries_without_growth() } else { u64::MAX };
+        if paid == 0 {
+            return Err(NoMessages::Storage);
+        }
+        let most = cap.min(node).min(own).min(paid);
         Ok(ask.max.min(usize::try_from(most).unwrap_or(usize::MAX)))
     }
 

@@ -10,6 +10,7 @@ use crate::api::{Band, ByQueue, QueueId};
 use crate::logs::ends::{self, Ends, Extent};
 use crate::logs::{self, Log, Store};
 use crate::owner::shard::{Layout, Mode, Runtime, Shard};
+use crate::tree::CollectTree;
 use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ const RECORDS_AT_ONCE: usize = 16;
 /// All is written anew, and what was before is freed, when so many times as many bytes were written since.
 const ANEW_TIMES: u64 = 4;
 /// Less than that is not worth it.
-const ANEW_MIN: u64 = 256 << 10;
+const ANEW_MIN: u64 = 32 << 10;
 /// What a name takes in a record, about.
 const NAME_BYTES: u64 = 64;
 
@@ -178,7 +179,7 @@ impl HighWaterMarks {
             bands.iter().map(|(band, end)| (logs::queue(*queue, *band), Some(*end)))
         });
         let own = self.own.iter().map(|(name, end)| (name.clone(), Some(*end)));
-        queues.chain(own).collect()
+        queues.chain(own).collect_tree()
     }
 
     /// Notes what logs hold that hold more than is known, as after a crash, or of what an older version wrote: before anybody is
@@ -193,7 +194,7 @@ impl HighWaterMarks {
         let open = queues.iter().flat_map(|(id, runtime)| {
             runtime.own_logs().map(|(band, log)| (self.of(*id, band), log))
         });
-        let mut ends: Ends = open.filter_map(|(noted, log)| more(noted, log)).collect();
+        let mut ends: Ends = open.filter_map(|(noted, log)| more(noted, log)).collect_tree();
         if !self.queues.is_empty() || !ends.is_empty() {
             let own = own.into_iter();
             ends.extend(
@@ -221,7 +222,8 @@ impl HighWaterMarks {
     fn of_all(&self, layout: Layout) -> Ends {
         let names = [Some(logs::DIRECTORY), (layout.dir == 0).then_some(logs::CATALOGUE)];
         let new = names.into_iter().flatten().filter(|name| !self.own.contains_key(*name));
-        new.map(|name| (name.to_owned(), Some(Extent { from: Offset(0), to: Offset(1) }))).collect()
+        new.map(|name| (name.to_owned(), Some(Extent { from: Offset(0), to: Offset(1) })))
+            .collect_tree()
     }
 
     /// Takes note of what is written, but not of queues that are not there any more.
@@ -276,7 +278,7 @@ fn write(
 /// A disk that takes no note still lets them go, as it may need their space: then only `plimsoll verify` misses them, until the
 /// next start.
 pub(crate) fn forget(store: &Store, shard: u8, names: impl IntoIterator<Item = String>) {
-    let ends: Ends = names.into_iter().map(|name| (name, None)).collect();
+    let ends: Ends = names.into_iter().map(|name| (name, None)).collect_tree();
     if let Err(error) = write(store, shard, None, &ends, false) {
         tracing::warn!(error, "cannot record that logs were deleted");
     }
@@ -360,7 +362,7 @@ impl Loader {
             self.high_water.touched.extend(behind);
         }
         let gone = std::mem::take(&mut self.high_water.gone);
-        let mut ends: Ends = gone.into_iter().map(|name| (name, None)).collect();
+        let mut ends: Ends = gone.into_iter().map(|name| (name, None)).collect_tree();
         for queue in std::mem::take(&mut self.high_water.touched) {
             let logs = shard.queues.get(&queue).map(Runtime::own_logs);
             for (band, log) in logs.into_iter().flatten() {

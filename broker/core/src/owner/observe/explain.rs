@@ -147,11 +147,13 @@ fn explained(
         explained.receive.push(Waits { reason: "unreadable", detail: why.clone(), ends_in: None });
     }
     let events = shard.events_trouble(shard.time.elapsed());
-    if let Some(detail) = events.filter(|_| explained.would != Some(NoMessages::Storage)) {
+    let is_told = events.is_some() && !unknown;
+    if let Some(detail) = events.filter(|_| is_told) {
         explained.receive.push(Waits { reason: "storage", detail, ends_in: None });
     }
     match explained.would {
         Some(_) if unknown => {}
+        Some(NoMessages::Storage) if is_told => {}
         Some(NoMessages::Throttled) if state.held_ms(|| shard.time.stamp()) == 0 => {}
         Some(why) => explained.receive.push(Waits {
             reason: why.name(),
@@ -232,6 +234,6 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
             "as many messages are in flight as the broker allows".to_owned()
         }
         NoMessages::Concurrency => "this consumer holds as many as it asked for".to_owned(),
-        NoMessages::Storage => "deliveries cannot be written: the disk refuses writes".to_owned(),
+        NoMessages::Storage => "the disk is full, and the reserve has no room for more retries, dead messages or throttle keys".to_owned(),
     }
 }

@@ -3,8 +3,8 @@
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
 use crate::dedup::{self, CarriedEntry};
-use crate::owner::shard::{Shard, append_all};
-use plimsoll::Offset;
+use crate::owner::shard::{Shard, append_copy};
+use plimsoll::{NewRecord, Offset};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -95,11 +95,13 @@ pub(super) fn carry(
     band: Band,
     entries: Vec<CarriedEntry>,
 ) {
-    let log = shard.dedup_log.clone();
+    let (log, account) = (shard.dedup_log.clone(), shard.shared.account.clone());
     let at = shard.time.stamp();
     let work = shard.block(move || {
         let records = dedup::encode(&at, &entries);
-        let result = append_all(&log, &records);
+        let result = records
+            .iter()
+            .try_for_each(|of| append_copy(&account, &log, &[NewRecord::new(of)]).map(drop));
         (entries, result)
     });
     shard.spawn(async move {

@@ -8,6 +8,8 @@ mod saved_keys;
 mod snapshot;
 mod truncate;
 
+pub(super) use snapshot::measure;
+
 use super::dead::DeadLetters;
 use super::deliver::Deliveries;
 use super::load::{self, Loader};
@@ -28,6 +30,7 @@ pub(super) enum Done {
     Truncated(QueueId, Band),
     DedupCarried(Box<Carried>),
     DedupFreed,
+    EventsFreed,
     KeysSaved(Vec<CarriedEntry>),
     Copied(Box<Copied>),
     Deferred(QueueId, ToDefer),
@@ -75,6 +78,7 @@ impl Reclaimer {
             Done::Truncated(queue, band) => self.truncated(shard, queue, band),
             Done::DedupCarried(carried) => self.dedup_carried(shard, *carried),
             Done::DedupFreed => self.dedup_freed(),
+            Done::EventsFreed => self.events_freed(shard),
             Done::KeysSaved(entries) => self.keys_saved(shard, &entries),
             Done::Copied(copied) => self.copied_to_side_log(shard, *copied),
             Done::Deferred(queue, waiting) => {
@@ -92,9 +96,10 @@ impl Reclaimer {
         publishes: &Publishes,
         now: Duration,
     ) {
+        self.update_claim(shard);
         self.free(shard, loader, dead_letters);
         self.free_emptied(shard, loader, now);
-        self.snapshot(shard);
+        self.snapshot(shard, now);
         shard.unmoved.look_again();
         self.expire_dedup(shard, now);
         self.save_keys(shard, publishes);

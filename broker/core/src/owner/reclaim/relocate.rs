@@ -9,10 +9,12 @@ use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
 use crate::event::DeliveryId;
 use crate::logs::{self, Log};
-use crate::owner::shard::{Mode, Shard, append, wrap_relocated};
+use crate::owner::shard::{Mode, Shard, append_copy, wrap_relocated};
+use crate::reserve::{Account, Class};
 use crate::state::Kept;
 use plimsoll::{Level, NewRecord, Offset};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often there is a look.
@@ -107,6 +109,12 @@ fn files(log: &Log) -> Vec<(Offset, u64)> {
     log.segments().iter().map(|view| (view.base, view.capacity)).collect()
 }
 
+/// A part of them would free no file.
+fn can_copy<'a>(shard: &Shard<impl Sink>, items: impl Iterator<Item = &'a Kept>) -> bool {
+    let bytes = items.map(|one| u64::from(one.bytes) + OVERHEAD).sum();
+    shard.funds.balance.allows(Class::Copy, bytes, shard.side_log.room())
+}
+
 /// As many as one turn copies.
 fn turn(kept: impl Iterator<Item = Kept>, count: usize) -> Vec<Kept> {
     let mut bytes = 0;
@@ -156,7 +164,9 @@ impl Reclaimer {
                 let (items, log) = (turn(keeping(state, band), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
                 let waiting: Vec<_> = waiting.map(|one| one.at).take(DEFER_MAX).collect();
-                if waiting.is_empty() {
+                if !can_copy(shard, items.iter()) {
+                    continue;
+                } else if waiting.is_empty() {
                     let items = items.into_iter().map(|one| (queue, one));
                     self.copy_to_side_log(shard, log, items.collect(), false);
                 } else if count > DEFER_MAX && pressure.memory.level > Level::Ok {
@@ -187,7 +197,7 @@ impl Reclaimer {
         let count = worth(&files, end, kept.iter().map(|(_, one)| *one), times);
         let most = turn(kept.iter().map(|(_, one)| *one), count).len();
         kept.truncate(most);
-        if kept.is_empty() {
+        if kept.is_empty() || !can_copy(shard, kept.iter().map(|(_, one)| one)) {
             return false;
         }
         self.copy_to_side_log(shard, shard.side_log.clone(), kept, true);
@@ -202,11 +212,11 @@ impl Reclaimer {
         again: bool,
     ) {
         self.side.busy = true;
-        let to = shard.side_log.clone();
+        let (to, account) = (shard.side_log.clone(), Arc::clone(&shard.shared.account));
         let (store, number) = (shard.store.clone(), shard.layout.shard);
         let work = shard.block(move || {
             if to.stopped().is_none() {
-                return copy(&from, &to, &items, again);
+                return copy(&account, &from, &to, &items, again);
             }
             // The next turn copies, if it can be opened.
             let opened = store.open(&logs::side(number), true);
@@ -280,7 +290,7 @@ impl Reclaimer {
 }
 
 /// Copies records to the end of the side log, each with whose it is. Blocks.
-fn copy(from: &Log, to: &Log, items: &[(QueueId, Kept)], again: bool) -> Copied {
+fn copy(account: &Account, from: &Log, to: &Log, items: &[(QueueId, Kept)], again: bool) -> Copied {
     blocking_step!("relocate_copy", |why| Copied::failed(why.unwrap_or_default()));
     let mut copied = Copied::default();
     let mut at = 0;
@@ -320,7 +330,7 @@ fn copy(from: &Log, to: &Log, items: &[(QueueId, Kept)], again: bool) -> Copied 
         }
         let records: Vec<_> =
             records.iter().map(|(headers, payload)| NewRecord { headers, payload }).collect();
-        match append(to, &records) {
+        match append_copy(account, to, &records) {
             Ok(first) => copied.appends.push((queue, first, ids)),
             Err(error) => copied.error = Some(error),
         }

@@ -5,7 +5,7 @@ use super::{Done, Reclaimer, Sink};
 use crate::dedup::{self, CarriedEntry, saved};
 use crate::logs::Log;
 use crate::owner::publish::Publishes;
-use crate::owner::shard::{Shard, append};
+use crate::owner::shard::{Shard, append_copy};
 use plimsoll::NewRecord;
 
 /// Keys are saved after so many bytes of messages.
@@ -18,7 +18,11 @@ impl Reclaimer {
         let keys = &mut self.keys;
         let is_due =
             publishes.stored_bytes() >= keys.save_at && !keys.saves && !shard.dedup.lacks_some;
-        if !is_due || !matches!(shard.dedup_log, Log::Replicated(..)) {
+        // It frees nothing, so it is not worth reserved files.
+        if !is_due
+            || shard.funds.balance.is_disk_full()
+            || !matches!(shard.dedup_log, Log::Replicated(..))
+        {
             return;
         }
         keys.save_at = publishes.stored_bytes() + SAVE_EVERY;
@@ -34,12 +38,17 @@ impl Reclaimer {
         }
         ends.sort_unstable();
         keys.saves = true;
-        let log = shard.dedup_log.clone();
+        let (log, account) = (shard.dedup_log.clone(), shard.shared.account.clone());
         let work = shard.block(move || {
             let mut records = dedup::encode(&at, &entries);
             records.extend(saved::encode(&ends));
             let write = |some: &[Vec<u8>]| {
-                append(&log, &Vec::from_iter(some.iter().map(|of| NewRecord::new(of)))).map(drop)
+                append_copy(
+                    &account,
+                    &log,
+                    &Vec::from_iter(some.iter().map(|of| NewRecord::new(of))),
+                )
+                .map(drop)
             };
             // After a failure the next owner reads more.
             records.chunks(BATCH).try_for_each(write).map_or(Vec::new(), |()| entries)

@@ -1,16 +1,58 @@
 //! Snapshots, and freeing the shard's log: up to the last whole snapshot or the oldest unmoved message, whichever comes first.
 
-use super::{Reclaimer, Sink};
+use super::{Done, Reclaimer, Sink};
 use crate::event::Entry;
 use crate::owner::shard::{Shard, Then};
+use crate::state::Detail;
 use plimsoll::Offset;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// A snapshot is written when there are so many times its size of entries since the last one.
 const SNAPSHOT_TIMES: u64 = 4;
 /// Files since the last snapshot that call for another, so that small disks get their files back.
 const SNAPSHOT_SEGMENTS: usize = 4;
+/// Between two tries of a snapshot that does not fit the reserve.
+const RETRY: Duration = Duration::from_millis(250);
+/// On a disk with room, a snapshot waits at most so long for the reserve to grow.
+const GROWTH_WAIT: Duration = Duration::from_secs(30);
+/// Commands wait at most so long for files to be freed.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+type Parts = Vec<Vec<u8>>;
+
+fn size(parts: &Parts) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
+}
+
+/// Gives the smallest snapshot, and corrects the shard's claim with its size.
+pub(crate) fn measure(shard: &mut Shard<impl Sink>) -> Parts {
+    let parts = shard.state.snapshot_within(Detail::Least, u64::MAX).unwrap_or_default();
+    shard.measured(size(&parts));
+    parts
+}
+
+/// The snapshot with the most details that the reserve could hold: the disk may fill while it is written. None if it has to wait.
+fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
+    let least = measure(shard);
+    let (balance, needs) = (shard.funds.balance, &mut shard.funds.needs);
+    let max =
+        if planted!("snapshot_ignores_reserve") { u64::MAX } else { balance.snapshot_max(needs) };
+    let within = |detail| {
+        Some((shard.state.snapshot_within(detail, max.max(balance.growth_max()))?, detail))
+    };
+    let Some((parts, detail)) = [Detail::All, Detail::Times].into_iter().find_map(within) else {
+        return balance
+            .fits_smallest(size(&least), shard.journal.log().room())
+            .then_some((least, Detail::Least));
+    };
+    if !balance.is_disk_full() {
+        // Half as much again, since the state may grow while the reserve does.
+        needs.details = size(&parts).saturating_sub(needs.later + balance.file_size()) / 2 * 3;
+    }
+    (size(&parts) <= max || !may_wait).then_some((parts, detail))
+}
 
 /// How far a snapshot is.
 #[derive(Debug, Default)]
@@ -24,6 +66,15 @@ pub(super) struct Snapshot {
     /// The log is freed up to here, or will be when so many journal entries are durable.
     freed: Offset,
     frees_at: Option<u64>,
+    /// Truncations under way.
+    freeing: usize,
+    /// The smallest size that the last one could have had.
+    last_least: u64,
+    /// The journal's bytes of events when the last one was written.
+    events_before: u64,
+    /// Since when one has not fitted the reserve, and when it is tried again.
+    waiting: Option<(Duration, Duration)>,
+    paused_at: Option<Duration>,
 }
 
 impl Snapshot {
@@ -33,13 +84,34 @@ impl Snapshot {
 
     /// The next tick may have something to free.
     pub(super) const fn is_under_way(&self) -> bool {
-        self.running || self.frees_at.is_some()
+        self.running || self.frees_at.is_some() || self.freeing > 0
     }
 }
 
 impl Reclaimer {
+    /// Also makes commands wait while their events would take the files of other shards' snapshots.
+    pub(super) fn update_claim(&mut self, shard: &mut Shard<impl Sink>) {
+        let snapshot = &mut self.snapshot;
+        shard.funds.needs.writing = if snapshot.is_under_way() { snapshot.last_bytes } else { 0 };
+        shard.update_claim();
+        let (funds, now) = (&mut shard.funds, shard.time.elapsed());
+        let events = shard.journal.event_bytes().saturating_sub(snapshot.events_before);
+        let is_ahead = || funds.is_low || events >= funds.balance.events_max(&funds.needs, 0);
+        let must_wait = funds.balance.is_disk_full()
+            && funds.balance.unclaimed() == 0
+            && shard.journal.waits().is_none()
+            && (shard.unmoved.rewriting.is_some() || funds.balance.is_any_writing() && is_ahead());
+        snapshot.paused_at = must_wait.then(|| snapshot.paused_at.unwrap_or(now));
+        funds.is_paused = snapshot.paused_at.is_some_and(|since| now < since + PAUSE_MAX);
+    }
+
+    pub(super) fn events_freed(&mut self, shard: &mut Shard<impl Sink>) {
+        self.snapshot.freeing = self.snapshot.freeing.saturating_sub(1);
+        self.update_claim(shard);
+    }
+
     /// Writes a snapshot when what it lets go is worth it, and frees what is not needed any more.
-    pub(super) fn snapshot(&mut self, shard: &mut Shard<impl Sink>) {
+    pub(super) fn snapshot(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
         let snapshot = &mut self.snapshot;
         if let Some(begin) = snapshot.done.swap(0, Ordering::Relaxed).checked_sub(1) {
             (snapshot.running, snapshot.begin) = (false, Offset(begin));
@@ -58,12 +130,63 @@ impl Reclaimer {
         let long = written >= shard.shared.snapshot_bytes.max(last_bytes * SNAPSHOT_TIMES);
         let many = since.len() + 1 >= SNAPSHOT_SEGMENTS && written > last_bytes;
         // The space of moved messages comes back even if nothing else happens.
-        let moved = shard.unmoved.is_used()
-            && since.first().is_some_and(|base| *base <= oldest)
-            && written >= last_bytes * SNAPSHOT_TIMES;
-        if long || many || moved {
-            self.write_snapshot(shard);
+        let frees = since.first().is_some_and(|base| *base <= oldest);
+        let moved = shard.unmoved.is_used() && frees && written >= last_bytes * SNAPSHOT_TIMES;
+        let is_due = match shard.funds.balance.is_disk_full() {
+            true => frees && self.is_due_on_full_disk(shard),
+            false => long || many || moved || shard.funds.is_reduced,
+        };
+        if is_due {
+            self.try_snapshot(shard, now);
+        } else {
+            self.snapshot.waiting = None;
         }
+    }
+
+    fn is_due_on_full_disk(&self, shard: &Shard<impl Sink>) -> bool {
+        let (snapshot, funds, log) = (&self.snapshot, &shard.funds, shard.journal.log());
+        let events = match snapshot.begin {
+            // Those from before the start count too.
+            Offset::ZERO => log.bytes().held.saturating_sub(funds.needs.now),
+            _ => shard
+                .journal
+                .event_bytes()
+                .saturating_sub(snapshot.events_before)
+                .max(shard.journal.written_bytes()),
+        };
+        let last = if funds.is_low { snapshot.last_bytes } else { snapshot.last_least };
+        let has_shrunk = 2 * funds.needs.now + funds.balance.file_size() < last;
+        let is_stuck = funds.used_up.is_some() && events > 0;
+        !snapshot.is_under_way()
+            && (has_shrunk
+                || is_stuck
+                || events >= funds.balance.events_max(&funds.needs, log.room()))
+    }
+
+    fn try_snapshot(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
+        let (since, retry_at) = self.snapshot.waiting.unwrap_or((now, now));
+        let (balance, may_wait) = (shard.funds.balance, now < since + GROWTH_WAIT);
+        let is_growing =
+            since < now && may_wait && !balance.is_disk_full() && !balance.covers_claims();
+        if now < retry_at || is_growing {
+            return;
+        }
+        let boot_ms = shard.time.boot_ms();
+        shard.state.forget_buried(boot_ms.saturating_sub(shard.layout.key_window_ms), |queue| {
+            // The keys of a log that is not open are unknown.
+            shard.dedup.has_recent_keys(queue, boot_ms)
+                || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
+        });
+        self.snapshot.waiting = match choose(shard, may_wait) {
+            Some((parts, detail)) => {
+                // The details are written as soon as there is space again.
+                shard.funds.is_reduced = detail < Detail::All && balance.is_disk_full();
+                self.write_snapshot(shard, parts);
+                None
+            }
+            None => Some((since, shard.time.elapsed() + RETRY)),
+        };
+        self.update_claim(shard);
     }
 
     /// `bases` are where the log's files begin, but for the first.
@@ -82,6 +205,7 @@ impl Reclaimer {
         if self.snapshot.frees_at.take_if(|at| *at <= durable).is_none() {
             return;
         }
+        self.snapshot.freeing += 1;
         let (log, to) = (shard.journal.log().clone(), self.snapshot.freed);
         let work = shard.block(move || {
             blocking_step!("snapshot_free", |_| log.truncate_before(log.head()));
@@ -91,19 +215,15 @@ impl Reclaimer {
             if let Some(Err(error)) = work.await {
                 tracing::warn!(%error, "old events cannot be deleted");
             }
+            Done::EventsFreed
         });
     }
 
-    fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>) {
+    fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts) {
         self.snapshot.running = true;
-        let now = shard.time.boot_ms();
-        shard.state.forget_buried(now.saturating_sub(shard.layout.key_window_ms), |queue| {
-            // The keys of a log that is not open are unknown.
-            shard.dedup.has_recent_keys(queue, now)
-                || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
-        });
-        let parts = shard.state.snapshot();
-        self.snapshot.last_bytes = parts.iter().map(|part| part.len() as u64).sum();
+        (self.snapshot.last_bytes, self.snapshot.last_least) =
+            (size(&parts), shard.funds.needs.now);
+        self.snapshot.events_before = shard.journal.event_bytes();
         let begin = Arc::new(AtomicU64::new(0));
         for entry in Entry::snapshot(parts) {
             let begin = Arc::clone(&begin);

@@ -6,9 +6,11 @@
 use super::dedup_log::carry;
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
+use crate::dedup::ENTRY_LEN;
 use crate::owner::dead::DeadLetters;
 use crate::owner::load::Loader;
 use crate::owner::shard::{Lane, Shard};
+use crate::reserve::Class;
 use plimsoll::types::SizeClass;
 use plimsoll::{Level, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,9 +207,26 @@ impl Reclaimer {
         let Some(lane) = shard.lane(queue, band) else { return true };
         let Some(log) = lane.own().cloned() else { return true };
         let progress = self.truncation.logs.entry((queue, band)).or_default();
+        let (goal, now_ms) = (to, shard.time.boot_ms());
+        let fits = |keys: usize| {
+            shard.funds.balance.allows(
+                Class::Copy,
+                (keys * ENTRY_LEN) as u64,
+                shard.dedup_log.room(),
+            )
+        };
+        let (mut to, mut entries) = (goal, shard.dedup.carry(queue, band, goal, now_ms));
+        if !fits(entries.len()) {
+            // One file at a time: each makes room for the keys of the next.
+            to = log.segments().get(1).map_or(goal, |second| second.base.min(goal));
+            entries.retain(|entry| entry.mark.place.offset < to);
+        }
+        if !fits(entries.len()) {
+            progress.carry_at = shard.time.elapsed() + EMPTIED_EVERY;
+            return false;
+        }
         progress.is_running = true;
         self.truncation.running += 1;
-        let entries = shard.dedup.carry(queue, band, to, shard.time.boot_ms());
         if !entries.is_empty() {
             // Its floor stays. A later one would have new keys in its way each time.
             carry(shard, queue, band, entries);
@@ -225,7 +244,7 @@ impl Reclaimer {
             }
             Done::Truncated(queue, band)
         });
-        true
+        to == goal
     }
 
     pub(super) fn truncated(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) {

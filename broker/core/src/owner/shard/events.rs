@@ -6,6 +6,7 @@ use super::{Mode, Shard, Sink};
 use crate::api::{Fault, QueueId};
 use crate::event::{Entry, Event};
 use crate::owner::command::ReplyTo;
+use crate::reserve;
 use crate::state::Frame;
 use crate::timetable::Change;
 use futures_util::FutureExt;
@@ -40,13 +41,31 @@ impl<D: Sink> Shard<D> {
         let queue = event.queue();
         let before = self.strictly_stored(queue);
         self.state.apply(&event, &frame);
-        self.journal.push(&Entry::Event(event), then);
+        if let Event::Throttle { change, .. } = &event {
+            self.funds.uncounted += reserve::growth(change);
+        }
+        if self.funds.is_low {
+            self.write_reduced(event, then);
+        } else {
+            self.journal.push(&Entry::Event(event), then);
+        }
         if let Some(before) = before {
             self.note_freed(queue, before);
         }
     }
 
-    /// The same for a change of a queue's schedules.
+    fn write_reduced(&mut self, event: Event, then: Option<Then>) {
+        self.funds.is_reduced = true;
+        match (reserve::reduced(event), then, self.journal.next()) {
+            (Some(event), then, _) => self.journal.push(&Entry::Event(event), then),
+            (None, Some(then), at) => {
+                self.journal.when_durable(Box::new(move |done| then(done.map(|()| at))))
+            }
+            (None, None, _) => {}
+        }
+    }
+
+    /// Writes a change of a queue's schedules, and applies it.
     pub(crate) fn change_timetable(&mut self, queue: QueueId, change: Change) {
         self.journal.push(&change.entry(queue), None);
         self.state.change_timetable(queue, change);
@@ -67,6 +86,9 @@ impl<D: Sink> Shard<D> {
             return;
         }
         self.trouble.retry_at = None;
+        if self.funds.check_at.is_some_and(|at| self.journal.event_bytes() >= at) {
+            self.next_tick = Duration::ZERO;
+        }
         let after = self.journal.drive(|flight| self.work.push(Box::pin(flight.map(D::from))));
         self.after_journal(after);
     }
@@ -126,8 +148,7 @@ impl<D: Sink> Shard<D> {
     pub(crate) fn events_trouble(&self, now: Duration) -> Option<String> {
         let failed = self.trouble.failed.as_ref();
         let failed = failed.filter(|(_, until)| now < *until);
-        let failed = failed.map(|(why, _)| why.as_str());
-        let why = self.journal.waits().map(|why| &**why).or(failed)?;
+        let why = self.lacks_space().or(failed.map(|(why, _)| why.clone()))?;
         Some(format!("the event log cannot be written: {why}"))
     }
 }

@@ -3,7 +3,7 @@
 //! Many batches may be in flight. Each names the offset behind the one before it, so one that fails takes all later ones along.
 
 use crate::api::Fault;
-use crate::event::Entry;
+use crate::event::{Entry, YoungEntry};
 use crate::logs::{Log, Ticket};
 use plimsoll::error::{AppendError, CommitError, Outcome};
 use plimsoll::permit::{Decision, PermitError};
@@ -36,6 +36,8 @@ pub(crate) struct Pending {
     bytes: Vec<u8>,
     then: Option<Then>,
     index: u64,
+    /// A message that is rewritten to free its file.
+    is_copy: bool,
 }
 
 impl fmt::Debug for Pending {
@@ -150,7 +152,8 @@ impl Journal {
             self.event_bytes += RECORD_OVERHEAD + bytes.len() as u64;
         }
         self.pushed += 1;
-        self.pending.push_back(Pending { bytes, then, index: self.pushed });
+        let is_copy = matches!(entry, Entry::Young(YoungEntry::Publish { .. }));
+        self.pending.push_back(Pending { bytes, then, index: self.pushed, is_copy });
     }
 
     /// Tells `then` when all that was queued so far is durable; at once if it is.
@@ -212,7 +215,12 @@ impl Journal {
         while !self.busy && !self.pending.is_empty() {
             let batch = self.next_batch();
             let len = batch.iter().map(|entry| entry.bytes.len() as u64).sum();
-            let permit = match self.log.admit(WriteClass::Acknowledge, len) {
+            let class = if batch.last().is_some_and(|entry| entry.is_copy) {
+                WriteClass::Recovery
+            } else {
+                WriteClass::Acknowledge
+            };
+            let permit = match self.log.admit(class, len) {
                 Decision::Admit(permit) | Decision::Delay { permit, .. } => permit,
                 Decision::Refuse(limited) => {
                     tracing::warn!(%limited, "a write to the event log was refused");

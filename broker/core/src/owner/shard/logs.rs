@@ -5,6 +5,7 @@ use super::queue::{Failed, Lane, LaneState};
 use super::{Shard, Sink};
 use crate::api::{Band, Fault, QueueId};
 use crate::logs::Log;
+use crate::reserve::{Account, Class};
 use plimsoll::error::{AppendError, Stopped};
 use plimsoll::permit::Decision;
 use plimsoll::{LimitReason, Limited, NewRecord, Offset, WriteClass};
@@ -91,12 +92,26 @@ pub(crate) fn append_all(log: &Log, records: &[Vec<u8>]) -> Result<(), String> {
     records.iter().try_for_each(|record| append(log, &[NewRecord::new(record)]).map(|_| ()))
 }
 
+/// The same as [`append`] for copies that can wait, if the reserve can pay for them.
+pub(crate) fn append_copy(
+    account: &Account,
+    log: &Log,
+    records: &[NewRecord<'_>],
+) -> Result<Offset, String> {
+    if !account.balance().allows(Class::Copy, size(records), log.room()) {
+        return Err("the disk is full, and the reserve has no room for copies".to_owned());
+    }
+    append(log, records)
+}
+
+fn size(records: &[NewRecord<'_>]) -> u64 {
+    records.iter().map(|record| (record.headers.len() + record.payload.len()) as u64).sum()
+}
+
 /// Appends records together, and waits for the disk; gives the offset of the first. Blocks.
 pub(crate) fn append(log: &Log, records: &[NewRecord<'_>]) -> Result<Offset, String> {
-    let bytes = records.iter().map(|record| (record.headers.len() + record.payload.len()) as u64);
-    let bytes = bytes.sum();
     loop {
-        let permit = match log.admit(WriteClass::Acknowledge, bytes) {
+        let permit = match log.admit(WriteClass::Recovery, size(records)) {
             Decision::Admit(permit) | Decision::Delay { permit, .. } => permit,
             Decision::Refuse(limited) => return Err(limited.to_string()),
         };

@@ -12,6 +12,7 @@ mod logs;
 mod queue;
 mod read;
 mod registry;
+mod reserve;
 mod shared;
 mod side_log;
 mod unmoved;
@@ -20,7 +21,7 @@ pub(super) use amount::Amount;
 pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
 pub(super) use journal::{After, JournalDone, Then, not_written};
 pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub};
-pub(super) use logs::{append, append_all, append_fault, confirmed_bytes, no_space};
+pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
 pub(super) use queue::{
     AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Lane, LaneState, Loaded, Runtime,
 };
@@ -46,6 +47,7 @@ use crate::name::QueueName;
 use crate::outcome::Replicated;
 use crate::state::{self, Frame};
 use crate::task::spawn_blocking;
+use crate::tree::CollectTree;
 use announce::Announcer;
 use events::Trouble;
 use futures_util::FutureExt;
@@ -96,6 +98,7 @@ pub(super) struct Shard<D> {
     pub(super) queues: ByQueue<Runtime>,
     pub(super) next_seq: ByQueue<Seq>,
     pub(super) journal: Journal,
+    pub(super) funds: reserve::Funds,
     pub(super) dedup: DedupIndex,
     pub(super) dedup_log: Log,
     pub(super) side_log: Log,
@@ -145,11 +148,12 @@ impl<D: Sink> Shard<D> {
             layout,
             store,
             state,
-            touched: queues.keys().copied().collect(),
-            watched: queues.keys().copied().collect(),
+            touched: queues.keys().copied().collect_tree(),
+            watched: queues.keys().copied().collect_tree(),
             queues,
             next_seq,
             journal: Journal::new(events),
+            funds: reserve::Funds::default(),
             dedup,
             dedup_log,
             side_log,
@@ -185,6 +189,7 @@ impl<D: Sink> Shard<D> {
         }
         self.journal.drop_pending("the shard was loaded again");
         self.journal = Journal::new(events);
+        self.funds = reserve::Funds::default();
         self.forget_notices();
         // An append heals the log. Until then it may hold messages that it does not show.
         if std::mem::replace(&mut self.unmoved, unmoved).is_used()
@@ -226,6 +231,13 @@ impl<D: Sink> Shard<D> {
         D: From<T>,
     {
         self.work.push(Box::pin(work.map(D::from)));
+    }
+
+    pub(super) fn takes_commands(&self) -> bool {
+        self.mode == Mode::Running
+            && !self.journal.is_full()
+            && !self.funds.is_paused
+            && self.stopping.is_none()
     }
 
     /// No work is under way, or about to begin.

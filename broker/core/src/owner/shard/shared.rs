@@ -7,6 +7,7 @@ use crate::boot::Time;
 use crate::feed::Feed;
 use crate::outcome::Outcomes;
 use crate::receipt::Receipts;
+use crate::reserve::Account;
 use crate::schedule::Budget;
 use crate::throttle::Grantor;
 use plimsoll::Node;
@@ -22,6 +23,7 @@ pub(crate) const DEDUP_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) node: Node,
+    pub(crate) account: Arc<Account>,
     pub(crate) receipts: Receipts,
     pub(crate) time: Time,
     /// Blocking work on this device: a device that hangs must not take the threads of the others.

@@ -7,6 +7,7 @@ use crate::api::{
 use crate::name::QueueName;
 use crate::owner::command::{Replaced, ScheduleCommand, Shown};
 use crate::owner::shard::Shard;
+use crate::reserve::Class;
 use crate::throttle::check_order;
 use crate::timetable::{Change, Progress, Run, Schedule, Times, size};
 use std::ops::Bound;
@@ -127,7 +128,9 @@ impl Timetables {
         }
         let new = Schedule { definition, tenant, progress };
         if old.as_ref() != Some(&new) {
-            self.change(shard, queue, name, Change::Set(name.clone(), Box::new(new)));
+            let change = Change::Set(name.clone(), Box::new(new));
+            shard.admit(Class::of_schedule(&change), change.encode().len() as u64)?;
+            self.change(shard, queue, name, change);
         }
         let shown = self.show(shard, queue, name, NEXT).ok_or_else(|| shard.no_queue(queue))?;
         Ok((shown, old.map(|of| of.definition)))

@@ -124,7 +124,14 @@ fn owed(
     }
     if let Some(done_ms) = due.skipped {
         let progress = Progress { done_ms, skipped_ms: Some(done_ms), ..progress };
-        shard.change_timetable(queue, Change::Progress(name.clone(), progress));
+        let change = Change::Progress(name.clone(), progress);
+        if shard.funds.balance.is_disk_full() {
+            // After a crash the time counts as missed.
+            shard.state.change_timetable(queue, change);
+            shard.funds.is_reduced = true;
+        } else {
+            shard.change_timetable(queue, change);
+        }
     }
     let message = |at| {
         let message = message_of(shard, queue, name, Some(at)).transpose()?;

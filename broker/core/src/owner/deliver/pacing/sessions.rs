@@ -5,11 +5,14 @@ use crate::api::{ActiveThrottle, Declaration, Fault, QueueId, THROTTLES_MAX};
 use crate::event::{ThrottleEvent, ThrottleSet};
 use crate::owner::deliver::{Deliveries, Sink};
 use crate::owner::shard::Shard;
+use crate::reserve::Class;
 use crate::state;
 use crate::throttle::merge;
 use std::time::Duration;
 
 const SESSIONS_MAX: usize = 1_000;
+/// So many sessions of a queue may begin even while the reserve is low.
+const FEW_SESSIONS: usize = 32;
 const LAPSE_MS: u32 = 60_000;
 
 fn all_throttles(state: &state::Queue) -> Vec<ActiveThrottle> {
@@ -47,6 +50,12 @@ impl Deliveries {
         if !old.map_or(throttles.is_empty(), |old| {
             old.throttles == *throttles && old.lapse_ms == lapse_ms
         }) {
+            let are_many =
+                shard.state.queue(queue).is_some_and(|of| of.sets().len() >= FEW_SESSIONS);
+            if !throttles.is_empty() && shard.funds.is_low && are_many {
+                // Unlike other bookkeeping, it stays in snapshots.
+                shard.admit(Class::NewWork, 1)?;
+            }
             self.replace_set(
                 shard,
                 queue,

@@ -107,13 +107,11 @@ impl Reclaimer {
     }
 
     /// How many bytes may be written again on a full disk. Without that, events would pile up behind the unmoved messages until no ack
-    /// finds a file. Nothing is risked before they have begun to take the reserved files.
+    /// finds a file.
     fn allowance(&self, shard: &Shard<impl Sink>) -> u64 {
-        let pools =
-            shard.shared.node.stats().pools.into_iter().filter(|pool| pool.kept_back_missing > 0);
-        let reserved: u64 = pools.map(|pool| pool.kept_back_bytes).sum();
         let earned = shard.journal.event_bytes().saturating_sub(self.mover.events_spent);
-        (earned * REWRITE_TIMES).min(reserved / 4 * 3)
+        (earned * REWRITE_TIMES)
+            .min(shard.shared.account.balance().rewrite_max(shard.journal.log().room()))
     }
 }
 

@@ -1,0 +1,38 @@
+//! Only a shard's leader knows its state, and every replica needs room for its snapshots. So each node asks the others for their claims.
+
+use super::Cluster;
+use crate::reserve::{Account, Claim};
+use crate::rpc::{Lane, Packet, Peer, Responder};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+pub(super) const METHOD: &str = "reserve";
+const EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn serve(cluster: &Cluster, responder: Responder) {
+    let all = cluster.account.get().map(|account| account.claims()).unwrap_or_default();
+    let own = Vec::from_iter(all.into_iter().filter(|(shard, _)| cluster.serves(*shard)));
+    responder.finish(Packet::of(&own), None);
+}
+
+/// A node of an earlier version refuses the call.
+async fn ask(cluster: &Cluster, peer: Peer) -> Option<Vec<(u8, Claim)>> {
+    let mut call = Packet::default();
+    call.push(METHOD);
+    timeout(EVERY, cluster.rpc.call(&peer, Lane::Other, call)).await.ok()?.ok()?.take_json().ok()
+}
+
+pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
+    cluster.reaches_format(2).await;
+    loop {
+        let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;
+        for (shard, claim) in
+            replies.into_iter().flatten().flatten().filter(|(shard, _)| !cluster.serves(*shard))
+        {
+            account.set_claim(shard, claim);
+        }
+        sleep(EVERY).await;
+    }
+}

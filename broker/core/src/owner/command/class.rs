@@ -1,0 +1,51 @@
+//! Which commands may take the last part of the reserve.
+
+use super::{Command, Deed, ScheduleCommand, ShardCommand, ThrottleCommand};
+use crate::reserve::Class;
+
+impl Command {
+    /// One that writes nothing counts as freeing space.
+    pub(crate) const fn class(&self) -> Class {
+        match self {
+            Self::Pause(..)
+            | Self::Redrive(..)
+            | Self::One(_, _, Deed::RunNow(_))
+            | Self::Shard(ShardCommand::Hold(..))
+            | Self::Schedule(_, ScheduleCommand::Pause(..) | ScheduleCommand::Run(..)) => {
+                Class::Bookkeeping
+            }
+            // These are admitted where it is known what they write.
+            Self::Publish(..)
+            | Self::Receive(..)
+            | Self::Transfer(..)
+            | Self::Backup(..)
+            | Self::Schedule(_, ScheduleCommand::Set(..))
+            | Self::Throttle(_, ThrottleCommand::Declare(..)) => Class::FreesSpace,
+            // A delivery ends only once, and no new ones begin.
+            Self::Settle(..)
+            | Self::Fail(..)
+            | Self::AckWithResult(..)
+            | Self::TakeBack(..)
+            | Self::Throttle(_, ThrottleCommand::Nack(..))
+            | Self::Purge(..)
+            | Self::PurgeDead(..)
+            | Self::RemoveMoved(..)
+            | Self::One(_, _, Deed::Cancel(_) | Deed::Look(_))
+            | Self::Schedule(_, ScheduleCommand::Delete(..) | ScheduleCommand::Show(..))
+            | Self::Schedule(_, ScheduleCommand::List(..))
+            | Self::Throttle(_, ThrottleCommand::View(_) | ThrottleCommand::Waiting(..))
+            | Self::Shard(ShardCommand::Leased(_) | ShardCommand::Counts(..))
+            | Self::Search(..)
+            | Self::KnowsKeys(..)
+            | Self::Peek(..)
+            | Self::Dead(..)
+            | Self::PeekDead(..)
+            | Self::WhenDurable(..)
+            | Self::Survey(_)
+            | Self::Overdue(_)
+            | Self::Show(..)
+            | Self::Explain(..)
+            | Self::Consumers(..) => Class::FreesSpace,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! A shard's part in the [account of the reserve](crate::reserve).
+
+use super::{Shard, Sink};
+use crate::api::Fault;
+use crate::reserve::{Balance, Class, Needs};
+use plimsoll::types::SizeClass;
+use std::time::Duration;
+
+/// The pause between two counts of the state, for each queue.
+const COUNT_PAUSE: Duration = Duration::from_micros(100);
+/// On a full disk the balance is read again after so many bytes of events.
+const CHECK_BYTES: u64 = 8 << 10;
+/// Events take at most this part of a log whose messages are being rewritten.
+const PINNED_SHARE: u64 = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Funds {
+    pub(crate) needs: Needs,
+    pub(crate) balance: Balance,
+    /// Bytes of the smallest snapshot that the state's counts do not show.
+    pub(crate) uncounted: u64,
+    /// See [`Balance::is_low`] and [`Balance::used_up`].
+    pub(crate) is_low: bool,
+    pub(crate) used_up: Option<u64>,
+    /// Memory has details that were left out of the log.
+    pub(crate) is_reduced: bool,
+    /// Commands wait until files are freed.
+    pub(crate) is_paused: bool,
+    /// With so many bytes of events in the journal, the next tick is due at once.
+    pub(crate) check_at: Option<u64>,
+    count_at: Duration,
+}
+
+impl<D: Sink> Shard<D> {
+    /// Takes the real size of the smallest snapshot.
+    pub(crate) fn measured(&mut self, bytes: u64) {
+        self.funds.uncounted = bytes.saturating_sub(self.state.snapshot_size().0);
+        self.funds.count_at = Duration::ZERO;
+        self.update_claim();
+    }
+
+    fn count_state(&mut self, now: Duration) {
+        let ((counted, more), funds) = (self.state.snapshot_size(), &mut self.funds);
+        funds.count_at = now + COUNT_PAUSE * u32::try_from(self.queues.len()).unwrap_or(u32::MAX);
+        funds.needs.now = counted + funds.uncounted;
+        funds.needs.later = if counted > 0 { funds.needs.now + more } else { 0 };
+        // The details of a message go with it, and take less than this many times its entry.
+        funds.needs.details = funds.needs.details.min(40 * funds.needs.now);
+    }
+
+    /// Tells the account what this shard needs, and reads the balance.
+    pub(crate) fn update_claim(&mut self) {
+        let now = self.time.elapsed();
+        if now >= self.funds.count_at {
+            self.count_state(now);
+        }
+        let (files, room, funds) =
+            (self.journal.log().segments(), self.journal.log().room(), &mut self.funds);
+        let oldest = self.unmoved.oldest();
+        let first = oldest.map_or(files.len(), |at| {
+            files.partition_point(|file| file.base <= at).saturating_sub(1)
+        });
+        let pinned = files[first..].iter().map(|file| file.capacity);
+        let (all, keys) =
+            (pinned.clone().sum::<u64>(), (self.dedup.len() * crate::dedup::ENTRY_LEN) as u64);
+        let all = all.saturating_sub(room);
+        (funds.needs.pinned, funds.needs.rewrite) =
+            (all / PINNED_SHARE + keys.min(all / 2), pinned.max().unwrap_or(0).min(all));
+        funds.needs.taken = files
+            .iter()
+            .filter(|file| file.class == SizeClass::Tiny)
+            .map(|file| file.capacity)
+            .sum();
+        let account = &self.shared.account;
+        funds.balance = account.set_claim(self.layout.shard, account.balance().claim(&funds.needs));
+        (funds.is_low, funds.used_up) = (funds.balance.is_low(room), funds.balance.used_up(room));
+        funds.check_at =
+            funds.balance.is_disk_full().then(|| self.journal.event_bytes() + CHECK_BYTES);
+    }
+
+    /// Refuses a request whose events the reserve cannot pay for.
+    pub(crate) fn admit(&mut self, class: Class, bytes: u64) -> Result<(), Fault> {
+        if self.funds.balance.is_disk_full() {
+            // One turn may take many requests, before any of them is written.
+            self.funds.count_at = Duration::ZERO;
+            self.update_claim();
+        }
+        match class {
+            // The shard's claim pays for it.
+            Class::Bookkeeping if self.funds.used_up.is_none() => Ok(()),
+            _ => self.shared.account.balance().admit(class, bytes, 0),
+        }
+    }
+
+    /// Why no delivery can be written, for lack of space.
+    pub(crate) fn lacks_space(&self) -> Option<String> {
+        let used_up = self.funds.used_up.map(|bytes| {
+            format!("the disk is full and the reserve is used up: purge or delete a queue, or free {bytes} bytes")
+        });
+        used_up.or_else(|| self.journal.waits().map(ToString::to_string))
+    }
+}

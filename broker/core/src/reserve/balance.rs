@@ -1,0 +1,282 @@
+//! What the reserve must hold, and what it can pay for. Pure; all figures are bytes.
+
+use super::Class;
+use crate::api::Fault;
+use plimsoll::{Level, LimitReason, Limited, Reserve, WriteClass};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Files that only acks, purges and deletions may take.
+const LAST_FILES: u64 = 2;
+/// Files of a shard in use beside its snapshots: some events, partly filled files, and its high-water marks.
+const SHARD_FILES: u64 = 5;
+/// The fewest files that no shard claims.
+const SHARED_FILES: u64 = 4;
+/// The end of an event log's last file is kept for acks and purges too.
+const LAST_BYTES: u64 = 16 << 10;
+/// Every leader in a cluster decides by its own reserve, and all replicas pay.
+const LEADERS: u64 = 3;
+
+/// What a shard would write on a full disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Needs {
+    /// Its smallest snapshot now.
+    pub(crate) now: u64,
+    /// The same once workers have given its backlog back; 0 if it holds nothing.
+    pub(crate) later: u64,
+    /// What a snapshot with all details takes beyond that.
+    pub(crate) details: u64,
+    /// The snapshot that is under way.
+    pub(crate) writing: u64,
+    /// Events and keys that pile up while unmoved messages are rewritten.
+    pub(crate) pinned: u64,
+    /// The largest file of such messages.
+    pub(crate) rewrite: u64,
+    /// The files of its event log that will return to the reserve.
+    pub(crate) taken: u64,
+}
+
+/// A shard's part of the reserve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Claim {
+    /// Two snapshots, and the events between them.
+    total: u64,
+    /// What it has not taken of that.
+    unspent: u64,
+    /// With less than this, its next snapshot may not fit.
+    least: u64,
+    writing: u64,
+    /// Shards take turns to rewrite, so only the largest counts.
+    rewrite: u64,
+}
+
+/// The reserve beside the sum of all claims.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Balance {
+    reserve: Reserve,
+    is_replicated: bool,
+    all: Claim,
+}
+
+impl Balance {
+    pub(super) fn new<'a>(
+        reserve: Reserve,
+        is_replicated: bool,
+        claims: impl Iterator<Item = &'a Claim>,
+        catalogue: u64,
+    ) -> Self {
+        let empty = Self { reserve, is_replicated, all: Claim::default() };
+        let (last, catalogue) = (empty.files(LAST_FILES), empty.cost(catalogue));
+        let own =
+            Claim { total: last + catalogue, unspent: last + catalogue, least: last, ..empty.all };
+        let all = claims.fold(own, |sum, one| Claim {
+            total: sum.total + one.total,
+            unspent: sum.unspent + one.unspent,
+            least: sum.least + one.least,
+            writing: sum.writing + one.writing,
+            rewrite: sum.rewrite.max(one.rewrite),
+        });
+        Self { all, ..empty }
+    }
+
+    /// What records take in small files, with headers and unused ends. A replica writes them to its Raft log too.
+    const fn cost(&self, bytes: u64) -> u64 {
+        bytes * if self.is_replicated { 7 } else { 3 } / 2
+    }
+
+    /// The inverse of [`Self::cost`].
+    const fn buys(&self, space: u64) -> u64 {
+        space / self.cost(2) * 2
+    }
+
+    const fn files(&self, count: u64) -> u64 {
+        count * self.reserve.file_size * if self.is_replicated { 2 } else { 1 }
+    }
+
+    pub(crate) const fn file_size(&self) -> u64 {
+        self.reserve.file_size
+    }
+
+    /// The part that pays for details, copies and new work.
+    fn shared(&self) -> u64 {
+        (self.reserve.minimum / 2).max(self.files(SHARED_FILES))
+    }
+
+    pub(super) fn target(&self) -> u64 {
+        (self.all.total + self.all.rewrite + self.shared())
+            .next_multiple_of(self.file_size().max(1))
+    }
+
+    pub(crate) fn claim(&self, needs: &Needs) -> Claim {
+        let files = if needs.later > 0 { self.files(SHARD_FILES) } else { 0 };
+        let cycle = self.cost(2 * needs.later + needs.later / 2 + needs.pinned) + files;
+        let (details, writing) = (self.cost(needs.details), self.cost(needs.writing));
+        let next = self.cost(needs.later).max(writing) + files / 2;
+        Claim {
+            total: cycle + details,
+            unspent: cycle.saturating_sub(needs.taken).max(next)
+                + if self.is_disk_full() { 0 } else { details },
+            least: self.cost(needs.now + needs.now / 8) + files / 2,
+            writing,
+            rewrite: self.cost(needs.rewrite),
+        }
+    }
+
+    /// Whether writes take reserved files, or soon will. Without a reserve there is nothing to decide.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.reserve.target > 0 && self.reserve.disk_free < self.shared()
+    }
+
+    /// Whether the reserve holds what all shards claim.
+    pub(crate) const fn covers_claims(&self) -> bool {
+        self.reserve.held >= self.all.unspent || self.reserve.target == 0
+    }
+
+    /// What nobody claims.
+    pub(crate) const fn unclaimed(&self) -> u64 {
+        let left = self.reserve.held.saturating_sub(self.all.unspent + self.all.rewrite);
+        if self.is_replicated { left / LEADERS } else { left }
+    }
+
+    const fn available(&self) -> u64 {
+        self.reserve.disk_free.saturating_add(self.reserve.held + self.reserve.substitutes)
+    }
+
+    pub(crate) const fn is_any_writing(&self) -> bool {
+        self.all.writing > 0
+    }
+
+    /// Whether the state must stop growing, or a snapshot may not fit. `room` is what a log has left in its last file.
+    pub(crate) fn is_low(&self, room: u64) -> bool {
+        self.is_disk_full() && self.available() + room < self.all.least
+    }
+
+    /// Whether only the last part is left. Gives the space that must be freed then.
+    pub(crate) fn used_up(&self, room: u64) -> Option<u64> {
+        let is_used_up =
+            self.is_disk_full() && self.available() <= self.files(LAST_FILES) && room < LAST_BYTES;
+        is_used_up.then(|| self.all.least + self.shared())
+    }
+
+    /// So many bytes of events make a snapshot due on a full disk.
+    pub(crate) fn events_max(&self, needs: &Needs, room: u64) -> u64 {
+        self.file_size().max(if self.is_low(room) { 0 } else { needs.later / 2 })
+    }
+
+    /// The largest snapshot that a shard may begin now, whatever it holds.
+    pub(crate) fn snapshot_max(&self, needs: &Needs) -> u64 {
+        let paid = needs.later.max(self.file_size() / 2) + self.buys(self.unclaimed());
+        match (self.is_disk_full(), self.covers_claims()) {
+            _ if self.reserve.target == 0 => u64::MAX,
+            (false, true) => paid + needs.details,
+            (false, false) => self.buys(self.files(SHARED_FILES)),
+            (true, true) => paid,
+            (true, false) => 0,
+        }
+    }
+
+    /// The largest snapshot that the reserve may grow for.
+    pub(crate) fn growth_max(&self) -> u64 {
+        if self.is_disk_full() { 0 } else { self.buys(self.reserve.disk_free / 4) }
+    }
+
+    /// Whether a snapshot that cannot be smaller fits. Half of one would take the room of the purge that makes it smaller.
+    pub(crate) fn fits_smallest(&self, bytes: u64, room: u64) -> bool {
+        let last = if bytes > self.file_size() / 2 { self.files(LAST_FILES) } else { 0 };
+        bytes
+            <= self
+                .buys(self.available().saturating_sub(self.all.writing + last))
+                .saturating_add(self.buys(room))
+    }
+
+    /// The most bytes of unmoved messages that may be rewritten to free their file.
+    pub(crate) fn rewrite_max(&self, room: u64) -> u64 {
+        let Reserve { held, substitutes, target, .. } = self.reserve;
+        // Nothing is risked before events take reserved files.
+        if held == target {
+            0
+        } else {
+            held.saturating_sub(self.all.writing) / 4 * 3 + substitutes + room
+        }
+    }
+
+    /// Whether a write may begin.
+    pub(crate) fn allows(&self, class: Class, bytes: u64, room: u64) -> bool {
+        let unclaimed = self.unclaimed();
+        let share = match class {
+            Class::FreesSpace => return true,
+            Class::Copy if self.is_replicated => unclaimed,
+            Class::Copy => unclaimed + self.reserve.substitutes + room,
+            Class::Bookkeeping => unclaimed + room,
+            Class::NewWork if planted!("new_work_takes_reserve") => return true,
+            // It will be in snapshots too, and must leave some for copies.
+            Class::NewWork => unclaimed.saturating_sub(self.shared() / 4) / 3,
+        };
+        self.reserve.target == 0 || self.cost(bytes) <= share.saturating_add(self.reserve.disk_free)
+    }
+
+    /// The same, with what the client is told.
+    pub(crate) fn admit(&self, class: Class, bytes: u64, room: u64) -> Result<(), Fault> {
+        let why = "the disk is full, and the rest of the reserve is kept for workers";
+        let refusal = || {
+            Limited::new(
+                LimitReason::Disk,
+                WriteClass::Publish,
+                Level::Reserve,
+                Duration::from_secs(5),
+                why,
+            )
+        };
+        self.allows(class, bytes, room).then_some(()).ok_or_else(|| refusal().into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: u64 = 64 << 10;
+
+    /// One shard on a full disk, with a reserve that lacks so much.
+    fn balance(needs: &Needs, missing: u64) -> Balance {
+        let mut reserve = Reserve::default();
+        (reserve.file_size, reserve.minimum, reserve.target) = (FILE, 50 * FILE, 50 * FILE);
+        let claim = Balance::new(reserve, false, [].iter(), 0).claim(needs);
+        reserve.target = Balance::new(reserve, false, [claim].iter(), 0).target();
+        reserve.held = reserve.target.saturating_sub(missing);
+        Balance::new(reserve, false, [claim].iter(), 0)
+    }
+
+    #[test]
+    fn as_the_reserve_runs_out_new_work_stops_first_and_deliveries_last() {
+        for size in [100, 1 << 20, 50 << 20] {
+            let needs = Needs { now: size, later: size, ..Needs::default() };
+            let first = |stops: &dyn Fn(Balance) -> bool| {
+                (0..10_000).find(|files| stops(balance(&needs, files * FILE))).unwrap()
+            };
+            let order = [
+                0,
+                first(&|of| !of.allows(Class::NewWork, 100, 0)),
+                first(&|of| !of.allows(Class::Copy, 100, 0)),
+                first(&|of| of.is_low(0)),
+                first(&|of| of.used_up(0).is_some()),
+            ];
+            assert!(order.is_sorted_by(|one, next| one < next), "{size}: {order:?}");
+            assert!(order[3] < first(&|of| !of.fits_smallest(size, 0)));
+        }
+    }
+
+    #[test]
+    fn a_snapshot_fits_behind_the_largest_one_and_its_events() {
+        for later in [100, 1 << 20, 50 << 20] {
+            let needs = Needs { now: 50, later, ..Needs::default() };
+            let whole = balance(&needs, 0);
+            let taken = whole.cost(whole.snapshot_max(&needs) + whole.events_max(&needs, 0));
+            assert!(
+                balance(&Needs { now: later, taken, ..needs }, taken).fits_smallest(later, 0),
+                "{later}"
+            );
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The account of a data directory's reserve: who needs how much of it, and what is left for others.
+//!
+//! `docs/internals/reserve.md` explains the rules.
+
+mod balance;
+mod class;
+
+pub(crate) use balance::{Balance, Claim, Needs};
+pub(crate) use class::{Class, growth, reduced};
+
+use crate::boot::Time;
+use plimsoll::Node;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The reserve shrinks only after so long, so that a backlog which comes and goes does not make and delete files all the time.
+const PEAK_KEPT: Duration = Duration::from_secs(10);
+/// What it takes to delete one thing from the catalogue.
+const DELETION_BYTES: u64 = 128;
+
+#[derive(Debug)]
+pub(crate) struct Account {
+    node: Node,
+    time: Time,
+    shards: usize,
+    is_replicated: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// In a cluster also those of shards that other nodes lead.
+    claims: BTreeMap<u8, Claim>,
+    catalogue: u64,
+    /// What the engine was asked for, and when that was last needed.
+    target: (u64, Duration),
+}
+
+impl Account {
+    /// The node must have [kept its reserve](plimsoll::NodeBuilder::keep_reserve).
+    pub(crate) fn new(node: Node, time: Time, shards: u8, is_replicated: bool) -> Self {
+        let state = State { target: (node.reserve(0).target, time.elapsed()), ..State::default() };
+        Self { node, time, shards: shards.into(), is_replicated, state: state.into() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn balance(&self) -> Balance {
+        self.balance_of(&self.state())
+    }
+
+    fn balance_of(&self, state: &State) -> Balance {
+        Balance::new(
+            self.node.reserve(0),
+            self.is_replicated,
+            state.claims.values(),
+            state.catalogue,
+        )
+    }
+
+    pub(crate) fn claims(&self) -> BTreeMap<u8, Claim> {
+        self.state().claims.clone()
+    }
+
+    pub(crate) fn set_catalogue(&self, records: usize) {
+        self.state().catalogue = records as u64 * DELETION_BYTES;
+    }
+
+    /// Replaces a shard's claim, and lets the reserve follow.
+    pub(crate) fn set_claim(&self, shard: u8, claim: Claim) -> Balance {
+        let (mut state, now) = (self.state(), self.time.elapsed());
+        state.claims.insert(shard, claim);
+        let balance = self.balance_of(&state);
+        let (target, (old, needed_at)) = (balance.target(), state.target);
+        // On a full disk, what is given back too early may never return.
+        let may_shrink = state.claims.len() >= self.shards && now >= needed_at + PEAK_KEPT;
+        if target >= old || may_shrink {
+            state.target = (target, now);
+            if target != old && !planted!("reserve_does_not_grow") {
+                self.node.set_reserve(0, target);
+            }
+        }
+        balance
+    }
+}

@@ -1,0 +1,70 @@
+//! About how large a shard's smallest snapshot is, from counts alone. Each snapshot that is made shows what this misses.
+
+use super::retry::RETRIES_MAX;
+use super::{Queue, Shard};
+
+/// Bytes of a queue or a lane, and of a message that waits for another delivery.
+const QUEUE: u64 = 16;
+const ENTRY: u64 = 12;
+/// What a lease, a death or a copy adds to an entry, and what the delay of a first delivery does.
+const MORE: u64 = 9;
+const DELAY: u64 = 18;
+/// A throttle's bucket, or a hold on one.
+const BUCKET: u64 = 44;
+/// So few entries of a queue do not matter when the reserve is low.
+const FEW: usize = 1_000;
+
+impl Queue {
+    /// Sessions mostly declare the same ones.
+    fn keyed_throttles(&self) -> u64 {
+        let declared = self
+            .sets()
+            .values()
+            .map(|set| set.throttles.iter().filter(|of| !of.key.is_empty()).count());
+        let own = self.settings.throttles.iter().filter(|of| !of.key.is_empty()).count();
+        (own + declared.max().unwrap_or(0)) as u64
+    }
+
+    /// Now, and what its backlog can add.
+    fn snapshot_size(&self) -> (u64, u64) {
+        let (index, entries) = (&self.index, self.tracked.len() as u64);
+        let now = QUEUE * (1 + self.bands.len() as u64)
+            + ENTRY * entries
+            + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
+            + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
+        let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);
+        let dead_max =
+            if self.settings.max_dead == 0 { RETRIES_MAX as u64 } else { self.settings.max_dead };
+        let larger = dead_max.saturating_add(self.settings.max_in_flight.into());
+        let coming = fresh.min(larger.saturating_add(RETRIES_MAX as u64));
+        (
+            now,
+            (ENTRY + BUCKET * self.keyed_throttles()) * coming
+                + MORE * larger.min(coming + entries),
+        )
+    }
+
+    /// How many messages can be delivered without adding much to snapshots. Those that were given back have their entries.
+    pub(crate) fn deliveries_without_growth(&self) -> u64 {
+        if self.keyed_throttles() > 0 {
+            0
+        } else if self.index.delayed.len() + self.index.dead.len() < FEW {
+            u64::MAX
+        } else {
+            self.index.redeliveries.len() as u64
+        }
+    }
+}
+
+impl Shard {
+    /// Bytes of its smallest snapshot now, and what its backlog can add to that.
+    pub(crate) fn snapshot_size(&self) -> (u64, u64) {
+        let schedules: usize = self.timetables.values().map(|of| of.bytes).sum();
+        let own =
+            schedules as u64 + BUCKET * self.history.len() as u64 + MORE * self.buried.len() as u64;
+        self.queues
+            .values()
+            .map(Queue::snapshot_size)
+            .fold((own, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    }
+}
