@@ -62,6 +62,12 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Publishes will be refused on {{ $labels.dir }} within 4 hours"}
+      - alert: PlimsollReserveLow
+        # Some of it is in use on any full disk.
+        expr: plimsoll_reserve_held_bytes < plimsoll_reserve_target_bytes / 2
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Less than half of the reserve for workers is left on {{ $labels.dir }}"}
       - alert: PlimsollMemoryShort
         expr: plimsoll_memory_level > 0
         for: 5m

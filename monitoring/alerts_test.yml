@@ -60,6 +60,19 @@ tests:
             exp_annotations: {summary: "Publishes will be refused on /d within 4 hours"}
   - interval: 1m
     input_series:
+      - {series: 'plimsoll_reserve_held_bytes{dir="/d"}', values: '60x10 40x30'}
+      - {series: 'plimsoll_reserve_target_bytes{dir="/d"}', values: '100x40'}
+      - {series: 'plimsoll_reserve_held_bytes{dir="/none"}', values: '0x40'}
+      - {series: 'plimsoll_reserve_target_bytes{dir="/none"}', values: '0x40'}
+    alert_rule_test:
+      - {alertname: PlimsollReserveLow, eval_time: 12m, exp_alerts: []}
+      - alertname: PlimsollReserveLow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, dir: /d}
+            exp_annotations: {summary: "Less than half of the reserve for workers is left on /d"}
+  - interval: 1m
+    input_series:
       - {series: 'plimsoll_memory_level', values: '0x10 2x30'}
     alert_rule_test:
       - {alertname: PlimsollMemoryShort, eval_time: 14m, exp_alerts: []}

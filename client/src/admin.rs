@@ -110,7 +110,7 @@ impl Client {
     /// Asks whether the broker takes work. This needs no token.
     ///
     /// # Errors
-    /// It cannot be reached, or is starting or stopping.
+    /// It cannot be reached, is starting or stopping, or refuses workers for lack of space.
     pub async fn ready(&self) -> Result<(), Error> {
         let reply = self.get("/readyz").await?;
         if reply.body == "ready\n" { Ok(()) } else { Err(reply.unexpected()) }

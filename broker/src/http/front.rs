@@ -243,6 +243,7 @@ impl Entry {
             }
             if let Some(front) = self.front.get().filter(|_| route.endpoint == Endpoint::Ready) {
                 front.service.check_ready()?;
+                front.service.check_space()?;
             }
             return handlers::probe(route, &self.common, self.front.get().is_some());
         }

@@ -38,6 +38,10 @@ pub struct DataResponse {
     pub level: Cow<'static, str>,
     pub disks: Vec<DiskResponse>,
     pub memory: MemoryResponse,
+    /// What it has set aside so that workers can go on when the disk is full.
+    pub reserve_held_bytes: u64,
+    /// What it should have set aside.
+    pub reserve_target_bytes: u64,
 }
 
 /// A device.
@@ -226,10 +230,13 @@ impl From<&MemoryReading> for MemoryResponse {
 impl NodeResponse {
     pub(super) fn of(front: &Front, NodeState { pressures, stats, usage }: NodeState) -> Self {
         let level = pressures.iter().map(|pressure| pressure.level).fold(Level::Ok, Level::max);
-        let data = pressures.iter().map(|pressure| DataResponse {
+        let data = pressures.iter().zip(front.service.reserves());
+        let data = data.map(|(pressure, reserve)| DataResponse {
             level: pressure.level.name().into(),
             disks: pressure.disks.iter().map(DiskResponse::from).collect(),
             memory: MemoryResponse::from(&pressure.memory),
+            reserve_held_bytes: reserve.held,
+            reserve_target_bytes: reserve.target,
         });
         // Memory is one for all directories.
         let memory = pressures.first().map(|pressure| &pressure.memory);

@@ -4,11 +4,13 @@ use broker_tests::clock::Clock;
 use broker_tests::common::{
     ack, ask, declare, disk, events_written, message, name, on_disk, publish, receive, text,
 };
+use broker_tests::served::Served;
 use plimsoll::fs::sim::{Fault as Bad, OpKind, SimFileSystem, What};
 use plimsoll_broker::api::{Fault, NewMessage, QueueSettings, Settled, Verb};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::asynchronous::until;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -36,6 +38,9 @@ async fn q7_while_no_event_can_be_written_receivers_are_told_so() {
     publish(&broker, &jobs, "next").await;
     let held = receive(&broker, &jobs, 1, SOON).await;
     fs.inject(Bad::nth(OpKind::Create, 0, What::Errno(28)).forever());
+    let served = Served::over(broker.clone(), tempfile::tempdir().unwrap(), |_| {});
+    let ready = async || served.ask("GET", "/readyz", "").await;
+    assert_eq!(ready().await.status, 200, "workers still go on");
     // Events go on until their file is full; the first that finds no other is answered, with what is certain.
     let longer = Verb::Extend(Duration::from_secs(600));
     let mut last = Ok(Vec::new());
@@ -50,11 +55,14 @@ async fn q7_while_no_event_can_be_written_receivers_are_told_so() {
     assert!(matches!(&told, Err(Fault::Unavailable(why)) if why.contains("event log")), "{told:?}");
     let why = broker.explain(&jobs).await.unwrap();
     assert!(why.receive.iter().any(|waits| waits.reason == "storage"), "{why:?}");
+    until("it is not ready", async || ready().await.status == 503).await;
+    assert!(ready().await.text().contains("for lack of space"));
     // Space comes back, and nobody has to do anything.
     fs.clear_faults();
     let next = receive(&broker, &jobs, 1, SOON).await;
     assert_eq!((text(&next[0]), next[0].attempts), ("next", 1));
     assert_eq!(ack(&broker, &jobs, &held[0].receipt).await, Settled::Done);
+    until("it is ready again", async || ready().await.status == 200).await;
     broker.stop().await;
 }
 

@@ -52,6 +52,9 @@ fn state(cluster: &ClusterView) -> Markup {
         None if !shards.iter().all(|shard| answers(shard.owner)) => {
             ("hard", "the owner of some shards is silent")
         }
+        None if shards.iter().any(|shard| shard.trouble.is_some()) => {
+            ("hard", "some shards are not served")
+        }
         None if !shards.iter().all(is_whole) => {
             ("soft", "all shards are served, but some have fewer than three healthy copies")
         }

@@ -53,6 +53,11 @@ impl Broker {
             .collect()
     }
 
+    /// The shards that this node leads, and that deliver nothing for lack of space.
+    pub(crate) fn shards_out_of_space(&self) -> Vec<u8> {
+        self.inner.registry.shards_out_of_space()
+    }
+
     fn of_catalogue(&self, (since_ms, why): (u64, String)) -> AttentionItem {
         // The first one holds it.
         let disks = self.nodes().first().map(|node| node.pressure().disks).unwrap_or_default();

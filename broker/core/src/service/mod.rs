@@ -216,6 +216,25 @@ impl Service {
         }
     }
 
+    /// Fails while a shard of this node refuses workers for lack of space. Unlike [`Service::check_ready`], that is no reason to close
+    /// a connection: a purge may need it.
+    #[doc(hidden)]
+    pub fn check_space(&self) -> Result<(), Error> {
+        let Some(shard) = self.broker.shards_out_of_space().pop() else { return Ok(()) };
+        // Health checks need no token, so this names no path.
+        let why = format!(
+            "shard {shard} delivers nothing for lack of space: free some, or purge or delete a queue"
+        );
+        Err(Error { is_orderly: true, ..crate::api::Fault::Unavailable(why.into()).into() })
+    }
+
+    /// The reserve of each data directory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserves(&self) -> Vec<plimsoll::Reserve> {
+        self.broker.nodes().iter().map(|node| node.reserve(0)).collect()
+    }
+
     fn is_stopping(&self) -> bool {
         *self.options.stopping.borrow()
     }

@@ -8,6 +8,7 @@ use crate::api::{AttentionItem, ThrottleView};
 use crate::broker::{Broker, CatchingUp, ClusterView};
 use crate::rpc::{Lane, Packet, Peer};
 use crate::task::{Boxed, boxed, spawn_blocking};
+use crate::tree::CollectTree;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
@@ -31,6 +32,7 @@ pub(super) const ATTENTION: &str = "attention";
 pub(super) const AMQP_CONNECTIONS: &str = "amqp-connections";
 pub(super) const AMQP_CONSUMERS: &str = "amqp-consumers";
 const REFUSALS: &str = "refusals";
+const OUT_OF_SPACE: &str = "out-of-space";
 pub(super) const THROTTLES: &str = "throttles";
 
 /// The last survey of all nodes, and until when it is used.
@@ -81,6 +83,7 @@ impl Service {
                     Ok(spawn_blocking(own).await?)
                 }
                 (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
+                (OUT_OF_SPACE, _) => Ok(Packet::of(&self.broker.shards_out_of_space())),
                 (AMQP_CONNECTIONS, _) => Ok(Packet::of(&self.amqp_connections())),
                 (AMQP_CONSUMERS, _) => Ok(Packet::of(&self.amqp_consumers())),
                 (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
@@ -174,7 +177,7 @@ impl Caller {
             let merge = move || {
                 let told = others.iter().flat_map(read::<Vec<Figures>>);
                 let mut told: BTreeMap<_, _> =
-                    told.map(|of| (of.summary.name.clone(), of)).collect();
+                    told.map(|of| (of.summary.name.clone(), of)).collect_tree();
                 let best = |own: &Figures| match told.remove(&own.summary.name) {
                     _ if leads(&service.broker, own) => own.clone(),
                     Some(told) => told,
@@ -192,11 +195,16 @@ impl Caller {
     /// The cluster, with what each node says of its replicas.
     pub(super) async fn cluster_view(&self) -> ClusterView {
         let Some(cluster) = self.broker().cluster() else { return ClusterView::default() };
-        let (mut view, own, others) = tokio::join!(
+        let (mut view, own, others, full) = tokio::join!(
             self.broker().cluster_view(),
             cluster.catching_up(),
-            self.ask_peers(CATCHING_UP)
+            self.ask_peers(CATCHING_UP),
+            self.ask_peers(OUT_OF_SPACE)
         );
+        let full = full.iter().flat_map(read::<Vec<u8>>).chain(self.broker().shards_out_of_space());
+        for shard in full {
+            view.mark_unserved(shard.into(), "its owner delivers nothing for lack of space");
+        }
         // Heartbeats show that only after three seconds, and an operator may stop the next node by then.
         view.mark_silent(|node| node != cluster.node() && others.iter().all(|of| of.0 != node));
         let others = others.iter().map(|of| (of.0, read::<Vec<(u32, CatchingUp)>>(of)));

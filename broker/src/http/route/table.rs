@@ -41,7 +41,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         ..get(
             "/readyz",
             Endpoint::Ready,
-            "The broker takes work. This does not fail when space or memory is short.",
+            "The broker takes work. A full disk makes this fail only while workers are refused.",
             NO_QUERY,
             &[ok("`ready`.", TEXT)],
         )

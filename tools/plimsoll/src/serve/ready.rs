@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// Ask whether a broker takes work, for health checks
 ///
-/// Exit code 0 if it does; 3 if it cannot be reached, or is starting or stopping. It needs no token.
+/// Exit code 0 if it does; 3 if it cannot be reached, is starting or stopping, or refuses workers for lack of space. It
+/// needs no token.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll ready --url http://127.0.0.1:8080")]
 pub(crate) struct Ready {

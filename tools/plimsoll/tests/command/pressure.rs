@@ -363,3 +363,29 @@ fn beside_a_running_broker_its_level_is_shown() {
     broker.stop();
     assert_eq!(look()["told_by"], Value::Null);
 }
+
+#[test]
+fn the_reserve_is_shown_with_and_without_a_broker() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let is_whole = |of: &Value| {
+        of["reserve_target_bytes"].as_u64().unwrap() > 0
+            && of["reserve_held_bytes"] == of["reserve_target_bytes"]
+    };
+    let look = || run("pressure {} --json", &dir.data()).exits(0).json()["devices"][0].clone();
+    let get = |path: &str| testkit::http::ask(broker.url(), "GET", path, "");
+    until("all tell of the same whole reserve", || {
+        let (device, metrics) = (look(), get("/metrics"));
+        let has = |name: &str| {
+            let (name, value) = (format!("plimsoll_{name}{{"), format!(" {}", device[name]));
+            metrics.text().lines().any(|line| line.starts_with(&name) && line.ends_with(&value))
+        };
+        is_whole(&device)
+            && is_whole(&get("/api/v1/node").json()["data"][0])
+            && has("reserve_held_bytes")
+            && has("reserve_target_bytes")
+    });
+    broker.stop();
+    assert!(look()["reserve_held_bytes"].as_u64().unwrap() > 0);
+    assert!(run("pressure {}", &dir.data()).exits(0).text().contains("set aside for a full disk"));
+}

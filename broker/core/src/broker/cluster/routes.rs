@@ -1,5 +1,7 @@
 //! Which node serves a queue.
 
+mod stalls;
+
 use super::Cluster;
 use super::catalogue::{WAIT, no_majority};
 use crate::api::Fault;
@@ -8,6 +10,7 @@ use crate::logs::{self, SHARDS};
 use crate::name::QueueName;
 use crate::rpc::Peer;
 use crate::task::{Boxed, boxed};
+use crate::tree::CollectTree;
 use plimsoll_cluster::TICK;
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Trouble};
@@ -62,6 +65,8 @@ pub(super) struct Routes {
     pub(super) broken: Option<Fault>,
     /// Why it is cut off from a node that runs.
     cut: Option<String>,
+    /// The shards that have a leader, and cannot commit.
+    stalled: Vec<u32>,
     /// Whose owners run here.
     pub(super) served: [bool; SHARDS as usize],
 }
@@ -131,7 +136,8 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             (heard(&view, member.id()), super::status::concerns(member, &view), view)
         };
         let mut whole_at = Instant::now();
-        while let Some((heard, concerns, view)) = cluster.running.look(look).await {
+        let mut stalls = stalls::Stalls::default();
+        while let Some((heard, mut concerns, view)) = cluster.running.look(look).await {
             let unreached = unreached(&view, |address| cluster.running.failure(address).is_some());
             let unreached = unreached.filter(|_| !planted!("broken_link_ignored"));
             whole_at = if unreached.is_some() { whole_at } else { Instant::now() };
@@ -142,6 +148,14 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             cluster
                 .routes
                 .send_if_modified(|routes| std::mem::replace(&mut routes.cut, cut.clone()) != cut);
+            let is_alive = |node| view.nodes.get(&node).is_some_and(|of| of.label.is_some());
+            let stalled = stalls.update(&view.groups, is_alive, inner.time.elapsed());
+            concerns.extend(stalls::attention(&stalled));
+            // No route depends on it, so nobody is woken.
+            cluster.routes.send_if_modified(|routes| {
+                routes.stalled = stalled;
+                false
+            });
             cluster.note(concerns, cut.clone(), inner.time.wall_ms());
             if cluster.routes.borrow().heard != heard {
                 inner.limiter.share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
@@ -150,7 +164,7 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                     let since =
                         |node| routes.silent.get(&node).copied().unwrap_or_else(Instant::now);
                     let silent = heard.others.iter().filter(|(_, is_silent)| *is_silent);
-                    routes.silent = silent.map(|(node, _)| (*node, since(*node))).collect();
+                    routes.silent = silent.map(|(node, _)| (*node, since(*node))).collect_tree();
                     routes.heard = heard;
                 });
             }
@@ -184,6 +198,10 @@ impl Cluster {
     /// Until when a request that comes at this moment waits for its route.
     pub(crate) fn deadline() -> Instant {
         Instant::now() + WAIT
+    }
+
+    pub(super) fn stalled(&self) -> Vec<u32> {
+        self.routes.borrow().stalled.clone()
     }
 
     /// Why this node takes no requests.

@@ -7,6 +7,7 @@ use crate::audit::Action;
 use crate::broker::Broker;
 use crate::logs::SHARDS;
 use crate::task::{Boxed, boxed};
+use crate::tree::CollectTree;
 use plimsoll_cluster::id::{GroupId, NodeId, ShardId};
 use plimsoll_cluster::levels::{Level, Standing, Trouble};
 use plimsoll_cluster::member::{Member, NodeView, RequestError, View};
@@ -88,6 +89,9 @@ pub struct ShardStatus {
     pub moving: bool,
     /// Its replicas.
     pub copies: Vec<CopyStatus>,
+    /// Why it serves no workers although it has a leader.
+    #[doc(hidden)]
+    pub trouble: Option<String>,
 }
 
 /// A replica of a shard.
@@ -218,6 +222,7 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
         queues: 0,
         moving: placement.is_some_and(|of| of.reached != of.epoch),
         copies,
+        trouble: None,
     }
 }
 
@@ -240,6 +245,12 @@ fn status(member: &Member<Replica>, view: &View) -> ClusterView {
 }
 
 impl ClusterView {
+    pub(crate) fn mark_unserved(&mut self, shard: u32, why: &str) {
+        if let Some(shard) = self.shards.iter_mut().find(|of| of.shard == shard) {
+            shard.trouble = Some(why.to_owned());
+        }
+    }
+
     pub(crate) fn mark_silent(&mut self, is_silent: impl Fn(u32) -> bool) {
         self.nodes.iter_mut().filter(|of| is_silent(of.node)).for_each(|node| node.level = None);
         let copies = self.shards.iter_mut().flat_map(|shard| &mut shard.copies);
@@ -282,7 +293,8 @@ impl ClusterView {
             Some("incomplete") => Some("incomplete"),
             _ => (copy.voter && !copy.in_sync && copy.lag.is_some()).then_some("out of sync"),
         };
-        let troubled: BTreeSet<_> = copies.filter_map(|of| Some((of.node, why(of)?))).collect();
+        let troubled: BTreeSet<_> =
+            copies.filter_map(|of| Some((of.node, why(of)?))).collect_tree();
         all.extend(
             troubled.iter().map(|(node, why)| ("soft", format!("copies on node {node} are {why}"))),
         );
@@ -379,6 +391,9 @@ impl Broker {
             let view = cluster.running.look(|member| status(member, &member.view())).await;
             let mut view = view.unwrap_or_default();
             view.trouble = cluster.trouble().map(|why| why.to_string());
+            for shard in cluster.stalled() {
+                view.mark_unserved(shard, "no majority of its copies takes writes");
+            }
             let counts = self.inner.registry.count_by_shard();
             view.shards.iter_mut().zip(counts).for_each(|(shard, count)| shard.queues = count);
             view

@@ -40,10 +40,11 @@ pub(super) struct Observer {
     pressure: Option<Waits>,
     /// As the last survey found them.
     oldest: BTreeMap<QueueId, Oldest>,
-    /// What was last reported: the trouble of each queue that has one, whether the event log takes nothing, and the bytes of
-    /// idempotency keys.
+    /// What was last reported: the trouble of each queue that has one, whether the event log takes nothing, whether that is for
+    /// lack of space, and the bytes of idempotency keys.
     troubles: BTreeMap<QueueId, String>,
     events_fail: bool,
+    lacks_space: bool,
     dedup_bytes: u64,
 }
 
@@ -62,6 +63,7 @@ impl Observer {
             pressure: _,
             troubles: _,
             events_fail: _,
+            lacks_space: _,
             dedup_bytes: _,
         } = self;
         oldest.clear();

@@ -68,10 +68,17 @@ impl Observer {
 
     /// Tells all queues when the event log begins to take nothing, and when it takes events again.
     pub(crate) fn report_events_trouble(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
+        self.report_space(shard, shard.lacks_space().is_some());
         let fails = shard.events_trouble(now).is_some();
         if fails != self.events_fail {
             self.events_fail = fails;
             self.report_troubles(shard, now);
+        }
+    }
+
+    fn report_space(&mut self, shard: &Shard<impl Sink>, lacks_space: bool) {
+        if std::mem::replace(&mut self.lacks_space, lacks_space) != lacks_space {
+            shard.shared.registry.report_space(shard.layout.shard, lacks_space);
         }
     }
 
@@ -92,5 +99,6 @@ impl Observer {
         report_share(&shard.shared.in_flight, &mut shard.reported_in_flight, 0);
         report_share(&shard.shared.dedup_bytes, &mut self.dedup_bytes, 0);
         self.tally().marks = 0;
+        self.report_space(shard, false);
     }
 }

@@ -218,6 +218,8 @@ impl Queues {
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     queues: RwLock<Queues>,
+    /// The shards that deliver nothing for lack of space. Each data directory has its own, so a number may be here twice.
+    out_of_space: Mutex<Vec<u8>>,
     pub(crate) scripts: Arc<Pool>,
 }
 
@@ -397,6 +399,20 @@ impl Registry {
         let mut trouble = hold(&listed.trouble);
         let since = trouble.as_ref().map_or(now_ms, |(since, _)| *since);
         *trouble = why.map(|why| (since, why.to_owned()));
+    }
+
+    /// An owner tells that its shard has begun, or ceased, to refuse workers for lack of space.
+    pub(crate) fn report_space(&self, shard: u8, lacks_space: bool) {
+        let mut all = hold(&self.out_of_space);
+        if lacks_space {
+            all.push(shard);
+        } else if let Some(at) = all.iter().position(|of| *of == shard) {
+            all.remove(at);
+        }
+    }
+
+    pub(crate) fn shards_out_of_space(&self) -> Vec<u8> {
+        hold(&self.out_of_space).clone()
     }
 
     /// Queues that cannot be read or written, by name: why, and since when.

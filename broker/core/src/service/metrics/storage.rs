@@ -27,6 +27,14 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     of_disks("disk_reserve_bytes", "Catch-up is refused below this.", &|disk| {
         disk.thresholds.reserve
     });
+    let reserves = service.reserves();
+    let reserve = |disk: &DiskReading| {
+        let found = disks().zip(&reserves).find(|(of, _)| of.dirs == disk.dirs);
+        found.map(|(_, reserve)| *reserve).unwrap_or_default()
+    };
+    let help = "Set aside so that workers can go on when the disk is full.";
+    of_disks("reserve_held_bytes", help, &|disk| reserve(disk).held);
+    of_disks("reserve_target_bytes", "What should be set aside.", &|disk| reserve(disk).target);
     if let Some(pressure) = pressures.first() {
         let memory = &pressure.memory;
         text.single(

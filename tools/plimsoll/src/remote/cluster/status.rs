@@ -57,6 +57,8 @@ fn state_of_shards(view: &Value) -> &'static str {
         "some shards have no owner"
     } else if !shards().all(|shard| answers(&shard["owner"])) {
         "the owner of some shards is silent"
+    } else if shards().any(|shard| shard["trouble"].is_string()) {
+        "some shards are not served"
     } else if shards().any(|shard| all(&shard["copies"]).filter(is_well).count() < 3) {
         "all shards are served, but some have fewer than three healthy copies"
     } else if all(&view["meta"]["voters"]).count() < 3 {
@@ -95,8 +97,12 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
         let copies: Vec<_> =
             all(&shard["copies"]).map(|of| copy(of, !shard["owner"].is_null())).collect();
         let moving = if shard["moving"] == true { "; moving" } else { "" };
+        let mut notes = copies.join(", ") + moving;
+        if shard["trouble"].is_string() {
+            notes = format!("{notes}; {}", text(&shard["trouble"]));
+        }
         let cells = ["shard", "queues", "owner", "term"].map(|field| text(&shard[field]));
-        cells.into_iter().chain([copies.join(", ") + moving]).map(Cell::new).collect()
+        cells.into_iter().chain([notes]).map(Cell::new).collect()
     };
     let table = |titles: &[&str], rows: Vec<Vec<Cell>>| {
         table::lines(&titles.iter().map(|title| (*title, Lean::Left)).collect::<Vec<_>>(), &rows)
@@ -121,7 +127,7 @@ mod tests {
     fn the_first_line_agrees_with_the_tables() {
         let nodes = [1, 2, 3].map(|node| json!({ "node": node, "level": "ok" }));
         let copies = [1, 2, 3].map(|node| json!({ "node": node, "in_sync": true }));
-        let shards = [json!({ "owner": 1, "moving": false, "copies": copies })];
+        let shards = [json!({ "owner": 1, "moving": false, "trouble": null, "copies": copies })];
         let mut view =
             json!({ "node": 2, "meta": { "voters": [1, 2, 3] }, "nodes": nodes, "shards": shards });
         assert!(is_whole(&view));
@@ -129,6 +135,7 @@ mod tests {
             ("/shards/0/moving", json!(true), "three copies in sync, and some copies are moving"),
             ("/meta/voters", json!([1]), "fewer than three nodes vote"),
             ("/shards/0/copies/2/in_sync", json!(false), "fewer than three healthy copies"),
+            ("/shards/0/trouble", json!("no space"), "some shards are not served"),
             ("/nodes/0/level", Value::Null, "the owner of some shards is silent"),
             ("/shards/0/owner", Value::Null, "no owner"),
         ] {

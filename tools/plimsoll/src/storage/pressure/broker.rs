@@ -22,6 +22,14 @@ pub(crate) struct Told {
     dir: PathBuf,
     disk: Disk,
     memory: Memory,
+    reserve: Option<Reserve>,
+}
+
+/// Bytes that are set aside for a full disk, and that should be.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Reserve {
+    pub(crate) held: u64,
+    pub(crate) target: u64,
 }
 
 /// Who says it.
@@ -51,6 +59,9 @@ struct Node {
 struct Data {
     disks: Vec<Disk>,
     memory: Memory,
+    /// Older brokers tell neither.
+    reserve_held_bytes: Option<u64>,
+    reserve_target_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -117,7 +128,9 @@ fn told(node: Node, limits: Option<Limits>, holder: &Holder, dir: &Path) -> Opti
     let disk = data.disks.into_iter().find(ours)?;
     let max_delay = limits.map(|limits| limits.slow.max_delay);
     let teller = Teller { url: holder.url.clone(), max_delay };
-    Some(Told { teller, dir: dir.to_owned(), disk, memory: data.memory })
+    let reserve = data.reserve_held_bytes.zip(data.reserve_target_bytes);
+    let reserve = reserve.map(|(held, target)| Reserve { held, target });
+    Some(Told { teller, dir: dir.to_owned(), disk, memory: data.memory, reserve })
 }
 
 /// One that is not known is of a newer broker, and worse than all.
@@ -205,6 +218,12 @@ pub(crate) fn correct_memory(reading: &mut MemoryReading, all: &[Told]) -> Optio
     };
     reading.warning = None;
     Some(teller.clone())
+}
+
+/// The sum of the reserves that brokers have in these directories.
+pub(crate) fn reserve(dirs: &[PathBuf], all: &[Told]) -> Option<Reserve> {
+    let each = all.iter().filter(|told| dirs.contains(&told.dir)).filter_map(|told| told.reserve);
+    each.reduce(|sum, of| Reserve { held: sum.held + of.held, target: sum.target + of.target })
 }
 
 #[cfg(test)]

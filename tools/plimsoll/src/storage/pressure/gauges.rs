@@ -1,12 +1,12 @@
 //! The gauges: for each device one, as a node has it, and that of memory. Where a broker runs, it says what they show.
 
-use super::broker::{self, Answers, Teller};
+use super::broker::{self, Answers, Reserve, Teller};
 use crate::output::failure::Failure;
 use crate::storage::inspect::settle;
 use plimsoll::Limits;
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::OsFileSystem;
-use plimsoll::inspect::{self as engine, DeviceSpares, Finding, Outcome, PoolReport};
+use plimsoll::inspect::{self as engine, DeviceSpares, Finding, Outcome, PoolReport, Usage};
 use plimsoll::pressure::{DiskMonitor, DiskReading, MemoryMonitor, MemoryReading, SystemMemory};
 use plimsoll::types::SizeClass;
 use std::path::{Path, PathBuf};
@@ -37,6 +37,8 @@ struct Disk {
     monitor: DiskMonitor,
     dirs: Vec<PathBuf>,
     limits: Limits,
+    /// At the last sample.
+    usage: Mutex<Usage>,
 }
 
 /// What they show at one moment.
@@ -48,6 +50,8 @@ pub(crate) struct Look {
     pub(crate) disks_told_by: Vec<Option<Teller>>,
     /// The same for the memory.
     pub(crate) memory_told_by: Option<Teller>,
+    /// For each disk. Without a broker to tell, the target is the smallest one, which comes from the limits.
+    pub(crate) reserves: Vec<Reserve>,
     /// Addresses of running brokers that do not answer: what is shown in their place is this command's own look.
     pub(crate) silent_brokers: Vec<String>,
     /// For how long they have been looked at, once it is long enough for rates.
@@ -71,7 +75,16 @@ impl Disk {
     /// Takes a sample, with the spares as `report` has them.
     fn sample(&self, report: &PoolReport) {
         let found = report.devices.iter().find(|found| found.device == self.monitor.device());
-        self.monitor.sample(|| found.map_or(0, |found| releasable(found, &self.limits)));
+        let usage = found.and_then(|found| usage(found, &self.limits)).unwrap_or_default();
+        *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+        self.monitor.sample(|| usage.counted_bytes);
+    }
+
+    fn reserve(&self, answers: &Answers) -> Reserve {
+        let usage = *self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let target = usage.kept_back_bytes;
+        let own = Reserve { held: target.saturating_sub(usage.missing_bytes), target };
+        broker::reserve(&self.dirs, &answers.told).unwrap_or(own)
     }
 
     /// What its thread does.
@@ -83,10 +96,10 @@ impl Disk {
     }
 }
 
-/// Bytes of spares that a node would release: all but those that are kept back.
-fn releasable(device: &DeviceSpares, limits: &Limits) -> u64 {
+/// Which spares a node would release, and which it would keep back.
+fn usage(device: &DeviceSpares, limits: &Limits) -> Option<Usage> {
     let kept_back = |total| limits.pool.allowance(total).kept_back;
-    device.space.map_or(0, |space| device.usage(kept_back(space.total)).counted_bytes)
+    device.space.map(|space| device.usage(kept_back(space.total)))
 }
 
 impl Gauges {
@@ -102,7 +115,7 @@ impl Gauges {
             let (id, clock) = (device.device, Arc::clone(&clock));
             let monitor = DiskMonitor::new(fs, first, id, clock, main_file, limits);
             dirs.iter().for_each(|dir| monitor.add_dir(dir));
-            let disk = Disk { monitor, dirs, limits: limits.clone() };
+            let disk = Disk { monitor, dirs, limits: limits.clone(), usage: Mutex::default() };
             disk.sample(&report);
             Arc::new(disk)
         };
@@ -159,6 +172,7 @@ impl Gauges {
         Look {
             disks_told_by: disks_told_by.collect(),
             memory_told_by: broker::correct_memory(&mut memory, &answers.told),
+            reserves: self.disks.iter().map(|disk| disk.reserve(&answers)).collect(),
             silent_brokers: answers.silent.clone(),
             disks,
             memory,

@@ -1,5 +1,6 @@
 //! A look for programs: an object.
 
+use super::broker::Reserve;
 use super::gauges::Look;
 use crate::serve::settings::Settings;
 use crate::storage::inspect::finding_json;
@@ -13,9 +14,10 @@ use serde_json::{Value, json};
 pub(crate) fn look(look: &Look, settings: &Settings) -> Value {
     let worst = look.disks.iter().map(|disk| disk.level).fold(Level::Ok, Level::max);
     let serious = look.findings.iter().filter(|finding| finding.outcome >= Outcome::Foreign);
-    let disks = look.disks.iter().zip(&look.disks_told_by);
-    let devices = disks
-        .map(|(disk, told_by)| device(disk, told_by.as_ref().map(|teller| &*teller.url), look));
+    let disks = look.disks.iter().zip(&look.disks_told_by).zip(&look.reserves);
+    let devices = disks.map(|((disk, told_by), reserve)| {
+        device(disk, *reserve, told_by.as_ref().map(|teller| &*teller.url), look)
+    });
     json!({
         "unix_ms": look.unix_millis,
         "level": worst.name(),
@@ -28,7 +30,7 @@ pub(crate) fn look(look: &Look, settings: &Settings) -> Value {
     })
 }
 
-fn device(disk: &DiskReading, told_by: Option<&str>, look: &Look) -> Value {
+fn device(disk: &DiskReading, reserve: Reserve, told_by: Option<&str>, look: &Look) -> Value {
     let dirs = disk.dirs.iter().map(|dir| dir.display().to_string());
     let lines = disk.thresholds;
     let inodes = disk.inode_thresholds.map(|lines| {
@@ -43,6 +45,8 @@ fn device(disk: &DiskReading, told_by: Option<&str>, look: &Look) -> Value {
         "told_by": told_by,
         "level": disk.level.name(),
         "permille": disk.permille,
+        "reserve_held_bytes": reserve.held,
+        "reserve_target_bytes": reserve.target,
         "reason": disk.reason.to_string(),
         "since_unix_ms": (look.watched || told_by.is_some()).then_some(disk.since_unix_millis),
         "total_bytes": disk.total,

@@ -1,6 +1,6 @@
 //! A look for people: a table for each device, and one for memory.
 
-use super::broker::Teller;
+use super::broker::{Reserve, Teller};
 use super::gauges::Look;
 use crate::output::numbers::{percent, size, thousands};
 use crate::output::table::{self, Cell, Lean};
@@ -22,10 +22,11 @@ pub(crate) fn look(look: &Look, settings: &Settings) -> Vec<String> {
         let now = now.and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
         out.extend(now.map(|now| now.to_string()));
     }
-    for (disk, told_by) in look.disks.iter().zip(&look.disks_told_by) {
+    for ((disk, told_by), reserve) in look.disks.iter().zip(&look.disks_told_by).zip(&look.reserves)
+    {
         let max_delay = told_by.as_ref().and_then(|teller| teller.max_delay);
         let max_delay = max_delay.unwrap_or(settings.limits.slow.max_delay);
-        out.extend(device(disk, told_by.as_ref(), look, max_delay));
+        out.extend(device(disk, *reserve, told_by.as_ref(), look, max_delay));
     }
     out.extend(memory(&look.memory, look));
     let source = match look.disks_told_by.iter().all(Option::is_some) {
@@ -94,6 +95,7 @@ fn about(time: Duration) -> String {
 
 fn device(
     disk: &DiskReading,
+    reserve: Reserve,
     told_by: Option<&Teller>,
     look: &Look,
     max_delay: Duration,
@@ -118,6 +120,8 @@ fn device(
         "spares",
         &format!("{} can be released, and count as free", size(disk.reclaimable)),
     ));
+    let (has, target) = (size(reserve.held), size(reserve.target));
+    out.push(row("reserve", &format!("{has} of {target} are set aside for a full disk")));
     // A device looks half empty to `df` and is full: what makes the difference is not ours to give back.
     if disk.withheld > 0 {
         let text = format!(
