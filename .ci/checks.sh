@@ -68,6 +68,15 @@ cluster_faults() {
     python3 tools/clusterlab/brokers "$PROGRAM" throttles --rounds 3 --untimed
 }
 
+# The smallest disks that each file system allows, and large ones.
+retries_on_full_disks() {
+    local disk
+    for disk in ext4:64M xfs:300M ext4:20G xfs:20G; do
+        python3 tools/clusterlab/brokers "$PROGRAM" retries --nodes 1 --fs "${disk%:*}" --disk "${disk#*:}"
+    done
+    python3 tools/clusterlab/brokers "$PROGRAM" retries --nacks 300000
+}
+
 guides() {
     EXAMPLES=$TARGET_DIR/debug/examples scripts/broker-transcript.sh "$PROGRAM"
 }

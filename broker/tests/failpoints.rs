@@ -329,3 +329,24 @@ async fn nobody_waits_for_a_broker_that_hangs_but_who_asked_it() {
     // The end waits for nobody longer than it says.
     tokio::time::timeout(Duration::from_secs(60), served.server.stop()).await.unwrap();
 }
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "second tier"]
+fn the_full_disk_test_finds_each_planted_fault_of_the_reserve() {
+    use broker_tests::checks::full_disk::{Scale, check};
+    let _alone = fail::FailScenario::setup();
+    // Error texts are most of this state, so a snapshot with all details does not fit.
+    let texts = Scale { messages: 6_000, schedules: 0, ..Scale::SMALL };
+    check(0, texts).unwrap_or_else(|failure| panic!("without a fault: {failure}"));
+    for (fault, scale) in [
+        ("planted_reserve_does_not_grow", Scale::SMALL),
+        ("planted_new_work_takes_reserve", Scale::SMALL),
+        ("planted_snapshot_ignores_reserve", texts),
+    ] {
+        fail::cfg(fault, "return").unwrap();
+        let found = check(0, scale).expect_err(fault);
+        assert!(found.contains("phase full:"), "{fault}: {found}");
+        fail::remove(fault);
+    }
+}

@@ -13,6 +13,7 @@ mod backup;
 mod dead;
 mod failing;
 mod fairness;
+mod full_disk;
 mod http;
 mod keys;
 mod life;

@@ -12,6 +12,7 @@
 /// Checks that run twice: on the broker as it is, and with a known mistake switched on, which they must find.
 pub mod binary;
 pub mod checks {
+    pub mod full_disk;
     pub mod http;
     pub mod sharing;
     pub mod throttles;

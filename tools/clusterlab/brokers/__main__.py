@@ -5,6 +5,7 @@
     python3 tools/clusterlab/brokers PROGRAM catch-up [--gib 10]
     python3 tools/clusterlab/brokers PROGRAM handovers | throttles [--seconds 60 | --rounds N]
     python3 tools/clusterlab/brokers PROGRAM full-disks [--seconds 60]
+    python3 tools/clusterlab/brokers PROGRAM retries [--nodes 1] [--fs xfs] [--disk 300M] [--jobs 90000] [--nacks 1000000]
     python3 tools/clusterlab/brokers PROGRAM damage [--seconds 60] [--seed N]
     python3 tools/clusterlab/brokers PROGRAM broken-link
     python3 tools/clusterlab/brokers PROGRAM upgrade --earlier PROGRAM [--seconds 60]
@@ -31,13 +32,14 @@ from damage import damage
 from faults import FAULTS, faults
 from full_disks import full_disks
 from handovers import broken_link, handovers
-from hosts import Unable, enter_hub
+from hosts import MKFS, Unable, enter_hub
 from lab import Lab
+from retries import retries
 from small_disk import small_disk
 from throttles import throttles
 from upgrade import upgrade
 
-SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up}
+SCENES = {"faults": faults, "small-disk": small_disk, "catch-up": catch_up, "retries": retries}
 SCENES |= {"full-disks": full_disks, "damage": damage, "handovers": handovers, "broken-link": broken_link, "throttles": throttles}
 SCENES |= {"upgrade": lambda lab, options: upgrade(lab, options.earlier, options.seconds)}
 SKIPPED = 77
@@ -49,7 +51,11 @@ def main():
     parser.add_argument("scene", choices=SCENES)
     parser.add_argument("--seconds", type=float, default=60, help="for how long new faults begin")
     parser.add_argument("--rounds", type=int, help="so many faults or handovers, however long they take")
-    parser.add_argument("--nodes", type=int, choices=[3, 5], default=3)
+    parser.add_argument("--nodes", type=int, choices=[1, 3, 5], default=3, help="1 is a broker without a cluster, for retries")
+    parser.add_argument("--fs", choices=MKFS, default="ext4")
+    parser.add_argument("--disk", default="300M")
+    parser.add_argument("--jobs", type=int, default=90_000)
+    parser.add_argument("--nacks", type=int, default=1_000_000)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--fault", choices=[fault.__name__ for fault in FAULTS], help="only this one")
     parser.add_argument("--untimed", action="store_true", help="do not judge rates and how long service stops, as on a busy machine")
@@ -64,6 +70,8 @@ def main():
         parser.error("--seconds and --rounds must be above 0")
     if options.rounds and options.scene not in ("faults", "handovers", "throttles"):
         parser.error(f"{options.scene} takes no --rounds")
+    if options.nodes == 1 and options.scene != "retries":
+        parser.error(f"{options.scene} needs a cluster")
     if not options.within:
         # Nothing of it touches this machine's own network or mounts.
         unshare = ["unshare", "--net", "--mount"]

@@ -15,6 +15,19 @@ LINES = "Content-Type: application/x-ndjson\r\n"
 LEASE = {"lease_ms": 3_600_000}
 
 
+async def hold_full(lab: Any) -> None:
+    while True:
+        for host in lab.hosts:
+            # XFS needs some blocks for the call itself.
+            for left in (1 << 20, 0):
+                with contextlib.suppress(OSError):
+                    host.leave_free(min(left, shutil.disk_usage(host.dir).free))
+            with contextlib.suppress(OSError), open(f"{host.dir}/rest", "ab", buffering=0) as rest:
+                while shutil.disk_usage(host.dir).free:
+                    rest.write(bytes(1_024))
+        await asyncio.sleep(0.1)
+
+
 async def full_disks(lab: Any, options: Namespace) -> None:
     for _ in range(3):
         await lab.add("300M")
@@ -38,16 +51,6 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     async def receive(queue: str, lease_ms: int) -> list[str]:
         return [message["receipt"] for message in (await ask(f"POST {queue}/receive", {"max": 32, "lease_ms": lease_ms}))["messages"]]
 
-    async def fill() -> None:
-        while True:
-            for host in lab.hosts:
-                with contextlib.suppress(OSError):
-                    host.leave_free(0)
-                with contextlib.suppress(OSError), open(f"{host.dir}/rest", "ab", buffering=0) as rest:
-                    while shutil.disk_usage(host.dir).free:
-                        rest.write(bytes(1_024))
-            await asyncio.sleep(0.1)
-
     for queue in ["held", "slow", "big", "late"]:
         await ask(f"PUT {queue}", {"max_queue_depth": 0})
     for queue, count, size in [("held", 1_000, 1), *[("slow", 1_000, 1)] * 5, *[("big", 10, 250_000)] * 8]:
@@ -68,7 +71,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
     for tries in itertools.count(1):
         assert tries <= 10, "the copies have always written everything"
         assert await comes_true(takes_more, 120)
-        filler = asyncio.create_task(fill())
+        filler = asyncio.create_task(hold_full(lab))
         while await takes_more():
             pass
         if await comes_true(none_can_write, 8):

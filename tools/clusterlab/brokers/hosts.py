@@ -10,6 +10,8 @@ import uuid
 
 from testkit import serve, until
 
+MKFS = {"ext4": "mkfs.ext4 -q -m 0", "xfs": "mkfs.xfs -q"}
+
 
 class Unable(Exception):
     """This machine or user cannot have namespaces or mounts."""
@@ -48,7 +50,7 @@ class Host:
         run(f"ip -n {self.space} link set wire up")
         if self.disk:
             run(f"truncate --size {self.disk} {self.dir}.image")
-            run(f"mkfs.ext4 -q -m 0 {self.dir}.image")
+            run(f"{MKFS[self.lab.file_system]} {self.dir}.image")
             run(f"mount -o loop {self.dir}.image {self.dir}")
             self.is_mounted = True
 
@@ -60,7 +62,7 @@ class Host:
         others = [host.ip for host in lab.hosts if host is not self]
         join = ["--join", ",".join(f"{ip}:7273" for ip in others)] if self.number > 1 else []
         flags = ["--plain", "--listen", f"{self.ip}:7272", "--admin-token-file", lab.secret, *lab.flags]
-        flags += ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
+        flags += [] if lab.is_alone else ["--cluster", f"{self.ip}:7273", "--secret-file", lab.secret, *join]
         # As on machines of their own, no node can compare its boot time with that of another.
         own_boot = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
         command = ["ip", "netns", "exec", self.space, "sh", "-c", own_boot, f"{self.dir}.boot", lab.program]

@@ -33,6 +33,7 @@ class Lab:
     def __init__(self, program, directory):
         self.program, self.dir, self.hosts, self.made = program, directory, [], []
         self.flags, self.pause = [], 0.01
+        self.file_system, self.is_alone = "ext4", False
         # The admin token is the cluster's secret too.
         self.token, self.secret = secrets.token_hex(24), f"{directory}/secret"
         with open(self.secret, "w") as file:

@@ -1,4 +1,5 @@
-//! Another program holds all disks at 0 bytes, from just after a publish on. Receives, extends, acks and purges go on.
+//! Another program holds all disks at 0 bytes, from just after a publish on. Receives, extends, retries, acks and purges go on
+//! while schedules are due.
 
 use super::storm::hold_full;
 use crate::clients::{declare, fill};
@@ -7,17 +8,20 @@ use crate::os::BALANCER;
 use crate::wait::{self, done, until};
 use brokerlab::client::{Receive, Settled};
 use fastrand::Rng;
+use http::Method;
 use serde_json::json;
 use std::time::Duration;
 
 const LEASE: Duration = Duration::from_secs(3_600);
 const HELD: usize = 500;
+const RETRIES: usize = 100;
+const SCHEDULES: usize = 20;
 /// The events of so many extends of all leases are more than the reserved files hold.
 const ROUNDS: usize = 500;
 
 pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
     let mut client = client(BALANCER);
-    for queue in ["full:held", "full:late"] {
+    for queue in ["full:held", "full:late", "full:timed"] {
         declare(queue, json!({})).await;
     }
     fill("full:held", HELD).await;
@@ -27,6 +31,12 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         let receive = async || done(client.receive("full:held", &ask).await);
         receipts
             .extend(until("a receive works", 30, receive).await.0.into_iter().map(|of| of.receipt));
+    }
+    let schedule = json!({ "every_ms": 1_000, "skip_if_unfinished": true, "message": { "payload": "x".repeat(3_000) } });
+    for nth in 0..SCHEDULES {
+        let path = format!("/api/v1/queue/full:timed/schedules/s{nth}");
+        let set = async || done(client.call(Method::PUT, &path, &schedule).await);
+        until("a schedule is set", 30, set).await;
     }
     // Replicas have these only in their Raft logs for some seconds.
     fill("full:late", 20).await;
@@ -38,18 +48,31 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             let results = until("an extend works on full disks", 30, extend).await;
             assert!(results.iter().all(|of| *of == Settled::Done), "an extend gets {results:?}");
         }
+        let retries = receipts.split_off(receipts.len().saturating_sub(RETRIES));
+        let nack = async || done(client.nack_after("full:held", &retries, 2_000).await);
+        until("a nack works on full disks", 30, nack).await;
         if chance.bool() {
             nodes.iter().for_each(|node| node.crash(chance));
             nodes.iter().for_each(|node| node.start());
         }
         let ack = async || done(client.settle("full:held", "ack", &receipts).await);
         until("an ack works on full disks", 60, ack).await;
-        let (mut ids, ask) = (std::collections::BTreeSet::new(), Receive::now(32));
-        until("the last messages are delivered from full disks", 90, async || {
-            ids.extend(done(client.receive("full:late", &ask).await)?.0.iter().map(|of| of.id));
-            if ids.len() == 20 { Ok(()) } else { Err(format!("{} of 20 have come", ids.len())) }
-        })
-        .await;
+        for (queue, count) in [("full:late", 20), ("full:held", retries.len())] {
+            let (mut ids, ask) = (std::collections::BTreeSet::new(), Receive::now(32));
+            until(
+                "the last messages and the retries are delivered from full disks",
+                90,
+                async || {
+                    ids.extend(done(client.receive(queue, &ask).await)?.0.iter().map(|of| of.id));
+                    if ids.len() == count {
+                        Ok(())
+                    } else {
+                        Err(format!("{} of {count} have come", ids.len()))
+                    }
+                },
+            )
+            .await;
+        }
         let purge = async || done(client.command("full:late", "purge").await);
         until("a purge works on full disks", 30, purge).await;
     })
