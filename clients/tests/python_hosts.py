@@ -279,6 +279,11 @@ class Time(Host):
         for program in programs:
             self.assertPrints(program, "CONNECTION_FAILED")
 
+    def test_the_wait_for_a_result_is_not_retried_after_its_timeout(self):
+        proxy = self.proxy(**{f"result?wait_ms={ms}": [BUSY] * 1_000 for ms in (1, 2)})
+        self.assertPrints(self.script(OPEN, "print(failure(queue.result, '1', 1) is None)"), "False")
+        self.assertLessEqual(len(proxy.seen), 2)
+
     def test_a_silent_resolver_does_not_outlast_the_timeout(self):
         self.environment["PLIMSOLL_URL"] = "http://broker.invalid"
         text = """

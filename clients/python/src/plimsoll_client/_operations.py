@@ -265,15 +265,18 @@ class Operations:
     async def _outcome(self, id: str, left_ms: float, waited_ms: float) -> dict[str, Any]:
         shared = self._client._shared.get()
         path = f"{self.path}{_message_path(id)}/result"
-        retry = Retry(max(left_ms, min(self._client._timeout_ms, POLL_MS)), now_ms())
+        retry = Retry(left_ms, now_ms())
+
+        def poll() -> Request:
+            wait_ms = int(min(max(retry.left_ms(now_ms()), 0) + 1, POLL_MS))
+            return Request(f"{path}?wait_ms={wait_ms}", b"", "how", "GET", lane=None, wait_ms=wait_ms)
+
         if shared.result_polls >= RESULT_POLLS_MAX:
             await sleep(min(max(waited_ms / 4, 10), 1_000, left_ms))
             return (await shared.transport.send(Request(path, b"", "how", "GET"), retry)).fields
-        wait_ms = int(min(left_ms + 1, POLL_MS))
         shared.result_polls += 1
         try:
-            request = Request(f"{path}?wait_ms={wait_ms}", b"", "how", "GET", lane=None, wait_ms=wait_ms)
-            return (await shared.transport.send(request, retry)).fields
+            return (await shared.transport.send(poll, retry)).fields
         finally:
             shared.result_polls -= 1
 

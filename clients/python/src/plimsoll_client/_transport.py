@@ -78,18 +78,18 @@ class Transport:
         for pool in self._pools:
             pool.close()
 
-    async def send(self, request: Request, retry: Retry, poll: Poll | None = None) -> Reply:
-        """Raises the last error when `retry` gives up or `poll` is stopped."""
+    async def send(self, request: Request | Callable[[], Request], retry: Retry, poll: Poll | None = None) -> Reply:
+        """Raises the last error when `retry` gives up or `poll` is stopped. A function makes the request anew for each try."""
         while True:
-            sent_ms = now_ms()
+            sent_ms, current = now_ms(), request() if callable(request) else request
             try:
-                return await self.attempt(request, retry, poll)
+                return await self.attempt(current, retry, poll)
             except PlimsollError as error:
                 pause_ms = retry.pause_ms(error, sent_ms, now_ms(), random.random())
                 if pause_ms is None or (poll and poll.is_stopped):
                     retry.final(error)
                     raise
-                await pause(request.path, error, pause_ms)
+                await pause(current.path, error, pause_ms)
 
     async def attempt(self, request: Request, retry: Retry, poll: Poll | None = None) -> Reply:
         """Sends the request once, when its lane has room."""
