@@ -53,6 +53,8 @@ pub(super) struct Book {
     pub(super) reserve: u64,
     /// Tiny files that the reserve no longer needs. They are deleted, or they would keep larger spares out of the budget.
     pub(super) surplus: u64,
+    /// Reserved files that were deleted to make room for names, since the reserve was last whole.
+    pub(super) sacrificed: u64,
     pub(super) counters: Counters,
 }
 
@@ -73,6 +75,7 @@ impl Book {
             closed: false,
             reserve: 0,
             surplus: 0,
+            sacrificed: 0,
             counters: Counters::default(),
         }
     }

@@ -16,7 +16,7 @@ use std::path::Path;
 const NOTHING: &str = "nothing.tmp";
 
 /// So many tiny files are left for other logs while there is a larger one.
-const LAST_TINY: u64 = 4;
+pub(super) const LAST_TINY: u64 = 4;
 
 impl Shelf {
     /// What is ready, or made now; for what may have it also what is kept back.

@@ -4,6 +4,7 @@ use super::Step;
 use super::ledger::Freed;
 use super::make::Making;
 use super::shelf::{Shelf, Stamped};
+use super::take::LAST_TINY;
 use crate::fs::{is_no_space, reserves};
 use crate::planted::{self, Fault};
 use crate::types::{Generation, SizeClass, WriteClass};
@@ -105,12 +106,15 @@ impl Shelf {
         self.release_at(self.at)
     }
 
-    /// Deletes one of the files that are kept back, for something that frees space as they do. Half of the minimum stays: what does
-    /// not fit with the others gone would not with these, and they serve logs whose directory has room.
+    /// Deletes one of the files that are kept back, for something that frees space as they do. Once the reserve is low, that ends
+    /// after half of its minimum: what does not fit by then never will, and the rest serves logs whose directory has room.
     pub(super) fn sacrifice(&self) -> bool {
         let path = self.with(|state| {
             let holding = state.holding(self.at);
-            let spared = holding.held.tiny > state.least_kept_back(self.at).div_ceil(2);
+            let (held, least) = (holding.held.tiny, state.least_kept_back(self.at));
+            let sacrificed = &mut state.books[self.at].sacrificed;
+            let spared = held > least.div_ceil(2) || held > LAST_TINY && *sacrificed < least / 2;
+            *sacrificed += u64::from(spared);
             if spared { state.give_away(self.at, SizeClass::Tiny) } else { None }
         });
         let Some(path) = path else { return false };
@@ -167,6 +171,9 @@ impl Shelf {
             state.full &= state.kept_back_missing() > 0;
             // What is kept back comes first, and needs no other room than its own.
             let kept_back = holding.kept_back_missing() > 0;
+            if !kept_back {
+                state.books[self.at].sacrificed = 0;
+            }
             let awaited = if kept_back { None } else { state.take_awaited(self.at, now) };
             let class = awaited.or_else(|| holding.next_to_make())?;
             let room = match kept_back {

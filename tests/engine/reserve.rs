@@ -1,7 +1,7 @@
 //! The reserve that an embedder sets, and where the space of freed files goes.
 
 use plimsoll::clock::ManualClock;
-use plimsoll::fs::sim::SimFileSystem;
+use plimsoll::fs::sim::{Fault, OpKind, SimFileSystem, What};
 use plimsoll::permit::Decision;
 use plimsoll::types::Fraction;
 use plimsoll::{
@@ -151,4 +151,24 @@ fn a_node_that_always_has_a_request_empties_its_trash() {
         let has_trash = machine.fs.files().iter().any(|file| file.starts_with("/data/trash"));
         assert_eq!(has_trash, millis < 250, "after {millis} ms");
     }
+}
+
+/// A long log of reserved files is what makes its directory grow.
+#[test]
+fn a_directory_gets_room_to_grow_when_most_of_the_reserve_is_taken() {
+    let (machine, node) = Machine::start();
+    let mut limits = node.limits();
+    limits.pool.kept_back = Size(20 * TINY);
+    node.set_limits(limits).unwrap();
+    machine.settle(&node);
+    let log = open(&node, "events");
+    machine.hold_full(&node);
+    while node.reserve(0).held > 8 * TINY {
+        assert!(write(&log));
+    }
+    machine.fs.inject(Fault::nth(OpKind::Rename, 0, What::Errno(libc::ENOSPC)).on(".seg"));
+    while machine.fs.faults_waiting() > 0 {
+        assert!(write(&log));
+    }
+    assert_eq!(node.reserve(0).held, 6 * TINY, "one for the log, and one for its name");
 }

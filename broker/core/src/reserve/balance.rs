@@ -156,7 +156,12 @@ impl Balance {
     pub(crate) fn used_up(&self, room: u64) -> Option<u64> {
         let is_used_up =
             self.is_disk_full() && self.available() <= self.files(LAST_FILES) && room < LAST_BYTES;
-        is_used_up.then(|| self.all.least + self.shared())
+        is_used_up.then(|| self.space_needed())
+    }
+
+    /// With so much space, every shard can write its snapshot.
+    pub(crate) fn space_needed(&self) -> u64 {
+        self.all.least + self.shared()
     }
 
     /// So many bytes of events make a snapshot due on a full disk.

@@ -234,6 +234,7 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
             "as many messages are in flight as the broker allows".to_owned()
         }
         NoMessages::Concurrency => "this consumer holds as many as it asked for".to_owned(),
-        NoMessages::Storage => "the disk is full, and the reserve has no room for more retries, dead messages or throttle keys".to_owned(),
+        NoMessages::Storage => "the disk is full, and the reserve has no room for more retries, dead messages or throttle keys; \
+             `plimsoll pressure` shows how much it lacks".to_owned(),
     }
 }

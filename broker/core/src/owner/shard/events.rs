@@ -143,12 +143,14 @@ impl<D: Sink> Shard<D> {
         }
     }
 
+    pub(super) fn last_failure(&self, now: Duration) -> Option<&str> {
+        self.trouble.failed.as_ref().filter(|(_, until)| now < *until).map(|(why, _)| why.as_str())
+    }
+
     /// Why no queue of the shard can deliver or acknowledge. A log that fails may open again, and fail with the next event: it is told
     /// until one is durable, or nobody has tried for long.
     pub(crate) fn events_trouble(&self, now: Duration) -> Option<String> {
-        let failed = self.trouble.failed.as_ref();
-        let failed = failed.filter(|(_, until)| now < *until);
-        let why = self.lacks_space().or(failed.map(|(why, _)| why.clone()))?;
+        let why = self.lacks_space().or(self.last_failure(now).map(str::to_owned))?;
         Some(format!("the event log cannot be written: {why}"))
     }
 }

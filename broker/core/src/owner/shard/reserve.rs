@@ -94,9 +94,16 @@ impl<D: Sink> Shard<D> {
 
     /// Why no delivery can be written, for lack of space.
     pub(crate) fn lacks_space(&self) -> Option<String> {
-        let used_up = self.funds.used_up.map(|bytes| {
-            format!("the disk is full and the reserve is used up: purge or delete a queue, or free {bytes} bytes")
-        });
-        used_up.or_else(|| self.journal.waits().map(ToString::to_string))
+        let Funds { balance, used_up, .. } = &self.funds;
+        let waits = self.journal.waits().map(|why| &**why);
+        if !balance.is_disk_full() {
+            return waits.map(str::to_owned);
+        }
+        // A commit can fail for lack of space too, if its file's name needs a block.
+        let why = used_up
+            .map(|_| "the disk is full and the reserve is used up")
+            .or(waits)
+            .or(self.last_failure(self.time.elapsed()))?;
+        Some(format!("{why}; purge or delete a queue, or free {} bytes", balance.space_needed()))
     }
 }
