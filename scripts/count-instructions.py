@@ -208,17 +208,34 @@ class Counter:
             receipts = [[worker.receipt() for _ in range(size)] for worker in workers]
         return self.since_last_time("stream", rounds * size * CONNECTIONS)["stream"]
 
+    def keep_waiting(self, queues: list[str]) -> list[Client]:
+        """A queue that nobody has asked for 2 s drops its messages from memory, and under valgrind a round can take that long.
+
+        So each gets a consumer that holds its one allowed message, and waits for another.
+        """
+        clients = [Client(self.broker.url, False) for _ in queues]
+        ask = json.dumps({"consumer": "busy", "concurrency": 1, "wait_ms": 60_000, "lease_ms": LEASE_MS}).encode()
+        receives = [(f"queue/{name}/receive", ask) for name in queues]
+        self.publish(clients, queues, 1, 1)
+        self.together(clients, receives)
+        for client, receive in zip(clients, receives, strict=True):
+            client.send(*receive)
+        return clients
+
     def rows(self, is_binary: bool, queues: int, size: int, rounds: int) -> Counts:
         names = [f"q-{is_binary}-{queues}-{size}-{nth % queues}" for nth in range(CONNECTIONS)]
         for name in sorted(set(names)):
             self.broker.ask("PUT", f"queue/{name}", max_queue_depth=0)
         senders = [Client(self.broker.url, is_binary) for _ in names]
+        waiting = self.keep_waiting(sorted(set(names)))
         # This makes the queues' logs, and lets buffers grow.
         self.by_receives(senders, names, size, 2)
         counts = self.by_receives(senders, names, size, rounds)
         if is_binary:
             both, ack = self.by_streams(senders, names, size, rounds), counts["ack"]
             counts = {"publish": counts["publish"], "stream": (both[0] - ack[0], both[1] - ack[1]), "ack": ack}
+        for client in waiting:
+            client.socket.shutdown(socket.SHUT_RDWR)
         way = f"{queues} queue{'s' * (queues > 1)}, {size} a request, {'binary' if is_binary else 'HTTP'}"
         return {f"{way}: {row}": values for row, values in counts.items()}
 
