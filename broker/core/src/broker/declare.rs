@@ -66,7 +66,7 @@ impl Keeper {
     pub(super) fn admit(&self, class: Class, bytes: usize) -> Result<(), Fault> {
         let Some(account) = &self.account else { return Ok(()) };
         account.set_catalogue(self.catalogue.records());
-        account.balance().admit(
+        account.admit_record(
             class,
             bytes as u64,
             if self.agreed.is_some() { 0 } else { self.log.room() },

@@ -216,6 +216,9 @@ impl Balance {
             Class::Bookkeeping => unclaimed + room,
             Class::NewWork if planted!("new_work_takes_reserve") => return true,
             // It will be in snapshots too, and must leave some for copies.
+            Class::NewWork if self.is_replicated => {
+                unclaimed.saturating_sub(self.shared() / 4 / LEADERS) / 3
+            }
             Class::NewWork => unclaimed.saturating_sub(self.shared() / 4) / 3,
         };
         self.reserve.target == 0 || self.cost(bytes) <= share.saturating_add(self.reserve.disk_free)

@@ -8,6 +8,7 @@ mod class;
 pub(crate) use balance::{Balance, Claim, Needs};
 pub(crate) use class::{Class, growth, reduced};
 
+use crate::api::Fault;
 use crate::boot::Time;
 use plimsoll::Node;
 use std::collections::BTreeMap;
@@ -18,6 +19,9 @@ use std::time::Duration;
 const PEAK_KEPT: Duration = Duration::from_secs(10);
 /// What it takes to delete one thing from the catalogue.
 const DELETION_BYTES: u64 = 128;
+/// A cluster's catalogue may gain so many small records on a full disk, whatever its Raft logs have taken of the shared part.
+const OWN_RECORDS: u64 = 64;
+const SMALL_RECORD: u64 = 2 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Account {
@@ -33,6 +37,8 @@ struct State {
     /// In a cluster also those of shards that other nodes lead.
     claims: BTreeMap<u8, Claim>,
     catalogue: u64,
+    /// The same at this node's first write on a full disk.
+    catalogue_before: Option<u64>,
     /// What the engine was asked for, and when that was last needed.
     target: (u64, Duration),
 }
@@ -66,7 +72,19 @@ impl Account {
     }
 
     pub(crate) fn set_catalogue(&self, records: usize) {
-        self.state().catalogue = records as u64 * DELETION_BYTES;
+        let mut state = self.state();
+        state.catalogue = records as u64 * DELETION_BYTES;
+        let before = state.catalogue_before.unwrap_or(state.catalogue);
+        state.catalogue_before = self.balance_of(&state).is_disk_full().then_some(before);
+    }
+
+    /// Refuses a write to the catalogue that the reserve cannot pay for.
+    pub(crate) fn admit_record(&self, class: Class, bytes: u64, room: u64) -> Result<(), Fault> {
+        let state = self.state();
+        let balance = self.balance_of(&state);
+        let most = state.catalogue_before.unwrap_or(0) + OWN_RECORDS * DELETION_BYTES;
+        let is_own = self.is_replicated && bytes <= SMALL_RECORD && state.catalogue < most;
+        if is_own && !balance.is_low(0) { Ok(()) } else { balance.admit(class, bytes, room) }
     }
 
     /// Replaces a shard's claim, and lets the reserve follow.
