@@ -33,7 +33,8 @@ impl DeviceState {
     fn is_due(&self, at: usize, class: SizeClass, now: Duration) -> bool {
         let holding = self.holding(at);
         let short = holding.counted(class) < *holding.wanted.of(class) && holding.keeps(class);
-        short && self.has_room_ahead(holding.sizes.of(class), now)
+        // A device that is short keeps a freed file as a substitute, but none is made for that.
+        short && !holding.short && self.has_room_ahead(holding.sizes.of(class), now)
     }
 
     /// Whether a log that lacks a file of `class` need not make it: the worker does, or does next, as this tells it to. `needed`
