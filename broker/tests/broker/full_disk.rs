@@ -1,6 +1,6 @@
 //! A full disk never stops a worker, whatever features are in use.
 
-use broker_tests::checks::full_disk::{Scale, check};
+use broker_tests::checks::full_disk::{Scale, check, check_keys};
 use std::ops::Range;
 
 /// `BROKER_SEED` plays one seed in their place.
@@ -31,4 +31,10 @@ fn workers_go_on_with_any_mix() {
 #[ignore = "second tier"]
 fn workers_go_on_with_a_large_state() {
     play(0..1, Scale::LARGE);
+}
+
+#[test]
+#[ignore = "second tier"]
+fn workers_go_on_with_a_throttle_key_for_each_message() {
+    check_keys(Scale { messages: 400_000, ..Scale::LARGE }).unwrap();
 }

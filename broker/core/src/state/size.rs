@@ -37,9 +37,11 @@ impl Queue {
             if self.settings.max_dead == 0 { RETRIES_MAX as u64 } else { self.settings.max_dead };
         let larger = dead_max.saturating_add(self.settings.max_in_flight.into());
         let coming = fresh.min(larger.saturating_add(RETRIES_MAX as u64));
+        // Each message may have a key of its own, whose bucket outlives it.
         (
             now,
-            (ENTRY + BUCKET * self.keyed_throttles()) * coming
+            ENTRY * coming
+                + BUCKET * self.keyed_throttles() * fresh
                 + MORE * larger.min(coming + entries),
         )
     }

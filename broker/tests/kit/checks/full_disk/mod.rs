@@ -38,6 +38,15 @@ impl Scale {
 
 /// Plays one seed. The error describes the failure, and the broker at that moment.
 pub fn check(seed: u64, scale: Scale) -> Result<(), String> {
+    check_with(seed, scale, play)
+}
+
+/// Each message has a throttle key of its own, and fills that key's bucket.
+pub fn check_keys(scale: Scale) -> Result<(), String> {
+    check_with(0, scale, play_keys)
+}
+
+fn check_with(seed: u64, scale: Scale, play: fn(&mut Run)) -> Result<(), String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut run = Run::new(seed, scale, runtime.handle().clone());
     let result = catch_unwind(AssertUnwindSafe(|| play(&mut run))).map_err(|panic| {
@@ -101,6 +110,30 @@ fn play(run: &mut Run) {
     }
     until("a publish", || run.send("POST /queue/purged/messages", "", "x").status == 201);
     coverage::require_routes(run);
+}
+
+fn play_keys(run: &mut Run) {
+    let (count, mut throttles) = (run.scale.messages, routes::throttles("keys"));
+    throttles[0]["limits"][0]["count"] = json!(1);
+    run.must(
+        "PUT /queue/keys",
+        json!({ "throttles": throttles, "max_queue_depth": 0, "lease_ms": HOUR_MS }),
+    );
+    // The last ones repeat a key.
+    let message =
+        |nth| json!({ "payload": "x", "headers": { "customer": format!("{}", nth % count) } });
+    run.publish("keys", &(0..count + 100).map(message).collect::<Vec<_>>());
+    run.fill_disk();
+    let mut delivered = 0;
+    while delivered < count {
+        let messages = run.receive("keys", 128);
+        run.settle("keys", "ack", &messages, json!({}));
+        delivered += messages.len();
+    }
+    run.crash();
+    let got = run.must("POST /queue/keys/receive", json!({ "wait_ms": 500 })).json();
+    assert_eq!((delivered, &got["messages"]), (count, &json!([])), "a throttle is exceeded");
+    assert_eq!(run.must("POST /queue/keys/purge", json!({})).json()["purged"], 100);
 }
 
 /// The kinds of new work.
