@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// A copy at reserve is sent a snapshot if it lacks more bytes of entries than this, and any other one if it lacks so many beyond its room.
+const LAG_AT_RESERVE: u64 = 128 << 10;
+const LAG_BEYOND_ROOM: u64 = 8 << 20;
+
 /// The engine's [`plimsoll::Level`], as it travels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Level {
@@ -229,6 +233,25 @@ impl Copies {
 
     pub(crate) fn debit(&mut self, bytes: u64) {
         self.all.values_mut().for_each(|of| of.label.room = of.label.room.saturating_sub(bytes));
+    }
+
+    /// The most bytes of committed entries that a copy is sent to catch up.
+    pub(crate) fn lag_max(&self, copy: CopyId) -> u64 {
+        match self.all.get(&copy).filter(|of| of.heard_at.is_some()).map(|of| of.label) {
+            Some(label) if label.level == Level::Reserve => LAG_AT_RESERVE,
+            Some(label) => label.room.saturating_add(LAG_BEYOND_ROOM),
+            None => u64::MAX,
+        }
+    }
+
+    /// A voting follower that is sent entries although its disk is at reserve.
+    pub(crate) fn full_follower(&self, members: &Members, since: Duration) -> Option<NodeId> {
+        let is_full = |of: &&Watched| {
+            of.label.level == Level::Reserve && !of.label.is_memory && of.standing.is_voter
+        };
+        let mut full = self.all.values().filter(is_full).map(|of| of.standing.copy);
+        full.find(|copy| *copy != self.me && !self.is_held_back(*copy, members, since))
+            .map(|copy| copy.node)
     }
 
     /// Whether a copy is sent no entries: it is at reserve, and out of sync or a learner. That ends as soon as acks need it for their

@@ -21,6 +21,7 @@ mod slot;
 mod store;
 mod tuning;
 pub mod wire;
+mod witness;
 
 pub use group::Machine;
 pub use member::Member;

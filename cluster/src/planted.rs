@@ -64,6 +64,9 @@ faults![
     FailureOutlivesDamage,
     OldDirectoryWelcome,
     EmptyFounderFoundsAgain,
+    FullCopyWaitsForData,
+    SnapshotFreesKeptEntries,
+    WitnessCommitsNothing,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

@@ -8,9 +8,11 @@ use crate::group::{self, Group, Machine, Replay};
 use crate::id::{CopyId, GroupId, LogId, Position};
 use crate::levels::{Copies, Label, Level};
 use crate::member::Event;
+use crate::meta::{Command, Meta};
 use crate::planted::{self, Fault};
 use crate::tuning::Tuning;
 use crate::wire::{Body, Message};
+use crate::witness::Witnesses;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -327,13 +329,33 @@ impl<M: Machine> Slot<M> {
         let Stage::Running(group) = &mut self.stage else { return Ok(()) };
         let output = group.advance(&mut self.machine, context.label.level > Level::Ok)?;
         output.work.into_iter().for_each(|work| self.start(work, asked));
-        let is_sent = |message: &Message| {
-            !matches!(message.body, Body::Append { .. } | Body::Snapshot(_))
-                || !self.is_held_back(message.to, context.now)
-        };
-        let messages = output.messages.into_iter().filter(is_sent);
-        asked.messages.extend(messages.map(|message| (self.log.group, message)));
+        let id = self.log.group;
+        let messages =
+            output.messages.into_iter().filter_map(|message| self.fit(message, context.now));
+        asked.messages.extend(messages.map(|message| (id, message)));
         Ok(())
+    }
+
+    /// What the receiver of a message has room for.
+    fn fit(&mut self, message: Message, now: Duration) -> Option<Message> {
+        if self.log.group == GroupId::Meta && !planted::is(Fault::MetaGroupHeldBack)
+            || !matches!(message.body, Body::Append { .. } | Body::Snapshot(_))
+        {
+            return Some(message);
+        }
+        if self.is_held_back(message.to, now) {
+            return None;
+        }
+        let Some((group, lead)) = self.leading_mut() else { return Some(message) };
+        let room = lead.copies.lag_max(message.to);
+        group.fit(message, room)
+    }
+
+    /// Gives the command that lists this copy as a witness, or ends that, if one is due.
+    pub(crate) fn follow_witnesses(&mut self, meta: &Meta) -> Option<Command> {
+        let Stage::Running(group) = &mut self.stage else { return None };
+        let at = group.follow_witnesses(Witnesses::of(meta, self.log.group), &self.machine);
+        Witnesses::change(meta, self.log.group, self.log.copy, at)
     }
 
     /// Notes who leads, and tells the driver what it must know of a shard.

@@ -1,10 +1,11 @@
 //! Does what `raft` has ready: stages records, applies entries, and holds messages back until what they claim is durable.
 
-use super::{Group, Machine, Waiting, convert};
+use super::{Applied, Group, Machine, Waiting, convert};
 use crate::disk::Work;
 use crate::planted::{self, Fault};
 use crate::store::{Ballot, weight};
 use crate::wire::{Body, Entry, Message, SNAPSHOT_MAX, Snapshot};
+use crate::witness::Taking;
 use raft::eraftpb as pb;
 
 /// Bytes of entries after which a snapshot is due while only acks come, which are small.
@@ -91,10 +92,7 @@ impl Group {
             self.ballot_end = self.store().writer.end();
         }
         if !ready.snapshot().is_empty() {
-            let snapshot = self.received.take().ok_or("a snapshot is missing")?;
-            self.raw.mut_store().members = self.applied.restore(&snapshot, machine)?;
-            self.unsaved = None;
-            self.store_mut().install(snapshot);
+            self.install(machine)?;
         }
         let commit = self.committed();
         for entry in ready.take_entries() {
@@ -116,6 +114,22 @@ impl Group {
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
         committed.into_iter().try_for_each(|entry| self.apply(&convert::from_entry(entry), machine))
+    }
+
+    fn install(&mut self, machine: &mut dyn Machine) -> Result<(), String> {
+        let (snapshot, taking) = self.received.take().ok_or("a snapshot is missing")?;
+        let needed = match taking {
+            Taking::FreesEntries => machine.restore(snapshot.at, &snapshot.state).map(|()| None),
+            Taking::KeepsEntries => machine.restore_keeping(snapshot.at, &snapshot.state),
+        }?;
+        if needed > Some(self.kept_to) {
+            self.keep_apart();
+        }
+        (self.applied, self.unsaved) = (Applied { at: snapshot.at, bytes: 0 }, None);
+        self.raw.mut_store().members = snapshot.members.clone();
+        self.store_mut()
+            .install(snapshot, needed.is_some() && !planted::is(Fault::SnapshotFreesKeptEntries));
+        Ok(())
     }
 
     fn apply(&mut self, entry: &Entry, machine: &mut dyn Machine) -> Result<(), String> {
@@ -171,11 +185,15 @@ impl Group {
             self.needed = (index, 0);
         }
         if index > self.kept_to && self.needed.1 >= QUIET_TICKS {
-            let applied = self.applied.at.index;
-            self.store_mut().keep_apart(applied);
-            self.kept_to = applied;
+            self.keep_apart();
         }
         index <= self.kept_to
+    }
+
+    fn keep_apart(&mut self) {
+        let applied = self.applied.at.index;
+        self.store_mut().keep_apart(applied);
+        self.kept_to = applied;
     }
 
     fn due_snapshot(&mut self, machine: &dyn Machine, is_short: bool) -> Option<Snapshot> {

@@ -3,6 +3,7 @@
 
 mod advance;
 mod convert;
+mod full;
 mod lead;
 mod replay;
 mod storage;
@@ -16,6 +17,7 @@ use crate::planted::{self, Fault};
 use crate::store::{Ballot, INDEX_MAX, Store};
 use crate::tuning::Tuning;
 use crate::wire::{Body, Message, Snapshot};
+use crate::witness::{Shortfall, Taking, Witnesses};
 use bytes::Bytes;
 use raft::{Config, RawNode, StateRole};
 use replay::Applied;
@@ -65,10 +67,28 @@ pub trait Machine {
     /// After the [`Machine::restore`] of a start, gives it the data of those entries, in order. Others may be among them.
     fn recover(&mut self, _kept: &[Bytes]) {}
 
-    /// Whether its disk has all that a leader's snapshot refers to. If not, it sets out to get that. The snapshot is not accepted
-    /// before, so a copy never confirms what it does not hold.
+    /// Whether its disk has all that a leader's snapshot refers to. If not, it sets out to get that. The snapshot waits for it.
     fn prepare(&mut self, _state: &Bytes) -> bool {
         true
+    }
+
+    /// If only a lack of room keeps [`Machine::prepare`] from ending: what it would lack. It gets the entries that its copy has
+    /// confirmed and not applied.
+    #[doc(hidden)]
+    fn shortfall(&self, _unapplied: &[Bytes]) -> Option<Shortfall> {
+        None
+    }
+
+    /// As [`Machine::restore`], but it keeps the data that it cannot write. If it has any, gives the last index with such data.
+    #[doc(hidden)]
+    fn restore_keeping(&mut self, at: Position, state: &Bytes) -> Result<Option<u64>, String> {
+        self.restore(at, state).map(|()| None)
+    }
+
+    /// Whether its state refers to data that it does not have.
+    #[doc(hidden)]
+    fn lacks_data(&self) -> bool {
+        false
     }
 
     /// Whether it holds so much in memory that a follower must take no more entries.
@@ -108,9 +128,12 @@ pub(crate) struct Group {
     /// The offset behind the last term or vote.
     ballot_end: u64,
     /// The snapshot that `raft` has accepted, and not given back yet.
-    received: Option<Snapshot>,
+    received: Option<(Snapshot, Taking)>,
     /// The leader's snapshot, while the machine gets what that refers to.
     offered: Option<Message>,
+    witnesses: Witnesses,
+    /// That snapshot, while it waits for this copy to be among them.
+    unlisted: Option<Position>,
     /// Its own next snapshot, while the machine saves what that refers to.
     unsaved: Option<Snapshot>,
     /// The indexes of its earlier snapshots, the latest last.
@@ -148,11 +171,10 @@ impl fmt::Debug for Group {
 /// Stages what a new group begins with. It is a snapshot, so every later copy begins with one too, and learns the members from it.
 pub(crate) fn found(store: &mut Store, me: CopyId, state: Bytes) {
     store.set_ballot(Ballot { term: 1, vote: None });
-    store.install(Snapshot {
-        at: Position { index: 1, term: 1 },
-        members: Members::alone(me),
-        state,
-    });
+    store.install(
+        Snapshot { at: Position { index: 1, term: 1 }, members: Members::alone(me), state },
+        false,
+    );
 }
 
 impl Group {
@@ -197,6 +219,8 @@ impl Group {
             ballot_end,
             received: None,
             offered: None,
+            witnesses: Witnesses::default(),
+            unlisted: None,
             unsaved: None,
             earlier: VecDeque::new(),
             heard: BTreeMap::new(),
@@ -380,9 +404,12 @@ impl Group {
         if !is_wanted || !is_valid || is_hung || self.differs_at.is_some() {
             return;
         }
+        let mut taking = Taking::FreesEntries;
+        // If the log has its last entry, `raft` only commits that.
         if let Body::Snapshot(snapshot) = &message.body
             && is_current
             && snapshot.at.index > self.committed()
+            && !self.raw.raft.raft_log.match_term(snapshot.at.index, snapshot.at.term)
         {
             // Under load the next one may always come before this one's data. The leader keeps the entries in between.
             if self.offered.take_if(|first| first.term < message.term).is_none()
@@ -390,10 +417,11 @@ impl Group {
             {
                 return;
             }
-            if !machine.prepare(&snapshot.state) && !planted::is(Fault::SnapshotTakenWithoutData) {
+            let Some(how) = self.taking(snapshot, machine) else {
                 self.offered = Some(message);
                 return;
-            }
+            };
+            taking = how;
         }
         if matches!(message.body, Body::Heard { .. }) {
             self.heard.insert(message.from, 0);
@@ -403,7 +431,7 @@ impl Group {
         if let Body::Snapshot(snapshot) = message.body
             && self.raw.snap().is_some_and(|taken| taken.get_metadata().index == snapshot.at.index)
         {
-            self.received = Some(snapshot);
+            self.received = Some((snapshot, taking));
         }
     }
 

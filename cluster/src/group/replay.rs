@@ -16,7 +16,7 @@ pub(super) struct Applied {
 }
 
 impl Applied {
-    pub(super) fn restore(
+    fn restore(
         &mut self,
         snapshot: &Snapshot,
         machine: &mut dyn Machine,

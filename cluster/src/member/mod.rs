@@ -19,7 +19,7 @@ use crate::identity::Seat;
 use crate::levels::{Label, Limited};
 use crate::meta::{About, Meta, Role};
 use crate::planted::{self, Fault};
-use crate::slot::{Asked, Context, Slot};
+use crate::slot::{Asked, Context, LATELY, Slot};
 use crate::store::weight;
 use crate::tuning::{TICK, Tuning};
 use crate::wire::{ENTRY_MAX, Frame};
@@ -283,8 +283,21 @@ impl<M: Machine> Member<M> {
             Class::Acknowledge => Ok(None),
             Class::Publish if !lead.copies.are_heard(group.members()) => Err(Refusal::Busy),
             Class::Publish if group.is_too_large() => Err(Limited::State.into()),
-            Class::Publish => Ok(lead.copies.admit(group.members(), len as u64)?),
+            Class::Publish => {
+                let slowed = lead.copies.admit(group.members(), len as u64)?;
+                // A silent copy still seems to have room, while a full one stands in for it.
+                let full = self.full_follower(shard).filter(|_| {
+                    !planted::is(Fault::InSyncLevelIgnored) && !planted::is(Fault::RoomIgnored)
+                });
+                full.map_or(Ok(slowed), |node| Err(Limited::Disk(node).into()))
+            }
         }
+    }
+
+    /// A follower whose reserve pays for what this node proposes to a shard.
+    pub(crate) fn full_follower(&self, shard: ShardId) -> Option<NodeId> {
+        let (group, lead) = self.slot(shard)?.leading()?;
+        lead.copies.full_follower(group.members(), self.context.now.saturating_sub(LATELY))
     }
 
     /// Appends an entry to a shard that this node leads. [`Event::Committed`] or [`Event::Deposed`] follows.

@@ -24,6 +24,8 @@ const GIVE_UP_TICKS: u32 = HUNG_TICKS + 5;
 enum Reason {
     /// Its disk hangs, or it is about to stop or to lose its vote. Any voter will do.
     Must,
+    /// It is a witness. It needs a voter that is none.
+    Witness,
     /// Its node is full, or its machine cannot serve. It needs a voter without trouble.
     Full,
     /// Its node is draining or leaving. It needs such a voter on an active node.
@@ -56,6 +58,13 @@ impl<M: Machine> Member<M> {
     pub(super) fn steer(&mut self) {
         let (now, is_chore_time) = (self.context.now, self.ticks.is_multiple_of(CHORE_TICKS));
         self.steer_meta();
+        if self.ticks.is_multiple_of(2) {
+            let meta = &self.meta.machine.meta;
+            let due = Vec::from_iter(
+                self.shards.values_mut().filter_map(|slot| slot.follow_witnesses(meta)),
+            );
+            due.into_iter().for_each(|command| self.chore(command));
+        }
         self.handed.retain(|_, (_, at)| now < *at + CALM);
         let led = self.shards.values().filter(|slot| slot.leading().is_some());
         let led: Vec<LogId> = led.map(|slot| slot.log).collect();
@@ -134,6 +143,8 @@ impl<M: Machine> Member<M> {
         let is_outgoing = !members.voters.contains(&me);
         let reason = if stalled >= HUNG_TICKS || is_outgoing || self.resigns {
             Some(Reason::Must)
+        } else if group.witnesses().contains(me) {
+            Some(Reason::Witness)
         } else if self.label.level >= Level::Hard || is_unfit {
             Some(Reason::Full)
         } else if self.meta().role(me.node).is_some_and(|role| role != Role::Active) {
@@ -142,11 +153,18 @@ impl<M: Machine> Member<M> {
             spread
         };
         let reason = reason.filter(|_| lead.calm_until <= now);
+        // Unless a voter is replaced, a witness must first get the data that it has.
+        let keeps_data = |target: &&Members| {
+            members.is_joint()
+                || target.voters.len() >= members.voters.len()
+                || !target.voters.iter().any(|copy| group.witnesses().contains(*copy))
+        };
         let keeps_up = |copy| lead.copies.keeps_up(copy, now.saturating_sub(LATELY));
         Step {
             // An outgoing leader leaves the end of a joint change to its successor, which saves an election.
             members: target
                 .filter(|_| !is_outgoing)
+                .filter(keeps_data)
                 .and_then(|target| members.toward(target, keeps_up)),
             successor: reason.and_then(|reason| self.successor(leading, log, target, reason)),
             gives_up: stalled >= GIVE_UP_TICKS && !members.has_majority(|copy| copy == me),
@@ -175,6 +193,7 @@ impl<M: Machine> Member<M> {
         let is_well = |of: &Standing| {
             of.trouble.is_none() && beat(of.copy.node).is_none_or(|beat| !beat.unfit.contains(&id))
         };
+        let is_witness = |of: &Standing| group.witnesses().contains(of.copy);
         let voters = lead.copies.standings().filter(|of| group.members().voters.contains(&of.copy));
         let able = voters.filter(|of| of.copy != me && lead.copies.keeps_up(of.copy, since));
         let fitting = able.filter(|of| {
@@ -185,6 +204,7 @@ impl<M: Machine> Member<M> {
                 beat(node).is_some_and(|beat| beat.uptime >= self.context.tuning.warm_after);
             match reason {
                 Reason::Must => true,
+                Reason::Witness => !is_witness(of),
                 Reason::Full => is_well,
                 Reason::Drains => is_well && stays,
                 Reason::Spread(own) => {
@@ -192,6 +212,8 @@ impl<M: Machine> Member<M> {
                 }
             }
         });
-        fitting.min_by_key(|of| (!is_well(of), leads(of.copy.node))).map(|of| of.copy)
+        fitting
+            .min_by_key(|of| (is_witness(of), !is_well(of), leads(of.copy.node)))
+            .map(|of| of.copy)
     }
 }

@@ -179,7 +179,9 @@ async fn fetch_all(
     address: &str,
 ) -> io::Result<()> {
     let mut visit = running.visit_node(node, address, Purpose::Fetch).await?;
-    let (version, lacking) = mirror.state().lacking();
+    let (version, mut lacking) = mirror.state().lacking();
+    // A full disk takes only these.
+    lacking.sort_by_key(|(name, _)| !(mirror.layout.is_small)(name));
     for (name, range) in lacking {
         let mut ask =
             Ask { shard: mirror.shard, version, name: name.to_string(), from: range.start };

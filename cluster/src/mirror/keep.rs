@@ -73,11 +73,11 @@ impl Mirror {
             let changed = state.logs.as_mut().map(|logs| logs.take_changed()).unwrap_or_default();
             (state.applied, Vec::from_iter(changed), strays)
         };
-        // Each with whether it is only a write of messages that has failed.
+        // Each with whether it has only messages, which may wait for room.
         let (mut result, mut again) = (Ok(()), BTreeMap::new());
         let mut note = |name: &Name, done: Result<bool, String>| {
             if done != Ok(true) {
-                again.insert(name.clone(), done.is_err() && !(self.layout.is_small)(name));
+                again.insert(name.clone(), !(self.layout.is_small)(name));
             }
             result = std::mem::replace(&mut result, Ok(())).and(done.map(drop));
         };
@@ -99,7 +99,7 @@ impl Mirror {
         let state = &mut *self.state();
         if again.values().all(|is_refused| *is_refused) {
             let held = again.keys().filter_map(|name| state.logs.as_ref()?.all.get(name));
-            state.refused = held.map(|held| held.tail_bytes).reduce(|sum, bytes| sum + bytes);
+            state.refused = Some(held.map(|held| held.tail_bytes).sum()).filter(|bytes| *bytes > 0);
             state.written = state.written.max(applied);
         }
         if let Some(logs) = &mut state.logs {

@@ -59,6 +59,7 @@ pub(super) struct Staged {
     wakers: Vec<(u64, Waker)>,
     blocked: usize,
     verdict: Verdict,
+    has_full_follower: bool,
     pub(super) has_ended: bool,
     /// It belongs to no group that runs, so nothing would be confirmed.
     pub(super) is_read_only: bool,
@@ -104,6 +105,13 @@ impl Lead {
     #[must_use]
     pub fn has_ended(&self) -> bool {
         *self.0.ended.borrow()
+    }
+
+    /// Whether what it stages takes the reserve of another node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_full_follower(&self) -> bool {
+        self.staged().has_full_follower
     }
 
     /// Waits until it is over.
@@ -323,6 +331,7 @@ impl Lead {
             let proposed = member.propose(shard, Class::Acknowledge, batch.into());
             debug_assert!(proposed.is_ok());
         }
+        staged.has_full_follower = member.full_follower(shard).is_some();
         staged.verdict = match member.admit(shard, Class::Publish, WINDOW / 4) {
             Err(Refusal::Limited(why)) => Verdict::Limited(why),
             _ if unwritten > UNWRITTEN_MAX => Verdict::Unwritten,

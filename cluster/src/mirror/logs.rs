@@ -2,6 +2,7 @@
 
 use super::op::{self, Op, Record};
 use crate::wire;
+use crate::witness::Shortfall;
 use bytes::Bytes;
 use plimsoll::LogName;
 use serde::{Deserialize, Serialize};
@@ -180,27 +181,55 @@ impl Logs {
     /// Takes records from entries before the snapshot, as far as they reach the end of their log and are not `written` to it.
     pub(super) fn recover(&mut self, entries: &[Bytes], written: impl Fn(&str) -> u64) {
         let mut found = BTreeMap::<Bytes, Held>::new();
-        for mut entry in entries.iter().cloned() {
-            while let Some(&kind) = entry.first() {
-                if kind == op::NOTHING {
-                    entry = entry.slice(1..);
-                    continue;
-                }
-                let Some((name, op)) = op::take_op(&mut entry) else { break };
-                let Op::Append { first, records } = op else { continue };
-                let held = found.entry(name).or_default();
-                if held.end != first {
-                    *held = Held { end: first, ..Held::default() };
-                }
-                held.append(records);
+        for (name, first, records) in appends(entries) {
+            let held = found.entry(name).or_default();
+            if held.end != first {
+                *held = Held { end: first, ..Held::default() };
             }
+            held.append(records);
         }
+        self.take_tails(|name| found.remove(name.as_bytes()), written);
+    }
+
+    /// The same with the records that were `found` for each log. Says whether it has taken any.
+    pub(super) fn take_tails(
+        &mut self,
+        mut found: impl FnMut(&str) -> Option<Held>,
+        written: impl Fn(&str) -> u64,
+    ) -> bool {
         for (name, held) in &mut self.all {
-            if let Some(found) = found.remove(name.as_bytes()).filter(|of| of.end == held.end) {
+            if let Some(found) = found(name).filter(|of| of.end == held.end) {
                 (held.tail, held.tail_bytes) = (found.tail, found.tail_bytes);
                 held.forget_before(held.floor.max(written(name)));
             }
         }
+        self.all.values().any(|held| held.tail_bytes > 0)
+    }
+
+    /// What would be lacking after a snapshot, if the engine logs lack these ends of its ranges.
+    pub(super) fn shortfall(
+        &self,
+        lacking: &[(Name, Range<u64>)],
+        unapplied: &[Bytes],
+    ) -> Shortfall {
+        let mut confirmed = BTreeMap::new();
+        for (name, first, records) in appends(unapplied) {
+            confirmed.entry(name).or_insert(first..first).end = first + records.len() as u64;
+        }
+        let of_log = |(name, lacking): &(Name, Range<u64>)| {
+            let overlaps = |of: &Range<u64>| of.start.max(lacking.start) < of.end.min(lacking.end);
+            let tail = self.all.get(name).map_or(0..0, |held| held.tail_start()..held.end);
+            // Memory holds only the end of a log.
+            let stays = tail.end == lacking.end;
+            if !stays && overlaps(&tail) || confirmed.get(name.as_bytes()).is_some_and(overlaps) {
+                Shortfall::Confirmed
+            } else if stays && tail.start <= lacking.start {
+                Shortfall::Unwritten
+            } else {
+                Shortfall::Missing
+            }
+        };
+        lacking.iter().map(of_log).max().unwrap_or(Shortfall::Unwritten)
     }
 
     /// The logs that have changed since the last [`Logs::take_changed`].
@@ -222,6 +251,21 @@ impl Logs {
     pub(super) fn touch(&mut self, name: Name) {
         self.changed.insert(name);
     }
+}
+
+/// The appends of entries: the log, the first offset, and the records.
+fn appends(entries: &[Bytes]) -> impl Iterator<Item = (Bytes, u64, Vec<Record>)> {
+    entries.iter().cloned().flat_map(|mut entry| {
+        std::iter::from_fn(move || {
+            loop {
+                if *entry.first()? == op::NOTHING {
+                    entry = entry.slice(1..);
+                } else if let (name, Op::Append { first, records }) = op::take_op(&mut entry)? {
+                    return Some((name, first, records));
+                }
+            }
+        })
+    })
 }
 
 /// Gives any bytes to the parsers of a mirror, for fuzzing.

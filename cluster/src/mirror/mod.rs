@@ -27,11 +27,12 @@ use crate::group::Machine;
 use crate::id::{CopyId, Position, ShardId};
 use crate::net::{Guest, Running};
 use crate::planted::{self, Fault};
+use crate::witness::Shortfall;
 use bytes::Bytes;
 use files::Local;
 use logs::{List, Logs, Name};
-use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
+use plimsoll::{Level, Node};
 use repair::Damage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -353,25 +354,39 @@ impl Replica {
     fn needed(&self) -> Result<(&Arc<Mirror>, MutexGuard<'_, State>), String> {
         self.current().ok_or_else(|| "this node has a later copy, or no such shard".to_owned())
     }
+
+    fn replace(&self, list: &Bytes, keeps: bool) -> Result<Option<u64>, String> {
+        let (mut logs, (mirror, mut state)) = (Logs::new(List::decode(list)?), self.needed()?);
+        mirror.end_lead(&mut state);
+        let mut old = state.logs.take().filter(|_| keeps).unwrap_or_default();
+        let needed = logs
+            .take_tails(|name| old.all.remove(name), |name| state.written_to(name))
+            .then_some(state.last_large);
+        (state.logs, state.target, state.restored_at) = (Some(logs), None, SystemClock.elapsed());
+        state.gone.clear();
+        // A round of writing that is under way must not vouch for what comes.
+        (state.written, state.last_large) = (state.applied, needed.unwrap_or(0));
+        state.applied += 1;
+        mirror.write.notify_one();
+        Ok(needed)
+    }
 }
 
 impl Machine for Replica {
     fn restore(&mut self, _: Position, list: &Bytes) -> Result<(), String> {
-        let (logs, (mirror, mut state)) = (Logs::new(List::decode(list)?), self.needed()?);
-        mirror.end_lead(&mut state);
-        (state.logs, state.target, state.restored_at) = (Some(logs), None, SystemClock.elapsed());
-        state.gone.clear();
-        // What was in memory is gone. A round of writing that is under way must not vouch for what comes.
-        (state.written, state.last_large) = (state.applied, 0);
-        state.applied += 1;
-        mirror.write.notify_one();
-        Ok(())
+        self.replace(list, false).map(drop)
+    }
+
+    fn restore_keeping(&mut self, _: Position, list: &Bytes) -> Result<Option<u64>, String> {
+        self.replace(list, true)
     }
 
     fn recover(&mut self, kept: &[Bytes]) {
         let Some((mirror, mut state)) = self.current() else { return };
         let State { logs: Some(logs), locals, .. } = &mut *state else { return };
         logs.recover(kept, |name| locals.get(name).map_or(0, |local| local.end));
+        // As for a restore.
+        state.applied += 1;
         mirror.write.notify_one();
     }
 
@@ -442,6 +457,23 @@ impl Machine for Replica {
             .iter_mut()
             .for_each(|of| of.lacking.retain(|name, _| lacking.contains_key(name)));
         is_ready
+    }
+
+    fn shortfall(&self, unapplied: &[Bytes]) -> Option<Shortfall> {
+        let is_short = self.mirror.as_ref()?.is_at(Level::Hard);
+        let (mirror, state) =
+            self.current().filter(|(_, state)| is_short && state.fetch_trouble.is_some())?;
+        let (logs, (_, lacking)) = (state.logs.as_ref()?, state.lacking());
+        let is_small = |(name, _): &(Name, _)| (mirror.layout.is_small)(name);
+        (state.target.is_some() && !lacking.iter().any(is_small))
+            .then(|| logs.shortfall(&lacking, unapplied))
+    }
+
+    fn lacks_data(&self) -> bool {
+        let Some((_, state)) = self.current() else { return true };
+        state.logs.as_ref().is_none_or(|logs| {
+            logs.all.iter().any(|(name, held)| held.has_gap(state.written_to(name)))
+        })
     }
 
     fn is_full(&self) -> bool {

@@ -142,7 +142,7 @@ impl Mirror {
             .map_or(Ok(()), |of| Err(of.why.clone()))
     }
 
-    fn is_at(&self, level: Level) -> bool {
+    pub(super) fn is_at(&self, level: Level) -> bool {
         self.engine.pressure().disks.iter().any(|disk| disk.level >= level)
     }
 

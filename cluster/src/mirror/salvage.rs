@@ -8,6 +8,7 @@ use crate::identity::Identity;
 use crate::member::Agreed;
 use crate::meta::Journal;
 use crate::store::Store;
+use crate::witness::Witnesses;
 use plimsoll::Node;
 
 /// The newest copy of a shard. Its lead only reads.
@@ -68,10 +69,11 @@ fn replay(
     Ok(())
 }
 
-/// Gives `take` the copies of a group, the newest first, until one can be read.
+/// Gives `take` the copies of a group, the newest first and witnesses last, until one can be read.
 fn newest<T>(
     nodes: &[Node],
     group: GroupId,
+    witnesses: &Witnesses,
     mut take: impl FnMut(usize, LogId, Position, Store) -> Result<T, String>,
 ) -> Result<T, String> {
     let (mut copies, mut why) = (Vec::new(), "no directory has a copy".to_owned());
@@ -90,7 +92,12 @@ fn newest<T>(
             None => {}
         }
     }
-    copies.sort_by_key(|(_, _, last, _)| std::cmp::Reverse((last.term, last.index)));
+    copies.sort_by_cached_key(|(at, log, last, _)| {
+        let seat = Identity::seat_of(&nodes[*at]).ok().flatten();
+        let is_witness =
+            seat.is_some_and(|seat| witnesses.contains(CopyId { node: seat.node, ..log.copy }));
+        (is_witness, std::cmp::Reverse((last.term, last.index)))
+    });
     for (at, log, last, store) in copies {
         match take(at, log, last, store) {
             Ok(taken) => return Ok(taken),
@@ -116,14 +123,15 @@ pub fn salvage(nodes: &[Node], layout: Layout) -> Result<Salvaged, String> {
     } else if clusters.windows(2).any(|pair| pair[0] != pair[1]) {
         return Err("the directories belong to different clusters".to_owned());
     }
-    let journal = newest(nodes, GroupId::Meta, |at, log, _, store| {
+    let meta = newest(nodes, GroupId::Meta, &Witnesses::default(), |at, log, _, store| {
         let mut agreed = Agreed::new(NodeId(0));
-        replay(&nodes[at], log, store, &mut agreed).map(|()| agreed.meta.journal)
+        replay(&nodes[at], log, store, &mut agreed).map(|()| agreed.meta)
     });
-    let journal = journal.map_err(|why| format!("the list of queues is lost: {why}"))?;
+    let meta = meta.map_err(|why| format!("the list of queues is lost: {why}"))?;
     let mirrors = Vec::from_iter(nodes.iter().map(|node| Mirrors::open(node, layout)));
     let shard = |shard| {
-        newest(nodes, GroupId::Shard(shard), |node, log, last, store| {
+        let group = GroupId::Shard(shard);
+        newest(nodes, group, &Witnesses::of(&meta, group), |node, log, last, store| {
             let mirrors = mirrors[node].clone()?;
             let mut replica = mirrors.machine(shard, log.copy);
             replay(&nodes[node], log, store, &mut replica)?;
@@ -133,5 +141,6 @@ pub fn salvage(nodes: &[Node], layout: Layout) -> Result<Salvaged, String> {
             Ok(SalvagedCopy { node, last, lead, _mirrors: mirrors })
         })
     };
-    Ok(Salvaged { journal, shards: (0..layout.shards).map(ShardId).map(shard).collect() })
+    let shards = (0..layout.shards).map(ShardId).map(shard).collect();
+    Ok(Salvaged { journal: meta.journal, shards })
 }

@@ -126,3 +126,35 @@ fn passing_over_records_must_save_more_than_the_file_that_is_lost() {
     held.forget_before(81);
     assert_eq!(held.saved_by_truncating(90, 0..80, 64_000), 9_000, "it has a gap already");
 }
+
+#[test]
+fn only_the_sole_witness_gives_up_records_that_it_has_confirmed() {
+    use crate::witness::{Taking::*, Witnesses};
+    let append = |first| {
+        let (mut entry, records) = (vec![op::NOTHING], (0..5).map(|_| (0, NewRecord::new(b"x"))));
+        op::put_append(&mut entry, &LogName::new("a").unwrap(), first, records);
+        Bytes::from(entry)
+    };
+    // Records 10 to 15 are only in its Raft log.
+    let mut logs = Logs::new(List { version: 1, logs: [("a".to_owned(), 0..10)].into() });
+    logs.apply(2, append(10), |_| ()).unwrap();
+    let [me, other] = [1, 2].map(|node| CopyId { node: NodeId(node), since: 1 });
+    let listed = |copy| Witnesses([(copy, Position::default())].into());
+    for (lacking, unapplied, shortfall, beside_another) in [
+        (10..15, vec![], Shortfall::Unwritten, Some(KeepsEntries)),
+        (10..15, vec![append(15)], Shortfall::Unwritten, Some(KeepsEntries)),
+        (5..15, vec![], Shortfall::Missing, Some(KeepsEntries)),
+        (15..30, vec![], Shortfall::Missing, Some(KeepsEntries)),
+        (20..30, vec![append(15)], Shortfall::Missing, Some(KeepsEntries)),
+        (14..30, vec![], Shortfall::Confirmed, None),
+        (19..30, vec![append(15)], Shortfall::Confirmed, None),
+    ] {
+        assert_eq!(
+            logs.shortfall(&[("a".into(), lacking.clone())], &unapplied),
+            shortfall,
+            "{lacking:?}"
+        );
+        assert_eq!(listed(other).allow(me, shortfall), beside_another);
+        assert_eq!(listed(me).allow(me, shortfall), Some(FreesEntries));
+    }
+}

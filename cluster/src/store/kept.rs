@@ -26,14 +26,13 @@ impl Kept {
                     .extend((!is_change && !data.is_empty()).then(|| (at.index, data.into())));
                 self.commit = self.commit.max(commit);
             }
-            // The machine had all its data before it took that.
-            Item::Snapshot { is_received: true, .. } => self.entries.clear(),
+            Item::Snapshot { is_received: true, .. } => self.skip(),
             Item::Snapshot { .. } => {}
         }
         Ok(())
     }
 
-    /// Records were freed here. They may have voided entries that were not committed.
+    /// Records were freed here, or a snapshot was received. That may have voided entries that were not committed.
     pub(crate) fn skip(&mut self) {
         self.entries.split_off(&self.commit.saturating_add(1));
         self.assembler = Assembler::default();

@@ -57,7 +57,7 @@ impl Loader {
                 return Err(damaged(offset, "an index is out of range"));
             }
             Item::Entry { at, commit, is_change } => {
-                self.put(at, offset)?;
+                self.put(at, offset, data.len())?;
                 self.changes.truncate(self.changes.partition_point(|index| *index < at.index));
                 self.changes.extend(is_change.then_some(at.index));
                 self.commit = self.commit.max(commit);
@@ -74,7 +74,7 @@ impl Loader {
         Ok(())
     }
 
-    fn put(&mut self, at: Position, offset: u64) -> Result<(), Unreadable> {
+    fn put(&mut self, at: Position, offset: u64, len: usize) -> Result<(), Unreadable> {
         // The log may begin with entries that are void: files are freed whole.
         if self.places.is_empty() || at.index < self.first {
             self.first = at.index;
@@ -83,7 +83,7 @@ impl Loader {
         if kept > self.places.len() {
             return Err(damaged(offset, "entries are missing"));
         }
-        let place = Place { term: at.term, offset };
+        let place = Place::new(at.term, offset, len, self.places.range(..kept).next_back());
         if planted::is(Fault::LaterEntriesNotVoid) && kept < self.places.len() {
             self.places[kept] = place;
             return Ok(());

@@ -29,6 +29,15 @@ use std::collections::VecDeque;
 struct Place {
     term: u64,
     offset: u64,
+    /// The bytes of its data, and their sum over the entries before it, from any start.
+    len: u64,
+    sum: u64,
+}
+
+impl Place {
+    fn new(term: u64, offset: u64, len: usize, last: Option<&Self>) -> Self {
+        Self { term, offset, len: len as u64, sum: last.map_or(0, |last| last.sum + last.len) }
+    }
 }
 
 /// It shows what is staged, whether that is durable yet or not.
@@ -112,6 +121,14 @@ impl Store {
         before.or_else(|| self.place(index).map(|place| place.term))
     }
 
+    /// What the entries after one index weigh, up to another. 0 unless the log has them all.
+    pub(crate) fn bytes_between(&self, after: u64, to: u64) -> u64 {
+        let ends = self.place(after + 1).zip(self.place(to)).filter(|_| after < to);
+        ends.map_or(0, |(first, last)| {
+            (last.sum + last.len).saturating_sub(first.sum) + (to - after) * weight(&Bytes::new())
+        })
+    }
+
     /// The entries from `index` on, if they are in memory.
     pub(crate) fn cached(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
         let from = nth(index, self.cache.front()?.at.index)?;
@@ -149,7 +166,12 @@ impl Store {
             self.commit = self.commit.max(commit.min(at.index - 1));
         }
         self.places.truncate(nth(at.index, self.first_index()).unwrap_or(0));
-        self.places.push_back(Place { term: at.term, offset: self.writer.end() });
+        self.places.push_back(Place::new(
+            at.term,
+            self.writer.end(),
+            entry.data.len(),
+            self.places.back(),
+        ));
         let commit = self.commit.min(at.index - 1);
         self.writer.stage(Item::Entry { at, commit, is_change }.records(&entry.data));
         while let Some(void) = self.cache.pop_back_if(|last| last.at.index >= at.index) {
@@ -173,13 +195,13 @@ impl Store {
         }
     }
 
-    /// Takes a snapshot from the leader in the place of all entries.
-    pub(crate) fn install(&mut self, snapshot: Snapshot) {
+    /// Takes a snapshot from the leader in the place of all entries. `keeps_earlier` is as for [`Self::compact`].
+    pub(crate) fn install(&mut self, snapshot: Snapshot, keeps_earlier: bool) {
         self.places.clear();
         self.evict(u64::MAX, 0);
         self.before = snapshot.at;
         let needed = self.stage_snapshot(snapshot, true);
-        self.writer.free_then(needed, false);
+        self.writer.free_then(needed, keeps_earlier);
     }
 
     /// Ends the part that has the entries up to `applied`, so that they can stay while later ones are freed.

@@ -181,6 +181,11 @@ impl Balance {
         }
     }
 
+    /// The same while another replica's disk is full. Of its reserve, only the claim and the shared part are known.
+    pub(crate) fn snapshot_max_of_follower(&self, needs: &Needs) -> u64 {
+        needs.later + self.buys(self.shared() / LEADERS / 2)
+    }
+
     /// The largest snapshot that the reserve may grow for.
     pub(crate) fn growth_max(&self) -> u64 {
         if self.is_disk_full() { 0 } else { self.buys(self.reserve.disk_free / 4) }

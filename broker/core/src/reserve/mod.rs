@@ -39,6 +39,8 @@ struct State {
     catalogue: u64,
     /// The same at this node's first write on a full disk.
     catalogue_before: Option<u64>,
+    /// The reserve of another node is low.
+    is_peer_low: bool,
     /// What the engine was asked for, and when that was last needed.
     target: (u64, Duration),
 }
@@ -69,6 +71,14 @@ impl Account {
 
     pub(crate) fn claims(&self) -> BTreeMap<u8, Claim> {
         self.state().claims.clone()
+    }
+
+    pub(crate) fn is_peer_low(&self) -> bool {
+        self.state().is_peer_low
+    }
+
+    pub(crate) fn set_peer_low(&self, is_low: bool) {
+        self.state().is_peer_low = is_low;
     }
 
     pub(crate) fn set_catalogue(&self, records: usize) {

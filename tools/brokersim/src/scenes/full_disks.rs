@@ -1,7 +1,8 @@
 //! Another program holds all disks at 0 bytes, from just after a publish on. Receives, extends, retries, acks and purges go on
-//! while schedules are due.
+//! while schedules are due, and while each node in turn is away.
 
 use super::storm::hold_full;
+use super::witness::leave;
 use crate::clients::{declare, fill};
 use crate::cluster::{Cluster, client};
 use crate::os::BALANCER;
@@ -43,10 +44,24 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
     let nodes = cluster.shuffled(chance);
     hold_full(&nodes, 0, async {
         wait::millis(1_500).await;
-        for _ in 0..if chance.u8(..3) == 0 { ROUNDS } else { ROUNDS / 10 } {
-            let extend = async || done(client.extend("full:held", &receipts, LEASE).await);
-            let results = until("an extend works on full disks", 30, extend).await;
-            assert!(results.iter().all(|of| *of == Settled::Done), "an extend gets {results:?}");
+        let mut extend = async |rounds| {
+            for _ in 0..rounds {
+                let extend = async || done(client.extend("full:held", &receipts, LEASE).await);
+                let results = until("an extend works on full disks", 30, extend).await;
+                assert!(
+                    results.iter().all(|of| *of == Settled::Done),
+                    "an extend gets {results:?}"
+                );
+            }
+        };
+        extend(if chance.u8(..3) == 0 { ROUNDS } else { ROUNDS / 10 }).await;
+        if chance.bool() {
+            // The others free the entries that it lacks, so it needs a snapshot, and cannot write the last messages.
+            for node in &nodes {
+                leave(node, chance).await;
+                extend(ROUNDS / 10).await;
+                node.start();
+            }
         }
         let retries = receipts.split_off(receipts.len().saturating_sub(RETRIES));
         let nack = async || done(client.nack_after("full:held", &retries, 2_000).await);

@@ -6,6 +6,7 @@ mod identity;
 mod schedules;
 mod service;
 pub(crate) mod storm;
+mod witness;
 
 use crate::clients::queues::Queues;
 use crate::cluster::Cluster;
@@ -22,7 +23,7 @@ pub(crate) enum Scene {
     DamagedFiles,
     /// A file of a backlog is damaged while its node runs
     BitRot,
-    /// Workers go on while all disks are at 0 bytes, also after a restart
+    /// Workers go on while one disk or all are at 0 bytes, also through restarts
     FullDisks,
     /// Two nodes cannot reach each other for long
     BrokenLink,
@@ -63,6 +64,7 @@ impl Scene {
             Self::LostEntries => damage::while_down(cluster, backlog, true, chance).await,
             Self::DamagedFiles => damage::while_down(cluster, backlog, false, chance).await,
             Self::BitRot => damage::while_running(cluster, backlog, chance).await,
+            Self::FullDisks if chance.bool() => witness::play(cluster, chance).await,
             Self::FullDisks => full_disks::play(cluster, chance).await,
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,

@@ -1,4 +1,5 @@
-//! Only a shard's leader knows its state, and every replica needs room for its snapshots. So each node asks the others for their claims.
+//! Only a shard's leader knows its state, and every replica needs room for its snapshots. So each node asks the others for their claims,
+//! and whether their reserves are low.
 
 use super::Cluster;
 use crate::reserve::{Account, Claim};
@@ -14,11 +15,12 @@ const EVERY: Duration = Duration::from_secs(1);
 pub(super) fn serve(cluster: &Cluster, responder: Responder) {
     let all = cluster.account.get().map(|account| account.claims()).unwrap_or_default();
     let own = Vec::from_iter(all.into_iter().filter(|(shard, _)| cluster.serves(*shard)));
-    responder.finish(Packet::of(&own), None);
+    let is_low = cluster.account.get().is_some_and(|account| account.balance().is_low(0));
+    responder.finish(Packet::of(&(own, is_low)), None);
 }
 
 /// A node of an earlier version refuses the call.
-async fn ask(cluster: &Cluster, peer: Peer) -> Option<Vec<(u8, Claim)>> {
+async fn ask(cluster: &Cluster, peer: Peer) -> Option<(Vec<(u8, Claim)>, bool)> {
     let mut call = Packet::default();
     call.push(METHOD);
     timeout(EVERY, cluster.rpc.call(&peer, Lane::Other, call)).await.ok()?.ok()?.take_json().ok()
@@ -28,9 +30,9 @@ pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
     cluster.reaches_format(2).await;
     loop {
         let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;
-        for (shard, claim) in
-            replies.into_iter().flatten().flatten().filter(|(shard, _)| !cluster.serves(*shard))
-        {
+        account.set_peer_low(replies.iter().flatten().any(|(_, is_low)| *is_low));
+        let claims = replies.into_iter().flatten().flat_map(|(claims, _)| claims);
+        for (shard, claim) in claims.filter(|(shard, _)| !cluster.serves(*shard)) {
             account.set_claim(shard, claim);
         }
         sleep(EVERY).await;

@@ -39,9 +39,11 @@ fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail
     let (balance, needs) = (shard.funds.balance, &mut shard.funds.needs);
     let max =
         if planted!("snapshot_ignores_reserve") { u64::MAX } else { balance.snapshot_max(needs) };
-    let within = |detail| {
-        Some((shard.state.snapshot_within(detail, max.max(balance.growth_max()))?, detail))
+    let limit = match shard.funds.is_follower_full {
+        true => balance.snapshot_max_of_follower(needs),
+        false => max.max(balance.growth_max()),
     };
+    let within = |detail| Some((shard.state.snapshot_within(detail, limit)?, detail));
     let Some((parts, detail)) = [Detail::All, Detail::Times].into_iter().find_map(within) else {
         return balance
             .fits_smallest(size(&least), shard.journal.log().room())
@@ -132,7 +134,7 @@ impl Reclaimer {
         // The space of moved messages comes back even if nothing else happens.
         let frees = since.first().is_some_and(|base| *base <= oldest);
         let moved = shard.unmoved.is_used() && frees && written >= last_bytes * SNAPSHOT_TIMES;
-        let is_due = match shard.funds.balance.is_disk_full() {
+        let is_due = match shard.funds.is_any_disk_full() {
             true => frees && self.is_due_on_full_disk(shard),
             false => long || many || moved || shard.funds.is_reduced,
         };
@@ -180,7 +182,7 @@ impl Reclaimer {
         self.snapshot.waiting = match choose(shard, may_wait) {
             Some((parts, detail)) => {
                 // The details are written as soon as there is space again.
-                shard.funds.is_reduced = detail < Detail::All && balance.is_disk_full();
+                shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full();
                 self.write_snapshot(shard, parts);
                 None
             }

@@ -4,6 +4,7 @@ use super::{Shard, Sink};
 use crate::api::Fault;
 use crate::reserve::{Balance, Class, Needs};
 use plimsoll::types::SizeClass;
+use plimsoll_cluster::mirror::Lead;
 use std::time::Duration;
 
 /// The pause between two counts of the state, for each queue.
@@ -22,6 +23,8 @@ pub(crate) struct Funds {
     /// See [`Balance::is_low`] and [`Balance::used_up`].
     pub(crate) is_low: bool,
     pub(crate) used_up: Option<u64>,
+    /// This disk has room, and that of a replica which gets the events has none.
+    pub(crate) is_follower_full: bool,
     /// Memory has details that were left out of the log.
     pub(crate) is_reduced: bool,
     /// Commands wait until files are freed.
@@ -29,6 +32,12 @@ pub(crate) struct Funds {
     /// With so many bytes of events in the journal, the next tick is due at once.
     pub(crate) check_at: Option<u64>,
     count_at: Duration,
+}
+
+impl Funds {
+    pub(crate) fn is_any_disk_full(&self) -> bool {
+        self.is_follower_full || self.balance.is_disk_full()
+    }
 }
 
 impl<D: Sink> Shard<D> {
@@ -74,8 +83,10 @@ impl<D: Sink> Shard<D> {
         let account = &self.shared.account;
         funds.balance = account.set_claim(self.layout.shard, account.balance().claim(&funds.needs));
         (funds.is_low, funds.used_up) = (funds.balance.is_low(room), funds.balance.used_up(room));
-        funds.check_at =
-            funds.balance.is_disk_full().then(|| self.journal.event_bytes() + CHECK_BYTES);
+        funds.is_follower_full =
+            !funds.balance.is_disk_full() && self.store.lead().is_some_and(Lead::has_full_follower);
+        funds.is_low |= funds.is_follower_full && account.is_peer_low();
+        funds.check_at = funds.is_any_disk_full().then(|| self.journal.event_bytes() + CHECK_BYTES);
     }
 
     /// Refuses a request whose events the reserve cannot pay for.

@@ -1,0 +1,91 @@
+//! One replica misses a backlog, because its disk is full. It then stands in for each of the other two in turn.
+
+use super::service::shard_of;
+use super::storm::hold_full;
+use crate::clients::{declare, fill, receipts};
+use crate::cluster::{Cluster, client, items};
+use crate::node::Node;
+use crate::os::BALANCER;
+use crate::wait::{self, done, until};
+use brokerlab::client::{Answer, Publish, Receive};
+use fastrand::Rng;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const QUEUE: &str = "full:missed";
+/// Messages that the full replica has confirmed and could not write, and those that it has missed.
+const EARLY: usize = 20;
+const MISSED: usize = 100;
+
+pub(super) async fn leave(node: &Node, chance: &mut Rng) {
+    if chance.bool() { node.stop().await } else { node.crash(chance) }
+}
+
+/// Settles messages until so many have come. With `error` it gives them back, which makes many bytes of events.
+async fn work(seen: &mut BTreeSet<u64>, count: usize, error: Option<&str>) {
+    let (mut client, ask) =
+        (client(BALANCER), Receive { lease: Some(Duration::from_secs(5)), ..Receive::now(16) });
+    until("workers go on with a full replica and one other", 90, async || {
+        while seen.len() < count { let (messages, _) = done(client.receive(QUEUE, &ask).await)?;
+        seen.extend(messages.iter().map(|message| message.id));
+        match error {
+            _ if messages.is_empty() => return Err(format!("{} of {count} have come", seen.len())),
+            None => drop(done(client.settle(QUEUE, "ack", &receipts(&messages)).await)?),
+            Some(error) => {
+                for (nth, receipt) in receipts(&messages).iter().enumerate() {
+                    let nack = json!({ "receipts": [receipt], "delay_ms": 10_000, "error": format!("{nth} {error}") });
+                    done(client.call(http::Method::POST, &format!("/api/v1/queue/{QUEUE}/nack"), &nack).await)?;
+                }
+            }
+        }
+        } Ok(())
+    })
+    .await;
+}
+
+pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
+    declare(QUEUE, json!({})).await;
+    let (shard, view) = (shard_of(QUEUE).await, cluster.healthy().await);
+    let copies = items(&view["shards"][shard]["copies"]);
+    let mut nodes = Vec::from_iter(copies.filter_map(|copy| cluster.numbered(&copy["node"])));
+    chance.shuffle(&mut nodes);
+    let [full, first, second] = nodes[..] else { panic!("a shard has three replicas") };
+    fill(QUEUE, EARLY).await;
+    hold_full(&[full], 0, async {
+        wait::millis(1_500).await;
+        let mut client = client(BALANCER);
+        for nth in 0..MISSED {
+            let message = Publish {
+                payload: vec![b'x'; 6_000].into(),
+                key: Some(format!("late {nth}")),
+                ..Publish::default()
+            };
+            until("publishes resume without a full replica", 90, async || {
+                done(client.publish(QUEUE, &message).await)
+            })
+            .await;
+        }
+        // It may not know yet that the last ones are committed.
+        leave(first, chance).await;
+        let mut acknowledged = BTreeSet::new();
+        work(&mut acknowledged, EARLY / 2, None).await;
+        let rest = EARLY + MISSED - acknowledged.len();
+        work(&mut BTreeSet::new(), rest, Some(&"x".repeat(900))).await;
+        let refused = client.publish(QUEUE, &Publish::default()).await;
+        assert!(
+            !matches!(refused, Answer::Done(_)),
+            "a publish takes the reserve of a full replica"
+        );
+        if chance.bool() {
+            leave(full, chance).await;
+            full.start();
+        }
+        // Now the full replica has the longest log, and only the other one has the messages.
+        leave(second, chance).await;
+        first.start();
+        work(&mut acknowledged, EARLY + MISSED, None).await;
+        second.start();
+    })
+    .await;
+}
