@@ -10,12 +10,14 @@
 //! - No call follows a symbolic link in its last component.
 
 mod os;
+mod pins;
 mod probe;
 #[cfg(feature = "sim")]
 pub mod sim;
 
 pub use crate::error::is_no_space;
 pub use os::{OsFileSystem, allocator_bytes};
+pub(crate) use pins::{is_pin, widen};
 pub use probe::reserves;
 
 use std::ffi::OsString;

@@ -7,7 +7,7 @@ use super::tree::{finding, refused, special};
 use crate::format::header::{Header, HeaderError};
 use crate::format::layout::ClassSizes;
 use crate::format::name::SEGMENT_SUFFIX;
-use crate::fs::{FileKind, FileSystem};
+use crate::fs::{FileKind, FileSystem, is_pin};
 use crate::types::Generation;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -123,7 +123,7 @@ pub(super) fn look_at_spares(
         Vec::new()
     });
     let mut spares = Vec::new();
-    for entry in entries {
+    for entry in entries.iter().filter(|entry| !is_pin(entry)) {
         let path = dir.join(&entry.name);
         if let Some(finding) = special(&path, entry.kind) {
             findings.push(finding);

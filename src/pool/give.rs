@@ -5,10 +5,10 @@ use super::make::remove;
 use super::shelf::Shelf;
 use super::stamp::{self, Unfit};
 use crate::format::header::Header;
-use crate::fs::is_no_space;
+use crate::fs::{is_no_space, widen};
 use crate::planted::{self, Fault};
-use crate::segment::{GivenUp, Reuse};
-use crate::types::SizeClass;
+use crate::segment::{GivenUp, Reuse, SegmentSource};
+use crate::types::{SizeClass, WriteClass};
 use std::io;
 use std::path::Path;
 
@@ -51,7 +51,14 @@ impl Shelf {
 
     fn rename_out(&self, path: &Path, class: SizeClass) -> io::Result<GivenUp> {
         let name = self.name();
-        match self.fs.rename(path, &name) {
+        let mut renamed = self.fs.rename(path, &name);
+        // A few spares now, or every file that comes back from now on.
+        if renamed.as_ref().is_err_and(is_no_space)
+            && widen(&*self.fs, &self.dir, || self.make_room(WriteClass::Recovery))
+        {
+            renamed = self.fs.rename(path, &name);
+        }
+        match renamed {
             Ok(()) => {
                 self.with(|state| state.books[self.at].counters.given_up += 1);
                 Ok(GivenUp { kept: Some((name, class)) })

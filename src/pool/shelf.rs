@@ -22,7 +22,7 @@ use super::{Bell, Last};
 use crate::clock::Clock;
 use crate::format::layout::ClassSizes;
 use crate::format::name::SEGMENT_SUFFIX;
-use crate::fs::{FileKind, FileSystem};
+use crate::fs::{FileKind, FileSystem, is_pin};
 use crate::planted::{self, Fault};
 use crate::segment::{GivenUp, Reuse, SegmentSource, Spare, TakeError, Want};
 use crate::types::{Generation, SizeClass, WriteClass};
@@ -74,7 +74,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shelf {
-    /// Looks at what an earlier life left in `dir`: spares are to be stamped again, anything else goes.
+    /// Looks at what an earlier life left in `dir`: spares are to be stamped again, pins stay, anything else goes.
     ///
     /// # Errors
     /// Of listing the directory.
@@ -132,7 +132,7 @@ impl Shelf {
                         Err(unfit) => self.delete(&path, &unfit),
                     }
                 }
-                _ if planted::is(Fault::UnfinishedNotRemoved) => {}
+                _ if is_pin(&entry) || planted::is(Fault::UnfinishedNotRemoved) => {}
                 // It was being made, or is a link, which is removed and not followed. What cannot be removed keeps no node
                 // from starting.
                 _ => {

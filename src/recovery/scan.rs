@@ -8,7 +8,7 @@ use crate::format::checkpoint::Checkpoint;
 use crate::format::header::{Header, HeaderError, InUse, Origin};
 use crate::format::name::parse_segment_file;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, SECTOR_LEN};
-use crate::fs::{DirEntry, File, FileKind, FileSystem};
+use crate::fs::{DirEntry, File, FileKind, FileSystem, is_pin};
 use crate::planted::{self, Fault};
 use crate::types::{LogId, Offset};
 use std::path::{Path, PathBuf};
@@ -71,6 +71,7 @@ pub(super) fn gather(fs: &dyn FileSystem, dir: &Path) -> Result<Gathered, Recove
         let path = dir.join(&entry.name);
         match classify(entry) {
             Name::Directory => gathered.folder = Some(path),
+            Name::Temporary if is_pin(entry) => {}
             Name::Temporary => gathered.temporary.push(path),
             Name::Link => return Err(RecoverError::Link { path }),
             Name::Foreign => return Err(RecoverError::Foreign { path }),

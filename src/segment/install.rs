@@ -2,7 +2,7 @@
 
 use super::{SegmentSource, Spare};
 use crate::format::header::Header;
-use crate::fs::{FileSystem, Write, is_no_space};
+use crate::fs::{FileSystem, Write, is_no_space, widen};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -23,9 +23,11 @@ pub fn rename_in(
     spare: &Spare,
     to: &Path,
 ) -> io::Result<()> {
-    for _ in 0..SPARES_FOR_A_NAME {
+    let make_room = || source.make_room(spare.purpose);
+    let widened = || to.parent().is_some_and(|dir| widen(fs, dir, make_room));
+    for tried in 0..SPARES_FOR_A_NAME {
         match fs.rename(&spare.path, to) {
-            Err(error) if is_no_space(&error) && source.make_room(spare.purpose) => {}
+            Err(error) if is_no_space(&error) && (tried == 0 && widened() || make_room()) => {}
             other => return other,
         }
     }

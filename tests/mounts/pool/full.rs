@@ -4,6 +4,8 @@ use crate::pool::lab::{End, Generations, Journal, Lab, is_refused_for_space, opt
 use crate::pool::or_skip;
 use plimsoll::WriteClass::{self, Acknowledge, Publish};
 use plimsoll::fs::{FileSystem, OsFileSystem};
+use plimsoll::inspect::{self, Depth, Outcome};
+use std::io::Write;
 use std::path::Path;
 use testkit::mounts::Mount;
 use testkit::until_long;
@@ -159,4 +161,37 @@ fn i9_at_no_free_blocks_the_directories_of_xfs_grow_of_what_is_kept_back() {
     lab.check();
     lab.restart(End::Dropped);
     lab.check();
+}
+
+/// XFS frees the blocks of a directory that files leave, and to get one back costs several reserved files.
+#[test]
+fn i9_reserved_files_cycle_on_a_full_xfs_and_none_is_lost() {
+    let name = "i9_reserved_files_cycle_on_a_full_xfs_and_none_is_lost";
+    let Some(mount) = or_skip(name, Mount::xfs(320 << 20)) else { return };
+    let mut lab = Lab::open(&[&mount.path().join("data")], options());
+    lab.add("events", 0).publish(Acknowledge, 1, 100).unwrap();
+    until_long("what is kept back", || (lab.pool(0).kept_back_missing == 0).then_some(()));
+    let other = std::fs::File::create_new(mount.path().join("other")).unwrap();
+    fill(mount.path());
+    let take_all = || while (&other).write(&[0xa5; 4096]).is_ok() {};
+    // Enough names for a second block of the log's directory, and to empty one among the spares.
+    let cycle = |lab: &mut Lab| {
+        let journal = lab.journal("events");
+        while journal.log.segments().len() < 120 {
+            take_all();
+            journal.publish(Acknowledge, 1, 30_000).unwrap();
+        }
+        while journal.truncate_one() > 0 {
+            take_all();
+        }
+        let stats = lab.pool(0);
+        stats.deleted_released + stats.deleted_not_renamed
+    };
+    let first = [(); 3].map(|()| cycle(&mut lab));
+    lab.restart(End::Dropped);
+    let later = [(); 3].map(|()| cycle(&mut lab));
+    assert_eq!(later, [0; 3], "files were deleted; before the restart {first:?}");
+    lab.check();
+    let report = inspect::node(&OsFileSystem, &mount.path().join("data"), Depth::Ends, &|| {});
+    assert_eq!(report.outcome, Outcome::Clean, "{report:?}");
 }

@@ -358,16 +358,18 @@ pub fn told(status: Option<ExitStatus>) -> String {
     status.map_or_else(|| "it does not end".to_owned(), |status| status.to_string())
 }
 
-/// Every file below a directory, as paths in it.
+/// Every file below a directory, as paths in it, but for the empty pins that the storage format allows.
 #[must_use]
 pub fn files(dir: &Path) -> BTreeSet<String> {
     let (mut found, mut folders) = (BTreeSet::new(), vec![dir.to_path_buf()]);
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
             let path = entry.path();
+            let is_pin = entry.file_name().as_encoded_bytes().starts_with(b"pin-")
+                && entry.metadata().is_ok_and(|found| found.len() == 0);
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 folders.push(path);
-            } else if let Ok(path) = path.strip_prefix(dir) {
+            } else if !is_pin && let Ok(path) = path.strip_prefix(dir) {
                 found.insert(path.display().to_string());
             }
         }
