@@ -1,6 +1,6 @@
 //! A full disk never stops a worker, whatever features are in use.
 
-use broker_tests::checks::full_disk::{Scale, check, check_keys};
+use broker_tests::checks::full_disk::{Scale, check, check_keys, check_late_throttles};
 use std::ops::Range;
 
 /// `BROKER_SEED` plays one seed in their place.
@@ -19,6 +19,11 @@ fn workers_go_on_with_all_features() {
 #[test]
 fn workers_go_on_with_the_shard_log() {
     play(1..2, Scale { messages: 1_500, ..Scale::SMALL });
+}
+
+#[test]
+fn a_broker_is_not_ready_while_a_low_reserve_holds_a_queue_back() {
+    check_late_throttles(Scale::SMALL).unwrap();
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl Observer {
 
     /// Tells all queues when the event log begins to take nothing, and when it takes events again.
     pub(crate) fn report_events_trouble(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
-        self.report_space(shard, shard.lacks_space().is_some());
+        self.report_space(shard, shard.refuses_workers());
         let fails = shard.events_trouble(now).is_some();
         if fails != self.events_fail {
             self.events_fail = fails;

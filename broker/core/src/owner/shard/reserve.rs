@@ -3,6 +3,7 @@
 use super::{Shard, Sink};
 use crate::api::Fault;
 use crate::reserve::{Balance, Class, Needs};
+use crate::state::Queue;
 use plimsoll::types::SizeClass;
 use plimsoll_cluster::mirror::Lead;
 use std::time::Duration;
@@ -101,6 +102,14 @@ impl<D: Sink> Shard<D> {
             Class::Bookkeeping if self.funds.used_up.is_none() => Ok(()),
             _ => self.shared.account.balance().admit(class, bytes, 0),
         }
+    }
+
+    /// Whether any queue holds ready messages back for lack of space.
+    pub(crate) fn refuses_workers(&self) -> bool {
+        let waits =
+            |queue: &Queue| queue.counts().ready > 0 && queue.deliveries_without_growth() == 0;
+        self.lacks_space().is_some()
+            || self.funds.is_low && self.state.queues().any(|(_, queue)| waits(queue))
     }
 
     /// Why no delivery can be written, for lack of space.
