@@ -1417,6 +1417,8 @@ def check_spares(directory, report):
     for name, path, kind in list_directory(directory):
         if kind != "file":
             report.add("foreign", path, f"is a {kind}")
+        elif name.startswith("pin-") and name.endswith(".tmp"):
+            report.add("unused", path, "keeps its directory from shrinking")
         elif not name.endswith(".seg"):
             report.add("unused", path, "a spare that was being made")
         else:

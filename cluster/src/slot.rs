@@ -338,9 +338,7 @@ impl<M: Machine> Slot<M> {
 
     /// What the receiver of a message has room for.
     fn fit(&mut self, message: Message, now: Duration) -> Option<Message> {
-        if self.log.group == GroupId::Meta && !planted::is(Fault::MetaGroupHeldBack)
-            || !matches!(message.body, Body::Append { .. } | Body::Snapshot(_))
-        {
+        if !matches!(message.body, Body::Append { .. } | Body::Snapshot(_)) {
             return Some(message);
         }
         if self.is_held_back(message.to, now) {
@@ -354,8 +352,9 @@ impl<M: Machine> Slot<M> {
     /// Gives the command that lists this copy as a witness, or ends that, if one is due.
     pub(crate) fn follow_witnesses(&mut self, meta: &Meta) -> Option<Command> {
         let Stage::Running(group) = &mut self.stage else { return None };
-        let at = group.follow_witnesses(Witnesses::of(meta, self.log.group), &self.machine);
-        Witnesses::change(meta, self.log.group, self.log.copy, at)
+        let GroupId::Shard(shard) = self.log.group else { return None };
+        let at = group.follow_witnesses(Witnesses::of(meta, shard), &self.machine);
+        Witnesses::change(meta, shard, self.log.copy, at)
     }
 
     /// Notes who leads, and tells the driver what it must know of a shard.

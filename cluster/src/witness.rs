@@ -2,7 +2,7 @@
 //!
 //! `docs/internals/cluster.md` explains why nothing confirmed is lost that way.
 
-use crate::id::{CopyId, GroupId, Position};
+use crate::id::{CopyId, Position, ShardId};
 use crate::meta::{Command, Meta};
 use crate::wire;
 use std::collections::BTreeMap;
@@ -25,35 +25,42 @@ pub(crate) enum Taking {
     KeepsEntries,
 }
 
-/// A group's witnesses, as the meta group knows them. Each has the last snapshot that it may have taken without data.
+/// A group's witnesses, as the meta group knows them.
 #[derive(Debug, Default)]
-pub(crate) struct Witnesses(pub(crate) BTreeMap<CopyId, Position>);
+pub(crate) struct Witnesses {
+    /// Each with the last snapshot that it may have taken without data.
+    pub(crate) all: BTreeMap<CopyId, Position>,
+    /// All copies run a version that follows these rules. A new format would show that too, and prevent a rollback.
+    pub(crate) are_supported: bool,
+    /// The shard is to have so many copies that a majority needs no witness.
+    pub(crate) may_grow: bool,
+}
 
-fn name(group: GroupId) -> Option<String> {
-    let GroupId::Shard(shard) = group else { return None };
-    Some(format!("witnesses/{}", shard.0))
+fn name(shard: ShardId) -> String {
+    format!("witnesses/{}", shard.0)
 }
 
 impl Witnesses {
-    pub(crate) fn of(meta: &Meta, group: GroupId) -> Self {
-        let read = || {
-            let GroupId::Shard(shard) = group else { return None };
-            let (value, placement) = (meta.values.get(&name(group)?)?, meta.shards.get(&shard)?);
-            let mut all = Self(wire::decode("a list of witnesses", &value.bytes).ok()?);
-            all.0.retain(|copy, _| !placement.has_retired(*copy));
-            Some(all)
-        };
-        read().unwrap_or_default()
+    pub(crate) fn of(meta: &Meta, shard: ShardId) -> Self {
+        let Some(placement) = meta.shards.get(&shard) else { return Self::default() };
+        let value = meta.values.get(&name(shard));
+        let mut all: BTreeMap<_, _> = value
+            .and_then(|value| wire::decode("a list of witnesses", &value.bytes).ok())
+            .unwrap_or_default();
+        all.retain(|copy, _| !placement.has_retired(*copy));
+        let mut nodes = placement.holders().filter_map(|copy| meta.nodes.get(&copy.node));
+        let are_supported = nodes.all(|node| !node.about.version.starts_with("0.2."));
+        Self { all, are_supported, may_grow: placement.copies.len() > 2 }
     }
 
     /// The command that enters a copy, or removes it. It fails if the list has changed meanwhile.
     pub(crate) fn change(
         meta: &Meta,
-        group: GroupId,
+        shard: ShardId,
         copy: CopyId,
         at: Option<Position>,
     ) -> Option<Command> {
-        let (Self(mut all), name) = (Self::of(meta, group), name(group)?);
+        let (mut all, name) = (Self::of(meta, shard).all, name(shard));
         let old = match at {
             Some(at) => all.insert(copy, at),
             None => all.remove(&copy),
@@ -66,13 +73,13 @@ impl Witnesses {
     }
 
     pub(crate) fn contains(&self, copy: CopyId) -> bool {
-        self.0.contains_key(&copy)
+        self.all.contains_key(&copy)
     }
 
     /// How a copy that lacks data may take a snapshot, once it is listed with that. A majority has committed the snapshot without it,
     /// and has all the data unless one of them is a witness too.
     pub(crate) fn allow(&self, copy: CopyId, shortfall: Shortfall) -> Option<Taking> {
-        match self.0.keys().all(|witness| *witness == copy) {
+        match self.all.keys().all(|witness| *witness == copy) {
             true => Some(Taking::FreesEntries),
             false => (shortfall < Shortfall::Confirmed).then_some(Taking::KeepsEntries),
         }

@@ -15,7 +15,10 @@ impl Group {
             return Some(message);
         };
         let lacking = self.store().bytes_between(after.index, self.applied.at.index);
-        if lacking <= room.max(latest.state.len() as u64) || self.is_too_large {
+        if lacking <= room.max(latest.state.len() as u64)
+            || self.is_too_large
+            || !self.witnesses.are_supported
+        {
             return Some(message);
         }
         let is_useful = latest.at.index > after.index && latest.members.contains(message.to);
@@ -57,10 +60,13 @@ impl Group {
         );
         let taking = match machine.shortfall(&unapplied)? {
             Shortfall::Unwritten => return Some(Taking::KeepsEntries),
+            _ if !self.witnesses.are_supported => return None,
+            // The leader may be removing a voter, and not know of this witness yet.
+            _ if !self.witnesses.may_grow && !machine.lacks_data() => return None,
             shortfall => self.witnesses.allow(self.me, shortfall)?,
         };
         let is_listed =
-            self.witnesses.0.get(&self.me).is_some_and(|at| at.index >= snapshot.at.index);
+            self.witnesses.all.get(&self.me).is_some_and(|at| at.index >= snapshot.at.index);
         self.unlisted = (!is_listed).then_some(snapshot.at);
         is_listed.then_some(taking)
     }
@@ -74,12 +80,12 @@ impl Group {
         // Data that a witness lacks may be in entries that this copy does not know to be committed. A witness that leads has freed
         // those entries, and could not tell it.
         let raft = &mut self.raw.raft;
-        for at in witnesses.0.values().filter(|_| !planted::is(Fault::WitnessCommitsNothing)) {
+        for at in witnesses.all.values().filter(|_| !planted::is(Fault::WitnessCommitsNothing)) {
             if raft.state == StateRole::Follower && raft.raft_log.match_term(at.index, at.term) {
                 raft.raft_log.commit_to(at.index);
             }
         }
-        let listed = witnesses.0.get(&self.me).copied();
+        let listed = witnesses.all.get(&self.me).copied();
         self.witnesses = witnesses;
         // Until it is past that snapshot, it may still take it.
         let is_witness = |at: &Position| {

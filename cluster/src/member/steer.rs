@@ -71,14 +71,22 @@ impl<M: Machine> Member<M> {
         let mut spread = is_chore_time.then_some(Reason::Spread(led.len()));
         for log in led {
             let GroupId::Shard(shard) = log.group else { continue };
-            let Some(leading @ (group, _)) = self.shards.get(&log).and_then(Slot::leading) else {
+            let Some(leading @ (group, lead)) = self.shards.get(&log).and_then(Slot::leading)
+            else {
                 continue;
             };
             // The shard may have been begun again elsewhere. A copy runs on until it knows that durably, and must not join the new ones.
             let placement = self.meta().shards.get(&shard).filter(|of| !of.has_retired(log.copy));
             let target = placement.map(|placement| placement.target());
             let step = self.next_step(leading, log, target.as_ref(), spread);
-            let has_reached = group.is_settled() && target.as_ref() == Some(group.members());
+            // Beside a witness, a former copy is needed until all others have the data.
+            let witnesses = group.witnesses();
+            let is_current = |copy| {
+                witnesses.contains(copy) || lead.copies.keeps_up(copy, now.saturating_sub(LATELY))
+            };
+            let is_safe = witnesses.all.is_empty() || group.members().all().all(is_current);
+            let has_reached =
+                group.is_settled() && is_safe && target.as_ref() == Some(group.members());
             let reached = placement.filter(|of| has_reached && of.reached != of.epoch);
             if let Some(epoch) = reached.map(|of| of.epoch).filter(|_| self.ticks.is_multiple_of(2))
             {

@@ -69,7 +69,7 @@ fn replay(
     Ok(())
 }
 
-/// Gives `take` the copies of a group, the newest first and witnesses last, until one can be read.
+/// Gives `take` the copies of a group, the newest first, until one can be read. A witness comes after those that have its data.
 fn newest<T>(
     nodes: &[Node],
     group: GroupId,
@@ -94,9 +94,10 @@ fn newest<T>(
     }
     copies.sort_by_cached_key(|(at, log, last, _)| {
         let seat = Identity::seat_of(&nodes[*at]).ok().flatten();
-        let is_witness =
-            seat.is_some_and(|seat| witnesses.contains(CopyId { node: seat.node, ..log.copy }));
-        (is_witness, std::cmp::Reverse((last.term, last.index)))
+        let listed =
+            seat.and_then(|seat| witnesses.all.get(&CopyId { node: seat.node, ..log.copy }));
+        let end = listed.filter(|at| at.index <= last.index).unwrap_or(last);
+        std::cmp::Reverse((end.term, end.index, listed.is_none()))
     });
     for (at, log, last, store) in copies {
         match take(at, log, last, store) {
@@ -130,16 +131,20 @@ pub fn salvage(nodes: &[Node], layout: Layout) -> Result<Salvaged, String> {
     let meta = meta.map_err(|why| format!("the list of queues is lost: {why}"))?;
     let mirrors = Vec::from_iter(nodes.iter().map(|node| Mirrors::open(node, layout)));
     let shard = |shard| {
-        let group = GroupId::Shard(shard);
-        newest(nodes, group, &Witnesses::of(&meta, group), |node, log, last, store| {
-            let mirrors = mirrors[node].clone()?;
-            let mut replica = mirrors.machine(shard, log.copy);
-            replay(&nodes[node], log, store, &mut replica)?;
-            replica.set_lead(Some(last.term));
-            let lead = mirrors.present_lead(shard).ok_or("it has no logs")?;
-            lead.staged().is_read_only = true;
-            Ok(SalvagedCopy { node, last, lead, _mirrors: mirrors })
-        })
+        newest(
+            nodes,
+            GroupId::Shard(shard),
+            &Witnesses::of(&meta, shard),
+            |node, log, last, store| {
+                let mirrors = mirrors[node].clone()?;
+                let mut replica = mirrors.machine(shard, log.copy);
+                replay(&nodes[node], log, store, &mut replica)?;
+                replica.set_lead(Some(last.term));
+                let lead = mirrors.present_lead(shard).ok_or("it has no logs")?;
+                lead.staged().is_read_only = true;
+                Ok(SalvagedCopy { node, last, lead, _mirrors: mirrors })
+            },
+        )
     };
     let shards = (0..layout.shards).map(ShardId).map(shard).collect();
     Ok(Salvaged { journal: meta.journal, shards })

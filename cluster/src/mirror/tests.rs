@@ -139,7 +139,8 @@ fn only_the_sole_witness_gives_up_records_that_it_has_confirmed() {
     let mut logs = Logs::new(List { version: 1, logs: [("a".to_owned(), 0..10)].into() });
     logs.apply(2, append(10), |_| ()).unwrap();
     let [me, other] = [1, 2].map(|node| CopyId { node: NodeId(node), since: 1 });
-    let listed = |copy| Witnesses([(copy, Position::default())].into());
+    let listed =
+        |copy| Witnesses { all: [(copy, Position::default())].into(), ..Witnesses::default() };
     for (lacking, unapplied, shortfall, beside_another) in [
         (10..15, vec![], Shortfall::Unwritten, Some(KeepsEntries)),
         (10..15, vec![append(15)], Shortfall::Unwritten, Some(KeepsEntries)),
