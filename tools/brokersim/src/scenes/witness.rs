@@ -22,7 +22,7 @@ pub(super) async fn leave(node: &Node, chance: &mut Rng) {
     if chance.bool() { node.stop().await } else { node.crash(chance) }
 }
 
-/// Settles messages until so many have come. With `error` it gives them back, which makes many bytes of events.
+/// Settles messages until so many have come. With `error` it gives them back.
 async fn work(seen: &mut BTreeSet<u64>, count: usize, error: Option<&str>) {
     let (mut client, ask) =
         (client(BALANCER), Receive { lease: Some(Duration::from_secs(5)), ..Receive::now(16) });
@@ -72,6 +72,16 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         work(&mut acknowledged, EARLY / 2, None).await;
         let rest = EARLY + MISSED - acknowledged.len();
         work(&mut BTreeSet::new(), rest, Some(&"x".repeat(900))).await;
+        // With so many bytes of events, the full replica frees the entries that the absent one has.
+        let path = format!("/api/v1/queue/{QUEUE}/schedules/rare");
+        for size in 7_000..7_030 {
+            let schedule =
+                json!({ "cron": "0 0 29 2 *", "message": { "payload": "x".repeat(size) } });
+            until("a schedule is set", 30, async || {
+                done(client.call(http::Method::PUT, &path, &schedule).await)
+            })
+            .await;
+        }
         let refused = client.publish(QUEUE, &Publish::default()).await;
         assert!(
             !matches!(refused, Answer::Done(_)),
