@@ -66,7 +66,6 @@ faults![
     EmptyFounderFoundsAgain,
     FullCopyWaitsForData,
     SnapshotFreesKeptEntries,
-    WitnessCommitsNothing,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

@@ -80,7 +80,7 @@ impl Group {
         // Data that a witness lacks may be in entries that this copy does not know to be committed. A witness that leads has freed
         // those entries, and could not tell it.
         let raft = &mut self.raw.raft;
-        for at in witnesses.all.values().filter(|_| !planted::is(Fault::WitnessCommitsNothing)) {
+        for at in witnesses.all.values() {
             if raft.state == StateRole::Follower && raft.raft_log.match_term(at.index, at.term) {
                 raft.raft_log.commit_to(at.index);
             }
@@ -96,5 +96,39 @@ impl Group {
 
     pub(crate) const fn witnesses(&self) -> &Witnesses {
         &self.witnesses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::{Replay, found};
+    use crate::id::{CopyId, GroupId, LogId, NodeId};
+    use crate::member::Agreed;
+    use crate::store::Loader;
+    use crate::wire::Entry;
+
+    #[test]
+    fn a_copy_commits_its_entries_up_to_the_snapshot_of_a_witness() {
+        let [me, witness] = [1, 2].map(|node| CopyId::of_meta(NodeId(node)));
+        let (mut store, mut machine) = (Loader::new(0).finish(0).unwrap(), Agreed::new(me.node));
+        found(&mut store, me, machine.snapshot());
+        for index in 2..=4 {
+            store.put(
+                Entry { at: Position { index, term: 1 }, is_change: false, data: "".into() },
+                1,
+            );
+        }
+        let (log, replay) =
+            (LogId { group: GroupId::Meta, copy: me }, Replay::new(store, &mut machine).unwrap());
+        let mut group = Group::new(log, replay, 0, crate::Tuning::default()).unwrap();
+        for (index, term, committed) in [(3, 2, 1), (5, 1, 1), (3, 1, 3)] {
+            let all = [(witness, Position { index, term })].into();
+            assert_eq!(
+                group.follow_witnesses(Witnesses { all, ..Witnesses::default() }, &machine),
+                None
+            );
+            assert_eq!(group.committed(), committed);
+        }
     }
 }

@@ -98,8 +98,12 @@ impl Mirror {
         }
         let state = &mut *self.state();
         if again.values().all(|is_refused| *is_refused) {
-            let held = again.keys().filter_map(|name| state.logs.as_ref()?.all.get(name));
-            state.refused = Some(held.map(|held| held.tail_bytes).sum()).filter(|bytes| *bytes > 0);
+            // One that only waits to be fetched needs no entries.
+            let held = again.keys().filter_map(|name| {
+                let held = state.logs.as_ref()?.all.get(name)?;
+                (held.tail_bytes > 0 || !held.has_gap(state.written_to(name))).then_some(held)
+            });
+            state.refused = held.map(|held| held.tail_bytes).reduce(|sum, bytes| sum + bytes);
             state.written = state.written.max(applied);
         }
         if let Some(logs) = &mut state.logs {

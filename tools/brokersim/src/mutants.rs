@@ -24,7 +24,6 @@ pub(crate) const ALL: &[(&str, Scene, Finder)] = &[
     ("KeptEntriesFreed", FullDisks, Seed(16)),
     ("FullCopyWaitsForData", FullDisks, Seed(2)),
     ("SnapshotFreesKeptEntries", FullDisks, Seed(7)),
-    ("WitnessCommitsNothing", FullDisks, Seed(2)),
     ("DamageNotLookedFor", BitRot, Seed(7)),
     ("ReachedNodeNotChecked", StaleNames, Seed(1)),
     ("EmptyFounderFoundsAgain", LostDisk, Seed(2)),

@@ -69,6 +69,10 @@ impl Log {
         }
     }
 
+    pub(crate) fn has_full_follower(&self) -> bool {
+        matches!(self, Self::Replicated(log, _) if log.lead().has_full_follower())
+    }
+
     pub(crate) fn append(&self, permit: Permit, records: &[NewRecord<'_>]) -> Staged {
         match self {
             Self::Local(log) => log.append(permit, records).map(Ticket::Local),

@@ -51,6 +51,46 @@ pub(crate) struct Claim {
     rewrite: u64,
 }
 
+/// What a node tells the leaders of its shards: the bytes that its reserve can pay for.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Shares {
+    pub(super) is_low: bool,
+    copies: u64,
+    new_work: u64,
+}
+
+impl Shares {
+    pub(crate) fn least(self, other: Self) -> Self {
+        Self {
+            is_low: self.is_low || other.is_low,
+            copies: self.copies.min(other.copies),
+            new_work: self.new_work.min(other.new_work),
+        }
+    }
+
+    pub(super) fn take(&mut self, class: Class, bytes: u64) -> Result<(), Fault> {
+        let share = match class {
+            Class::FreesSpace | Class::Bookkeeping => return Ok(()),
+            Class::Copy => &mut self.copies,
+            Class::NewWork => &mut self.new_work,
+        };
+        *share = share.checked_sub(bytes).ok_or_else(|| refusal("a replica's"))?;
+        Ok(())
+    }
+}
+
+fn refusal(whose: &str) -> Fault {
+    let why = format!("{whose} disk is full, and the rest of the reserve is kept for workers");
+    Limited::new(
+        LimitReason::Disk,
+        WriteClass::Publish,
+        Level::Reserve,
+        Duration::from_secs(5),
+        why,
+    )
+    .into()
+}
+
 /// The reserve beside the sum of all claims.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Balance {
@@ -211,37 +251,39 @@ impl Balance {
         }
     }
 
-    /// Whether a write may begin.
-    pub(crate) fn allows(&self, class: Class, bytes: u64, room: u64) -> bool {
+    /// The space that a write may take.
+    fn share(&self, class: Class, room: u64) -> u64 {
         let unclaimed = self.unclaimed();
         let share = match class {
-            Class::FreesSpace => return true,
+            _ if self.reserve.target == 0 => u64::MAX,
+            Class::FreesSpace => u64::MAX,
             Class::Copy if self.is_replicated => unclaimed,
             Class::Copy => unclaimed + self.reserve.substitutes + room,
             Class::Bookkeeping => unclaimed + room,
-            Class::NewWork if planted!("new_work_takes_reserve") => return true,
+            Class::NewWork if planted!("new_work_takes_reserve") => u64::MAX,
             // It will be in snapshots too, and must leave some for copies.
             Class::NewWork if self.is_replicated => {
                 unclaimed.saturating_sub(self.shared() / 4 / LEADERS) / 3
             }
             Class::NewWork => unclaimed.saturating_sub(self.shared() / 4) / 3,
         };
-        self.reserve.target == 0 || self.cost(bytes) <= share.saturating_add(self.reserve.disk_free)
+        share.saturating_add(self.reserve.disk_free)
+    }
+
+    pub(crate) fn shares(&self) -> Shares {
+        let [copies, new_work] =
+            [Class::Copy, Class::NewWork].map(|class| self.buys(self.share(class, 0)));
+        Shares { is_low: self.is_low(0), copies, new_work }
+    }
+
+    /// Whether a write may begin.
+    pub(crate) fn allows(&self, class: Class, bytes: u64, room: u64) -> bool {
+        self.cost(bytes) <= self.share(class, room)
     }
 
     /// The same, with what the client is told.
     pub(crate) fn admit(&self, class: Class, bytes: u64, room: u64) -> Result<(), Fault> {
-        let why = "the disk is full, and the rest of the reserve is kept for workers";
-        let refusal = || {
-            Limited::new(
-                LimitReason::Disk,
-                WriteClass::Publish,
-                Level::Reserve,
-                Duration::from_secs(5),
-                why,
-            )
-        };
-        self.allows(class, bytes, room).then_some(()).ok_or_else(|| refusal().into())
+        self.allows(class, bytes, room).then_some(()).ok_or_else(|| refusal("the"))
     }
 }
 

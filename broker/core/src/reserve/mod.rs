@@ -5,7 +5,7 @@
 mod balance;
 mod class;
 
-pub(crate) use balance::{Balance, Claim, Needs};
+pub(crate) use balance::{Balance, Claim, Needs, Shares};
 pub(crate) use class::{Class, growth, reduced};
 
 use crate::api::Fault;
@@ -39,8 +39,8 @@ struct State {
     catalogue: u64,
     /// The same at this node's first write on a full disk.
     catalogue_before: Option<u64>,
-    /// The reserve of another node is low.
-    is_peer_low: bool,
+    /// The least that other nodes have told, less what was taken since.
+    peers: Option<Shares>,
     /// What the engine was asked for, and when that was last needed.
     target: (u64, Duration),
 }
@@ -74,11 +74,18 @@ impl Account {
     }
 
     pub(crate) fn is_peer_low(&self) -> bool {
-        self.state().is_peer_low
+        self.state().peers.is_some_and(|of| of.is_low)
     }
 
-    pub(crate) fn set_peer_low(&self, is_low: bool) {
-        self.state().is_peer_low = is_low;
+    pub(crate) fn set_peers(&self, shares: Option<Shares>) {
+        self.state().peers = shares;
+    }
+
+    /// Refuses a write that the reserve of a full follower cannot pay for. If this disk is full too, its own balance decides.
+    pub(crate) fn admit_for_follower(&self, class: Class, bytes: u64) -> Result<(), Fault> {
+        let mut state = self.state();
+        let has_room = !self.balance_of(&state).is_disk_full();
+        state.peers.as_mut().filter(|_| has_room).map_or(Ok(()), |of| of.take(class, bytes))
     }
 
     pub(crate) fn set_catalogue(&self, records: usize) {

@@ -11,6 +11,7 @@ use brokerlab::client::{Answer, Publish, Receive};
 use fastrand::Rng;
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const QUEUE: &str = "full:missed";
@@ -66,21 +67,35 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             })
             .await;
         }
-        // It may not know yet that the last ones are committed.
-        leave(first, chance).await;
+        let mut count = EARLY + MISSED;
+        if chance.u8(..4) == 0 {
+            first.stop().await;
+        } else {
+            // It confirms one more message, and never hears that this is committed.
+            wait::millis(1_000).await;
+            second.disk.device.hangs.fetch_add(1, Relaxed);
+            let crash = async {
+                wait::millis(100).await;
+                first.crash(chance);
+                second.disk.device.hangs.fetch_sub(1, Relaxed);
+            };
+            let (mut client, last) = (self::client(second.machine), Publish::default());
+            count += usize::from(matches!(
+                tokio::join!(client.publish(QUEUE, &last), crash).0,
+                Answer::Done(_)
+            ));
+        }
         let mut acknowledged = BTreeSet::new();
         work(&mut acknowledged, EARLY / 2, None).await;
-        let rest = EARLY + MISSED - acknowledged.len();
+        let rest = count - acknowledged.len();
         work(&mut BTreeSet::new(), rest, Some(&"x".repeat(900))).await;
-        // With so many bytes of events, the full replica frees the entries that the absent one has.
-        let path = format!("/api/v1/queue/{QUEUE}/schedules/rare");
-        for size in 7_000..7_030 {
-            let schedule =
-                json!({ "cron": "0 0 29 2 *", "message": { "payload": "x".repeat(size) } });
-            until("a schedule is set", 30, async || {
-                done(client.call(http::Method::PUT, &path, &schedule).await)
-            })
-            .await;
+        let schedule = json!({ "cron": "0 0 29 2 *", "message": { "payload": "x".repeat(7_000) } });
+        for nth in 0.. {
+            let path = format!("/api/v1/queue/{QUEUE}/schedules/s{nth}");
+            match client.call(http::Method::PUT, &path, &schedule).await {
+                Answer::Limited(_) => break,
+                _ => assert!(nth < 100, "schedules take the reserve of a full replica"),
+            }
         }
         let refused = client.publish(QUEUE, &Publish::default()).await;
         assert!(
@@ -94,7 +109,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         // Now the full replica has the longest log, and only the other one has the messages.
         leave(second, chance).await;
         first.start();
-        work(&mut acknowledged, EARLY + MISSED, None).await;
+        work(&mut acknowledged, count, None).await;
         second.start();
     })
     .await;

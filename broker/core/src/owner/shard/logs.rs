@@ -98,7 +98,10 @@ pub(crate) fn append_copy(
     log: &Log,
     records: &[NewRecord<'_>],
 ) -> Result<Offset, String> {
-    if !account.balance().allows(Class::Copy, size(records), log.room()) {
+    let bytes = size(records);
+    if !account.balance().allows(Class::Copy, bytes, log.room())
+        || log.has_full_follower() && account.admit_for_follower(Class::Copy, bytes).is_err()
+    {
         return Err("the disk is full, and the reserve has no room for copies".to_owned());
     }
     append(log, records)

@@ -5,7 +5,6 @@ use crate::api::Fault;
 use crate::reserve::{Balance, Class, Needs};
 use crate::state::Queue;
 use plimsoll::types::SizeClass;
-use plimsoll_cluster::mirror::Lead;
 use std::time::Duration;
 
 /// The pause between two counts of the state, for each queue.
@@ -85,7 +84,7 @@ impl<D: Sink> Shard<D> {
         funds.balance = account.set_claim(self.layout.shard, account.balance().claim(&funds.needs));
         (funds.is_low, funds.used_up) = (funds.balance.is_low(room), funds.balance.used_up(room));
         funds.is_follower_full =
-            !funds.balance.is_disk_full() && self.store.lead().is_some_and(Lead::has_full_follower);
+            !funds.balance.is_disk_full() && self.journal.log().has_full_follower();
         funds.is_low |= funds.is_follower_full && account.is_peer_low();
         funds.check_at = funds.is_any_disk_full().then(|| self.journal.event_bytes() + CHECK_BYTES);
     }
@@ -96,6 +95,9 @@ impl<D: Sink> Shard<D> {
             // One turn may take many requests, before any of them is written.
             self.funds.count_at = Duration::ZERO;
             self.update_claim();
+        }
+        if self.journal.log().has_full_follower() {
+            self.shared.account.admit_for_follower(class, bytes)?;
         }
         match class {
             // The shard's claim pays for it.
