@@ -265,10 +265,15 @@ fn hostile_bytes_cost_linear_time() {
     let mut big = spare(9);
     big.capacity = len as u64;
     image.put(0, &big.encode());
-    let begin = std::time::Instant::now();
+    // This thread's time in user mode, in ticks of 10 ms. A busy machine does not change it.
+    let ticks = || -> u64 {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        stat.rsplit_once(") ").unwrap().1.split(' ').nth(11).unwrap().parse().unwrap()
+    };
+    let begin = ticks();
     let report = look(&image.bytes);
     assert!(report.beyond.leftovers.is_empty());
-    assert!(begin.elapsed().as_secs() < 20, "{:?}", begin.elapsed());
+    assert!(ticks() - begin < 2_000, "{} ticks", ticks() - begin);
 }
 
 #[test]
