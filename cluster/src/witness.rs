@@ -32,8 +32,6 @@ pub(crate) struct Witnesses {
     pub(crate) all: BTreeMap<CopyId, Position>,
     /// All copies run a version that follows these rules. A new format would show that too, and prevent a rollback.
     pub(crate) are_supported: bool,
-    /// The shard is to have so many copies that a majority needs no witness.
-    pub(crate) may_grow: bool,
 }
 
 fn name(shard: ShardId) -> String {
@@ -50,7 +48,7 @@ impl Witnesses {
         all.retain(|copy, _| !placement.has_retired(*copy));
         let mut nodes = placement.holders().filter_map(|copy| meta.nodes.get(&copy.node));
         let are_supported = nodes.all(|node| !node.about.version.starts_with("0.2."));
-        Self { all, are_supported, may_grow: placement.copies.len() > 2 }
+        Self { all, are_supported }
     }
 
     /// The command that enters a copy, or removes it. It fails if the list has changed meanwhile.

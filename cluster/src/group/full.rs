@@ -61,8 +61,6 @@ impl Group {
         let taking = match machine.shortfall(&unapplied)? {
             Shortfall::Unwritten => return Some(Taking::KeepsEntries),
             _ if !self.witnesses.are_supported => return None,
-            // The leader may be removing a voter, and not know of this witness yet.
-            _ if !self.witnesses.may_grow && !machine.lacks_data() => return None,
             shortfall => self.witnesses.allow(self.me, shortfall)?,
         };
         let is_listed =

@@ -88,6 +88,9 @@ impl<M: Machine> Member<M> {
             let has_reached =
                 group.is_settled() && is_safe && target.as_ref() == Some(group.members());
             let reached = placement.filter(|of| has_reached && of.reached != of.epoch);
+            let reached = reached.filter(|of| {
+                of.former.is_empty() || !self.needs_third_copy(group, log.group, group.members())
+            });
             if let Some(epoch) = reached.map(|of| of.epoch).filter(|_| self.ticks.is_multiple_of(2))
             {
                 self.chore(Command::Reached { shard, epoch });
@@ -130,6 +133,17 @@ impl<M: Machine> Member<M> {
         take(&mut self.meta, step, now);
     }
 
+    /// Whether these members lack a second copy of some data. A witness's own frames may tell that before the meta group does.
+    fn needs_third_copy(&self, group: &Group, id: GroupId, members: &Members) -> bool {
+        let is_stuck =
+            |node| self.level_of(node) >= Some(Level::Hard) && self.unfit(node).contains(&id);
+        members.voters.len() < 3
+            && members
+                .voters
+                .iter()
+                .any(|copy| group.witnesses().contains(*copy) || is_stuck(copy.node))
+    }
+
     /// The level of a node that is alive.
     fn level_of(&self, node: NodeId) -> Option<Level> {
         let own = (node == self.id()).then_some(self.label);
@@ -161,11 +175,10 @@ impl<M: Machine> Member<M> {
             spread
         };
         let reason = reason.filter(|_| lead.calm_until <= now);
-        // Unless a voter is replaced, a witness must first get the data that it has.
         let keeps_data = |target: &&Members| {
             members.is_joint()
                 || target.voters.len() >= members.voters.len()
-                || !target.voters.iter().any(|copy| group.witnesses().contains(*copy))
+                || !self.needs_third_copy(group, log.group, target)
         };
         let keeps_up = |copy| lead.copies.keeps_up(copy, now.saturating_sub(LATELY));
         Step {
