@@ -199,6 +199,11 @@ fn a_404_writes_nothing() {
         let groups = view["shards"].as_array().unwrap().iter().chain([&view["meta"]]);
         groups.map(|group| group["term"].as_u64()).collect::<Option<Vec<_>>>()
     };
+    // Each node notes its start in the same log, at the latest with its first live change.
+    for node in 1..=3 {
+        until("the latest format", || nodes.view(node)["format"].as_u64() >= Some(2));
+        nodes.ask(node, "PATCH /limits", r#"{"retry":{"max":"30s"}}"#).has(200);
+    }
     for node in [1, 2, 3].repeat(3) {
         // A new leader writes, and so does a node that lags, or whose peers take 200 ms to answer. Whether a request is judged
         // depends only on these, and never on what it has written.
