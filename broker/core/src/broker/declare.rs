@@ -276,6 +276,9 @@ impl Inner {
             }
             cluster.check_extra(&settings.extra).await?;
         }
+        if let (Some(account), Some(old)) = (&keeper.account, keeper.catalogue.get(&name)) {
+            account.admit_growth(crate::state::growth(&old.settings, &settings))?;
+        }
         if let Record::Declare { id, .. } = record.parts().0 {
             self.check_throttles(&keeper.catalogue, (*id, &name), &settings).await?;
         }

@@ -55,6 +55,7 @@ pub(crate) struct Claim {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Shares {
     pub(super) is_low: bool,
+    pub(super) is_full: bool,
     copies: u64,
     new_work: u64,
 }
@@ -63,6 +64,7 @@ impl Shares {
     pub(crate) fn least(self, other: Self) -> Self {
         Self {
             is_low: self.is_low || other.is_low,
+            is_full: self.is_full || other.is_full,
             copies: self.copies.min(other.copies),
             new_work: self.new_work.min(other.new_work),
         }
@@ -273,7 +275,7 @@ impl Balance {
     pub(crate) fn shares(&self) -> Shares {
         let [copies, new_work] =
             [Class::Copy, Class::NewWork].map(|class| self.buys(self.share(class, 0)));
-        Shares { is_low: self.is_low(0), copies, new_work }
+        Shares { is_low: self.is_low(0), is_full: self.is_disk_full(), copies, new_work }
     }
 
     /// Whether a write may begin.

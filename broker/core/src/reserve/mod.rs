@@ -37,7 +37,7 @@ struct State {
     /// In a cluster also those of shards that other nodes lead.
     claims: BTreeMap<u8, Claim>,
     catalogue: u64,
-    /// The same at this node's first write on a full disk.
+    /// The same at this node's first write while a disk of the cluster is full.
     catalogue_before: Option<u64>,
     /// The least that other nodes have told, less what was taken since.
     peers: Option<Shares>,
@@ -92,7 +92,17 @@ impl Account {
         let mut state = self.state();
         state.catalogue = records as u64 * DELETION_BYTES;
         let before = state.catalogue_before.unwrap_or(state.catalogue);
-        state.catalogue_before = self.balance_of(&state).is_disk_full().then_some(before);
+        state.catalogue_before = self.is_any_full(&state).then_some(before);
+    }
+
+    fn is_any_full(&self, state: &State) -> bool {
+        state.peers.is_some_and(|of| of.is_full) || self.balance_of(state).is_disk_full()
+    }
+
+    /// Refuses settings that let the state grow by more than the reserve can pay for. With room, the reserve follows them.
+    pub(crate) fn admit_growth(&self, bytes: u64) -> Result<(), Fault> {
+        let is_unpaid = bytes > 0 && self.is_any_full(&self.state());
+        if is_unpaid { self.admit_record(Class::NewWork, bytes, 0) } else { Ok(()) }
     }
 
     /// Refuses a write to the catalogue that the reserve cannot pay for.
@@ -101,7 +111,14 @@ impl Account {
         let balance = self.balance_of(&state);
         let most = state.catalogue_before.unwrap_or(0) + OWN_RECORDS * DELETION_BYTES;
         let is_own = self.is_replicated && bytes <= SMALL_RECORD && state.catalogue < most;
-        if is_own && !balance.is_low(0) { Ok(()) } else { balance.admit(class, bytes, room) }
+        let is_peer_full = state.peers.is_some_and(|of| of.is_full);
+        drop(state);
+        if is_own && !balance.is_low(0) {
+            return Ok(());
+        } else if is_peer_full {
+            self.admit_for_follower(class, bytes)?;
+        }
+        balance.admit(class, bytes, room)
     }
 
     /// Replaces a shard's claim, and lets the reserve follow.

@@ -216,15 +216,18 @@ impl Service {
         }
     }
 
-    /// Fails while a shard of this node refuses workers for lack of space. Unlike [`Service::check_ready`], that is no reason to close
+    /// Fails while a shard of this node refuses workers because it cannot write. Unlike [`Service::check_ready`], that is no reason to close
     /// a connection: a purge may need it.
     #[doc(hidden)]
     pub fn check_space(&self) -> Result<(), Error> {
-        let Some(shard) = self.broker.shards_out_of_space().pop() else { return Ok(()) };
+        let stalled = self.broker.cluster().and_then(|cluster| cluster.own_stalled());
         // Health checks need no token, so this names no path.
-        let why = format!(
-            "shard {shard} delivers nothing for lack of space: free some, or purge or delete a queue"
-        );
+        let (shard, why) = match (self.broker.shards_out_of_space().pop(), stalled) {
+            (Some(shard), _) => (shard, "for lack of space: free some, or purge or delete a queue"),
+            (_, Some(shard)) => (shard, "while no majority of its copies takes writes"),
+            _ => return Ok(()),
+        };
+        let why = format!("shard {shard} delivers nothing {why}");
         Err(Error { is_orderly: true, ..crate::api::Fault::Unavailable(why.into()).into() })
     }
 

@@ -50,6 +50,7 @@ pub use retry::delay_ms;
 pub(crate) use search::{Part, PartEntry};
 pub use settle::{Batch, Standing, settled};
 pub use shard::{FINISHED_MAX, QueueMut, Shard};
+pub(crate) use size::growth;
 pub(crate) use snapshot::Detail;
 pub use transfer::Transfer;
 pub(crate) use unfinished::{Known, Unfinished, plan_restore};

@@ -84,11 +84,9 @@ impl Replay {
                     snapshot.parts.push(part);
                 }
             }
-            Entry::SnapshotEnd { parts } => {
-                let whole = |snapshot: &Unfinished| {
-                    snapshot.want == parts && u32::try_from(snapshot.parts.len()) == Ok(parts)
-                };
-                if let Some(snapshot) = self.snapshot.take().filter(whole) {
+            Entry::SnapshotEnd { .. } => {
+                let is_whole = self.is_completed_by(&entry);
+                if let Some(snapshot) = self.snapshot.take().filter(|_| is_whole) {
                     self.restore(&snapshot)?;
                 }
             }
@@ -114,6 +112,14 @@ impl Replay {
         self.shard = shard;
         self.restored = true;
         Ok(())
+    }
+
+    /// Whether this record makes a snapshot whole.
+    pub(crate) fn is_completed_by(&self, entry: &Entry) -> bool {
+        let (Entry::SnapshotEnd { parts }, Some(snapshot)) = (entry, &self.snapshot) else {
+            return false;
+        };
+        snapshot.want == *parts && u32::try_from(snapshot.parts.len()) == Ok(*parts)
     }
 
     /// A whole snapshot was taken. Of a log that does not begin at its first offset, nothing is known without one.

@@ -2,6 +2,7 @@
 
 use super::retry::RETRIES_MAX;
 use super::{Queue, Shard};
+use crate::api::QueueSettings;
 
 /// Bytes of a queue or a lane, and of a message that waits for another delivery.
 const QUEUE: u64 = 16;
@@ -14,6 +15,17 @@ const BUCKET: u64 = 44;
 /// So few entries of a queue do not matter when the reserve is low.
 const FEW: usize = 1_000;
 
+/// The most messages that are dead or in flight.
+fn larger_entries(settings: &QueueSettings) -> u64 {
+    let dead = if settings.max_dead == 0 { u64::MAX } else { settings.max_dead };
+    dead.min(u32::MAX.into()) + u64::from(settings.max_in_flight)
+}
+
+/// What a backlog can add to snapshots under new settings, and could not under the old ones.
+pub(crate) fn growth(old: &QueueSettings, new: &QueueSettings) -> u64 {
+    (ENTRY + MORE) * larger_entries(new).saturating_sub(larger_entries(old))
+}
+
 impl Queue {
     /// Sessions mostly declare the same ones.
     fn keyed_throttles(&self) -> u64 {
@@ -25,23 +37,21 @@ impl Queue {
         (own + declared.max().unwrap_or(0)) as u64
     }
 
-    /// Now, and what its backlog can add.
-    fn snapshot_size(&self) -> (u64, u64) {
+    /// Now, and what its backlog can add if a bucket takes so much.
+    fn snapshot_size(&self, bucket: u64) -> (u64, u64) {
         let (index, entries) = (&self.index, self.tracked.len() as u64);
         let now = QUEUE * (1 + self.bands.len() as u64)
             + ENTRY * entries
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
         let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);
-        let dead_max =
-            if self.settings.max_dead == 0 { RETRIES_MAX as u64 } else { self.settings.max_dead };
-        let larger = dead_max.saturating_add(self.settings.max_in_flight.into());
+        let larger = larger_entries(&self.settings);
         let coming = fresh.min(larger.saturating_add(RETRIES_MAX as u64));
         // Each message may have a key of its own, whose bucket outlives it.
         (
             now,
             ENTRY * coming
-                + BUCKET * self.keyed_throttles() * fresh
+                + bucket * self.keyed_throttles() * fresh
                 + MORE * larger.min(coming + entries),
         )
     }
@@ -62,11 +72,12 @@ impl Shard {
     /// Bytes of its smallest snapshot now, and what its backlog can add to that.
     pub(crate) fn snapshot_size(&self) -> (u64, u64) {
         let schedules: usize = self.timetables.values().map(|of| of.bytes).sum();
+        let bucket = if self.history.is_merged { 0 } else { BUCKET };
         let own =
-            schedules as u64 + BUCKET * self.history.len() as u64 + MORE * self.buried.len() as u64;
+            schedules as u64 + bucket * self.history.len() as u64 + MORE * self.buried.len() as u64;
         self.queues
             .values()
-            .map(Queue::snapshot_size)
+            .map(|queue| queue.snapshot_size(bucket))
             .fold((own, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 }

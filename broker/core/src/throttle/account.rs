@@ -11,7 +11,7 @@ use crate::name::QueueName;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Keys that find no memory for a bucket share one of these. Their hashes are the numbers below this, which no key has.
-const OVERFLOW_BUCKETS: u64 = 256;
+pub(super) const OVERFLOW_BUCKETS: u64 = 256;
 /// How long free tokens wait for the queue that has claimed them.
 const CLAIM_US: u64 = 100_000;
 
@@ -207,9 +207,18 @@ impl Account {
         }
     }
 
-    /// Counts deliveries from before the start.
-    pub(super) fn restore(&mut self, hash: u64, keep: u64, steps: Vec<(u64, u32)>) {
+    /// Counts deliveries from before the start. Those of an overflow bucket count for each of its keys.
+    pub(super) fn restore(&mut self, hash: u64, keep: u64, mut steps: Vec<(u64, u32)>) {
         self.keep = self.keep.max(keep);
+        if hash < OVERFLOW_BUCKETS {
+            let keys = self
+                .buckets
+                .iter_mut()
+                .filter(|(key, _)| **key != hash && **key % OVERFLOW_BUCKETS == hash);
+            keys.for_each(|(_, bucket)| bucket.absorb(steps.clone()));
+        } else if !self.buckets.contains_key(&hash) {
+            steps.extend(self.bucket(hash).into_iter().flat_map(Bucket::steps));
+        }
         self.buckets.entry(hash).or_default().absorb(steps);
     }
 

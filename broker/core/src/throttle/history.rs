@@ -3,6 +3,7 @@
 //! A handoff has no event. So a delivery counts from the latest moment at which it can have been handed over: the first event that
 //! says it is not pending any more, or else the start.
 
+use super::account::OVERFLOW_BUCKETS;
 use super::drift;
 use super::lease::Counts;
 use super::window::Bucket;
@@ -13,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const OPEN_US: u64 = 1_000_000;
 /// The most buckets of one part of [`Counts`]. The lender grants nothing while it takes one in.
 const PART_MAX: usize = 8_192;
+/// The most holds in a snapshot whose buckets are merged.
+const HOLDS_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -29,6 +32,8 @@ pub(crate) struct History {
     ends_by_keep: BTreeMap<u64, u64>,
     holds: BTreeMap<BucketId, Hold>,
     tidy_at: u64,
+    /// Its snapshots must not grow with the number of keys.
+    pub(crate) is_merged: bool,
 }
 
 /// Each run of tokens of one bucket: the bucket, its longest window, and how many.
@@ -56,7 +61,7 @@ impl History {
                     for (bucket, keep, steps) in old.at_start(*boot, *at_us, *at_us) {
                         self.count(bucket, keep, &steps);
                     }
-                    self.holds = old.holds;
+                    (self.holds, self.is_merged) = (old.holds, old.is_merged);
                 }
                 (self.boot, self.at) = (*boot, *at_us);
                 while let Some((_, done)) =
@@ -200,19 +205,51 @@ impl History {
         self.tidy_at = now + 10 * (self.buckets.len() + self.holds.len()) as u64;
     }
 
-    /// Events that build this history again.
+    /// The buckets, with those of a throttle with many keys in its overflow buckets. Each counts as much as its busiest key.
+    fn merged(&self) -> BTreeMap<BucketId, (u64, Bucket)> {
+        let mut merged = BTreeMap::<_, (u64, Bucket)>::new();
+        for throttle in self.throttles() {
+            let id = |hash| BucketId { throttle, hash };
+            let all = self.buckets.range(id(0)..=id(u64::MAX));
+            let are_many = all.clone().count() as u64 > OVERFLOW_BUCKETS;
+            // What an earlier merge has left comes last, since it adds to the count of every key.
+            for (key, (keep, bucket)) in all.rev() {
+                let into = if are_many { id(key.hash % OVERFLOW_BUCKETS) } else { *key };
+                let (longest, sum) = merged.entry(into).or_default();
+                if into == *key {
+                    sum.absorb(bucket.steps().collect())
+                } else {
+                    sum.raise_to(bucket)
+                }
+                *longest = *keep.max(longest);
+                sum.coarsen(*longest);
+            }
+        }
+        merged
+    }
+
+    /// Events that build this history again, or one that allows no more deliveries within a limit.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = ThrottleEvent> {
         let last = (!self.is_empty()).then(|| (self.at, Vec::new()));
         let drawn = self.open.iter().cloned().chain(last).map(|(at_us, draws)| {
             ThrottleEvent::Drawn { boot: self.boot, at_us, pending_since_us: 0, draws }
         });
-        let counted = self.buckets.iter().map(|(id, (keep_us, bucket))| ThrottleEvent::Counted {
-            bucket: *id,
-            keep_us: *keep_us,
-            steps: bucket.steps().collect(),
-        });
+        let counted =
+            |(id, (keep_us, bucket)): (&BucketId, &(u64, Bucket))| ThrottleEvent::Counted {
+                bucket: *id,
+                keep_us: *keep_us,
+                steps: bucket.steps().collect(),
+            };
+        let (mut merged, mut holds) = (Vec::new(), Vec::from_iter(&self.holds));
+        if self.is_merged {
+            merged.extend(self.merged().iter().map(counted));
+            holds.sort_by_key(|(_, hold)| std::cmp::Reverse(hold.for_ms));
+            holds.truncate(HOLDS_MAX);
+        }
+        let exact = self.buckets.iter().take_while(|_| !self.is_merged).map(counted);
         drawn
-            .chain(counted)
-            .chain(self.holds.iter().map(|(id, hold)| ThrottleEvent::BucketHeld(*id, *hold)))
+            .chain(exact)
+            .chain(merged)
+            .chain(holds.into_iter().map(|(id, hold)| ThrottleEvent::BucketHeld(*id, *hold)))
     }
 }

@@ -206,3 +206,46 @@ fn a_queue_hears_of_freed_buckets_when_it_asks_and_not_before() {
         assert!(is_changed || news.freed.into_iter().eq((0..count).map(|key| bucket(key).hash)));
     }
 }
+
+#[test]
+fn merged_buckets_count_no_less_for_any_key_through_restarts_and_across_shards() {
+    use crate::event::{Draws, Stamp, ThrottleEvent};
+    const KEYS: usize = 1_500;
+    let (mut rng, mut now, mut counts) = (fastrand::Rng::with_seed(1), SECOND, [0; KEYS]);
+    let mut shards = [History::default(), History::default()];
+    for round in 0..3 {
+        for history in &mut shards {
+            for (key, count) in counts.iter_mut().enumerate() {
+                let (id, more) = (bucket(key), rng.usize(..4));
+                (now, *count) = (now + SECOND / 10, *count + more);
+                let draws = vec![Draws {
+                    throttle: id.throttle,
+                    keep_us: 1_000 * SECOND,
+                    buckets: vec![id.hash; more],
+                }];
+                history.apply(&ThrottleEvent::Drawn {
+                    boot: 0,
+                    at_us: now,
+                    pending_since_us: now,
+                    draws,
+                });
+            }
+            history.is_merged = round < 2;
+            std::mem::take(history).snapshot().for_each(|event| history.apply(&event));
+            assert_eq!(history.len() <= 256, round < 2);
+        }
+    }
+    let mut ledger = ledger(&[(20, 1_000_000)], usize::MAX);
+    for history in &shards {
+        ledger.restore(history, 0, now, &Stamp { boot: 0, boot_ms: 0, wall_ms: 0 });
+    }
+    for (key, count) in counts.into_iter().enumerate() {
+        let left = (0..20).take_while(|_| deliver(&mut ledger, key, now).is_ok()).count();
+        // A sum of the keys would leave none. The last draw of each round counts in the next one.
+        assert!(
+            count + left <= 20
+                && (left >= 2 || bucket(key).hash % 256 == bucket(KEYS - 1).hash % 256),
+            "{count} and {left}"
+        );
+    }
+}

@@ -146,6 +146,26 @@ impl Bucket {
         steps.into_iter().for_each(|(at, count)| self.stamp(at, count));
     }
 
+    /// From any time on, it then counts as many as the one of the two that counts more.
+    pub(super) fn raise_to(&mut self, other: &Self) {
+        let since = |of: &Self, time| {
+            of.steps()
+                .filter(|step| step.0 >= time)
+                .fold(0, |sum: u32, step| sum.saturating_add(step.1))
+        };
+        if other.steps().all(|(at, _)| since(self, at) >= since(other, at)) {
+            return;
+        }
+        let most = |time| since(self, time).max(since(other, time));
+        let times = std::collections::BTreeSet::from_iter(
+            self.steps().chain(other.steps()).map(|step| step.0),
+        );
+        let steps = times.into_iter().map(|at| (at, most(at) - most(at.saturating_add(1))));
+        let steps = steps.filter(|step| step.1 > 0).collect();
+        self.forget();
+        self.absorb(steps);
+    }
+
     /// It is the same as a new one.
     pub(super) fn is_empty(&self) -> bool {
         self.pending == 0 && self.steps.is_empty()

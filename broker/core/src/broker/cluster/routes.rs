@@ -204,6 +204,11 @@ impl Cluster {
         self.routes.borrow().stalled.clone()
     }
 
+    /// A shard that this node leads, and that cannot commit.
+    pub(crate) fn own_stalled(&self) -> Option<u8> {
+        self.stalled().into_iter().flat_map(u8::try_from).find(|shard| self.serves(*shard))
+    }
+
     /// Why this node takes no requests.
     pub(crate) fn trouble(&self) -> Option<Fault> {
         let routes = self.routes.borrow();

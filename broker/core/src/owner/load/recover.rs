@@ -128,7 +128,7 @@ pub(crate) fn load(
         }
     }
     let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
-    let (mut state, mut young) = replay(&events, &listed, time, &mut dedup)?;
+    let (mut state, mut young, snapshot_at) = replay(&events, &listed, time, &mut dedup)?;
     let (Files { fs, dir, .. }, name) = (&high_water.files, events.name().as_str());
     if let Some(why) =
         young.missing_from().and_then(|from| ends::no_young(&**fs, &dir.join("logs"), name, from))
@@ -215,8 +215,17 @@ pub(crate) fn load(
         queues.insert(id, runtime);
     }
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
-    let contents =
-        Contents { state, queues, next_seq, events, dedup, dedup_log, side_log, unmoved };
+    let contents = Contents {
+        state,
+        queues,
+        next_seq,
+        events,
+        dedup,
+        dedup_log,
+        side_log,
+        unmoved,
+        snapshot_at,
+    };
     Ok(LoadedShard { contents, high_water })
 }
 
@@ -359,22 +368,29 @@ impl Files {
     }
 }
 
-/// The state after the last whole snapshot and all events since it began, and the unmoved messages. Their keys go to `dedup`.
+/// The state after the last whole snapshot and all events since it began, the unmoved messages, and where that snapshot begins. The
+/// keys of the messages go to `dedup`.
 fn replay(
     events: &Log,
     listed: &[Catalogued],
     time: &Time,
     dedup: &mut DedupIndex,
-) -> Result<(state::Shard, YoungReplay), LoadError> {
+) -> Result<(state::Shard, YoungReplay, Offset), LoadError> {
     let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
     let now = time.stamp();
     let (mut replay, mut young) =
         (Replay::new(catalogue, Frame::from(now)), YoungReplay::default());
     let read = |error| LoadError::Read { log: events.name().clone(), error };
     let mut reader = events.read_from(events.head()).map_err(read)?;
+    let (mut begun, mut whole) = (Offset::ZERO, Offset::ZERO);
     while let Some(record) = reader.next().map_err(read)? {
         let taken = Entry::decode(&record.payload).and_then(|entry| {
             young.take(record.offset, &entry);
+            if matches!(entry, Entry::SnapshotBegin { .. }) {
+                begun = record.offset;
+            } else if replay.is_completed_by(&entry) {
+                whole = begun;
+            }
             if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
                 let place = Place { band: *band, offset: record.offset };
                 let new = NewRecord { headers: &record.headers, payload: &record.payload };
@@ -398,7 +414,7 @@ fn replay(
             events.head()
         )));
     }
-    Ok((replay.finish(), young))
+    Ok((replay.finish(), young, whole))
 }
 
 /// The head of a log's last message; none if its last segment holds none, or it cannot be read.

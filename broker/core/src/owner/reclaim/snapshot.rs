@@ -182,7 +182,8 @@ impl Reclaimer {
         self.snapshot.waiting = match choose(shard, may_wait) {
             Some((parts, detail)) => {
                 // The details are written as soon as there is space again.
-                shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full();
+                shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full()
+                    || shard.state.history.is_merged;
                 self.write_snapshot(shard, parts);
                 None
             }
@@ -194,6 +195,8 @@ impl Reclaimer {
     /// `bases` are where the log's files begin, but for the first.
     fn free_entries(&mut self, shard: &mut Shard<impl Sink>, bases: &[Offset], oldest: Offset) {
         let Snapshot { begin, freed, frees_at, .. } = self.snapshot;
+        // A crash may have come between a snapshot and its truncation, and a third one may not fit.
+        let begin = begin.max(shard.journal.loaded_from);
         let to = bases.iter().rfind(|base| **base <= begin.min(oldest));
         if let Some(&to) = to.filter(|to| **to > freed && frees_at.is_none()) {
             let mut at = 0;

@@ -71,6 +71,8 @@ pub(crate) enum After {
 
 pub(crate) struct Journal {
     log: Log,
+    /// Where the snapshot begins that the shard was loaded from.
+    pub(crate) loaded_from: Offset,
     pending: VecDeque<Pending>,
     pending_bytes: usize,
     /// An append waits for the log; nothing may pass it.
@@ -100,8 +102,9 @@ pub(crate) fn not_written(why: &dyn fmt::Display) -> Fault {
 }
 
 impl Journal {
-    pub(crate) fn new(log: Log) -> Self {
+    pub(crate) fn new(log: Log, loaded_from: Offset) -> Self {
         Self {
+            loaded_from,
             next: log.tail(),
             log,
             pending: VecDeque::new(),

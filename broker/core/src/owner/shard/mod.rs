@@ -79,6 +79,8 @@ impl<D: From<JournalDone> + From<()> + Send + 'static> Sink for D {}
 
 /// What a load finds in a shard's logs.
 pub(super) struct Contents {
+    /// Where the last whole snapshot begins.
+    pub(super) snapshot_at: plimsoll::Offset,
     pub(super) state: state::Shard,
     pub(super) queues: ByQueue<Runtime>,
     pub(super) next_seq: ByQueue<Seq>,
@@ -137,8 +139,17 @@ impl<D: Sink> Shard<D> {
         found: Contents,
         stats: Tally,
     ) -> Self {
-        let Contents { state, queues, next_seq, events, dedup, dedup_log, side_log, unmoved } =
-            found;
+        let Contents {
+            state,
+            queues,
+            next_seq,
+            events,
+            dedup,
+            dedup_log,
+            side_log,
+            unmoved,
+            snapshot_at,
+        } = found;
         Self {
             time: shared.time.clone(),
             results: Replicated::new(&shared.outcomes, layout.shard, &store),
@@ -152,7 +163,7 @@ impl<D: Sink> Shard<D> {
             watched: queues.keys().copied().collect_tree(),
             queues,
             next_seq,
-            journal: Journal::new(events),
+            journal: Journal::new(events, snapshot_at),
             funds: reserve::Funds::default(),
             dedup,
             dedup_log,
@@ -174,8 +185,17 @@ impl<D: Sink> Shard<D> {
 
     /// Goes on from what was loaded again. Gives the state that was lost.
     pub(super) fn reset(&mut self, found: Contents) -> state::Shard {
-        let Contents { state, mut queues, next_seq, events, dedup, dedup_log, side_log, unmoved } =
-            found;
+        let Contents {
+            state,
+            mut queues,
+            next_seq,
+            events,
+            dedup,
+            dedup_log,
+            side_log,
+            unmoved,
+            snapshot_at,
+        } = found;
         for (id, old) in std::mem::take(&mut self.queues) {
             let Some(new) = queues.get_mut(&id) else { continue };
             (new.totals, new.expected, new.pin) = (old.totals, old.expected, old.pin);
@@ -188,7 +208,7 @@ impl<D: Sink> Shard<D> {
             *known = next.max(*known);
         }
         self.journal.drop_pending("the shard was loaded again");
-        self.journal = Journal::new(events);
+        self.journal = Journal::new(events, snapshot_at);
         self.funds = reserve::Funds::default();
         self.forget_notices();
         // An append heals the log. Until then it may hold messages that it does not show.

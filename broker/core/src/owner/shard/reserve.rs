@@ -87,6 +87,14 @@ impl<D: Sink> Shard<D> {
             !funds.balance.is_disk_full() && self.journal.log().has_full_follower();
         funds.is_low |= funds.is_follower_full && account.is_peer_low();
         funds.check_at = funds.is_any_disk_full().then(|| self.journal.event_bytes() + CHECK_BYTES);
+        let history = &mut self.state.history;
+        if !funds.is_any_disk_full() {
+            history.is_merged = false;
+        } else if funds.is_low && !history.is_merged {
+            // That may be enough to go on.
+            (history.is_merged, funds.count_at) = (true, Duration::ZERO);
+            self.update_claim();
+        }
     }
 
     /// Refuses a request whose events the reserve cannot pay for.

@@ -37,6 +37,14 @@ pub(super) struct Mover {
     rewrite_at: Duration,
     /// Bytes of events that came before the disk was full, or that have paid for such entries.
     events_spent: u64,
+    /// Entries before this offset are written again without such pay. With it, the bytes of events when it was set.
+    unpaid: Option<(plimsoll::Offset, u64)>,
+}
+
+impl Mover {
+    fn is_unpaid(&self, before: plimsoll::Offset) -> bool {
+        self.unpaid.is_some_and(|(end, _)| before <= end)
+    }
 }
 
 impl Reclaimer {
@@ -56,6 +64,12 @@ impl Reclaimer {
         shard.unmoved.is_behind = files.len() > 2 && all > BEHIND_TIMES * max;
         if shard.unmoved.level < Level::Reserve {
             self.mover.events_spent = shard.journal.event_bytes();
+        }
+        // Workers that are held back write no events, so one pass over the log needs none.
+        let events = shard.journal.event_bytes();
+        let is_spent = |(end, then)| events > then && files[1].base > end;
+        if files.len() > 1 && self.mover.unpaid.is_none_or(is_spent) && shard.refuses_workers() {
+            self.mover.unpaid = Some((shard.journal.next(), events));
         }
         if self.mover.is_running || shard.journal.durable() < self.mover.rewritten {
             return;

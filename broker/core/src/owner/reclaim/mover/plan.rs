@@ -65,7 +65,9 @@ impl Reclaimer {
             self.mover.rewrite_at = now + RETRY;
             if let Some((rewrite, bytes)) = self.to_rewrite(shard, files, before) {
                 (tasks, shard.unmoved.rewriting) = (rewrite, Some(turn));
-                self.mover.events_spent += bytes / REWRITE_TIMES;
+                if !self.mover.is_unpaid(before) {
+                    self.mover.events_spent += bytes / REWRITE_TIMES;
+                }
             }
         }
         let at = shard.time.stamp();
@@ -102,16 +104,17 @@ impl Reclaimer {
                 tasks.push(Task { id: *id, to: None, items });
             }
         }
-        let allowance = (shard.unmoved.level == Level::Reserve).then(|| self.allowance(shard));
+        let allowance =
+            (shard.unmoved.level == Level::Reserve).then(|| self.allowance(shard, before));
         is_worth_rewriting(files, first, all, allowance).then_some((tasks, first))
     }
 
     /// How many bytes may be written again on a full disk. Without that, events would pile up behind the unmoved messages until no ack
     /// finds a file.
-    fn allowance(&self, shard: &Shard<impl Sink>) -> u64 {
+    fn allowance(&self, shard: &Shard<impl Sink>, before: Offset) -> u64 {
         let earned = shard.journal.event_bytes().saturating_sub(self.mover.events_spent);
-        (earned * REWRITE_TIMES)
-            .min(shard.shared.account.balance().rewrite_max(shard.journal.log().room()))
+        let paid = if self.mover.is_unpaid(before) { u64::MAX } else { earned * REWRITE_TIMES };
+        paid.min(shard.shared.account.balance().rewrite_max(shard.journal.log().room()))
     }
 }
 
