@@ -1,6 +1,6 @@
 //! A full disk never stops a worker, whatever features are in use.
 
-use broker_tests::checks::full_disk::{Scale, check, check_keys, check_late_throttles};
+use broker_tests::checks::full_disk::{Scale, check, growth};
 use std::ops::Range;
 
 /// `BROKER_SEED` plays one seed in their place.
@@ -23,7 +23,34 @@ fn workers_go_on_with_the_shard_log() {
 
 #[test]
 fn a_broker_is_not_ready_while_a_low_reserve_holds_a_queue_back() {
-    check_late_throttles(Scale::SMALL).unwrap();
+    growth::low_reserve(Scale::SMALL).unwrap();
+}
+
+#[test]
+fn workers_go_on_with_throttles_that_are_declared_on_the_full_disk() {
+    growth::throttle_keys(Scale::SMALL, 8, true).unwrap();
+}
+
+#[test]
+fn a_low_reserve_gets_back_the_files_behind_unmoved_messages() {
+    growth::events_behind_messages(Scale::SMALL).unwrap();
+}
+
+#[test]
+fn a_full_disk_refuses_settings_that_keep_more_dead_messages() {
+    growth::dead_messages(Scale { messages: 10, ..Scale::SMALL }).unwrap();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn workers_go_on_when_all_messages_die_and_are_kept() {
+    growth::dead_messages(Scale { messages: 600_000, disk: 512 << 20, ..Scale::LARGE }).unwrap();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn workers_go_on_with_a_large_catalogue() {
+    play(0..1, Scale { disk: 512 << 20, records: 9_000, ..Scale::SMALL });
 }
 
 #[test]
@@ -41,5 +68,5 @@ fn workers_go_on_with_a_large_state() {
 #[test]
 #[ignore = "second tier"]
 fn workers_go_on_with_a_throttle_key_for_each_message() {
-    check_keys(Scale { messages: 400_000, ..Scale::LARGE }).unwrap();
+    growth::throttle_keys(Scale { messages: 400_000, ..Scale::LARGE }, 1, false).unwrap();
 }

@@ -108,10 +108,17 @@ pub fn request(method: &str, path: &str, headers: &str, body: &[u8]) -> Vec<u8> 
 }
 
 /// Sends one request on a blocking connection of its own. It is HTTP/1.0, so that no response is chunked.
-pub fn send(url: &str, method: &str, path: &str, headers: &str, body: &str) -> std::net::TcpStream {
+pub fn send(
+    url: &str,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &(impl AsRef<[u8]> + ?Sized),
+) -> std::net::TcpStream {
     let mut stream = std::net::TcpStream::connect(url.trim_start_matches("http://")).unwrap();
-    let request = String::from_utf8(request(method, path, headers, body.as_bytes())).unwrap();
-    stream.write_all(request.replacen("HTTP/1.1", "HTTP/1.0", 1).as_bytes()).unwrap();
+    let mut request = request(method, path, headers, body.as_ref());
+    request[format!("{method} {path} HTTP/1.").len()] = b'0';
+    stream.write_all(&request).unwrap();
     stream.set_read_timeout(Some(LONG_PATIENCE)).unwrap();
     stream
 }

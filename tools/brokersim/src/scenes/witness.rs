@@ -28,19 +28,25 @@ async fn work(seen: &mut BTreeSet<u64>, count: usize, error: Option<&str>) {
     let (mut client, ask) =
         (client(BALANCER), Receive { lease: Some(Duration::from_secs(5)), ..Receive::now(16) });
     until("workers go on with a full replica and one other", 90, async || {
-        while seen.len() < count { let (messages, _) = done(client.receive(QUEUE, &ask).await)?;
-        seen.extend(messages.iter().map(|message| message.id));
-        match error {
-            _ if messages.is_empty() => return Err(format!("{} of {count} have come", seen.len())),
-            None => drop(done(client.settle(QUEUE, "ack", &receipts(&messages)).await)?),
-            Some(error) => {
-                for (nth, receipt) in receipts(&messages).iter().enumerate() {
-                    let nack = json!({ "receipts": [receipt], "delay_ms": 10_000, "error": format!("{nth} {error}") });
-                    done(client.call(http::Method::POST, &format!("/api/v1/queue/{QUEUE}/nack"), &nack).await)?;
+        while seen.len() < count {
+            let (messages, _) = done(client.receive(QUEUE, &ask).await)?;
+            seen.extend(messages.iter().map(|message| message.id));
+            match error {
+                _ if messages.is_empty() => {
+                    return Err(format!("{} of {count} have come", seen.len()));
+                }
+                None => drop(done(client.settle(QUEUE, "ack", &receipts(&messages)).await)?),
+                Some(error) => {
+                    for (nth, receipt) in receipts(&messages).iter().enumerate() {
+                        let mut nack = json!({ "receipts": [receipt], "delay_ms": 10_000 });
+                        nack["error"] = json!(format!("{nth} {error}"));
+                        let path = format!("/api/v1/queue/{QUEUE}/nack");
+                        done(client.call(http::Method::POST, &path, &nack).await)?;
+                    }
                 }
             }
         }
-        } Ok(())
+        Ok(())
     })
     .await;
 }
@@ -97,6 +103,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
                 _ => assert!(nth < 100, "schedules take the reserve of a full replica"),
             }
         }
+        declare_until_refused(second).await;
         let refused = client.publish(QUEUE, &Publish::default()).await;
         assert!(
             !matches!(refused, Answer::Done(_)),
@@ -110,7 +117,45 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
         leave(second, chance).await;
         first.start();
         work(&mut acknowledged, count, None).await;
+
         second.start();
     })
     .await;
+    stall(cluster, shard).await;
+}
+
+/// The catalogue takes the reserve of a full node too, whichever node is asked.
+async fn declare_until_refused(node: &Node) {
+    let mut client = client(node.machine);
+    let key = json!(["a", "b", "c", "d"].map(|name| json!({ "header": name.repeat(120) })));
+    let limits = json!([{ "count": 1, "per_ms": 1 }]);
+    for nth in 0..300 {
+        let throttle = |of| json!({ "name": format!("{nth}-{of}"), "key": key, "limits": limits });
+        let large = json!({ "throttles": Vec::from_iter((0..8).map(throttle)) });
+        let path = format!("/api/v1/queue/full:{nth}");
+        if let Answer::Limited(_) = client.call(http::Method::PUT, &path, &large).await {
+            return;
+        }
+    }
+    panic!("declarations take the reserve of a full replica");
+}
+
+/// A leader whose followers answer, but write nothing, resigns or is not ready.
+async fn stall(cluster: &Cluster, shard: usize) {
+    let view = cluster.healthy().await;
+    let Some(leader) = cluster.numbered(&view["shards"][shard]["owner"]) else {
+        panic!("a healthy shard has a leader")
+    };
+    let others = || cluster.nodes.iter().filter(|node| node.machine != leader.machine);
+    others().for_each(|node| _ = node.disk.device.hangs.fetch_add(1, Relaxed));
+    let (mut asker, mut prober) = (client(leader.machine), client(leader.machine));
+    let probe = async {
+        wait::millis(4_500).await;
+        let status = prober.status("/readyz").await;
+        let now = done(prober.call(http::Method::GET, "/api/v1/cluster", &json!(null)).await);
+        let has_resigned = now.is_ok_and(|now| now["shards"][shard]["owner"].is_null());
+        assert!(matches!(status, Ok(503)) || has_resigned, "a leader that cannot commit is ready");
+        others().for_each(|node| _ = node.disk.device.hangs.fetch_sub(1, Relaxed));
+    };
+    tokio::join!(asker.command(QUEUE, "pause"), probe);
 }

@@ -2,6 +2,7 @@
 
 use super::routes::throttles;
 use super::run::{HOUR_MS, Run};
+use plimsoll_broker::api::RESULT_MAX;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -89,7 +90,9 @@ impl Backlog {
     }
 
     fn ack(&mut self, run: &mut Run, messages: &[Value]) {
-        let first = json!({ "receipt": messages[0]["receipt"], "result": "x".repeat(2_000) });
+        // With its quotes.
+        let result = "x".repeat(if run.rng.u8(..16) == 0 { RESULT_MAX - 2 } else { 2_000 });
+        let first = json!({ "receipt": messages[0]["receipt"], "result": result });
         run.must(&format!("POST /queue/{}/ack", self.queue), first);
         if messages.len() > 1 {
             run.settle(&self.queue, "ack", &messages[1..], json!({}));

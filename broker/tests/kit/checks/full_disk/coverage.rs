@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use testkit::until;
 
 /// The beginnings of routes that are not played.
-const EXEMPT: [&str; 7] = [
+const EXEMPT: [&str; 6] = [
     // Only a cluster has them.
     "POST /api/v1/cluster/",
     // Endless feeds, which only read.
@@ -18,8 +18,6 @@ const EXEMPT: [&str; 7] = [
     // They only set a cookie.
     "POST /api/v1/session",
     "DELETE /api/v1/session",
-    // Their bodies are records of a backup, which the command cuts from the file.
-    "POST /api/v1/restore",
 ];
 
 /// The method and path of each route that must be played.

@@ -5,6 +5,7 @@
 
 mod backlog;
 mod coverage;
+pub mod growth;
 mod routes;
 mod run;
 
@@ -12,7 +13,6 @@ use backlog::Backlog;
 use run::{HOUR_MS, Run};
 use serde_json::{Value, json};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use testkit::http::Reply;
 use testkit::until;
 
 /// The most that a seed may draw.
@@ -42,17 +42,7 @@ pub fn check(seed: u64, scale: Scale) -> Result<(), String> {
     check_with(seed, scale, play)
 }
 
-/// Each message has a throttle key of its own, and fills that key's bucket.
-pub fn check_keys(scale: Scale) -> Result<(), String> {
-    check_with(0, scale, play_keys)
-}
-
-/// Throttles that are first declared on the full disk have no part of the reserve.
-pub fn check_late_throttles(scale: Scale) -> Result<(), String> {
-    check_with(0, scale, play_late_throttles)
-}
-
-fn check_with(seed: u64, scale: Scale, play: fn(&mut Run)) -> Result<(), String> {
+fn check_with(seed: u64, scale: Scale, play: impl FnOnce(&mut Run)) -> Result<(), String> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut run = Run::new(seed, scale, runtime.handle().clone());
     let result = catch_unwind(AssertUnwindSafe(|| play(&mut run))).map_err(|panic| {
@@ -116,52 +106,6 @@ fn play(run: &mut Run) {
     }
     until("a publish", || run.send("POST /queue/purged/messages", "", "x").status == 201);
     coverage::require_routes(run);
-}
-
-fn play_keys(run: &mut Run) {
-    let (count, mut throttles) = (run.scale.messages, routes::throttles("keys"));
-    throttles[0]["limits"][0]["count"] = json!(1);
-    run.must(
-        "PUT /queue/keys",
-        json!({ "throttles": throttles, "max_queue_depth": 0, "lease_ms": HOUR_MS }),
-    );
-    // The last ones repeat a key.
-    let message =
-        |nth| json!({ "payload": "x", "headers": { "customer": format!("{}", nth % count) } });
-    run.publish("keys", &(0..count + 100).map(message).collect::<Vec<_>>());
-    run.fill_disk();
-    let mut delivered = 0;
-    while delivered < count {
-        let messages = run.receive("keys", 128);
-        run.settle("keys", "ack", &messages, json!({}));
-        delivered += messages.len();
-    }
-    run.crash();
-    let got = run.must("POST /queue/keys/receive", json!({ "wait_ms": 500 })).json();
-    assert_eq!((delivered, &got["messages"]), (count, &json!([])), "a throttle is exceeded");
-    assert_eq!(run.must("POST /queue/keys/purge", json!({})).json()["purged"], 100);
-}
-
-fn play_late_throttles(run: &mut Run) {
-    run.declare("keys", json!({}));
-    let message =
-        |nth: usize| json!({ "payload": "x", "headers": { "customer": nth.to_string() } });
-    run.publish("keys", &(0..run.scale.messages).map(message).collect::<Vec<_>>());
-    run.fill_disk();
-    let throttles = ["a", "b", "c", "d", "e", "f"].map(|name| routes::throttles(name)[0].clone());
-    run.must("PATCH /queue/keys", json!({ "throttles": throttles }));
-    let readiness =
-        |run: &mut Run| Reply::read(&mut run.open("GET", "/readyz", "", "")).unwrap().status;
-    until("a refused worker, and a broker that is not ready", || {
-        let got = run.send("POST /queue/keys/receive", "", r#"{"max":128}"#).json();
-        let Some(messages) = got["messages"].as_array().filter(|all| !all.is_empty()) else {
-            return got["reason"] == "storage" && readiness(run) == 503;
-        };
-        run.settle("keys", "ack", messages, json!({}));
-        false
-    });
-    run.must("POST /queue/keys/purge", json!({}));
-    until("a broker that is ready again", || readiness(run) == 200);
 }
 
 /// The kinds of new work.

@@ -2,6 +2,8 @@
 
 use super::coverage;
 use super::run::{HOUR_MS, LINES, Run};
+use plimsoll_broker::backup::{self, Record};
+use plimsoll_broker::name::QueueName;
 use serde_json::{Value, json};
 use std::io::BufRead;
 use testkit::http::Reply;
@@ -53,6 +55,7 @@ pub(super) fn play(run: &mut Run, queue: &str, token: &str) {
     consume(run, queue);
     read(run, queue);
     change(run, queue);
+    restore(run, queue);
     for line in [
         format!("DELETE /queue/{queue}/messages/12"),
         format!("DELETE /queue/{queue}/schedules/hourly"),
@@ -108,6 +111,38 @@ fn read(run: &mut Run, queue: &str) {
         let reply = Reply::read(&mut run.open("GET", &path, "", "")).unwrap();
         assert!(reply.status < 500, "{reply:?}");
     }
+}
+
+/// Restores a queue under another name.
+fn restore(run: &mut Run, queue: &str) {
+    let file = run.must(&format!("GET /backup?queue={queue}-short"), Value::Null).body;
+    let mut rest = file.strip_prefix(b"plimsoll backup 1\n").unwrap();
+    let (mut declaration, mut messages) = (Vec::new(), Vec::new());
+    let copy = || QueueName::new(&format!("copy-{queue}")).unwrap();
+    while let Some(frame) = backup::split(rest).unwrap() {
+        rest = &rest[frame.bytes.len()..];
+        match frame.record {
+            Some(Record::Queue(mut of)) => {
+                of.name = copy();
+                backup::put(&mut declaration, &Record::Queue(of), &[]);
+            }
+            Some(Record::Message(mut of)) => {
+                of.queue = copy();
+                backup::put(&mut messages, &Record::Message(of), frame.payload);
+            }
+            _ => {}
+        }
+    }
+    let mut step = |name: &str, query: &str, body: &[u8]| {
+        let kind = format!("Content-Type: {}\r\n", backup::MEDIA_TYPE);
+        let reply = run.send(&format!("POST /restore{name}?backup={queue}{query}"), &kind, body);
+        run.is_accepted(&reply)
+    };
+    assert!(step("/check", "&queues=1&bytes=1&largest=1", &declaration));
+    if step("", "", &declaration) && !messages.is_empty() {
+        step("", "&first=0", &messages);
+    }
+    step("/finish", "", &[]);
 }
 
 fn change(run: &mut Run, queue: &str) {

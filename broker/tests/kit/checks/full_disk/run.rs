@@ -5,6 +5,7 @@ use crate::clock::Clock;
 use crate::common::{disk, on_disk};
 use crate::served::Served;
 use plimsoll::clock::Clock as _;
+use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll::{Level, Log, LogName, LogOptions, Node, Size};
 use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
@@ -123,7 +124,7 @@ impl Run {
         lines.join("\n")
     }
 
-    pub(super) fn fill_disk(&mut self) {
+    fn settle_reserve(&mut self) {
         // The target follows the state with a lag, so one look is not enough.
         let (mut target, mut looks) = (0, 0);
         until("the reserve to settle", || {
@@ -133,6 +134,10 @@ impl Run {
             looks == 50
         });
         self.mix.push(format!("reserve when the disk filled: {target}"));
+    }
+
+    pub(super) fn fill_disk(&mut self) {
+        self.settle_reserve();
         // Every block that is free, or is freed later, is out of the broker's reach.
         self.fs.set_root_share(self.scale.disk);
         self.is_full = true;
@@ -154,6 +159,24 @@ impl Run {
         self.runtime.block_on(async { self.served = serve(&self.fs, self.options.clone()).await });
     }
 
+    /// Restarts on a full disk, with so few reserved files as an earlier version may have left.
+    pub(super) fn lose_reserve(&mut self, mut left: usize) {
+        self.settle_reserve();
+        let size = self.node().reserve(0).file_size;
+        self.fs.process_death();
+        self.fs.set_root_share(self.scale.disk);
+        self.is_full = true;
+        let fs = self.fs.process();
+        for file in fs.files().iter().filter(|file| file.starts_with("/data/spares")) {
+            match left > 0 && fs.metadata(file).unwrap().len == size {
+                true => left -= 1,
+                false => fs.remove_file(file).unwrap(),
+            }
+        }
+        fs.sync_dir("/data/spares".as_ref()).unwrap();
+        self.crash();
+    }
+
     /// Makes all retries and schedules due.
     pub(super) fn end_delays(&self) {
         self.clock.advance(Duration::from_millis(2 * HOUR_MS));
@@ -165,18 +188,23 @@ impl Run {
         method: &str,
         path: &str,
         headers: &str,
-        body: &str,
+        body: impl AsRef<[u8]>,
     ) -> BufReader<TcpStream> {
         self.last_request = format!("{method} {path}");
         if self.is_full {
             self.played.insert(self.last_request.split('?').next().unwrap().to_owned());
         }
         let headers = format!("{}{headers}", self.admin);
-        BufReader::new(http::send(&self.served.url(), method, path, &headers, body))
+        BufReader::new(http::send(&self.served.url(), method, path, &headers, &body))
     }
 
     /// `line` is a method, and a path below `/api/v1`.
-    pub(super) fn send(&mut self, line: &str, headers: &str, body: &str) -> Reply {
+    pub(super) fn send(
+        &mut self,
+        line: &str,
+        headers: &str,
+        body: &(impl AsRef<[u8]> + ?Sized),
+    ) -> Reply {
         let (method, path) = line.split_once(' ').unwrap();
         Reply::read(&mut self.open(method, &format!("/api/v1{path}"), headers, body)).unwrap()
     }

@@ -1,0 +1,96 @@
+//! Single features that make the state grow on the full disk, further than the mix takes them.
+
+use super::run::{HOUR_MS, Run};
+use super::{Scale, Work, check_with, routes};
+use serde_json::{Value, json};
+use testkit::http::Reply;
+use testkit::until;
+
+fn publish(run: &mut Run, customers: impl Iterator<Item = usize>) {
+    let message =
+        |nth: usize| json!({ "payload": "x", "headers": { "customer": nth.to_string() } });
+    run.publish("jobs", &customers.map(message).collect::<Vec<_>>());
+}
+
+fn settle_all(run: &mut Run, verb: &str) {
+    let mut left = run.scale.messages;
+    while left > 0 {
+        let messages = run.receive("jobs", 128);
+        run.settle("jobs", verb, &messages, json!({}));
+        left = left.checked_sub(messages.len()).expect("a throttle is exceeded");
+    }
+}
+
+/// Each message has a key of its own in so many throttles, and fills that key's buckets. Throttles that are declared late, on the
+/// full disk, have no part of the reserve.
+pub fn throttle_keys(scale: Scale, throttles: usize, are_late: bool) -> Result<(), String> {
+    let throttle = |nth: usize| {
+        let mut throttle = routes::throttles(&format!("t{nth}"))[0].take();
+        throttle["limits"][0]["count"] = json!(1);
+        throttle
+    };
+    let settings = json!({ "throttles": Value::from_iter((0..throttles).map(throttle)) });
+    check_with(0, scale, |run| {
+        run.declare("jobs", if are_late { json!({}) } else { settings.clone() });
+        publish(run, (0..scale.messages).chain(0..100));
+        run.fill_disk();
+        run.must("PATCH /queue/jobs", settings);
+        settle_all(run, "ack");
+        run.crash();
+        until("the repeated keys to wait for their throttles", || {
+            let got = run.must("POST /queue/jobs/receive", json!({ "wait_ms": 500 })).json();
+            assert_eq!(got["messages"], json!([]), "a throttle is exceeded");
+            got["reason"] == "throttled"
+        });
+        assert_eq!(run.must("POST /queue/jobs/purge", json!({})).json()["purged"], 100);
+    })
+}
+
+/// Every message dies, and is kept. Another queue cannot begin to do so on the full disk.
+pub fn dead_messages(scale: Scale) -> Result<(), String> {
+    check_with(0, scale, |run| {
+        run.declare("jobs", json!({}));
+        run.must("PUT /queue/other", json!({}));
+        publish(run, 0..scale.messages);
+        run.fill_disk();
+        settle_all(run, "reject");
+        assert!(!run.may("PATCH /queue/other", json!({ "max_dead": 0 })), "nothing pays for it");
+        run.must("PATCH /queue/other", json!({ "max_dead": 5, "lease_ms": HOUR_MS }));
+        run.crash();
+        assert_eq!(run.count("jobs", "dead"), scale.messages);
+    })
+}
+
+/// A broker is not ready while a low reserve holds a queue back.
+pub fn low_reserve(scale: Scale) -> Result<(), String> {
+    let readiness =
+        |run: &mut Run| Reply::read(&mut run.open("GET", "/readyz", "", "")).unwrap().status;
+    check_with(0, scale, |run| {
+        run.declare("jobs", json!({ "throttles": routes::throttles("t") }));
+        publish(run, 0..10);
+        run.lose_reserve(3);
+        until("a broker that is not ready", || readiness(run) == 503);
+        assert_eq!(run.must("POST /queue/jobs/receive", json!({})).json()["reason"], "storage");
+        run.must("POST /queue/jobs/purge", json!({}));
+        until("a broker that is ready again", || readiness(run) == 200);
+    })
+}
+
+/// Old events wait behind messages in the shard log. They are freed although no worker writes, and no other snapshot fits.
+pub fn events_behind_messages(scale: Scale) -> Result<(), String> {
+    check_with(3, scale, |run| {
+        run.declare("jobs", json!({ "throttles": routes::throttles("t") }));
+        let message = json!({ "payload": "x".repeat(1_000), "headers": { "customer": "a" } });
+        (0..120).for_each(|_| run.publish("jobs", std::slice::from_ref(&message)));
+        let events = |run: &Run| run.logs("broker/events/01").remove(0);
+        let end = events(run).tail();
+        for nth in 0..18 {
+            let (line, body) = Work::Schedule.request("jobs", nth);
+            run.must(&line, body);
+        }
+        until("a snapshot of the schedules", || events(run).bytes().held > 600_000);
+        run.lose_reserve(6);
+        until("the files of the messages to be freed", || events(run).head() >= end);
+        assert_eq!(run.count("jobs", "ready"), 120);
+    })
+}
