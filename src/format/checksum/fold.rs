@@ -83,7 +83,7 @@ pub(super) fn body(position: u64, bytes: &[u8]) -> Option<u32> {
 
 #[inline]
 fn narrow_is_there() -> bool {
-    is_x86_feature_detected!("pclmulqdq") && is_x86_feature_detected!("sse4.1")
+    is_x86_feature_detected!("pclmulqdq") && is_x86_feature_detected!("avx")
 }
 
 #[inline]
@@ -94,7 +94,7 @@ fn wide_is_there() -> bool {
         && is_x86_feature_detected!("sse4.1")
 }
 
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn fold_header(position: u64, bytes: &[u8; HEADER_LEN]) -> u32 {
     let (blocks, _) = bytes.as_chunks::<16>();
     // The position ends where the header's checksum does: its last four bytes stand in that one's place.
@@ -107,11 +107,36 @@ fn fold_header(position: u64, bytes: &[u8; HEADER_LEN]) -> u32 {
     reduce(fold(first, second, pair(OVER_1)))
 }
 
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn fold_narrow(position: u64, bytes: &[u8]) -> u32 {
     let (blocks, rest) = bytes.as_chunks::<16>();
     let first = _mm_xor_si128(load(&blocks[0]), seed(position));
-    reduce(fold_rest(fold_blocks(first, &blocks[1..]), rest.len(), bytes))
+    let (folded, blocks) = match blocks.as_chunks::<8>() {
+        ([group, groups @ ..], blocks) => (fold_lanes(first, group, groups), blocks),
+        _ => (first, &blocks[1..]),
+    };
+    reduce(fold_rest(fold_blocks(folded, blocks), rest.len(), bytes))
+}
+
+/// Folds eight blocks side by side, since each multiplication takes several cycles. `first` stands for the first block of `group`.
+#[inline]
+#[target_feature(enable = "pclmulqdq,avx")]
+fn fold_lanes(first: __m128i, group: &[[u8; 16]; 8], groups: &[[[u8; 16]; 8]]) -> __m128i {
+    let mut lanes = [first; 8];
+    for at in 1..8 {
+        lanes[at] = load(&group[at]);
+    }
+    for group in groups {
+        for at in 0..8 {
+            lanes[at] = fold(lanes[at], load(&group[at]), pair(OVER_8));
+        }
+    }
+    for (width, factors) in [(4, OVER_4), (2, OVER_2), (1, OVER_1)] {
+        for at in 0..width {
+            lanes[at] = fold(lanes[at], lanes[at + width], pair(factors));
+        }
+    }
+    lanes[0]
 }
 
 #[target_feature(enable = "avx512f,vpclmulqdq,pclmulqdq,sse4.1")]
@@ -157,7 +182,7 @@ fn fold_groups(seed: __m512i, first: &[u8; 4 * WIDE], groups: &[[u8; 4 * WIDE]])
 
 /// The position's share of the first block.
 #[inline]
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn seed(position: u64) -> __m128i {
     // The CRC begins with all bits of its first 32 inverted.
     let before = _mm_cvtsi64_si128((position ^ 0xffff_ffff).cast_signed());
@@ -165,7 +190,7 @@ fn seed(position: u64) -> __m128i {
 }
 
 #[inline]
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn fold_blocks(mut folded: __m128i, blocks: &[[u8; 16]]) -> __m128i {
     for block in blocks {
         folded = fold(folded, load(block), pair(OVER_1));
@@ -175,7 +200,7 @@ fn fold_blocks(mut folded: __m128i, blocks: &[[u8; 16]]) -> __m128i {
 
 /// Takes the last `count` of `bytes`, fewer than a block of them.
 #[inline]
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn fold_rest(folded: __m128i, count: usize, bytes: &[u8]) -> __m128i {
     let (Some(last), 1..16) = (bytes.last_chunk::<16>(), count) else { return folded };
     #[allow(clippy::cast_possible_truncation, clippy::cast_possible_wrap, reason = "below 16")]
@@ -191,14 +216,14 @@ fn fold_rest(folded: __m128i, count: usize, bytes: &[u8]) -> __m128i {
 
 /// The checksum of what was folded into one block.
 #[inline]
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn reduce(block: __m128i) -> u32 {
     let low = _mm_set_epi64x(0, 0xffff_ffff);
     // Four bytes are added that the CRC has behind its message: 160 bits, then 96, then 64.
-    let value = _mm_clmulepi64_si128(block, _mm_set_epi64x(0, power(96)), 0x00);
+    let value = _mm_clmulepi64_si128(block, _mm_set_epi64x(0, const { power(96) }), 0x00);
     let value = _mm_xor_si128(value, _mm_srli_si128(block, 8));
     let head = _mm_and_si128(value, low);
-    let head = _mm_clmulepi64_si128(head, _mm_set_epi64x(0, power(64)), 0x00);
+    let head = _mm_clmulepi64_si128(head, _mm_set_epi64x(0, const { power(64) }), 0x00);
     let value = _mm_xor_si128(head, _mm_srli_si128(value, 4));
     // How often P goes into the rest, by multiplying (Barrett), and what it leaves.
     let barrett = _mm_set_epi64x(P_REFLECTED, QUOTIENT);
@@ -210,7 +235,7 @@ fn reduce(block: __m128i) -> u32 {
 }
 
 #[inline]
-#[target_feature(enable = "pclmulqdq,sse4.1")]
+#[target_feature(enable = "pclmulqdq,avx")]
 fn fold(block: __m128i, next: __m128i, factors: __m128i) -> __m128i {
     let first = _mm_clmulepi64_si128(block, factors, 0x00);
     let second = _mm_clmulepi64_si128(block, factors, 0x11);
