@@ -16,6 +16,8 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 INTERFACE = ROOT / "tools/plimsoll/tests/released/interface"
 CRATES = ["plimsoll", "plimsoll_broker_core", "plimsoll_broker", "plimsoll_client", "plimsoll_cluster", "plimsoll_amqp", "plimsoll_dashboard"]
+# Released in modules without a page, so their shapes are fixed.
+ONCE_HIDDEN = {f"plimsoll::{name}" for name in ("Found", "RecordHeader", "RecoveryReport", "headers::HeadersError")}
 # Where the standard library and others show what they define elsewhere.
 SHOWN = {
     "bytes::bytes::Bytes": "bytes::Bytes",
@@ -527,7 +529,7 @@ def main() -> None:
     if options.release:
         record(crates, released)
         return
-    faults = [f"{path} is new, and needs #[non_exhaustive] or #[doc(hidden)]" for path in closed]
+    faults = [f"{path} is new, and needs #[non_exhaustive] or #[doc(hidden)]" for path in closed if path not in ONCE_HIDDEN]
     if changes := "".join(difflib.unified_diff(listed.read_text().splitlines(keepends=True), lines, "public.txt", "today", n=0)):
         faults.append(f"{changes}if these changes are meant, run this with --write")
     if faults:

@@ -5,6 +5,12 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+#[cfg(not(target_os = "macos"))]
+use libc::CLOCK_BOOTTIME;
+// On macOS this one counts sleep: `clock_gettime(3)`.
+#[cfg(target_os = "macos")]
+use libc::CLOCK_MONOTONIC_RAW as CLOCK_BOOTTIME;
+
 /// Where the engine takes time from.
 pub trait Clock: Debug + Send + Sync {
     /// Time since some fixed point of this boot. Never goes back.
@@ -37,7 +43,7 @@ impl Clock for SystemClock {
     #[allow(clippy::disallowed_methods, reason = "the room that owns the clocks")]
     fn elapsed(&self) -> Duration {
         // Fails only for a clock that the kernel does not have; boot time is in Linux since 2.6.39.
-        read(libc::CLOCK_BOOTTIME).or_else(|| read(libc::CLOCK_MONOTONIC)).unwrap_or_default()
+        read(CLOCK_BOOTTIME).or_else(|| read(libc::CLOCK_MONOTONIC)).unwrap_or_default()
     }
 
     #[allow(clippy::disallowed_methods, reason = "the room that owns the clocks")]

@@ -34,7 +34,7 @@ impl std::error::Error for Damage {}
 /// What is certain about a write that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing of it will ever be read, also after a crash (I5).
+    /// Nothing of it will ever be read, also after a crash.
     NotWritten,
     /// It, or the first records of it, may be read later, or not.
     Unknown,
@@ -229,13 +229,19 @@ pub enum CommitFailure {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TruncateError {
-    /// The log was closed or deleted; its files may be another's now. Nothing was touched.
+    /// The log has stopped. If it was closed or deleted, nothing was touched.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// Giving a file up, or making that durable, failed. The records are gone for readers all the same; the files go with a
-    /// later truncation, or a restart brings them back.
+    /// A disk call failed. After `truncate_before` the records are gone for readers all the same; the files go with a later truncation,
+    /// or a restart brings them back. After `truncate_from` and `reset` nothing was dropped.
     #[error(transparent)]
     Disk(#[from] DiskError),
+    /// Retention could not read how old records are. Its limit on size was applied.
+    #[error(transparent)]
+    Read(ReadError),
+    /// [`Log::reset`](crate::Log::reset) would leave too few offsets. Nothing was dropped.
+    #[error("offset {0} is too large, at most 2^63 is allowed")]
+    OffsetTooLarge(Offset),
 }
 
 /// Any error of [`crate::Log::publish`].
@@ -284,6 +290,14 @@ pub enum ReadError {
         /// The offset that the next confirmed record will have, or a later one.
         end: Offset,
     },
+    /// The reader has passed records that `truncate_from` or `reset` has dropped. It stays so: make a new one.
+    #[error("the records from {from} on were dropped, and this reader is at {wanted}")]
+    Dropped {
+        /// The reader's position.
+        wanted: Offset,
+        /// Where the log went on.
+        from: Offset,
+    },
     /// The record is damaged.
     #[error(transparent)]
     Damaged(#[from] Damage),
@@ -302,7 +316,7 @@ pub enum OpenError {
     /// There is no such log, and it was not to be created.
     #[error("there is no log {0}")]
     Missing(LogName),
-    /// The name is a folder of other logs, or a part of the name is a log.
+    /// The name is a folder of other logs, a part of it is a log, or the file system ignores case and has it in another one.
     #[error("{name} cannot be a log: {reason}")]
     NameTaken {
         /// The name asked for.
@@ -329,8 +343,8 @@ pub enum OpenError {
         /// The length that it was made with.
         capacity: u64,
     },
-    /// Another process, or another node in this one, has the data directory open.
-    #[error("{} is in use by another process", path.display())]
+    /// Another node has the data directory open. One that was dropped and not closed keeps it until its last log and reader are gone.
+    #[error("{} is already open, in this process or in another", path.display())]
     Locked {
         /// The data directory.
         path: PathBuf,

@@ -1,44 +1,57 @@
-//! A log storage engine for message brokers.
+//! Durable, append-only logs for message brokers, queues and replicated state machines.
 //!
-//! A [`Node`] owns a data directory. It opens [`Log`]s by name: append-only sequences of records, each with a dense 64-bit
-//! [`Offset`]. Many logs share one node's threads, buffers and descriptors; an idle log costs a small file and little
-//! memory. Everything is synchronous and knows no runtime: what is waited for can be blocked on, and is a `Future` too.
+//! - **Nothing confirmed is lost.** An append returns after the sync, and concurrent writers share one.
+//! - **A full disk is no outage.** Publishers are slowed, then refused with a time to retry. Whatever frees space keeps working.
+//! - **Thousands of logs are cheap.** They share threads, descriptors and preallocated files.
+//! - **Recovery is quick.** It reads only the end of a log, and tells a torn write from damage.
+//! - **Blocking or async**, on any runtime.
+//!
+//! # Example
+//!
+//! A [`Node`] owns a data directory, and opens [`Log`]s in it by name. Each record gets the next [`Offset`], counting from 0.
 //!
 //! ```
-//! use plimsoll::{LogName, LogOptions, NewRecord, Node, NodeOptions, Offset, WriteClass};
+//! use plimsoll::{LogOptions, NewRecord, Node, NodeOptions, Offset, WriteClass};
 //!
-//! # let directory = tempfile::tempdir()?;
-//! let node = Node::open(directory.path().join("data"), NodeOptions::default())?;
-//! let log = node.open_log(&LogName::new("orders/eu")?, LogOptions::default())?;
+//! # let dir = tempfile::tempdir()?;
+//! let node = Node::open(dir.path(), NodeOptions::default())?;
+//! let log = node.open_log(&"orders/eu".parse()?, LogOptions::default())?; // recovers it after a crash
+//!
 //! let done = log.publish(WriteClass::Publish, &[NewRecord::new(b"first"), NewRecord::new(b"second")])?;
 //! assert_eq!(done.first, Offset(0)); // both are on the disk now
+//!
 //! let mut reader = log.read_from(Offset(1))?;
-//! assert_eq!(reader.next()?.map(|record| record.payload), Some(b"second".to_vec()));
-//! log.truncate_before(done.first.plus(1))?; // frees whole segment files
+//! assert_eq!(reader.next()?.unwrap().payload, b"second");
 //! node.close()?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is promised
+//! # Where to look
 //!
-//! - A confirmed record is read back, with the same bytes and at the same offset, after any crash of the process or the
-//!   machine, until its log is truncated before it.
-//! - What recovery returns is a contiguous run of the log's own appends; nothing that was answered *not written*, nothing
-//!   of another log or of an earlier use of a file ever comes back.
-//! - Damage to bytes that were durable is reported with file and position. It is not taken for a torn tail, and nothing is
-//!   deleted without being asked.
-//! - After a failed write or sync the file is never written again; the log goes on in another.
+//! | to | use |
+//! |---|---|
+//! | append | [`Log::publish`], [`Log::publish_async`]; [`Log::stage_async`] for many batches in flight |
+//! | read | [`Log::read_from`], [`Log::last`], [`Log::offset_for_time`] |
+//! | follow new records | [`Reader::wait`], [`Reader::ready`] |
+//! | free space | [`Log::retain`], [`Log::truncate_before`], [`Node::delete_log`] |
+//! | keep a replica | [`Log::append_copies`], [`Log::truncate_from`], [`Log::reset`] |
+//! | handle a full disk | [`WriteClass`], [`Limited`], [`Limits`], [`Node::pressure`] |
+//! | check or repair files | [`inspect`], [`repair`] |
+//! | crash-test your own code | the simulated disk in `fs::sim`, with the feature `sim` |
 //!
-//! # What is assumed of the disk
+//! # Guarantees
 //!
-//! A sector of 512 bytes is written whole or not at all; a sync that answers `Ok` tells the truth; bytes that are
-//! overwritten with themselves stay. Nothing larger than a sector is taken to be atomic. A disk that loses or changes
-//! bytes that it had confirmed is found out, not made good.
+//! - A confirmed record keeps its bytes and its offset through any crash or power cut, until you drop it.
+//! - Recovery returns a contiguous run of the log's own appends. A record whose error said *not written* never appears.
+//! - Damage to durable bytes is reported with file and position. Nothing is deleted unless you ask.
+//! - After a failed write or sync, the log goes on in another file.
 //!
-//! # Reading order of the source
+//! They hold if the disk writes a sector of 512 bytes whole or not at all, and if a successful sync has reached the device.
 //!
-//! `format` (the bytes), [`fs`] (every disk call), `segment` (one file), `recovery` (from facts to a verdict), [`log`] (stage, commit,
-//! read, truncate, heal), [`node`] (the owner of it all).
+//! # Limits
+//!
+//! A record has at most 8 MiB by default, and is atomic; a batch is not. The engine keeps one copy, and neither compresses nor
+//! encrypts it. It watches the memory of the whole process, so your program's own use can delay or refuse publishes.
 
 pub mod admission;
 pub mod clock;
@@ -63,10 +76,13 @@ pub mod segment;
 mod signal;
 pub mod types;
 
+#[doc(inline)]
+pub use {format::headers, format::record::RecordHeader, recovery::RecoveryReport, segment::Found};
+
 pub use limits::{Limits, LimitsError, PoolLimits, Size};
 pub use log::{
     AppendFuture, Appended, Commit, CommitStats, Log, LogBytes, LogOptions, NewRecord, Reader,
-    Record, SegmentView, Ticket, Truncated,
+    Record, Retention, SegmentView, Ticket, Truncated,
 };
 pub use node::{
     Attention, Node, NodeBuilder, NodeOptions, NodeStats, Pressure, PressureChanges, PrivateLog,

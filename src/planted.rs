@@ -78,6 +78,10 @@ pub enum Fault {
     LargeFileAwaited,
     SmallSparesKeepMainOut,
     ReadOnlyTruncated,
+    CutNotSynced,
+    CutRenamedBeforeRemovalIsSynced,
+    CutRenameNotSynced,
+    ResetNamedAsCut,
 }
 
 impl Fault {
@@ -152,6 +156,10 @@ impl Fault {
         Self::LargeFileAwaited,
         Self::SmallSparesKeepMainOut,
         Self::ReadOnlyTruncated,
+        Self::CutNotSynced,
+        Self::CutRenamedBeforeRemovalIsSynced,
+        Self::CutRenameNotSynced,
+        Self::ResetNamedAsCut,
     ];
 }
 

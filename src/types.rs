@@ -1,11 +1,12 @@
-//! Small types that every room may use.
+//! Small types that all modules share.
 
 use std::fmt;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// The number of a record in its log: dense, starting at 0, never reused once confirmed.
+/// The number of a record in its log: dense, starting at 0, and reused only after
+/// [`Log::truncate_from`](crate::Log::truncate_from) or [`Log::reset`](crate::Log::reset).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(pub u64);
 
@@ -31,7 +32,7 @@ impl fmt::Display for Offset {
 /// How many times a segment file has been used; 1 in a new file, 0 never valid.
 ///
 /// Deliberately not `Copy`-convertible from arithmetic: the only way forward is [`Generation::next`],
-/// which ends at 65,535, so that a generation can never wrap (I7).
+/// which ends at 65,535, so that a generation can never wrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(NonZeroU16);
 

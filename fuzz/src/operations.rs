@@ -634,7 +634,22 @@ impl World {
         let (head, durable) = (log.head().0, log.durable().0);
         let first = model.known.iter().find(|(_, id)| self.stamps[id] >= millis);
         let first = first.map_or(durable, |(offset, _)| *offset);
-        assert_eq!(found.0, first.max(head), "the first stamp of {millis} or more");
+        let right_max = self.clock.unix_millis() + 3_600_000;
+        let mut expected = first.max(head);
+        if millis <= right_max && model.known.values().any(|id| self.stamps[id] > right_max) {
+            // Behind a stamp from a wrong clock, the old records that follow are passed over.
+            let stamps = |from, to| {
+                model.known.range(from..to).map(|(offset, id)| (*offset, self.stamps[id]))
+            };
+            let is_wrong = stamps(0, head.max(first + 1)).any(|(_, stamp)| stamp > right_max);
+            let right =
+                stamps(expected, u64::MAX).filter(|(_, stamp)| is_wrong && *stamp <= right_max);
+            expected = right
+                .take_while(|(_, stamp)| *stamp < millis)
+                .last()
+                .map_or(expected, |(offset, _)| offset + 1);
+        }
+        assert_eq!(found.0, expected, "the first stamp of {millis} or more");
     }
 
     // Faults.

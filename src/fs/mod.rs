@@ -7,11 +7,12 @@
 //!   Syncing a file never makes its name durable (`fsync(2)`).
 //! - After a failed `sync` nothing is known of what was written since the last good one, and a later `sync` that
 //!   answers `Ok` proves nothing: Linux reports a write-back error once and marks the pages clean.
-//! - No call follows a symbolic link in its last component.
+//! - No call but `resolve` follows a symbolic link in its last component.
 
 mod os;
 mod pins;
 mod probe;
+mod resolved;
 #[cfg(feature = "sim")]
 pub mod sim;
 
@@ -19,6 +20,7 @@ pub use crate::error::is_no_space;
 pub use os::{OsFileSystem, allocator_bytes};
 pub(crate) use pins::{is_pin, widen};
 pub use probe::reserves;
+pub(crate) use resolved::Resolved;
 
 use std::ffi::OsString;
 use std::fmt::Debug;
@@ -46,6 +48,13 @@ pub struct DirEntry {
     pub name: OsString,
     /// What it is, a link not followed.
     pub kind: FileKind,
+}
+
+/// The names in a directory, without hidden files such as `.DS_Store`. No name of the engine starts with a dot.
+pub(crate) fn list_visible(fs: &dyn FileSystem, dir: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = fs.list(dir)?;
+    entries.retain(|of| of.kind != FileKind::File || !of.name.as_encoded_bytes().starts_with(b"."));
+    Ok(entries)
 }
 
 /// What the file system says about a path, a link not followed.
@@ -188,6 +197,20 @@ pub trait FileSystem: Debug + Send + Sync {
     fn lock_held(&self, path: &Path) -> io::Result<Option<bool>> {
         let _ = path;
         Ok(None)
+    }
+
+    /// An absolute path without links that leads where `path` does now, even if its last parts are missing. A node asks once for
+    /// each data directory. By default the path stays as it is.
+    ///
+    /// # Errors
+    /// As `realpath(3)`.
+    fn resolve(&self, path: &Path) -> io::Result<std::path::PathBuf> {
+        Ok(path.to_path_buf())
+    }
+
+    /// Whether names that differ only in case may lead to one file. Opening a log then checks how its name is stored.
+    fn may_ignore_case(&self) -> bool {
+        true
     }
 
     /// Fills `bytes` with randomness good enough for identities, from the kernel or from the simulator's seed.

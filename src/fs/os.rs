@@ -1,27 +1,38 @@
-//! The real file system, through Linux system calls.
+//! The real file system, through system calls. What only Linux has is in one backend, and `portable` does without it.
 //!
 //! For buffered files `write_and_sync` stays as the trait provides it: one `pwrite` for each part, then one `fdatasync`.
 #![allow(clippy::disallowed_methods, reason = "the room that owns the disk calls")]
 
 mod allocator;
-mod direct;
-mod dsync;
-mod ioctl;
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(target_os = "linux")]
 mod names;
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+mod portable;
 
 pub use allocator::allocator_bytes;
+
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
+use linux as backend;
+#[cfg(target_os = "macos")]
+use macos::{full_sync as fdatasync, full_sync as fsync};
+#[cfg(not(target_os = "macos"))]
+use nix::unistd::{fdatasync, fsync};
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+use portable as backend;
 
 use super::{DirEntry, File, FileKind, FileSystem, Lock, Metadata, Space};
 use nix::dir::{Dir, Type};
 use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, Flock, FlockArg, OFlag, fallocate, open};
+use nix::fcntl::{Flock, FlockArg, OFlag, open};
 use nix::sys::stat::{Mode, SFlag, fstat};
-use nix::sys::statfs::{XFS_SUPER_MAGIC, fstatfs};
-use nix::unistd::{fdatasync, fsync, ftruncate};
+use nix::unistd::ftruncate;
 use std::ffi::OsStr;
 use std::io;
-use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::Path;
@@ -37,12 +48,12 @@ pub struct OsFileSystem;
 
 impl OsFileSystem {
     /// Whether a write with `RWF_DSYNC` (`pwritev2(2)`) is known to be durable by itself where `path` is: on ext4, XFS and btrfs.
-    /// Elsewhere only a sync makes it so, and the engine calls one.
+    /// Elsewhere, and with the portable backend, only a sync makes it so, and the engine calls one.
     ///
     /// # Errors
     /// As `open(2)`.
     pub fn keeps_dsync(&self, path: &Path) -> io::Result<bool> {
-        Ok(dsync::is_kept_for(&std::fs::File::open(path)?))
+        Ok(backend::keeps_dsync(&std::fs::File::open(path)?))
     }
 }
 
@@ -59,6 +70,16 @@ struct OsLock {
 impl Lock for OsLock {}
 
 impl FileSystem for OsFileSystem {
+    fn resolve(&self, path: &Path) -> io::Result<std::path::PathBuf> {
+        let path = std::path::absolute(path)?;
+        match (path.canonicalize(), path.parent().zip(path.file_name())) {
+            (Err(error), Some((parent, name))) if error.kind() == io::ErrorKind::NotFound => {
+                Ok(self.resolve(parent)?.join(name))
+            }
+            (found, _) => found,
+        }
+    }
+
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         open_regular(path, OFlag::O_RDONLY)
     }
@@ -68,7 +89,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
-        direct::open(path)
+        backend::open_direct(path)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
@@ -82,7 +103,9 @@ impl FileSystem for OsFileSystem {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         std::fs::rename(from, to)?;
-        names::settle(to)
+        #[cfg(target_os = "linux")]
+        names::settle(to)?;
+        Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -137,21 +160,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        let fd = open_fd(path, OFlag::O_PATH)?;
-        // With O_PATH a link opens as itself; its file system need not be that of what it points to.
-        if file_type(&fd)? == SFlag::S_IFLNK {
-            return Err(Errno::ELOOP.into());
-        }
-        let mut raw = MaybeUninit::<libc::statvfs>::uninit();
-        retry(|| {
-            // SAFETY: `fd` is open for the whole call and `raw` has room for what the kernel fills in.
-            Errno::result(unsafe { libc::fstatvfs(fd.as_raw_fd(), raw.as_mut_ptr()) })
-        })?;
-        // SAFETY: the call above answered without an error, so it filled in the whole of it.
-        let space = space_of(unsafe { raw.assume_init_ref() });
-        // Advice only: not told, the count is taken for fixed, as it is nearly everywhere.
-        let is_xfs = fstatfs(&fd).is_ok_and(|found| found.filesystem_type() == XFS_SUPER_MAGIC);
-        Ok(Space { inodes_from_blocks: is_xfs, ..space })
+        backend::space(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
@@ -163,6 +172,12 @@ impl FileSystem for OsFileSystem {
         }
     }
 
+    #[cfg(target_os = "macos")]
+    fn lock_held(&self, path: &Path) -> io::Result<Option<bool>> {
+        Ok(macos::is_locked(open_fd(path, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?).ok())
+    }
+
+    #[cfg(target_os = "linux")]
     fn lock_held(&self, path: &Path) -> io::Result<Option<bool>> {
         let found = std::fs::symlink_metadata(path)?;
         // Taking the lock to see whether it is free would make a node fail that starts at this moment.
@@ -172,17 +187,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn random(&self, bytes: &mut [u8]) -> io::Result<()> {
-        let mut filled = 0;
-        while filled < bytes.len() {
-            let rest = &mut bytes[filled..];
-            filled += retry(|| {
-                // SAFETY: `rest` is writable for the length given with it.
-                let got = unsafe { libc::getrandom(rest.as_mut_ptr().cast(), rest.len(), 0) };
-                Errno::result(got)
-            })?
-            .unsigned_abs();
-        }
-        Ok(())
+        backend::random(bytes)
     }
 }
 
@@ -206,15 +211,7 @@ impl File for OsFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        if len == 0 {
-            return Ok(()); // The kernel answers EINVAL, which stands for "cannot" below.
-        }
-        let len = libc::off_t::try_from(len).map_err(|_| Errno::EFBIG)?;
-        match retry(|| fallocate(&self.0, FallocateFlags::empty(), 0, len)) {
-            // What file systems and kernels without it say; all three get the kind `Unsupported`.
-            Err(Errno::EOPNOTSUPP | Errno::ENOSYS | Errno::EINVAL) => Err(Errno::EOPNOTSUPP.into()),
-            other => Ok(other?),
-        }
+        backend::allocate(&self.0, len)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -223,22 +220,15 @@ impl File for OsFile {
     }
 
     fn begin_write_back(&self, position: u64, len: usize) {
-        let (Ok(position), Ok(len)) =
-            (libc::off64_t::try_from(position), libc::off64_t::try_from(len))
-        else {
-            return;
-        };
-        let fd = self.0.as_raw_fd();
-        // SAFETY: `fd` is open for the whole call, which takes numbers only. What it could not begin the sync does.
-        unsafe { libc::sync_file_range(fd, position, len, libc::SYNC_FILE_RANGE_WRITE) };
+        backend::begin_write_back(&self.0, position, len);
     }
 
     fn no_copy_on_write(&self) -> io::Result<bool> {
-        ioctl::no_copy_on_write(&self.0)
+        backend::no_copy_on_write(&self.0)
     }
 
     fn place(&self) -> io::Result<Option<u64>> {
-        ioctl::place(&self.0)
+        backend::place(&self.0)
     }
 }
 
@@ -289,6 +279,7 @@ fn kind_of(kind: std::fs::FileType) -> FileKind {
 
 /// Whether `/proc/locks` lists an exclusive `flock` of the file. `None` if it lists one of a file with this number on
 /// another device: some file systems (btrfs) show another device there than `stat` does.
+#[cfg(target_os = "linux")]
 fn flock_held(locks: &str, device: (u32, u32), inode: u64) -> Option<bool> {
     let mut elsewhere = false;
     for line in locks.lines() {
@@ -310,78 +301,13 @@ fn flock_held(locks: &str, device: (u32, u32), inode: u64) -> Option<bool> {
     if elsewhere { None } else { Some(false) }
 }
 
-/// Counts in fragments, which `f_blocks` and `f_bavail` are in; `f_bsize` is only a hint for transfers and can be much
-/// larger. `f_bfree` would count the share kept for root, which this process never gets.
-#[allow(clippy::useless_conversion, reason = "the C types are narrower on some targets")]
-fn space_of(raw: &libc::statvfs) -> Space {
-    let fragment = u64::from(raw.f_frsize);
-    let planted = crate::planted::is(crate::planted::Fault::FreeSpaceFromRootsShare);
-    let available = if planted { raw.f_bfree } else { raw.f_bavail };
-    Space {
-        total: u64::from(raw.f_blocks).saturating_mul(fragment),
-        available: u64::from(available).saturating_mul(fragment),
-        withheld: u64::from(raw.f_bfree)
-            .saturating_sub(u64::from(available))
-            .saturating_mul(fragment),
-        inodes: u64::from(raw.f_files),
-        inodes_available: u64::from(raw.f_favail),
-        inodes_from_blocks: false,
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used, non_snake_case)]
 mod tests {
     use super::*;
 
-    fn raw() -> libc::statvfs {
-        // SAFETY: a C struct of integers, for which all zeroes is a value.
-        unsafe { MaybeUninit::zeroed().assume_init() }
-    }
-
     #[test]
-    fn case_A4_space_counts_fragments_not_transfer_blocks() {
-        let mut raw = raw();
-        raw.f_bsize = 1 << 20; // As NFS and ZFS answer.
-        raw.f_frsize = 512;
-        raw.f_blocks = 1000;
-        raw.f_bfree = 600;
-        raw.f_bavail = 400;
-        let space = space_of(&raw);
-        assert_eq!(space.total, 512_000);
-        assert_eq!(space.available, 204_800);
-        assert_eq!((space.withheld, space.attainable()), (102_400, 409_600));
-    }
-
-    #[test]
-    fn case_A4_space_leaves_out_the_share_of_root() {
-        let mut raw = raw();
-        raw.f_bsize = 4096;
-        raw.f_frsize = 4096;
-        raw.f_blocks = 100;
-        raw.f_bfree = 5;
-        raw.f_bavail = 0;
-        raw.f_files = 64;
-        raw.f_ffree = 9;
-        raw.f_favail = 7;
-        let space = space_of(&raw);
-        assert_eq!((space.available, space.withheld), (0, 5 * 4096));
-        assert_eq!((space.inodes, space.inodes_available), (64, 7));
-        use crate::planted::{Fault, with};
-        let planted = with(Fault::FreeSpaceFromRootsShare, || space_of(&raw));
-        assert_eq!(planted.available, 5 * 4096, "the fault must show");
-    }
-
-    #[test]
-    fn case_A4_space_of_an_absurd_size_does_not_wrap() {
-        let mut raw = raw();
-        raw.f_frsize = 1 << 16;
-        raw.f_blocks = u64::MAX;
-        raw.f_bavail = u64::MAX;
-        assert_eq!(space_of(&raw).available, u64::MAX);
-    }
-
-    #[test]
+    #[cfg(target_os = "linux")]
     fn a_lock_is_seen_without_being_taken() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");

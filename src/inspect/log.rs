@@ -10,6 +10,7 @@ use crate::format::header::{Header, HeaderError};
 use crate::format::name::parse_segment_file;
 use crate::fs::{FileKind, FileSystem};
 use crate::recovery::{self, Look, RecoverError, TrailingFate, Verdict};
+use crate::segment::Cut;
 use crate::types::{LogId, Offset};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,7 @@ pub enum Role {
     Segment,
     /// Behind the last segment: it was being taken, or is held ready by a running node. A start gives it to the spares.
     BackToPool,
-    /// Behind the last segment, without a header or records. A start deletes it.
+    /// Behind the last segment, without a header or records; or replaced by a truncation. A start deletes it.
     Remove,
     /// It comes after the damage, or is itself the damage.
     BehindDamage,
@@ -227,7 +228,7 @@ pub(crate) fn examine_entry(
     let sealed = entry.end.filter(|_| entry.sealed);
     let mut segment = examine(fs, &entry.path, extent, sealed, settle);
     if matches!(entry.role, Role::BackToPool | Role::Remove) {
-        segment.excuse("a start gives it up, nothing in it was ever confirmed");
+        segment.excuse("a start gives it up, it holds no record of the log");
     }
     segment
 }
@@ -245,7 +246,9 @@ pub(crate) fn outline(fs: &dyn FileSystem, dir: &Path, settle: &(dyn Fn() + Sync
         Ok(entries) => {
             for entry in entries {
                 let path = dir.join(&entry.name);
-                match (special(&path, entry.kind), parse_segment_file(&entry.name)) {
+                let base =
+                    parse_segment_file(&entry.name).or_else(|| Some(Cut::of_file(&path)?.at));
+                match (special(&path, entry.kind), base) {
                     (Some(finding), _) => report.say(finding),
                     (None, Some(base)) if entry.kind == FileKind::File => {
                         let entry = read_entry(fs, path, base, &mut report);
@@ -261,6 +264,7 @@ pub(crate) fn outline(fs: &dyn FileSystem, dir: &Path, settle: &(dyn Fn() + Sync
     match looked {
         Ok(look) => {
             judge(&look, &mut report);
+            judge_cut(&mut report);
             if let Some(damage) = &look.damage {
                 judge_behind(fs, damage, &mut report);
             }
@@ -365,6 +369,27 @@ fn judge(look: &Look, report: &mut LogReport) {
     if let Some(damage) = &look.damage {
         report.say_damage(damage);
     }
+}
+
+fn judge_cut(report: &mut LogReport) {
+    let Some((cut, path)) =
+        report.segments.iter().find_map(|of| Some((Cut::of_file(&of.path)?, of.path.clone())))
+    else {
+        return;
+    };
+    for entry in report.segments.iter_mut().filter(|of| of.path != path && cut.replaces(of.base)) {
+        entry.role = Role::Remove;
+    }
+    let which = if cut.is_reset {
+        "all records".to_owned()
+    } else {
+        format!("the records from {} on", cut.at)
+    };
+    report.say(finding(
+        Outcome::Clean,
+        &path,
+        format!("{which} were dropped; a start removes their files"),
+    ));
 }
 
 /// A start ends at the first damage. What is wrong with the files behind it, and which of them are not the log's, is told

@@ -1,4 +1,4 @@
-//! Looks at files, logs and data directories, and changes nothing (I11).
+//! Looks at files, logs and data directories, and changes nothing.
 //!
 //! Everything here opens for reading only, takes no lock and works beside a running node: what a node does meanwhile is
 //! told apart from damage by looking again.

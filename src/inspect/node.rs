@@ -103,7 +103,7 @@ pub(super) fn outline(
         quarantine: Vec::new(),
         findings: Vec::new(),
     };
-    let entries = match fs.list(dir) {
+    let entries = match fs.resolve(dir).and_then(|real| crate::fs::list_visible(fs, &real)) {
         Ok(entries) => entries,
         Err(error) => {
             let mut refusal = refused(dir, "listed", &error);
@@ -195,7 +195,7 @@ fn expected_kind(entry: &DirEntry) -> Option<(FileKind, &'static str)> {
 }
 
 fn list(fs: &dyn FileSystem, dir: &Path, report: &mut NodeReport) -> Vec<DirEntry> {
-    fs.list(dir).unwrap_or_else(|error| {
+    crate::fs::list_visible(fs, dir).unwrap_or_else(|error| {
         report.say(refused(dir, "listed", &error));
         Vec::new()
     })

@@ -119,6 +119,7 @@ impl LogReader {
     /// Reads the directory as a whole.
     fn look(&mut self) -> Result<(), ReadError> {
         let (names, view) = look(&self.fs, self.walker.log().dir())?;
+        view.check_continues(self.walker.log(), self.position())?;
         self.names = names;
         *self.walker.log_mut() = view;
         Ok(())

@@ -118,7 +118,7 @@ pub(super) fn look_at_spares(
     dir: &Path,
     findings: &mut Vec<Finding>,
 ) -> Vec<SpareEntry> {
-    let entries = fs.list(dir).unwrap_or_else(|error| {
+    let entries = crate::fs::list_visible(fs, dir).unwrap_or_else(|error| {
         findings.push(refused(dir, "listed", &error));
         Vec::new()
     });

@@ -48,7 +48,7 @@ pub(crate) fn find_logs(
     let mut found = Vec::new();
     let mut folders = vec![(String::new(), logs.to_path_buf())];
     while let Some((name, path)) = folders.pop() {
-        let entries = match fs.list(&path) {
+        let entries = match crate::fs::list_visible(fs, &path) {
             Ok(entries) => entries,
             Err(error) => {
                 findings.push(refused(&path, "listed", &error));

@@ -10,7 +10,7 @@ use crate::format::header::{Header, InUse};
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, RECORDS_POSITION};
 use crate::fs::{File, FileSystem};
 use crate::recovery::{self, Boundary, Look, RecoverError, SegmentInfo};
-use crate::segment::{Range, Segment, Segments, Sought, Step, Walker};
+use crate::segment::{Range, Segment, Segments, Sought, Step, TimeSeek, Walker};
 use crate::types::{Generation, LogId, Offset};
 use std::collections::VecDeque;
 use std::io;
@@ -25,6 +25,8 @@ pub struct LogView {
     look: Look,
     /// Records before this are shown.
     end: Boundary,
+    /// The header of the last segment, which tells it from a later one of the same name.
+    last: Option<Header>,
 }
 
 impl LogView {
@@ -43,7 +45,40 @@ impl LogView {
             Some(tail) if !unconfirmed && look.damage.is_none() => tail.vouched,
             _ => look.end(),
         };
-        Ok(Self { fs, dir: dir.to_path_buf(), look, end })
+        let last = look.segments.last().and_then(|last| header_at(&*fs, &last.path));
+        Ok(Self { fs, dir: dir.to_path_buf(), look, end, last })
+    }
+
+    /// Checks that a reader at `wanted` in an `earlier` look can go on in this one.
+    ///
+    /// # Errors
+    /// [`ReadError::Dropped`] if the last durable record that it has passed was dropped from the log's end since.
+    pub fn check_continues(&self, earlier: &Self, wanted: Offset) -> Result<(), ReadError> {
+        let passed = earlier.look.tail.map_or(wanted, |tail| tail.vouched.next.min(wanted));
+        let sought = Sought::Offset(Offset(passed.0.saturating_sub(1)));
+        let (Some(old), Some(new)) = (earlier.range(sought)?, self.range(sought)?) else {
+            return Ok(());
+        };
+        let (is_last, old, new) = (old.then.is_none(), old.segment.info, new.segment.info);
+        let is_replaced = || {
+            earlier.last.zip(header_at(&*self.fs, &new.path)).is_some_and(|(old, new)| old != new)
+        };
+        let is_other =
+            (old.base, old.generation) != (new.base, new.generation) || is_last && is_replaced();
+        if is_other && new.base < passed && new.origin != crate::format::header::Origin::Repair {
+            return Err(ReadError::Dropped { wanted, from: new.base });
+        }
+        Ok(())
+    }
+
+    /// As [`Log::offset_for_time`](crate::Log::offset_for_time), with a clock that shows `now`.
+    ///
+    /// # Errors
+    /// Of reading the files.
+    pub fn offset_for_time(&self, millis: u64, now: u64) -> Result<Offset, ReadError> {
+        let found =
+            TimeSeek { millis, now, ignores_truncated: false }.find(self, |_| None, |_, _| {})?;
+        Ok(found.unwrap_or(self.end()))
     }
 
     /// The log's directory.
@@ -124,6 +159,9 @@ impl LogView {
             other => other.disk("open", path)?,
         };
         let Some(header) = shown(log, last, &*file).disk("read", path)? else { return Ok(false) };
+        if self.last != Some(header) {
+            return Ok(false);
+        }
         let mut vouched = self.end;
         if let Some(checkpoint) = checkpoint(log, last, &*file).disk("read", path)?
             && checkpoint.position > vouched.position
@@ -153,6 +191,10 @@ impl LogView {
         }
         Ok(true)
     }
+}
+
+fn header_at(fs: &dyn FileSystem, path: &Path) -> Option<Header> {
+    read_header(&*fs.open_read(path).ok()?).ok()?.ok()
 }
 
 /// The header of `file`, if that is still the use that `segment` was of it.

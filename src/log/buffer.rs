@@ -2,13 +2,14 @@
 //!
 //! They are mapped rather than allocated so that a refusal is an error here and not an abort (`mmap(2)`, `ENOMEM`).
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The smallest buffer.
 const LEN_MIN: usize = 64 * 1024;
 /// The usual size of a huge page.
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 const HUGE: usize = 2 << 20;
 
 /// Buffers of one node that are not in use, at most `keep` bytes of them.
@@ -39,9 +40,10 @@ impl BufferPool {
         }
         drop(free);
         let map = MmapMut::map_anon(len).ok()?;
+        #[cfg(all(target_os = "linux", not(feature = "portable")))]
         if len >= HUGE {
             // A direct write then has a few pieces of memory instead of hundreds. A kernel without huge pages refuses, which is harmless.
-            let _ = map.advise(Advice::HugePage);
+            let _ = map.advise(memmap2::Advice::HugePage);
         }
         self.bytes.fetch_add(len as u64, Ordering::Relaxed);
         Some(map)

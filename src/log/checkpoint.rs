@@ -131,6 +131,8 @@ impl Shared {
             drop(state);
             result = self.checkpoint().and_then(|()| self.give_up_retired());
         }
+        // A leader may be about to take the next lock.
+        drop(self.without_leader(self.lock()));
         // A truncation that is under way ends first, and a later one finds the lock gone: files of these names may be
         // another log's, or another process's, from now on.
         let _no_truncation = self.truncating.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,7 +161,10 @@ impl Shared {
         state
     }
 
-    fn wait_for_leader<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    pub(super) fn wait_for_leader<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, State>,
+    ) -> MutexGuard<'a, State> {
         state.want_room += 1;
         state = Self::wait(&self.room, state);
         state.want_room -= 1;

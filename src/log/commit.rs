@@ -395,11 +395,12 @@ impl Shared {
             active.file = file;
         }
         state.healed_since_commit = false;
+        state.wake_readers();
         state.sync_time =
             if state.sync_time.is_zero() { took } else { (state.sync_time * 7 + took) / 8 };
         let waiting = state.release(parity);
         let back = waiting + u32::from(std::mem::take(&mut state.leader_waits));
-        state.gather.released(back, ended);
+        state.gather.released(back + std::mem::take(&mut state.tasks[parity]), ended);
         (waiting > 0).then_some(parity)
     }
 
@@ -480,8 +481,27 @@ impl Shared {
 
     /// Commits all that is staged. For the node's committers and for closing.
     pub(crate) fn commit_staged(self: &Arc<Self>) {
+        self.gather_tasks();
         // Else another thread would have to wake up between two commits. Other logs come first.
         self.commit_scheduled(|state| !self.helper.commits_wait() && self.gathers(state).is_none());
+    }
+
+    /// Waits a little for the tasks that the last commit has released, as the first blocking writer would.
+    fn gather_tasks(&self) {
+        let mut state = self.lock();
+        if state.tasks != [0; 2]
+            && !self.helper.commits_wait()
+            && let Some(left) = self.gathers(&mut state)
+        {
+            state.want_room += 1;
+            let waited = self
+                .room
+                .wait_timeout_while(state, left, |of| !of.leader && !of.gather.are_all_back());
+            state = waited.unwrap_or_else(std::sync::PoisonError::into_inner).0;
+            state.want_room -= 1;
+            // It notes a wait that was in vain.
+            self.gathers(&mut state);
+        }
     }
 
     /// Makes the commit that was asked for, and further ones for as long as `stays`.

@@ -38,6 +38,10 @@ impl Gather {
         self.pause = self.pause.saturating_sub(1);
     }
 
+    pub(super) fn are_all_back(&self) -> bool {
+        self.returning == 0
+    }
+
     /// A commit begins: what was waited for is over.
     pub(crate) fn commit_begins(&mut self) {
         if self.until.take().is_some() && self.returning == 0 {

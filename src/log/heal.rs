@@ -47,7 +47,7 @@ impl Shared {
         state
     }
 
-    fn try_heal<'a>(
+    pub(super) fn try_heal<'a>(
         self: &'a Arc<Self>,
         mut state: MutexGuard<'a, State>,
     ) -> MutexGuard<'a, State> {
@@ -184,6 +184,7 @@ impl Shared {
         let spares = state.end_epoch_stopped(&why);
         state.status = Status::Stopped(why);
         self.notify_all(&mut state);
+        state.wake_readers();
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
         spares.iter().for_each(|reserved| self.give_back(reserved));

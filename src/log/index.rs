@@ -42,6 +42,16 @@ pub(crate) struct Place {
     pub(crate) millis_before: u64,
 }
 
+impl Place {
+    pub(crate) fn after(self, header: &RecordHeader) -> Self {
+        Self {
+            offset: self.offset.plus(1),
+            position: self.position + header.record_len(),
+            millis_before: self.millis_before.max(header.millis),
+        }
+    }
+}
+
 /// The index of one segment, as far as it was walked.
 #[derive(Debug)]
 pub(crate) struct Index {
@@ -71,11 +81,7 @@ impl Index {
 
     /// Takes the record at which the walk goes on.
     pub(crate) fn push(&mut self, header: &RecordHeader) {
-        self.reached = Place {
-            offset: self.reached.offset.plus(1),
-            position: self.reached.position + header.record_len(),
-            millis_before: self.reached.millis_before.max(header.millis),
-        };
+        self.reached = self.reached.after(header);
         let last = self.places.last().map_or(0, |place| place.position);
         if self.reached.position >= last + STEP {
             self.places.push(self.reached);

@@ -6,12 +6,15 @@ mod buffer;
 mod checkpoint;
 mod commit;
 mod counts;
+mod cut;
+mod follow;
 mod gather;
 mod heal;
 mod index;
 mod offer;
 mod open;
 mod place;
+mod publish;
 mod read;
 mod recent;
 mod replace;
@@ -19,6 +22,8 @@ mod reserve;
 #[cfg(test)]
 mod reserve_tests;
 mod reserved;
+mod retain;
+mod seek;
 mod stage;
 mod state;
 mod swap;
@@ -34,14 +39,15 @@ pub use offer::Commit;
 pub(crate) use open::Parts;
 pub use read::Reader;
 pub(crate) use recent::RecentBudget;
+pub use retain::Retention;
 pub use ticket::Ticket;
 
 use crate::clock::Clock;
-use crate::error::{AppendError, PublishError, ReadError, Stopped, TruncateError};
+use crate::error::{AppendError, ReadError, Stopped, TruncateError};
 use crate::format::RECORDS_POSITION;
 use crate::format::name::LogName;
 use crate::fs::FileSystem;
-use crate::permit::{Decision, Gate, Permit, PermitError};
+use crate::permit::{Decision, Gate, Permit};
 use crate::recovery::RecoveryReport;
 use crate::segment::{Files, SegmentSource};
 use crate::signal::Signal;
@@ -62,7 +68,7 @@ use std::time::Duration;
 /// A record to append: borrowed, copied once, into the staging buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
-    /// Headers: opaque to the log, at most 65,535 bytes; [`crate::format::headers`] is the usual encoding.
+    /// Headers: opaque to the log, at most 65,535 bytes; [`crate::headers`] is the usual encoding.
     pub headers: &'a [u8],
     /// The payload; may be empty.
     pub payload: &'a [u8],
@@ -166,6 +172,8 @@ pub(crate) trait Helper: Debug + Send + Sync {
     /// Whether commits wait for a thread. Advice.
     fn commits_wait(&self) -> bool;
 
+    /// Wakes a task when the clock shows `at`.
+    fn wake_at(&self, at: Duration, waker: &std::task::Waker);
     /// Calls [`Shared::prepare`] soon.
     fn prepare(&self, log: Arc<Shared>);
 
@@ -173,8 +181,7 @@ pub(crate) trait Helper: Debug + Send + Sync {
     fn look_after(&self, log: &LogName);
 }
 
-/// What all handles of one log share. Lock order: `rolling` or `truncating`, then `state`; no I/O under `state`.
-#[derive(Debug)]
+/// What all handles of one log share. Lock order: `pausing`, `rolling` or `truncating`, `state`; no I/O under `state`.
 pub(crate) struct Shared {
     name: LogName,
     dir: PathBuf,
@@ -185,8 +192,11 @@ pub(crate) struct Shared {
     buffers: Arc<BufferPool>,
     indexes: Arc<Indexes>,
     helper: Arc<dyn Helper>,
-    ladder: Ladder,
+    sizes: crate::format::layout::ClassSizes,
+    is_small: AtomicBool,
     record_max: u64,
+    /// What [`LogOptions::refuse_cut`] would have said when it was opened.
+    shortened: Option<Box<crate::error::OpenError>>,
     /// The device that it is on (`st_dev`), which permits must be for.
     device: u64,
     gather_enabled: bool,
@@ -195,6 +205,8 @@ pub(crate) struct Shared {
     counts: Arc<CommitCounts>,
     recent: Recent,
     state: Mutex<State>,
+    /// Held by calls that may hold appends back.
+    pausing: Mutex<()>,
     /// Held while files are taken, so that two batches do not take twice as many.
     rolling: Mutex<()>,
     /// Held while segments are given up, which goes in order.
@@ -211,7 +223,21 @@ pub(crate) struct Shared {
     readable: Condvar,
 }
 
+impl Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let durable = self.durable_seen.load(Ordering::Acquire);
+        f.debug_struct("Log")
+            .field("name", &self.name.as_str())
+            .field("durable", &durable)
+            .finish_non_exhaustive()
+    }
+}
+
 impl Shared {
+    fn ladder(&self) -> Ladder {
+        Ladder { sizes: self.sizes, small: self.is_small.load(Ordering::Relaxed) }
+    }
+
     /// The lock is never held over I/O or a callback, so a panic under it is a bug in pure code; going on with what it
     /// left is safe, as every commit is checked against the durable end.
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -270,15 +296,40 @@ impl Shared {
     }
 }
 
-/// A log. Cheap to clone; all clones are the same log.
-#[derive(Clone, Debug)]
+/// Keeps the node's threads running.
+type Guard = Option<Arc<dyn std::any::Any + Send + Sync>>;
+
+/// A sequence of records. Cheap to clone; all clones are the same log. It keeps working after its [`Node`](crate::Node) is dropped.
+///
+/// ```
+/// use plimsoll::{LogOptions, NewRecord, Node, NodeOptions, Offset, WriteClass};
+///
+/// # let dir = tempfile::tempdir()?;
+/// let log = Node::open(dir.path(), NodeOptions::default())?.open_log(&"orders".parse()?, LogOptions::default())?;
+/// log.publish(WriteClass::Publish, &[NewRecord::new(b"kept"), NewRecord::new(b"dropped")])?;
+/// log.truncate_from(Offset(1))?;
+/// assert_eq!(log.last()?.unwrap().payload, b"kept");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
 pub struct Log {
     shared: Arc<Shared>,
     gate: Arc<dyn Gate>,
     report: Arc<RecoveryReport>,
+    guard: Guard,
+}
+
+impl Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.shared.fmt(f)
+    }
 }
 
 impl Log {
+    pub(crate) fn keeping(self, guard: Arc<dyn std::any::Any + Send + Sync>) -> Self {
+        Self { guard: Some(guard), ..self }
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
@@ -302,11 +353,11 @@ impl Log {
     }
 
     /// Refusals are admission's to count, also those of files.
-    fn counted<T>(&self, result: Result<T, AppendError>) -> Result<T, AppendError> {
+    fn counted(&self, result: Result<Ticket, AppendError>) -> Result<Ticket, AppendError> {
         if let Err(AppendError::Limited(limited)) = &result {
             self.gate.refused(limited);
         }
-        result
+        result.map(|ticket| ticket.keeping(self.guard.clone()))
     }
 
     /// As [`Log::append`], but never blocks on the disk or on another commit: gives [`AppendError::Busy`] instead, and
@@ -332,40 +383,8 @@ impl Log {
         AppendFuture { log: self.clone(), permit, records, first: None, seen: None }
     }
 
-    /// Does it all: admission, its delay (50 ms at most by default), [`Log::append`], and the wait for the disk. Blocks.
-    /// Does not wait out a refusal: its [`Limited`](crate::permit::Limited) says when to try again.
-    ///
-    /// # Errors
-    /// [`PublishError`] says what is certain.
-    pub fn publish(
-        &self,
-        class: WriteClass,
-        records: &[NewRecord<'_>],
-    ) -> Result<Appended, PublishError> {
-        let bytes = records.iter().map(|new| (new.headers.len() + new.payload.len()) as u64).sum();
-        loop {
-            let permit = match self.admit(class, bytes) {
-                Decision::Admit(permit) => permit,
-                Decision::Delay { wait, permit } => {
-                    self.gate.wait(wait);
-                    permit
-                }
-                Decision::Refuse(limited) => return Err(limited.into()),
-            };
-            match self.shared.append_and_wait(permit, records) {
-                // It stood before a full staging buffer, or slept, for longer than what was said then is good for.
-                Err(PublishError::Append(AppendError::Permit(PermitError::Expired))) => {}
-                Err(PublishError::Append(AppendError::Limited(limited))) => {
-                    self.gate.refused(&limited);
-                    return Err(limited.into());
-                }
-                other => return other,
-            }
-        }
-    }
-
-    /// Asks for the right to append `bytes` of headers and payloads, for [`Log::append`] and its like. Never blocks; who is
-    /// delayed waits by itself.
+    /// Asks for the right to append `bytes` of headers and payloads, for [`Log::append`] and its like. Never blocks: the
+    /// caller waits out a delay. [`Log::publish`] and [`Log::publish_async`] do that for you.
     pub fn admit(&self, class: WriteClass, bytes: u64) -> Decision {
         self.gate.decide(class, bytes)
     }
@@ -378,19 +397,11 @@ impl Log {
         self.shared.reader(offset)
     }
 
-    /// The first offset at which the running maximum of the stamps reaches `millis` (Unix milliseconds), or the durable
-    /// end if none does. The running maximum is taken from the log's beginning, as clocks step back. Reads at most one
-    /// segment.
-    ///
-    /// # Errors
-    /// Of reading that segment.
-    pub fn offset_for_time(&self, millis: u64) -> Result<Offset, ReadError> {
-        self.shared.offset_for_time(millis)
-    }
-
     /// Frees the segments that hold only records before `offset`. Needs no append and no new file. The last segment
     /// always stays. The space of a file that a reader is in comes back when the reader has left it. A log that is open for
     /// reading only, see [`Stopped::ReadOnly`], frees none until it is opened anew.
+    ///
+    /// It does not erase: records stay readable in spare files until those are overwritten.
     ///
     /// # Errors
     /// [`TruncateError`].

@@ -3,7 +3,7 @@
 use super::gather::Gather;
 use super::recent::{Recent, RecentBudget};
 use super::state::{Active, Segment, State, Status};
-use super::{BufferPool, CommitCounts, Helper, Indexes, Ladder, Log, LogOptions, Shared};
+use super::{BufferPool, CommitCounts, Helper, Indexes, Log, LogOptions, Shared};
 use crate::clock::Clock;
 use crate::error::{DiskError, OpenError, Stopped};
 use crate::format::name::LogName;
@@ -49,14 +49,14 @@ impl Shared {
         // Before recovery, which gives the file its length again. It also tells why a log cannot be looked at.
         if options.refuse_cut
             && let Ok(look) = recovery::look(&*parts.fs, &parts.dir)
-            && let Some((last, tail)) = look.segments.last().zip(look.tail)
-            && tail.len < last.capacity
+            && let Some(error) = cut_file(&look)
         {
-            let (path, len, capacity) = (last.path.clone(), tail.len, last.capacity);
-            return Err(OpenError::Cut { path, len, capacity });
+            return Err(error);
         }
+        let mut shortened = None;
+        let note = |look: &recovery::Look| shortened = cut_file(look).map(Box::new);
         let context = Context { fs: &*parts.fs, source: &*parts.source, clock: &*parts.clock };
-        let recovered = match recovery::recover(&context, &parts.dir, sync_above) {
+        let recovered = match recovery::recover_and_show(&context, &parts.dir, sync_above, note) {
             Err(RecoverError::Folder { .. }) => {
                 let reason = "it is a folder of other logs".to_owned();
                 return Err(OpenError::NameTaken { name: parts.name, reason });
@@ -67,9 +67,10 @@ impl Shared {
         tracing::debug!(log = %parts.name, ?report, "recovered");
         let state = state(&parts, recovered);
         let durable_seen = AtomicU64::new(state.durable.0);
-        let ladder = Ladder { sizes: parts.source.sizes(), small: options.small };
+
         let shared = Self {
-            record_max: parts.record_max.min(ladder.room_max()),
+            record_max: parts.record_max,
+            sizes: parts.source.sizes(),
             device: parts.gate.device(),
             name: parts.name,
             dir: parts.dir,
@@ -80,7 +81,9 @@ impl Shared {
             buffers: parts.buffers,
             indexes: parts.indexes,
             helper: parts.helper,
-            ladder,
+            is_small: options.small.into(),
+            shortened,
+            pausing: Mutex::default(),
             gather_enabled: parts.gather,
             direct: AtomicBool::new(parts.direct),
             counts: parts.counts,
@@ -96,8 +99,27 @@ impl Shared {
             readable: Condvar::new(),
         };
         shared.helper.look_after(&shared.name);
-        Ok(Log { shared: Arc::new(shared), gate: parts.gate, report: Arc::new(report) })
+        Ok(Log {
+            shared: Arc::new(shared),
+            gate: parts.gate,
+            report: Arc::new(report),
+            guard: None,
+        })
     }
+
+    /// Applies options to a log that is open already.
+    pub(crate) fn apply(&self, options: &LogOptions) -> Result<(), OpenError> {
+        if let Some(error) = self.shortened.as_deref().filter(|_| options.refuse_cut) {
+            return Err(error.clone());
+        }
+        self.is_small.fetch_or(options.small, std::sync::atomic::Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+fn cut_file(look: &recovery::Look) -> Option<OpenError> {
+    let (SegmentInfo { path, capacity, .. }, len) = (look.segments.last()?, look.tail?.len);
+    (len < *capacity).then(|| OpenError::Cut { path: path.clone(), len, capacity: *capacity })
 }
 
 fn state(parts: &Parts, recovered: Recovered) -> State {
@@ -144,6 +166,7 @@ fn segment(parts: &Parts, log: LogId, info: SegmentInfo, durable: u64) -> Segmen
         committed: AtomicBool::new(true),
         durable: AtomicU64::new(durable),
         bookmark: Default::default(),
+        summary: Default::default(),
     }
 }
 
@@ -157,6 +180,9 @@ impl State {
         Self {
             status,
             closing: None,
+            is_paused: false,
+            is_abandoned: false,
+            readers: Default::default(),
             id: None,
             lock: None,
             segments,
@@ -184,6 +210,7 @@ impl State {
             leader_waits: false,
             next_seq: 0,
             waiting: [0; 2],
+            tasks: [0; 2],
             released: [0; 2],
             gather: Gather::default(),
             want_room: 0,

@@ -24,7 +24,8 @@ impl Ladder {
     /// The class of the file that comes after one of `last`, and that holds a record of `len` bytes.
     pub(crate) fn next(&self, last: Option<SizeClass>, len: u64) -> SizeClass {
         let mut class = last.map_or(SizeClass::Tiny, SizeClass::up).min(self.largest());
-        while self.sizes.room(class) < len && class < self.largest() {
+        // The log may have become small since the record was checked.
+        while self.sizes.room(class) < len && class < SizeClass::Main {
             class = class.up();
         }
         class

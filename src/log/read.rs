@@ -1,7 +1,7 @@
 //! Reading: durable records, in order. The walk itself is that of [`segment::LogWalker`]; here is what is particular to a log
 //! that this process has open.
 
-use super::index::Place;
+use super::follow::{CutSince, Waiting};
 use super::recent::RecentFile;
 use super::state::{Segment, State, Status};
 use super::{Record, Shared};
@@ -9,7 +9,7 @@ use crate::error::{ReadError, Stopped};
 use crate::format::RECORDS_POSITION;
 use crate::format::header::InUse;
 use crate::fs::File;
-use crate::segment::{self, Access, Found, LogWalker, Range, RangeWalker, Segments, Sought};
+use crate::segment::{self, Access, Found, LogWalker, Range, Segments, Sought};
 use crate::types::{Generation, Offset};
 use std::io;
 use std::ops::ControlFlow;
@@ -21,16 +21,37 @@ use std::time::Duration;
 ///
 /// A segment that a reader is in can be read to its end, also when it is truncated meanwhile: its space comes back when the
 /// reader has left it, see [`NodeStats::pinned_bytes`](crate::NodeStats::pinned_bytes).
-#[derive(Debug)]
+///
+/// ```
+/// # async fn follow(log: plimsoll::Log) -> Result<(), plimsoll::error::ReadError> {
+/// let mut reader = log.read_from(log.head())?;
+/// loop {
+///     while let Some(record) = reader.next()? {
+///         println!("{}: {} bytes", record.offset, record.payload.len());
+///     }
+///     reader.ready().await?;
+/// }
+/// # }
+/// ```
 pub struct Reader {
     walker: LogWalker<Arc<Shared>>,
+    cut: CutSince,
+}
+
+impl std::fmt::Debug for Reader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reader")
+            .field("log", self.walker.log())
+            .field("position", &self.position().0)
+            .finish()
+    }
 }
 
 impl Shared {
     pub(super) fn reader(self: &Arc<Self>, from: Offset) -> Result<Reader, ReadError> {
-        let state = self.lock();
+        let mut state = self.lock();
         Self::check_readable(&state)?;
-        let end = state.durable;
+        let (end, cut) = (state.durable, state.readers.watch_cuts());
         drop(state);
         if from > end {
             return Err(ReadError::Beyond { wanted: from, end });
@@ -42,23 +63,18 @@ impl Shared {
             }
         }
         self.recent.enter();
-        Ok(Reader { walker: LogWalker::new(Arc::clone(self), from) })
+        Ok(Reader { walker: LogWalker::new(Arc::clone(self), from), cut })
     }
 
-    fn check_readable(state: &State) -> Result<(), ReadError> {
+    pub(super) fn check_readable(state: &State) -> Result<(), ReadError> {
         match &state.status {
             Status::Stopped(why @ (Stopped::Closed | Stopped::Deleted)) => Err(why.clone().into()),
             _ => Ok(()),
         }
     }
 
-    pub(super) fn offset_for_time(self: &Arc<Self>, millis: u64) -> Result<Offset, ReadError> {
-        let found = segment::offset_for_time(self, millis)?;
-        Ok(found.unwrap_or_else(|| self.lock().head()))
-    }
-
     /// A damaged log does not just end.
-    fn at_end(&self) -> Result<(), ReadError> {
+    pub(super) fn at_end(&self) -> Result<(), ReadError> {
         match &self.lock().status {
             Status::Stopped(Stopped::Damaged(damage)) => Err(damage.clone().into()),
             _ => Ok(()),
@@ -66,12 +82,16 @@ impl Shared {
     }
 
     /// Blocks until a record at `offset` is durable, at most `timeout`.
-    fn wait_for(&self, offset: Offset, timeout: Duration) -> Result<bool, ReadError> {
+    fn wait_for(
+        &self,
+        offset: Offset,
+        cut: &CutSince,
+        timeout: Duration,
+    ) -> Result<bool, ReadError> {
         let begun = self.clock.elapsed();
         let mut state: MutexGuard<'_, State> = self.lock();
         loop {
-            Self::check_readable(&state)?;
-            if state.durable > offset {
+            if state.has_record(offset, cut)? {
                 return Ok(true);
             }
             let gone = self.clock.elapsed().saturating_sub(begun);
@@ -136,13 +156,8 @@ impl Segments for Arc<Shared> {
         sought: Sought,
     ) -> Result<(u64, Offset), ReadError> {
         let segment = &range.segment;
-        let first = Place {
-            offset: segment.base,
-            position: RECORDS_POSITION,
-            millis_before: segment.previous_millis,
-        };
         if sought == Sought::Offset(segment.base) {
-            return Ok((first.position, first.offset));
+            return Ok((RECORDS_POSITION, segment.base));
         }
         if let Sought::Offset(wanted) = sought {
             let records = range.end.0.saturating_sub(segment.base.0);
@@ -152,21 +167,7 @@ impl Segments for Arc<Shared> {
                 return Ok((position, segment.base.plus(nth)));
             }
         }
-        let index = self.indexes.get(segment.id, first);
-        let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
-        let lacks = |reached: Place| {
-            reached.offset < range.end
-                && sought.is_reached_from(reached.offset, reached.millis_before)
-        };
-        if lacks(index.reached()) {
-            let Place { offset, position, .. } = index.reached();
-            let mut walker = RangeWalker::open(self, range.clone(), (position, offset), offset)?;
-            while lacks(index.reached()) {
-                index.push(&walker.skip(self, offset)?);
-            }
-        }
-        let place = index.before(sought);
-        Ok((place.position, place.offset))
+        self.indexed(range, sought).map(|place| (place.position, place.offset))
     }
 
     fn open(&self, segment: &Arc<Segment>) -> io::Result<Arc<dyn File>> {
@@ -203,7 +204,7 @@ impl Reader {
     /// Sets how many bytes are read at a time at most, 128 KiB by default, and so the size of the buffer. Reads begin small
     /// and come to it when the reader reads on; a larger record is read whole.
     ///
-    /// For who holds many readers that are all behind: at the durable end each of them gives a large buffer back.
+    /// Lower it if many readers are behind. At the durable end each of them gives a large buffer back.
     #[must_use]
     pub fn read_ahead(mut self, bytes: usize) -> Self {
         self.walker.set_read_ahead(bytes);
@@ -216,12 +217,12 @@ impl Reader {
         self.walker.position()
     }
 
-    /// The next record, or `None` at the durable end; more may come, see [`Reader::wait`].
+    /// The next record, or `None` at the durable end; more may come, see [`Reader::wait`] and [`Reader::ready`].
     ///
     /// Goes over a gap that a repair declared. Blocks on the disk.
     ///
     /// # Errors
-    /// [`ReadError::Gone`] if it was truncated meanwhile; damage; closed or deleted; the disk.
+    /// [`ReadError::Gone`] if it was truncated meanwhile; [`ReadError::Dropped`]; damage; closed or deleted; the disk.
     #[allow(clippy::should_implement_trait, reason = "it goes on after None")]
     pub fn next(&mut self) -> Result<Option<Record>, ReadError> {
         self.next_with(|found| Record {
@@ -236,13 +237,35 @@ impl Reader {
     ///
     /// # Errors
     /// As [`Reader::next`].
+    #[inline]
     pub fn next_with<T>(
         &mut self,
         take: impl FnOnce(&Found<'_>) -> T,
     ) -> Result<Option<T>, ReadError> {
-        match self.walker.next_with(take)? {
-            None => self.walker.log().at_end().map(|()| None),
-            taken => Ok(taken),
+        let is_within = self.walker.is_within() && self.cut.get().is_none();
+        if !is_within && !self.turn()? {
+            return self.walker.log().at_end().map(|()| None);
+        }
+        // The files of a closed log may serve another one by now.
+        self.walker.next_with(take).map_err(|error| {
+            Shared::check_readable(&self.walker.log().lock()).err().unwrap_or(error)
+        })
+    }
+
+    /// Finds the next record. What was found counts only if no records were dropped meanwhile.
+    fn turn(&mut self) -> Result<bool, ReadError> {
+        let wanted = self.position();
+        loop {
+            if self.cut.get().is_some() {
+                self.walker.go_to(wanted);
+                let mut state = self.walker.log().lock();
+                state.has_record(wanted, &self.cut)?;
+                self.cut = state.readers.watch_cuts();
+            }
+            let found = self.walker.turn();
+            if self.cut.get().is_none() {
+                return found;
+            }
         }
     }
 
@@ -256,19 +279,33 @@ impl Reader {
     /// As [`Reader::next`], also behind records that were taken: [`Reader::position`] is the one that failed.
     pub fn scan<B>(
         &mut self,
-        take: impl FnMut(&Found<'_>) -> ControlFlow<B>,
+        mut take: impl FnMut(&Found<'_>) -> ControlFlow<B>,
     ) -> Result<Option<B>, ReadError> {
-        match self.walker.scan(take)? {
-            None => self.walker.log().at_end().map(|()| None),
-            broken => Ok(broken),
+        while let Some(taken) = self.next_with(&mut take)? {
+            if let ControlFlow::Break(with) = taken {
+                return Ok(Some(with));
+            }
         }
+        Ok(None)
     }
 
     /// Blocks until there is a next record, at most `timeout`; says whether there is.
     ///
     /// # Errors
-    /// If the log was closed or deleted.
+    /// If the log was closed or deleted; [`ReadError::Dropped`].
     pub fn wait(&self, timeout: Duration) -> Result<bool, ReadError> {
-        self.walker.log().wait_for(self.walker.position(), timeout)
+        self.walker.log().wait_for(self.walker.position(), &self.cut, timeout)
+    }
+
+    /// Waits for a next record without a thread, on any runtime. Safe to cancel.
+    ///
+    /// [`Reader::next`] can still block on the disk. A reader that keeps up gets the newest records from memory.
+    ///
+    /// # Errors
+    /// If no record can come any more: the log has stopped, or only readers are left of its node. [`ReadError::Dropped`].
+    pub async fn ready(&self) -> Result<(), ReadError> {
+        let mut waiting = Waiting::new(self.walker.log());
+        std::future::poll_fn(|context| waiting.poll(self.position(), &self.cut, context.waker()))
+            .await
     }
 }

@@ -40,11 +40,7 @@ impl Shared {
         let Some(_lock) = self.lock().lock.clone() else {
             return Err(Stopped::Closed.into());
         };
-        if self.lock().id.is_none() {
-            let mut id = [0; 16];
-            self.fs.random(&mut id).disk("make an identity for", &self.dir)?;
-            self.lock().id = Some(LogId(id));
-        }
+        self.make_id()?;
         // Somebody else has taken one meanwhile, and perhaps begun it: the caller looks again. One more would lie idle, and all
         // who need a file would wait while it is made.
         if self.lock().taken != taken {
@@ -86,6 +82,16 @@ impl Shared {
         Ok(())
     }
 
+    /// Gives the log its identity, before its first file.
+    pub(super) fn make_id(&self) -> Result<(), DiskError> {
+        if self.lock().id.is_none() {
+            let mut id = [0; 16];
+            self.fs.random(&mut id).disk("make an identity for", &self.dir)?;
+            self.lock().id.get_or_insert(LogId(id));
+        }
+        Ok(())
+    }
+
     /// At three quarters of a file the next one is asked for, so that a roll finds it ready.
     pub(super) fn reserve_ahead(self: &Arc<Self>, state: &mut State) {
         let Some(class) = self.next_early(state) else { return };
@@ -102,7 +108,7 @@ impl Shared {
         // A slow log would hold a file for hours that others could use: thousands of them, more than all spares.
         let soon = || active.time_left(self.clock.elapsed()) <= RESERVED_FOR;
         let early = full && state.reserved.is_empty() && soon();
-        early.then(|| self.ladder.next(Some(active.segment.class), 0))
+        early.then(|| self.ladder().next(Some(active.segment.class), 0))
     }
 
     /// The worker's part of an append that must not block: files, the tail block, healing.

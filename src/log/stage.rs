@@ -36,7 +36,7 @@ pub(super) enum Need {
     File(Missing),
     /// The block that the next record begins in must be read from the file.
     Tail,
-    /// Someone is healing the log.
+    /// Someone is healing the log, or has paused it.
     Healing,
     /// Healing must be tried again.
     Heal,
@@ -257,7 +257,7 @@ impl Shared {
     ) -> Result<Batch<'a>, AppendError> {
         let bytes = |record: &NewRecord<'_>| (record.headers.len() + record.payload.len()) as u64;
         permit.check(self.clock.elapsed(), records.iter().map(bytes).sum(), self.device)?;
-        Batch::check(records, terms, self.record_max)
+        Batch::check(records, terms, self.record_max.min(self.ladder().room_max()))
     }
 
     fn need(
@@ -270,6 +270,7 @@ impl Shared {
             return Err(why.clone().into());
         }
         match &state.status {
+            Status::Open | Status::Unhealed if state.is_paused => return Ok(Need::Healing),
             Status::Open => {}
             Status::Healing => return Ok(Need::Healing),
             Status::Unhealed => return Ok(Need::Heal),
@@ -285,7 +286,7 @@ impl Shared {
         }
         let left = state.space_left();
         let usable = usable(&state.reserved, purpose);
-        if let Fit::Lacks(missing) = fit(&self.ladder, left, usable, batch.lens()) {
+        if let Fit::Lacks(missing) = fit(&self.ladder(), left, usable, batch.lens()) {
             return Ok(Need::File(missing));
         }
         // With a new file for the first record the old one's tail is not needed.
@@ -359,7 +360,7 @@ impl Shared {
         let left = state.space_left();
         // All that the batch needs is there, whatever it is for.
         let reserved = usable(&state.reserved, WriteClass::Recovery);
-        let begins = match fit(&self.ladder, left, reserved, batch.lens()) {
+        let begins = match fit(&self.ladder(), left, reserved, batch.lens()) {
             Fit::Begins(begins) => begins,
             Fit::Lacks(missing) => missing.at,
         };
@@ -473,6 +474,7 @@ impl Shared {
             committed: AtomicBool::new(false),
             durable: AtomicU64::new(RECORDS_POSITION),
             bookmark: Default::default(),
+            summary: Default::default(),
         })
     }
 

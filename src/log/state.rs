@@ -40,6 +40,7 @@ pub(crate) struct Segment {
     /// Below this position all is durable; in a file that was sealed in an earlier life, all of it.
     pub(crate) durable: AtomicU64,
     pub(crate) bookmark: Bookmark,
+    pub(super) summary: std::sync::Mutex<super::seek::Summary>,
 }
 
 impl Segment {
@@ -209,6 +210,11 @@ pub(crate) struct State {
     pub(crate) status: Status,
     /// It is being closed, and takes no more appends: what they are told.
     pub(crate) closing: Option<Stopped>,
+    /// Appends wait: see [`Shared::paused`](super::Shared::paused).
+    pub(super) is_paused: bool,
+    /// Only readers are left.
+    pub(super) is_abandoned: bool,
+    pub(super) readers: super::follow::Readers,
     pub(crate) id: Option<LogId>,
     /// The data directory's lock, let go of when the log can write no more.
     pub(crate) lock: Option<Arc<dyn Lock>>,
@@ -240,6 +246,8 @@ pub(crate) struct State {
     pub(crate) next_seq: u64,
     /// Threads blocked on tickets of even and of odd chunks, without those that were released.
     pub(crate) waiting: [u32; 2],
+    /// The same of tasks in `publish_async`.
+    pub(super) tasks: [u32; 2],
     /// How often all that waited were released.
     pub(crate) released: [u64; 2],
     pub(crate) gather: Gather,

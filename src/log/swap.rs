@@ -41,7 +41,12 @@ impl Shared {
         state.leader = true;
         state.status = Status::Healing;
         drop(state);
-        let (mut state, result) = self.swap(&large);
+        let (mut state, result) = self.roll(&large, SizeClass::Tiny);
+        if state.segments.back().is_some_and(|last| last.id != large.id) && result.is_ok() {
+            while state.segments.len() > 1 {
+                self.retire_oldest(&mut state);
+            }
+        }
         state.leader = false;
         self.announce(&mut state);
         self.wake_all(state);
@@ -49,18 +54,21 @@ impl Shared {
         result.and_then(|()| self.give_up_retired())
     }
 
-    fn swap<'a>(
+    /// Lets the log go on in an empty file, if one is to be had. The caller leads, and nothing is staged.
+    pub(super) fn roll<'a>(
         self: &'a Arc<Self>,
         large: &Arc<Segment>,
+        class: SizeClass,
     ) -> (MutexGuard<'a, State>, Result<(), DiskError>) {
         let go_on = || {
             let mut state = self.lock();
             state.status = Status::Open;
             state
         };
-        // It frees space, so no level stops it.
-        let purpose = WriteClass::Recovery;
-        let want = Want { class: SizeClass::Tiny, room: 0, purpose, dir: self.dir.as_path() };
+        // A tiny one frees space, so no level stops it.
+        let purpose =
+            if class == SizeClass::Tiny { WriteClass::Recovery } else { WriteClass::Publish };
+        let want = Want { class, room: 0, purpose, dir: self.dir.as_path() };
         // None to be had: the large one stays, and is in nobody's way.
         let Ok(spare) = self.source.take(&want) else { return (go_on(), Ok(())) };
         // Those are for what cannot wait.
@@ -102,23 +110,19 @@ impl Shared {
         }
     }
 
-    /// Lets the log go on in the tiny file, and retires all before it.
     fn take_over(&self, segment: &Arc<Segment>, spare: &Spare) -> MutexGuard<'_, State> {
         segment.committed.store(true, Ordering::Release);
         self.files.put(segment.id, Arc::clone(&spare.file), Access::Write);
         let mut state = self.lock();
-        while let Some(old) = state.segments.pop_front() {
+        // One of the same base had the name that is the new one's now.
+        if let Some(old) = state.segments.pop_back_if(|old| old.base == segment.base) {
             self.files.forget(old.id);
             self.indexes.forget(old.id);
-            // One of the same base had the name that is the tiny one's now.
-            if old.base != segment.base {
-                state.retired.push_back(old);
-            }
         }
         state.segments.push_back(Arc::clone(segment));
         state.active = Some(Active::new(Arc::clone(segment)));
         state.status = Status::Open;
-        tracing::debug!(log = %self.name, base = segment.base.0, "swapped a large file for a tiny one");
+        tracing::debug!(log = %self.name, base = segment.base.0, "the log goes on in an empty file");
         state
     }
 }

@@ -1,7 +1,7 @@
 //! Tickets: how an appender learns that its batch is durable.
 
 use super::state::{Epoch, State, parity};
-use super::{Appended, Commit, Shared};
+use super::{Appended, Commit, Guard, Shared};
 use crate::error::CommitError;
 use crate::types::Offset;
 use std::future::Future;
@@ -23,6 +23,7 @@ pub struct Ticket {
     count: u64,
     seq: u64,
     settled: bool,
+    guard: Guard,
 }
 
 impl Ticket {
@@ -33,7 +34,12 @@ impl Ticket {
         count: u64,
         seq: u64,
     ) -> Self {
-        Self { log, epoch, first, count, seq, settled: false }
+        Self { log, epoch, first, count, seq, settled: false, guard: None }
+    }
+
+    pub(super) fn keeping(mut self, guard: Guard) -> Self {
+        self.guard = guard;
+        self
     }
 
     /// The offset that the first record will have if nothing fails before it.
@@ -54,6 +60,19 @@ impl Ticket {
     /// nothing if that is under way.
     pub fn start(&self) {
         self.log.schedule_commit(&mut self.log.lock());
+    }
+
+    /// Its task waits for nothing else, so commits [gather](super::gather::Gather) it as they do a thread that blocks.
+    pub(super) fn count_as_writer(&self) {
+        let mut guard = self.log.lock();
+        let state = &mut *guard;
+        state.tasks[parity(self.seq)] += u32::from(state.durable <= self.first);
+        state.gather.came_back(state.sync_time, || self.log.clock.elapsed());
+        let is_last = state.want_room > 0 && state.gather.are_all_back();
+        drop(guard);
+        if is_last {
+            self.log.room.notify_all();
+        }
     }
 
     fn resolve(&mut self, state: &State) -> Option<Result<Appended, CommitError>> {

@@ -1,6 +1,6 @@
 //! Truncation: whole segments go, oldest first.
 
-use super::state::{Segment, Status};
+use super::state::{Segment, State, Status};
 use super::{Shared, Truncated};
 use crate::error::{DiskContext, DiskError, Stopped, TruncateError};
 use crate::planted::{self, Fault};
@@ -44,17 +44,23 @@ impl Shared {
                     .get(1)
                     .is_some_and(|next| next.base <= keep_from && may_be_the_last(next))
             {
-                let Some(segment) = state.segments.pop_front() else { break };
-                self.files.forget(segment.id);
-                self.indexes.forget(segment.id);
                 freed += 1;
-                bytes += segment.capacity;
-                state.retired.push_back(segment);
+                bytes += self.retire_oldest(&mut state);
             }
             (freed, bytes, state.head())
         };
         self.give_up_retired()?;
         Ok(Truncated { head, segments_freed, bytes_freed })
+    }
+
+    /// Gives the size of its file.
+    pub(super) fn retire_oldest(&self, state: &mut State) -> u64 {
+        let Some(segment) = state.segments.pop_front() else { return 0 };
+        self.files.forget(segment.id);
+        self.indexes.forget(segment.id);
+        let capacity = segment.capacity;
+        state.retired.push_back(segment);
+        capacity
     }
 
     /// Gives up what was truncated, oldest first. The last one of it waits for the readers that have it open, to serve

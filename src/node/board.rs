@@ -19,7 +19,7 @@ pub struct Attention {
     pub reason: LimitReason,
     /// The data directory whose device it is about; `None` for memory.
     pub device: Option<PathBuf>,
-    /// The level, soft or higher.
+    /// The level: soft or higher, or ok if this system offers no way to watch it.
     pub level: Level,
     /// Since when it has been open, Unix milliseconds.
     pub since_millis: u64,

@@ -1,12 +1,14 @@
 //! Builds a node.
 
 use super::data_dir::DataDir;
+use super::hub::Hub;
 use super::pressure::Watch;
-use super::threads::Threads;
+use super::threads::Guard;
+use super::timer::Timer;
 use super::{Inner, Node, NodeOptions};
 use crate::clock::{Clock, SystemClock};
 use crate::error::{DiskContext, OpenError};
-use crate::fs::{FileSystem, OsFileSystem};
+use crate::fs::{FileSystem, OsFileSystem, Resolved};
 use crate::log::{BufferPool, Indexes, RecentBudget};
 use crate::pool::{Ledger, SpareBudget, SparePool};
 use crate::pressure::{MemoryMonitor, MemorySource, NoMemory, SystemMemory};
@@ -140,6 +142,7 @@ impl NodeBuilder {
         let (last_generation, pressure) = (self.last_generation, self.pressure);
         let Self { dirs, options, fs, clock, memory, budget, threads, keeps_reserve, .. } = self;
         options.check()?;
+        let fs = Resolved::over(fs, &dirs)?;
         let memory = memory.unwrap_or_else(|| match threads {
             true => Arc::new(SystemMemory::new(Path::new("/"), Arc::new(OsFileSystem))),
             false => Arc::new(NoMemory),
@@ -184,7 +187,7 @@ impl NodeBuilder {
             indexes: Arc::new(Indexes::new(INDEXES)),
             counts: Arc::default(),
             recent: Arc::new(RecentBudget::new(options.recent_max)),
-            hub: Arc::default(),
+            hub: Arc::new(Hub::new(Timer::new(Arc::clone(&clock), threads))),
             watch,
             slots: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -195,7 +198,9 @@ impl NodeBuilder {
             fs,
             clock,
         });
-        let threads = if threads { Threads::start(&inner)? } else { Threads::default() };
-        Ok(Node { inner, threads: Arc::new(Mutex::new(threads)) })
+        for item in inner.watch.unwatched() {
+            tracing::warn!("{} is {}", item.reason, item.detail);
+        }
+        Ok(Node { guard: Arc::new(Guard::start(&inner)?), inner })
     }
 }

@@ -7,7 +7,7 @@ use crate::format::header::Header;
 use crate::format::layout::{self, ClassSizes, LayoutError};
 use crate::format::name::{LogName, parse_segment_file, segment_file};
 use crate::format::{LAYOUT_VERSION, SECTOR_LEN};
-use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space};
+use crate::fs::{DirEntry, FileKind, FileSystem, Lock, Write, is_no_space, list_visible};
 use crate::planted::{self, Fault};
 use crate::pool::{Shelf, SparePool, sync_below};
 use crate::recovery::NotSynced;
@@ -121,11 +121,12 @@ impl DataDir {
         match fs.metadata(path) {
             Ok(found) if found.kind == FileKind::Directory => Ok(()),
             Ok(found) if found.kind == FileKind::Link => {
-                Err(foreign(path, "a symbolic link, expected a directory"))
+                Err(foreign(path, "a symbolic link that cannot be followed, expected a directory"))
             }
             Ok(_) => Err(foreign(path, "not a directory")),
             Err(error) if error.kind() == io::ErrorKind::NotFound && create => {
-                Ok(fs.create_dir(path).disk("make the data directory", path)?)
+                let made = fs.resolve(path).and_then(|real| make_with_parents(fs, &real));
+                Ok(made.disk("make the data directory", path)?)
             }
             Err(error) => Err(DiskError::new("open the data directory", path, error).into()),
         }
@@ -144,6 +145,7 @@ impl DataDir {
         let mut folders = self.hold_folders();
         let parent = parents.first().unwrap_or(&self.logs);
         folders.changes(parent);
+        folders.forget_spelling(log_dir);
         self.bury(fs, log_dir, parent, unique, reusable)?;
         remove_folders(fs, &mut folders, parents)
     }
@@ -286,7 +288,12 @@ impl DataDir {
                 continue;
             }
             match fs.metadata(&dir) {
-                Ok(found) if found.kind == FileKind::Directory => {}
+                Ok(found) if found.kind == FileKind::Directory => {
+                    if !folders.is_stored_as(fs, parent(&dir), part).disk("list", parent(&dir))? {
+                        let reason = "exists in another case, and this file system ignores case";
+                        return Err(taken(format!("{} {reason}", parts[..=at].join("/"))));
+                    }
+                }
                 Ok(found) if found.kind == FileKind::Link => {
                     return Err(foreign(&dir, "a symbolic link, expected a directory"));
                 }
@@ -305,7 +312,13 @@ impl DataDir {
                 break;
             }
             let entries = fs.list(&dir).disk("list", &dir)?;
-            if entries.iter().any(|entry| parse_segment_file(&entry.name).is_some()) {
+            let is_cut = |of: &DirEntry| {
+                of.kind == FileKind::File && crate::segment::Cut::of_file(&of.name).is_some()
+            };
+            if entries
+                .iter()
+                .any(|entry| parse_segment_file(&entry.name).is_some() || is_cut(entry))
+            {
                 return Err(taken(format!("{} is a log", parts[..=at].join("/"))));
             }
             parents.push(dir.clone());
@@ -322,7 +335,7 @@ fn is_folder(entry: &&DirEntry) -> bool {
 
 /// Refuses a directory that is somebody else's, before anything is made in it.
 fn check_ours(fs: &dyn FileSystem, path: &Path, create: bool) -> Result<(), OpenError> {
-    let entries = fs.list(path).disk("list", path)?;
+    let entries = list_visible(fs, path).disk("list", path)?;
     let is_ours =
         |entry: &DirEntry| ["LAYOUT", "LOCK", "logs"].iter().any(|own| entry.name == *own);
     if entries.iter().any(is_ours) {
@@ -351,6 +364,20 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
+fn make_with_parents(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
+    // Another node may be making the same folders.
+    let make = || match fs.create_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        other => other,
+    };
+    match (make(), path.parent()) {
+        (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {
+            make_with_parents(fs, parent).and_then(|()| make())
+        }
+        (made, _) => made,
+    }
+}
+
 fn make_dir(fs: &dyn FileSystem, path: &Path) -> Result<(), OpenError> {
     match fs.create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -375,20 +402,28 @@ fn remove_tree(fs: &dyn FileSystem, path: &Path, kind: FileKind) -> Result<(), D
     fs.remove_dir(path).disk("remove", path)
 }
 
-/// Makes the name of a data directory that has no `LAYOUT` yet durable: it may have been made by a process that died
+/// Makes the path of a data directory that has no `LAYOUT` yet durable: it may have been made by a process that died
 /// before it could, and with the name all would be gone that is ever confirmed in it [R]. Where there is a `LAYOUT`, this
 /// was done.
 fn sync_own_name(fs: &dyn FileSystem, path: &Path) -> Result<(), DiskError> {
     if planted::is(Fault::DataDirNotSynced) {
         return Ok(());
     }
-    let parent = parent(path);
-    // With the dot a folder that is a link is followed, as `/data` often is.
-    match fs.sync_dir(&parent.join(".")) {
-        // Who may not read the directory above has not made this one.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        other => other.disk("sync", parent),
+    let real = fs.resolve(path).disk("look at", path)?;
+    for parent in real.ancestors().filter(|dir| dir.file_name().is_some()).map(parent) {
+        use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+        // With the dot a folder that is a link is followed, as `/data` often is.
+        match fs.sync_dir(&parent.join(".")) {
+            // Nothing was made in a folder that this user cannot read, or that takes no writes.
+            Err(error)
+                if matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem) =>
+            {
+                break;
+            }
+            other => other.disk("sync", parent)?,
+        }
     }
+    Ok(())
 }
 
 /// Reads `LAYOUT`; makes it in a new directory, and again where it is missing or empty beside good segments.

@@ -3,7 +3,8 @@
 use crate::fs::FileSystem;
 use crate::planted::{self, Fault};
 use crate::recovery::{NotSynced, sync_dirs};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Folders that were found to hold no segment, each with whether its names were synced since they last changed. Else each of a
@@ -11,6 +12,8 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Default)]
 pub(super) struct Folders {
     known: BTreeMap<PathBuf, bool>,
+    /// Paths that a listing has shown in exactly this case.
+    spelled: BTreeSet<PathBuf>,
 }
 
 impl Folders {
@@ -24,6 +27,33 @@ impl Folders {
         if !planted::is(Fault::FolderTakenForSynced) {
             self.known.get_mut(folder).into_iter().for_each(|is_synced| *is_synced = false);
         }
+    }
+
+    /// Whether `name`, which leads to something in `folder`, is stored in this case. If not, two logs would share their files.
+    pub(super) fn is_stored_as(
+        &mut self,
+        fs: &dyn FileSystem,
+        folder: &Path,
+        name: &str,
+    ) -> io::Result<bool> {
+        let path = folder.join(name);
+        let other = [name.to_ascii_lowercase(), name.to_ascii_uppercase()]
+            .into_iter()
+            .find(|other| other != name);
+        let is_missing = |other| {
+            fs.metadata(&folder.join(other))
+                .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        };
+        if !fs.may_ignore_case() || self.spelled.contains(&path) || other.is_none_or(is_missing) {
+            return Ok(true);
+        }
+        self.spelled.extend(fs.list(folder)?.into_iter().map(|entry| folder.join(entry.name)));
+        Ok(self.spelled.contains(&path))
+    }
+
+    /// A log is deleted, and its folders may go with it.
+    pub(super) fn forget_spelling(&mut self, log: &Path) {
+        log.ancestors().for_each(|path| _ = self.spelled.remove(path));
     }
 
     /// `folder` may be gone, or become a log.

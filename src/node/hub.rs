@@ -1,5 +1,6 @@
 //! What logs ask the node to do: commits and preparations, taken by threads or by a simulator's steps.
 
+use super::timer::Timer;
 use crate::format::name::LogName;
 use crate::log::{Commit, Helper, Shared};
 use std::collections::{BTreeSet, VecDeque};
@@ -44,8 +45,9 @@ impl std::fmt::Debug for Taker {
 }
 
 /// The queues.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Hub {
+    pub(super) timer: Arc<Timer>,
     in_use: Mutex<BTreeSet<LogName>>,
     queues: Mutex<Queues>,
     /// [`Queues::spare_committers`], for who has not got the lock.
@@ -57,6 +59,12 @@ pub(super) struct Hub {
 }
 
 impl Hub {
+    pub(super) fn new(timer: Arc<Timer>) -> Self {
+        let (in_use, queues, spare_committers, commit, prepare, closing, taker) =
+            Default::default();
+        Self { timer, in_use, queues, spare_committers, commit, prepare, closing, taker }
+    }
+
     /// The logs that the worker has to look at. No other lock is taken under this one.
     pub(super) fn in_use(&self) -> std::sync::MutexGuard<'_, BTreeSet<LogName>> {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
@@ -159,6 +167,10 @@ impl Hub {
 }
 
 impl Helper for Hub {
+    fn wake_at(&self, at: Duration, waker: &std::task::Waker) {
+        self.timer.wake_at(at, waker);
+    }
+
     fn offer(&self, commit: Commit) {
         if let Some(Taker(take)) = self.taker.get() {
             take(commit);

@@ -10,6 +10,7 @@ mod pressure;
 mod private;
 mod stats;
 mod threads;
+mod timer;
 
 pub use board::{Attention, PressureChanges};
 pub use builder::NodeBuilder;
@@ -37,7 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use threads::Threads;
+use threads::Guard;
 
 /// How many idle logs get their checkpoint in one turn of the worker, so that a sync of theirs does not stand before
 /// those of busy logs.
@@ -71,10 +72,26 @@ struct Inner {
 }
 
 /// The owner of one or more data directories. Cheap to clone.
-#[derive(Clone, Debug)]
+///
+/// Its threads run until [`Node::close`], or until the last `Node`, [`Log`] and [`Ticket`](crate::Ticket) is dropped. Dropping loses
+/// nothing that was confirmed; closing makes the next start faster.
+///
+/// ```
+/// use plimsoll::{LogOptions, Node, NodeOptions};
+///
+/// # let dir = tempfile::tempdir()?;
+/// let node = Node::open(dir.path(), NodeOptions::default())?;
+/// node.open_log(&"orders/eu".parse()?, LogOptions::default())?;
+/// node.open_log(&"orders/us".parse()?, LogOptions::default())?;
+/// node.delete_log(&"orders/us".parse()?)?;
+/// assert_eq!(node.logs()?, ["orders/eu".parse()?]);
+/// node.close()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
-    threads: Arc<Mutex<Threads>>,
+    guard: Arc<Guard>,
 }
 
 impl Inner {
@@ -284,19 +301,21 @@ impl Node {
     /// Opens a log, recovering it if it is not open yet. A log that has failed, or that was opened for reading only as the disk
     /// took nothing then, is opened anew. Blocks on the disk.
     ///
+    /// If it is open already, as after [`Node::open_all`], `small` and `refuse_cut` still apply. A small log stays so until it is closed.
+    ///
     /// A log with damage is opened too: it can be read up to there, and takes no appends; see [`Log::stopped`].
     ///
     /// # Errors
     /// [`OpenError`].
     pub fn open_log(&self, name: &LogName, options: LogOptions) -> Result<Log, OpenError> {
-        self.inner.with_slot(name, |open| {
+        let log = self.inner.with_slot(name, |open| {
             // Looked at under the slot's lock, which closing takes too.
             self.inner.check_open()?;
             // It stays here until it is open again, so that a second try knows that there was a first.
             let failed = match &*open {
                 Some(log) => match log.stopped() {
                     Some(Stopped::Failed(_) | Stopped::ReadOnly(_) | Stopped::Closed) => Some(log),
-                    _ => return Ok(log.clone()),
+                    _ => return log.shared().apply(&options).map(|()| log.clone()),
                 },
                 None => None,
             };
@@ -317,6 +336,26 @@ impl Node {
             let log = Shared::open(self.inner.parts(name, dir, log_dir)?, sync_above, options)?;
             *open = Some(log.clone());
             Ok(log)
+        })?;
+        // A counter of its own, so that the tickets of different logs share none.
+        Ok(log.keeping(Arc::new(Arc::clone(&self.guard))))
+    }
+
+    /// Closes one log, if it is open: commits what is staged, writes a checkpoint, and frees its memory and descriptors. Its handles
+    /// answer [`Stopped::Closed`] from then on. It can be opened again. Blocks on the disk.
+    ///
+    /// # Errors
+    /// If the checkpoint failed. What was confirmed is durable all the same.
+    pub fn close_log(&self, name: &LogName) -> Result<(), DiskError> {
+        self.inner.with_slot(name, |open| {
+            let Some(log) = open else { return Ok(()) };
+            let (was_healthy, end) = (log.is_healthy(), log.tail());
+            let closed = log.shared().close(Stopped::Closed);
+            // The next opening must know of a failure.
+            if was_healthy && closed.is_ok() && log.durable() >= end {
+                *open = None;
+            }
+            closed
         })
     }
 
@@ -395,11 +434,11 @@ impl Node {
         self.inner.watch.changes()
     }
 
-    /// What an operator should know now: one item for each disk, and for the memory, at soft or above. The node opens and
-    /// clears them.
+    /// What an operator should know now: one item for each disk, and for the memory, that is at soft or above or cannot be
+    /// watched. The node opens and clears them.
     #[must_use]
     pub fn attention(&self) -> Vec<Attention> {
-        self.inner.watch.board.items()
+        [self.inner.watch.board.items(), self.inner.watch.unwatched()].concat()
     }
 
     /// Descriptors held open for segment files.
@@ -474,6 +513,7 @@ impl Node {
     /// Does one thing that a thread would do; `false` if there was nothing asked for, and then a turn of the worker was
     /// taken. For nodes built without threads.
     pub fn step(&self) -> bool {
+        self.inner.hub.timer.wake_due();
         match self.inner.hub.try_next() {
             Some(Job::Commit(log)) => log.commit_staged(),
             Some(Job::Prepare(log)) => log.prepare(),
@@ -486,10 +526,6 @@ impl Node {
         }
         self.inner.take_overdue_turn();
         true
-    }
-
-    fn threads(&self) -> MutexGuard<'_, Threads> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes clean: commits what is staged, gives every log a durable checkpoint, ends the threads. Releases the
@@ -505,7 +541,7 @@ impl Node {
             let mut open = slot.lock().unwrap_or_else(PoisonError::into_inner);
             open.take().map_or(Ok(()), |log| log.shared().close(Stopped::Closed))
         });
-        self.end_threads();
+        self.guard.end();
         self.inner.pool.close();
         let emptied = self.inner.dirs.iter().map(|dir| {
             let emptied = dir.empty_trash(&*self.inner.fs);
@@ -527,18 +563,7 @@ impl Node {
             results
         };
         let threads = self.inner.options.recovery_threads.min(items.len());
-        if threads <= 1 || self.threads().0.is_empty() { run() } else { in_threads(threads, &run) }
-    }
-
-    fn end_threads(&self) {
-        self.inner.hub.close();
-        self.inner.watch.close();
-        self.inner.pool.hurry();
-        for thread in self.threads().0.drain(..) {
-            // A thread that panicked has reported itself.
-            let _ = thread.join();
-        }
-        self.inner.hub.end();
+        if threads <= 1 || !self.inner.threads { run() } else { in_threads(threads, &run) }
     }
 }
 
@@ -551,11 +576,16 @@ fn in_threads<T: Send>(threads: usize, work: &(impl Fn() -> Vec<T> + Sync)) -> V
     })
 }
 
-impl Drop for Node {
-    /// The last handle ends the threads; without [`Node::close`] the logs are left as a crash would leave them.
+impl std::fmt::Debug for Node {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let dirs = Vec::from_iter(self.inner.dirs.iter().map(|dir| &dir.path));
+        f.debug_struct("Node").field("dirs", &dirs).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Inner {
     fn drop(&mut self) {
-        if Arc::strong_count(&self.threads) == 1 {
-            self.end_threads();
-        }
+        self.hub.end();
+        self.open_logs().iter().for_each(|log| log.shared().abandon());
     }
 }

@@ -34,7 +34,7 @@ pub struct NodeOptions {
     /// At most 4 MiB of one log; with 0 all is read from files.
     pub recent_max: usize,
     /// Let a commit wait a little, 2 ms at most, for writers that the one before released, where they usually come back sooner
-    /// than a sync takes; true by default. For appends that block: those that are awaited are committed as they come.
+    /// than a sync takes; true by default. For appends that block and for `publish_async`: tickets are committed as they come.
     pub gather: bool,
     /// Make the data directory if it is missing.
     pub create: bool,

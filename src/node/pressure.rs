@@ -8,7 +8,9 @@ use crate::limits::Limits;
 use crate::permit::{LimitReason, Limited};
 use crate::planted::{self, Fault};
 use crate::pool::{Freed, Ledger, SparePool};
-use crate::pressure::{DiskMonitor, DiskReading, MemoryMonitor, MemoryReading};
+use crate::pressure::{
+    DiskMonitor, DiskReading, DiskReason, MemoryMonitor, MemoryReading, MemoryReason,
+};
 use crate::types::{Level, WriteClass};
 use std::io;
 use std::path::Path;
@@ -360,6 +362,25 @@ impl Watch {
         let memory = self.memory.reading(now);
         let level = disks.iter().map(|disk| disk.level).fold(memory.level, Level::max);
         Pressure { level, disks, memory }
+    }
+
+    /// An item for each signal that this system does not offer.
+    pub(super) fn unwatched(&self) -> Vec<Attention> {
+        let Pressure { disks, memory, .. } = self.pressure();
+        let item = |reason, device, since_millis, why: &dyn std::fmt::Display| {
+            let detail =
+                format!("not watched, so publishers are not slowed before it runs out: {why}");
+            Attention { reason, device, level: Level::Ok, since_millis, detail }
+        };
+        let disks =
+            disks.iter().filter(|of| of.level == Level::Ok && of.reason != DiskReason::Enough);
+        let mut items = Vec::from_iter(disks.map(|of| {
+            item(LimitReason::Disk, of.dirs.first().cloned(), of.since_unix_millis, &of.reason)
+        }));
+        if memory.level == Level::Ok && memory.reason != MemoryReason::Enough {
+            items.push(item(LimitReason::Memory, None, memory.since_unix_millis, &memory.reason));
+        }
+        items
     }
 
     pub(super) fn changes(self: &Arc<Self>) -> PressureChanges {

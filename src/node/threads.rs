@@ -5,7 +5,7 @@ use super::pressure::SAMPLE_EVERY;
 use crate::error::{DiskError, OpenError};
 use crate::pool::Step;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -14,11 +14,46 @@ pub(super) const TURN: Duration = Duration::from_millis(250);
 
 /// How long the pool waits between two parts of a file that it makes ahead: 250 MB a second at most.
 const PACE: Duration = Duration::from_millis(4);
-#[derive(Debug, Default)]
-pub(super) struct Threads(pub(super) Vec<JoinHandle<()>>);
+/// Ends the threads when it is dropped. Public handles share it; the threads and the node's own handles of logs do not.
+pub(super) struct Guard {
+    inner: Arc<Inner>,
+    threads: Mutex<Threads>,
+}
+
+impl Guard {
+    pub(super) fn start(inner: &Arc<Inner>) -> Result<Self, OpenError> {
+        let threads = if inner.threads { Threads::start(inner)? } else { Threads::default() };
+        Ok(Self { inner: Arc::clone(inner), threads: threads.into() })
+    }
+
+    pub(super) fn end(&self) {
+        self.inner.hub.close();
+        self.inner.watch.close();
+        self.inner.pool.hurry();
+        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        // A waker may drop the last handle on one of these threads, which cannot wait for itself.
+        if threads.0.iter().any(|of| of.thread().id() == std::thread::current().id()) {
+            return;
+        }
+        for thread in threads.0.drain(..) {
+            // A thread that panicked has reported itself.
+            let _ = thread.join();
+        }
+        self.inner.hub.end();
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+#[derive(Default)]
+struct Threads(Vec<JoinHandle<()>>);
 
 impl Threads {
-    pub(super) fn start(inner: &Arc<Inner>) -> Result<Self, OpenError> {
+    fn start(inner: &Arc<Inner>) -> Result<Self, OpenError> {
         let mut threads = Self::default();
         for number in 0..inner.options.committers {
             let this = Arc::clone(inner);

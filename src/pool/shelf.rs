@@ -117,7 +117,7 @@ impl Shelf {
 
     fn look(&self) -> io::Result<()> {
         let (mut found, mut next) = (Vec::new(), 0);
-        for entry in self.fs.list(&self.dir)? {
+        for entry in crate::fs::list_visible(&*self.fs, &self.dir)? {
             let path = self.dir.join(&entry.name);
             let stem = entry.name.to_str().and_then(|name| name.strip_suffix(SEGMENT_SUFFIX));
             match (entry.kind, stem) {

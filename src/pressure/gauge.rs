@@ -25,6 +25,12 @@ impl Gauge {
     }
 }
 
+/// Whether an error says that this system does not offer a signal.
+pub(super) fn is_absent(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{NotFound, PermissionDenied, Unsupported};
+    matches!(error.kind(), NotFound | PermissionDenied | Unsupported)
+}
+
 /// Whether a sample that was begun then says nothing about now.
 pub(super) fn is_old(begun: Duration, now: Duration) -> bool {
     is_stale(millis(begun), millis(now)) && !planted::is(Fault::OldSampleTakenForGood)

@@ -38,6 +38,7 @@ pub(crate) use decide::Verdict;
 pub use error::RecoverError;
 pub(crate) use look::{Judged, judge};
 pub use look::{Look, Trailing, TrailingFate, look};
+pub(crate) use restore::recover_and_show;
 pub use restore::{NotSynced, recover, sync_dirs};
 pub(crate) use tail::misplaced;
 pub use tail::{Boundary, TailFacts};

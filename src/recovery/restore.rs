@@ -3,7 +3,7 @@
 //! The order is the point:
 //!
 //! 1. Names are synced. What is seen may be in the page cache only: a process died, and the power may fail next [R].
-//! 2. Trailing files are given up, and the directory is synced.
+//! 2. Trailing files are given up, and the directory is synced. An unfinished cut is finished.
 //! 3. What nothing vouches for is written again from what was read, what could come back to life beyond the end is
 //!    zeroed, and one sync covers both: see `rewrite`. Nothing is shown before it has returned [R].
 //! 4. If that fails, the log goes on in another file that carries the unvouched records: see `heal`.
@@ -20,7 +20,7 @@ use crate::format::header::Header;
 use crate::format::{RECORDS_POSITION, SECTOR_LEN};
 use crate::fs::{File, FileSystem};
 use crate::planted::{self, Fault};
-use crate::segment::{GivenUp, Reuse};
+use crate::segment::{Cut, GivenUp, Reuse};
 use crate::types::{LogId, Offset};
 use std::fmt::Display;
 use std::io;
@@ -40,9 +40,20 @@ pub fn recover(
     dir: &Path,
     sync_above: impl FnOnce() -> Result<(), NotSynced>,
 ) -> Result<Recovered, RecoverError> {
+    recover_and_show(ctx, dir, sync_above, |_| {})
+}
+
+/// The same; `show` sees the log before anything is changed.
+pub(crate) fn recover_and_show(
+    ctx: &Context<'_>,
+    dir: &Path,
+    sync_above: impl FnOnce() -> Result<(), NotSynced>,
+    show: impl FnOnce(&Look),
+) -> Result<Recovered, RecoverError> {
     // A file may be seen under a name that only the page cache has; a power cut would take it away after it was shown [R].
     let names = sync_dirs(ctx.fs, [dir]).and_then(|()| sync_above());
-    let look = look_once(ctx.fs, dir)?;
+    let mut look = look_once(ctx.fs, dir)?;
+    show(&look);
     if let Some(path) = look.folder {
         return Err(RecoverError::Folder { path });
     }
@@ -60,7 +71,8 @@ pub fn recover(
     }
     let tidied = names
         .map_err(|(path, error)| failed("sync of", &path, &error))
-        .and_then(|()| tidy(ctx, dir, &look, &mut report));
+        .and_then(|()| tidy(ctx, dir, &look, &mut report))
+        .and_then(|()| finish_cut(ctx, dir, &mut look));
     let Some(tail) = look.tail else {
         let tail = match tidied {
             Ok(()) => Tail::Empty,
@@ -77,6 +89,18 @@ pub fn recover(
         (Ok(()), None) => read_only(&tail, "the log's identity is not known".into()),
     };
     Ok(Recovered { id: look.id, segments, tail, report })
+}
+
+fn finish_cut(ctx: &Context<'_>, dir: &Path, look: &mut Look) -> Result<(), Arc<str>> {
+    if let Some(last) = look.segments.last_mut()
+        && let Some(cut) = Cut::of_file(&last.path)
+    {
+        let replaced =
+            super::scan::gather(ctx.fs, dir).map_err(|error| error.to_string())?.replaced;
+        last.path =
+            cut.finish(ctx.fs, ctx.source, dir, &replaced).map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 /// The end of what is readable of a damaged log.
@@ -152,7 +176,11 @@ fn move_out(
         }
     }
     for path in &look.temporary {
-        ctx.fs.remove_file(path).map_err(|error| failed("removing", path, &error))?;
+        match ctx.fs.remove_file(path) {
+            // The worker may be giving back a file of this log from before it was closed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => other.map_err(|error| failed("removing", path, &error))?,
+        }
         report.files_removed += 1;
     }
     if report.files_given_up + report.files_removed > 0 {

@@ -10,6 +10,7 @@ use crate::format::name::parse_segment_file;
 use crate::format::{BLOCK_LEN, CHECKPOINT_POSITION, Key, SECTOR_LEN};
 use crate::fs::{DirEntry, File, FileKind, FileSystem, is_pin};
 use crate::planted::{self, Fault};
+use crate::segment::{Cut, Reuse};
 use crate::types::{LogId, Offset};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ const TEMPORARY_SUFFIX: &[u8] = b".tmp";
 #[derive(Debug, PartialEq, Eq)]
 enum Name {
     Segment(Offset),
+    Cut(Cut),
     Temporary,
     /// Logs are nested: `a/b` lives in the directory of `a`.
     Directory,
@@ -34,6 +36,7 @@ fn classify(entry: &DirEntry) -> Name {
         (FileKind::Link, _) => Name::Link,
         (FileKind::Directory, None) => Name::Directory,
         (FileKind::File, Some(base)) => Name::Segment(base),
+        (FileKind::File, None) if let Some(cut) = Cut::of_file(&entry.name) => Name::Cut(cut),
         (FileKind::File, None) if temporary => Name::Temporary,
         (FileKind::File | FileKind::Directory | FileKind::Other, _) => Name::Foreign,
     }
@@ -51,8 +54,10 @@ pub(super) struct SegmentFile {
 /// What was found in a log's directory.
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
-    /// In the order of their names.
+    /// In the order of their names. Those of an unfinished cut are shown as they will be.
     pub(super) files: Vec<SegmentFile>,
+    /// What such a cut replaces.
+    pub(super) replaced: Vec<(PathBuf, Reuse)>,
     pub(super) temporary: Vec<PathBuf>,
     /// A directory that stands beside them.
     pub(super) folder: Option<PathBuf>,
@@ -65,8 +70,8 @@ pub(super) struct Gathered {
 
 /// Reads names and headers. One file is open at a time, and one sector of each is read.
 pub(super) fn gather(fs: &dyn FileSystem, dir: &Path) -> Result<Gathered, RecoverError> {
-    let entries = fs.list(dir).map_err(RecoverError::io("listing", dir, 0))?;
-    let mut gathered = Gathered::default();
+    let entries = crate::fs::list_visible(fs, dir).map_err(RecoverError::io("listing", dir, 0))?;
+    let (mut gathered, mut cut) = (Gathered::default(), None);
     for entry in &entries {
         let path = dir.join(&entry.name);
         match classify(entry) {
@@ -74,7 +79,8 @@ pub(super) fn gather(fs: &dyn FileSystem, dir: &Path) -> Result<Gathered, Recove
             Name::Temporary if is_pin(entry) => {}
             Name::Temporary => gathered.temporary.push(path),
             Name::Link => return Err(RecoverError::Link { path }),
-            Name::Foreign => return Err(RecoverError::Foreign { path }),
+            Name::Cut(found) if cut.is_none() => cut = Some((found, path)),
+            Name::Cut(_) | Name::Foreign => return Err(RecoverError::Foreign { path }),
             Name::Segment(name) => {
                 let file = fs.open_read(&path).map_err(RecoverError::io("opening", &path, 0))?;
                 let header = header_in(&*file, &path, &mut gathered.bytes_read)?;
@@ -91,10 +97,42 @@ pub(super) fn gather(fs: &dyn FileSystem, dir: &Path) -> Result<Gathered, Recove
         let in_use = file.header.as_ref().ok()?.in_use?;
         (in_use.base == file.name).then_some(in_use.log)
     });
+    if let Some((cut, path)) = cut {
+        apply_cut(fs, &mut gathered, cut, path)?;
+    }
     if planted::is(Fault::TrailingFileTrusted) {
         adopt_strangers(&mut gathered);
     }
     Ok(gathered)
+}
+
+fn apply_cut(
+    fs: &dyn FileSystem,
+    gathered: &mut Gathered,
+    cut: Cut,
+    path: PathBuf,
+) -> Result<(), RecoverError> {
+    let in_use = |header: Result<Header, _>| header.ok()?.in_use;
+    let header = read_header(fs, &path, &mut gathered.bytes_read)?;
+    // Its header is durable before its name is. A name alone must delete nothing.
+    let is_own = |of: &InUse| of.base == cut.at && gathered.log.is_none_or(|log| log == of.log);
+    let Some(own) = in_use(header).filter(is_own) else {
+        return Err(RecoverError::Foreign { path });
+    };
+    let replaced =
+        gathered.files.split_off(gathered.files.partition_point(|file| !cut.replaces(file.name)));
+    for (at, file) in replaced.iter().enumerate() {
+        let has_failed = replaced
+            .get(at + 1)
+            .and_then(|next| in_use(next.header))
+            .is_some_and(|next| next.origin == Origin::Heal);
+        gathered
+            .replaced
+            .push((file.path.clone(), if has_failed { Reuse::Never } else { Reuse::Allowed }));
+    }
+    gathered.files.push(SegmentFile { name: cut.at, path, header });
+    (gathered.log, gathered.open) = (Some(own.log), None);
+    Ok(())
 }
 
 /// Reads the header of the file at `path`.

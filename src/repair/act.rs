@@ -43,7 +43,7 @@ pub(super) fn repair(
 /// What is seen may be in the cache only: a process died and the power has not failed yet. Names are made durable before
 /// anything is built on them.
 fn sync_names(fs: &dyn FileSystem, dir: &Path) -> Result<(), DiskError> {
-    let mut dirs = vec![dir.to_path_buf()];
+    let mut dirs = vec![fs.resolve(dir).disk("look at", dir)?];
     while let Some(dir) = dirs.pop() {
         fs.sync_dir(&dir).disk("sync", &dir)?;
         for entry in fs.list(&dir).disk("list", &dir)? {
@@ -65,7 +65,7 @@ fn set_layout_aside(
     keep::copy(fs, &path, &kept)?;
     fs.sync_dir(&kept).disk("sync", &kept)?;
     fs.remove_file(&path).disk("remove", &path)?;
-    fs.sync_dir(dir).disk("sync", dir)?;
+    fs.resolve(dir).and_then(|real| fs.sync_dir(&real)).disk("sync", dir)?;
     done.kept.push(kept);
     Ok(())
 }

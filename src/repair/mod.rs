@@ -1,12 +1,12 @@
 //! Puts a damaged log back into a state in which it takes appends, at an explicit order and never by itself.
 //!
 //! Only what is damaged is dropped. Records before it stay where they are; valid records behind it are carried into new
-//! segments, each of which declares in its header which offsets are lost (I3). Whatever is changed, removed or left
-//! behind is copied to `quarantine/<log>/<number>/` first, durably. The next offset never falls (I8).
+//! segments, each of which declares in its header which offsets are lost. Whatever is changed, removed or left
+//! behind is copied to `quarantine/<log>/<number>/` first, durably. The next offset never falls.
 //!
 //! `plan`, `weigh` and `prove` only read, `chain` decides, `act` and `carry` write. What is written goes from the log's end to its front: at every moment
 //! all to the right of a gap is in its final state, so a crash at any step leaves a log that a second repair completes
-//! to the same result (I10).
+//! to the same result.
 
 mod act;
 mod carry;

@@ -23,15 +23,25 @@ pub fn rename_in(
     spare: &Spare,
     to: &Path,
 ) -> io::Result<()> {
-    let make_room = || source.make_room(spare.purpose);
+    rename_with_room(fs, source, spare.purpose, &spare.path, to)
+}
+
+pub(super) fn rename_with_room(
+    fs: &dyn FileSystem,
+    source: &dyn SegmentSource,
+    purpose: crate::types::WriteClass,
+    from: &Path,
+    to: &Path,
+) -> io::Result<()> {
+    let make_room = || source.make_room(purpose);
     let widened = || to.parent().is_some_and(|dir| widen(fs, dir, make_room));
     for tried in 0..SPARES_FOR_A_NAME {
-        match fs.rename(&spare.path, to) {
+        match fs.rename(from, to) {
             Err(error) if is_no_space(&error) && (tried == 0 && widened() || make_room()) => {}
             other => return other,
         }
     }
-    fs.rename(&spare.path, to)
+    fs.rename(from, to)
 }
 
 /// Writes `header` and what else is given into `spare`, syncs it, and only then gives it the name `name` in the log's

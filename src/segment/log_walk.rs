@@ -121,7 +121,7 @@ pub trait Segments: Debug {
 /// A walk over what may be read of one segment.
 #[derive(Debug)]
 pub struct RangeWalker<S> {
-    range: Range<S>,
+    pub(super) range: Range<S>,
     walker: Walker<Arc<dyn File>>,
 }
 
@@ -246,6 +246,11 @@ impl<L: Segments> LogWalker<L> {
 
     /// The log, for another look at it.
     pub fn log_mut(&mut self) -> &mut L {
+        // Its segment may end earlier then.
+        if let Some(open) = &mut self.open {
+            open.range.end = self.next;
+        }
+
         &mut self.log
     }
 
@@ -314,12 +319,12 @@ impl<L: Segments> LogWalker<L> {
 
     /// Whether the next record is in the file that is open, and may be read as far as is known.
     #[inline]
-    fn is_within(&self) -> bool {
+    pub(crate) fn is_within(&self) -> bool {
         self.open.as_ref().is_some_and(|open| self.next < open.range.end)
     }
 
     /// Looks where the next record is, and stands before it; `false` if it may not be read yet.
-    fn turn(&mut self) -> Result<bool, ReadError> {
+    pub(crate) fn turn(&mut self) -> Result<bool, ReadError> {
         loop {
             let wanted = self.next;
             let Some(range) = self.log.range(Sought::Offset(wanted))? else { return Ok(false) };
@@ -363,27 +368,4 @@ impl<L: Segments> LogWalker<L> {
         self.open = Some(open);
         Ok(())
     }
-}
-
-/// The first offset at which the running maximum of the stamps reaches `millis`, or the end of what may be read. `None` if
-/// there is nothing to read.
-///
-/// # Errors
-/// Of reading the segment that holds it.
-pub fn offset_for_time<L: Segments>(log: &L, millis: u64) -> Result<Option<Offset>, ReadError> {
-    let sought = Sought::Time(millis);
-    let Some(range) = log.range(sought)? else { return Ok(None) };
-    let InUse { base, previous_millis, .. } = range.segment.in_use();
-    if !sought.is_reached_from(base, previous_millis) {
-        return Ok(Some(base));
-    }
-    let start = log.start(&range, sought)?;
-    let mut open = RangeWalker::open(log, range, start, base)?;
-    while open.walker.next_offset() < open.range.end {
-        let offset = open.walker.next_offset();
-        if open.skip(log, offset)?.millis >= millis {
-            return Ok(Some(offset));
-        }
-    }
-    Ok(Some(open.range.then.unwrap_or(open.range.end)))
 }

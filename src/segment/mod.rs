@@ -1,14 +1,19 @@
 //! Segment files: where one comes from, how it gets its name, how its records are walked, and how those of a whole log are.
 
+mod cut;
 mod files;
 mod install;
 mod log_walk;
 mod source;
+mod time;
 mod walk;
 
+pub(crate) use cut::Cut;
 pub use files::{Access, FileId, Files};
 pub use install::{install, rename_in};
-pub use log_walk::{LogWalker, Range, RangeWalker, Segment, Segments, Sought, offset_for_time};
+pub use log_walk::{LogWalker, Range, RangeWalker, Segment, Segments, Sought};
 pub use source::{GivenUp, Reuse, SegmentSource, Spare, TakeError, Want};
+pub use time::offset_for_time;
+pub(crate) use time::{Stamps, TimeSeek};
 use walk::READ_AHEAD;
 pub use walk::{Found, Memory, Step, Walker};

@@ -249,6 +249,7 @@ where
     ///
     /// # Errors
     /// Of reading the file.
+    #[inline]
     pub fn step(&mut self) -> io::Result<Step<'_>> {
         let (key, position) = (self.key, self.position);
         let parsed = match self.header()? {

@@ -244,8 +244,8 @@ fn case_K1_steps_of_the_wall_clock_change_stamps_and_nothing_else() {
     let mut world = World::new(1, SIZES);
     world.start();
     world.open("a");
-    // Forward, back, and back before where it began; over several files.
-    let walls = [noon, noon + HOUR, noon + HOUR + 5, noon, noon - HOUR, noon - HOUR + 9, noon + 1];
+    // Forward, back, and back before where it began; over several files. In the end no stamp is more than an hour ahead.
+    let walls = [noon, noon + HOUR, noon + HOUR + 5, noon, noon - HOUR, noon - HOUR + 9, noon + 5];
     let mut stamps = Vec::new();
     for _ in 0..3 {
         for wall in walls {

@@ -13,6 +13,7 @@ mod cases_node;
 mod cases_pressure;
 mod cases_recovery;
 mod direct;
+mod embedding;
 mod failed_checkpoint;
 mod format_golden;
 mod fs_contract;

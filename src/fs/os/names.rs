@@ -25,5 +25,9 @@ pub(super) fn settle(renamed: &Path) -> io::Result<()> {
         return Ok(());
     }
     let synced = open_fd(renamed, OFlag::O_RDONLY | OFlag::O_NONBLOCK).and_then(fsync);
-    synced.map_err(|_| Errno::EIO.into())
+    match synced {
+        // What is renamed in the trash may be removed at once.
+        Ok(()) | Err(Errno::ENOENT) => Ok(()),
+        Err(_) => Err(Errno::EIO.into()),
+    }
 }

@@ -76,6 +76,10 @@ impl SimFileSystem {
 }
 
 impl FileSystem for SimFileSystem {
+    fn may_ignore_case(&self) -> bool {
+        false
+    }
+
     fn open_read(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         self.open(path, Mode::Read)
     }

@@ -46,6 +46,8 @@ struct State {
     short_of: Option<(u64, Level)>,
     /// Why the last call failed, if it did.
     failed: Option<DiskReason>,
+    /// There never was a sample, because this system offers none. That is no pressure.
+    is_absent: bool,
     /// An allocation found no room, and none has succeeded since.
     no_space: bool,
     forecast: Forecast,
@@ -74,6 +76,7 @@ impl State {
             Some(sample) => is_old(sample.begun, now).then_some(DiskReason::SampleOld),
         };
         let (gauge, reason) = match unknown {
+            Some(reason) if self.is_absent => (Gauge::default(), reason),
             Some(reason) => (Gauge::unknown(known), reason),
             None => (self.position(known, now), self.known_reason()),
         };
@@ -152,6 +155,7 @@ impl DiskMonitor {
             inodes: Level::Ok,
             short_of: None,
             failed: None,
+            is_absent: false,
             no_space: false,
             forecast: Forecast::default(),
             since,
@@ -168,7 +172,8 @@ impl DiskMonitor {
     fn publish(&self, state: &mut State) -> Gauge {
         let now = self.clock.elapsed();
         let (gauge, reason) = state.judge(now);
-        self.gauge.set(gauge, state.account.sample().map(|sample| sample.begun));
+        let begun = state.account.sample().map(|sample| sample.begun);
+        self.gauge.set(gauge, begun.or(state.is_absent.then_some(Duration::MAX)));
         // That nothing is known before the first sample is no change.
         if reason != DiskReason::NoSample {
             state.since.note(gauge.level, now, self.clock.unix_millis());
@@ -185,6 +190,10 @@ impl DiskMonitor {
         let reclaimable = reclaimable();
         let answer = self.fs.space(&self.dir);
         let mut state = self.state();
+        let is_absent = answer
+            .as_ref()
+            .map_or_else(crate::pressure::gauge::is_absent, |space| space.total == 0);
+        state.is_absent = is_absent && state.account.sample().is_none();
         match answer {
             // Thresholds of nothing say nothing, and its free space says that it is full.
             Ok(space) if space.total == 0 => {
@@ -229,7 +238,7 @@ impl DiskMonitor {
             let line = state.lines.of(keep_above);
             let inode_line = state.inode_lines.map_or(0, |lines| lines.of(keep_above));
             let inodes = state.account.free_inodes().unwrap_or(0);
-            let left = free.saturating_sub(bytes) > line;
+            let left = state.is_absent || free.saturating_sub(bytes) > line;
             let inodes_left = state.inode_lines.is_none() || inodes.saturating_sub(1) > inode_line;
             let held = state.no_space && keep_above <= Level::Hard;
             if !left || !inodes_left || held {

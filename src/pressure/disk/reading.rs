@@ -16,7 +16,7 @@ pub enum DiskReason {
     Bytes,
     /// Few inodes are free; bytes may be plenty.
     Inodes,
-    /// The last call for free space failed: it counts as soft at least.
+    /// The last call for free space failed: it counts as soft at least, unless this system offers no such signal.
     SampleFailed {
         /// The system's number of the error, if it had one.
         errno: Option<i32>,

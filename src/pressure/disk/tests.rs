@@ -256,7 +256,10 @@ fn calls_that_lie_are_survived() {
             ..Space::default()
         });
         bench.monitor.sample(|| u64::MAX);
-        let _ = bench.monitor.allocate(Level::Hard, u64::MAX);
+        if bench.monitor.allocate(Level::Hard, u64::MAX).is_ok() {
+            assert_eq!(total, 0, "only a disk without a size refuses nothing");
+            bench.monitor.undo(u64::MAX);
+        }
         let _ = bench.monitor.allocate(Level::Ok, u64::MAX);
         bench.monitor.released(u64::MAX);
         bench.monitor.released_spares(u64::MAX);

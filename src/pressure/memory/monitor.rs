@@ -50,6 +50,8 @@ struct State {
     lines: Lines,
     held: Held,
     failed: Option<MemoryReason>,
+    /// There never was a sample, because this system offers none. That is no pressure.
+    is_absent: bool,
     since: Since,
 }
 
@@ -96,7 +98,7 @@ impl State {
             Some((begun, _)) => is_old(*begun, now).then_some(MemoryReason::SampleOld),
         };
         if let Some(reason) = unknown {
-            return (Gauge::unknown(level), reason);
+            return (if self.is_absent { Gauge::default() } else { Gauge::unknown(level) }, reason);
         }
         let used = self.bound.as_ref().map_or(0, |bound| bound.used);
         match level {
@@ -121,6 +123,7 @@ impl MemoryMonitor {
             lines: Lines::default(),
             held: Held::default(),
             failed: None,
+            is_absent: false,
             since: Since::new(clock.unix_millis()),
         };
         let far = || AtomicU64::new(u64::MAX);
@@ -152,7 +155,8 @@ impl MemoryMonitor {
     fn publish(&self, state: &mut State) -> Gauge {
         let now = self.clock.elapsed();
         let (gauge, reason) = state.judge(now);
-        self.gauge.set(gauge, state.sample.as_ref().map(|(begun, _)| *begun));
+        let begun = state.sample.as_ref().map(|(begun, _)| *begun);
+        self.gauge.set(gauge, begun.or(state.is_absent.then_some(Duration::MAX)));
         let seen = self.with_growth(gauge);
         // That nothing is known before the first sample is no change.
         if reason != MemoryReason::NoSample {
@@ -166,6 +170,20 @@ impl MemoryMonitor {
         let (begun, buffers) = (self.clock.elapsed(), self.buffers.load(Relaxed));
         let answer = self.source.read();
         let mut state = self.state();
+        let answer = answer.and_then(|sample| match &sample.warning {
+            // There is nothing to compare the use with.
+            Some(why)
+                if sample.physical == 0 && sample.group.is_none() && state.limit.is_none() =>
+            {
+                Err(std::io::Error::new(
+                    std::io::ErrorKind::NotFound,
+                    format!("{why}; set limits.memory.limit"),
+                ))
+            }
+            _ => Ok(sample),
+        });
+        state.is_absent =
+            state.sample.is_none() && answer.as_ref().is_err_and(crate::pressure::gauge::is_absent);
         let newest = state.sample.as_ref().is_none_or(|(newest, _)| *newest <= begun);
         match answer {
             // A call that began before the last good one says nothing new.

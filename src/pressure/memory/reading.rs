@@ -37,7 +37,7 @@ pub enum MemoryReason {
     Enough,
     /// Much of the limit is used.
     Used,
-    /// The last sample failed: it counts as soft at least.
+    /// The last sample failed: it counts as soft at least, unless this system offers no such signal.
     SampleFailed {
         /// The system's number of the error, if it had one.
         errno: Option<i32>,

@@ -246,7 +246,13 @@ fn used_v1(stat: &str, kernel: u64) -> Option<u64> {
 
 impl MemorySource for SystemMemory {
     fn read(&self) -> io::Result<MemorySample> {
-        let machine = Machine::of(&self.proc("meminfo")?);
+        // A limit that is set, or that of a control group, needs no size of the machine.
+        let (machine, warning) = match self.proc("meminfo") {
+            Err(error) if crate::pressure::gauge::is_absent(&error) => {
+                (Machine::default(), Some(format!("{}: {error}", told::MEMINFO)))
+            }
+            other => (Machine::of(&other?), None),
+        };
         let status = self.proc("self/status")?;
         // Before 4.5 the kernel did not say: then the whole resident set is all there is.
         let process = match (value(&status, "RssAnon"), value(&status, "RssShmem")) {
@@ -255,7 +261,7 @@ impl MemorySource for SystemMemory {
         };
         let missing = |what| io::Error::new(io::ErrorKind::InvalidData, what);
         let process = process.ok_or_else(|| missing("/proc/self/status says nothing of memory"))?;
-        let mut reader = Reader { system: self, machine, process, warning: None };
+        let mut reader = Reader { system: self, machine, process, warning };
         let files = ["self/cgroup", "self/mountinfo"].map(|name| {
             let text = reader.control(Path::new("/proc"), name);
             text.unwrap_or_default()

@@ -87,6 +87,10 @@ macro_rules! forward {
 }
 
 impl FileSystem for Disk {
+    fn may_ignore_case(&self) -> bool {
+        false
+    }
+
     forward! { files:
         fn open_read(path: &Path) -> Result<Arc<dyn File>>;
         fn create_dir(path: &Path) -> Result<()>;

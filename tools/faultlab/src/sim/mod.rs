@@ -9,6 +9,7 @@ pub mod checks;
 pub mod commits;
 pub mod constructed;
 pub mod crash;
+pub mod cuts;
 pub mod explore;
 pub mod faults;
 pub mod lives;
@@ -33,7 +34,7 @@ use explore::Plan;
 
 /// Every plan.
 pub fn all() -> impl Iterator<Item = &'static Plan> {
-    scripts::PLANS.iter().chain(pool::PLANS)
+    scripts::PLANS.iter().chain(pool::PLANS).chain(cuts::PLANS)
 }
 
 /// The plan of this name, if there is one.
@@ -143,4 +144,12 @@ plans! {
     pool_no_generation_left
     pool_released
     pool_heal_into_reused
+    cut
+    cut_twice
+    cut_after_a_heal
+    cut_on_a_full_disk
+    reset_forwards
+    reset_back
+    reset_of_a_new_log
+    retain
 }

@@ -22,6 +22,8 @@ pub enum Said {
     NotWritten,
     /// It may be there or not.
     Unknown,
+    /// It was dropped from the end, as asked: never to be seen again.
+    Dropped,
 }
 
 /// One record that was handed to a log, and never changes after that: forks of a machine share it.
@@ -97,6 +99,8 @@ pub struct Model {
     head_promised: u64,
     /// What a reader or a recovery showed, by offset.
     shown: BTreeMap<u64, usize>,
+    /// A cut at this offset was asked for, and not answered; and whether it is a reset.
+    cutting: Option<(u64, bool)>,
 }
 
 /// See the top of the file.
@@ -255,6 +259,30 @@ impl Oracle {
         model.shown = model.shown.split_off(&head);
     }
 
+    /// The log must have been read since its last append.
+    pub fn cutting(&mut self, log: &str, at: u64, is_reset: bool) {
+        self.model(log).cutting = Some((at, is_reset));
+    }
+
+    pub fn cut(&mut self, log: &str, is_done: bool) {
+        let model = self.logs.get_mut(log).expect("an open log");
+        let Some((at, is_reset)) = model.cutting.take().filter(|_| is_done) else { return };
+        let from = if is_reset { 0 } else { at };
+        model.shown.split_off(&from);
+        (model.truncate_asked, model.head_promised) = if is_reset {
+            (at, at)
+        } else {
+            (model.truncate_asked.min(at), model.head_promised.min(at))
+        };
+        for (number, written) in self.written.iter_mut().enumerate() {
+            let stays = matches!(written.said, Said::Confirmed(offset) if offset < from)
+                || model.shown.values().any(|shown| *shown == number);
+            if written.log == log && written.incarnation == model.incarnation && !stays {
+                written.said = Said::Dropped;
+            }
+        }
+    }
+
     fn highest_confirmed(&self, log: &str, incarnation: u32) -> Option<u64> {
         let own = self
             .written
@@ -289,6 +317,10 @@ impl Oracle {
 
     /// What a log shows now; `records` from its head on.
     pub fn check(&mut self, log: &str, view: &View) {
+        // All of an unanswered cut has happened, or none of it; and that is final.
+        if let Some((at, is_reset)) = self.logs[log].cutting {
+            self.cut(log, view.next == at && (!is_reset || view.head == at));
+        }
         let model = &self.logs[log];
         let View { head, next, records } = view;
         let (head, next) = (*head, *next);
@@ -354,6 +386,11 @@ impl Oracle {
                 written.said,
                 Said::NotWritten,
                 "I5: log {log}, offset {offset}: {text:?} was answered `not written`"
+            );
+            assert_ne!(
+                written.said,
+                Said::Dropped,
+                "I2: log {log}, offset {offset}: {text:?} was dropped"
             );
             if let Said::Confirmed(at) = written.said {
                 assert_eq!(offset, at, "I1: log {log}: {text:?} was confirmed at {at}");

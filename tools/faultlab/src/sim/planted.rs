@@ -245,6 +245,10 @@ planted! {
         By::Plan("file_under_another_name");
     planted_trash_emptied_before_sync_is_caught: TrashEmptiedBeforeSync,
         By::Plan("delete_in_a_folder");
+    planted_cut_not_synced_is_caught: CutNotSynced, By::Plan("cut");
+    planted_cut_renamed_early_is_caught: CutRenamedBeforeRemovalIsSynced, By::Plan("cut");
+    planted_cut_rename_not_synced_is_caught: CutRenameNotSynced, By::Plan("cut_twice");
+    planted_reset_named_as_cut_is_caught: ResetNamedAsCut, By::Plan("reset_forwards");
     planted_delete_without_sync_is_caught: DeleteWithoutSync, By::Plan("delete");
     planted_stamped_before_names_are_synced_is_caught: StampedBeforeNamesAreSynced,
         By::Plan("pool_give_up_fails");

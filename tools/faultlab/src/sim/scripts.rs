@@ -22,7 +22,7 @@ fn one_record() -> World {
 }
 
 /// A log with three files of rising class, the last with some room.
-fn three_files() -> World {
+pub(super) fn three_files() -> World {
     let mut world = empty();
     world.start();
     world.open("a");

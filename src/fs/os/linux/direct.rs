@@ -25,7 +25,7 @@ struct DirectFile {
     one_call: AtomicBool,
 }
 
-pub(super) fn open(path: &Path) -> io::Result<Option<Arc<dyn File>>> {
+pub(in crate::fs::os) fn open(path: &Path) -> io::Result<Option<Arc<dyn File>>> {
     // O_NONBLOCK as for all other files: a pipe must not hang the start.
     let fd = match open_fd(path, OFlag::O_RDWR | OFlag::O_DIRECT | OFlag::O_NONBLOCK) {
         Ok(fd) => fd,

@@ -13,9 +13,9 @@
 //! `fs/9p/vfs_super.c`). So what only the file system itself has must be there too: a block device as its number, or, for
 //! btrfs, which has none, a call that only btrfs answers.
 
-use super::ioctl;
+use super::{XFS_SUPER_MAGIC, ioctl};
 use nix::sys::stat::fstat;
-use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs};
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, fstatfs};
 use std::fs::File;
 
 /// What a file tells of its file system.
@@ -39,7 +39,7 @@ fn keeps_dsync(signs: Signs) -> bool {
 }
 
 /// The same of the file system that `file` is on; `false` where it cannot be told.
-pub(super) fn is_kept_for(file: &File) -> bool {
+pub(in crate::fs::os) fn is_kept_for(file: &File) -> bool {
     let (Ok(system), Ok(stat)) = (fstatfs(file), fstat(file)) else { return false };
     let kind = system.filesystem_type();
     keeps_dsync(Signs {

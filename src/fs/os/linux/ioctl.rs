@@ -54,7 +54,7 @@ pub(super) fn is_btrfs(file: impl AsFd) -> bool {
 }
 
 /// Sets the flag; says whether it is there afterwards.
-pub(super) fn no_copy_on_write(file: impl AsFd) -> io::Result<bool> {
+pub(in crate::fs::os) fn no_copy_on_write(file: impl AsFd) -> io::Result<bool> {
     let flags = match flags(&file) {
         Ok(flags) => flags,
         Err(errno) if is_refusal(errno) => return Ok(false),
@@ -97,7 +97,7 @@ fn is_refusal(errno: Errno) -> bool {
 }
 
 /// Where the first block is.
-pub(super) fn place(file: impl AsFd) -> io::Result<Option<u64>> {
+pub(in crate::fs::os) fn place(file: impl AsFd) -> io::Result<Option<u64>> {
     let mut map = Fiemap { length: 1, flags: SYNC, room: 1, ..Fiemap::default() };
     let fd = file.as_fd().as_raw_fd();
     // SAFETY: `fd` is open for the whole call, and the kernel writes the head and at most the one extent there is room for.

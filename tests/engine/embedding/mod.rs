@@ -1,0 +1,51 @@
+//! The engine as a program that embeds it meets it.
+
+mod cuts;
+mod handles;
+mod retention;
+mod surroundings;
+mod tasks;
+
+use plimsoll::clock::ManualClock;
+use plimsoll::fs::sim::SimFileSystem;
+use plimsoll::{
+    Log, LogOptions, NewRecord, Node, NodeBuilder, NodeOptions, Offset, Size, WriteClass,
+};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+const DAY: u64 = 86_400_000;
+
+fn options() -> NodeOptions {
+    let mut options = NodeOptions::default();
+    options.segment_size = 1 << 20;
+    (options.limits.pool.kept_back, options.limits.pool.prepared) = (Size(0), 0);
+    options
+}
+
+fn on(fs: &SimFileSystem) -> NodeBuilder {
+    Node::builder("/data").options(options()).file_system(Arc::new(fs.process()))
+}
+
+/// A disk, a clock and a node without threads.
+fn simulated() -> (SimFileSystem, Arc<ManualClock>, Node) {
+    let (fs, clock) = (SimFileSystem::new(1), Arc::new(ManualClock::new(1_000 * DAY)));
+    let node = on(&fs).clock(clock.clone()).without_threads().open().unwrap();
+    (fs, clock, node)
+}
+
+fn open(node: &Node, name: &str) -> Log {
+    node.open_log(&name.parse().unwrap(), LogOptions::default()).unwrap()
+}
+
+fn put(log: &Log, count: usize, payload: &[u8]) -> Offset {
+    log.publish(WriteClass::Publish, &vec![NewRecord::new(payload); count]).unwrap().first
+}
+
+fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+    match future.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(done) => Some(done),
+        Poll::Pending => None,
+    }
+}
