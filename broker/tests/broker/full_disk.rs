@@ -37,6 +37,11 @@ fn a_low_reserve_gets_back_the_files_behind_unmoved_messages() {
 }
 
 #[test]
+fn a_start_frees_the_snapshots_that_crashes_have_left_unfinished() {
+    growth::unfinished_snapshots(Scale { messages: 200, ..Scale::SMALL }).unwrap();
+}
+
+#[test]
 fn a_full_disk_refuses_settings_that_keep_more_dead_messages() {
     growth::dead_messages(Scale { messages: 10, ..Scale::SMALL }).unwrap();
 }

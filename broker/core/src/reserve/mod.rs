@@ -124,6 +124,10 @@ impl Account {
     /// Replaces a shard's claim, and lets the reserve follow.
     pub(crate) fn set_claim(&self, shard: u8, claim: Claim) -> Balance {
         let (mut state, now) = (self.state(), self.time.elapsed());
+        if state.claims.len() < self.shards {
+            // Loading a shard may have returned files to the reserve.
+            state.target.0 = state.target.0.max(self.node.reserve(0).target);
+        }
         state.claims.insert(shard, claim);
         let balance = self.balance_of(&state);
         let (target, (old, needed_at)) = (balance.target(), state.target);

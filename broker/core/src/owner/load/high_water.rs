@@ -169,6 +169,11 @@ impl HighWaterMarks {
         ends::missing(name, *self.own.get(name)?, Some(held(log)))
     }
 
+    /// Where a log of the shard's own ends at least.
+    pub(super) fn end_of(&self, log: &Log) -> Offset {
+        self.own.get(log.name().as_str()).map_or(Offset::ZERO, |noted| noted.to)
+    }
+
     pub(super) fn add(&mut self, queue: QueueId, band: Band, extent: Extent) {
         let known = self.queues.entry(queue).or_default().entry(band).or_default();
         *known = known.and(extent);
@@ -374,7 +379,8 @@ impl Loader {
                 }
             }
         }
-        for log in self.own_logs(shard) {
+        // Not within a snapshot, since a start drops an unfinished one.
+        for log in self.own_logs(shard).filter(|_| shard.funds.needs.writing == 0) {
             let name = log.name().as_str();
             let noted = self.high_water.own.get(name).copied().unwrap_or_default();
             if let Some(extent) = due(Some(noted), log, all) {

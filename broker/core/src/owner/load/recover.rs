@@ -128,12 +128,16 @@ pub(crate) fn load(
         }
     }
     let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
-    let (mut state, mut young, snapshot_at) = replay(&events, &listed, time, &mut dedup)?;
+    let (mut state, mut young, Snapshots { whole: snapshot_at, unfinished }) =
+        replay(&events, &listed, time, &mut dedup)?;
     let (Files { fs, dir, .. }, name) = (&high_water.files, events.name().as_str());
     if let Some(why) =
         young.missing_from().and_then(|from| ends::no_young(&**fs, &dir.join("logs"), name, from))
     {
         return Err(LoadError::Said(why));
+    }
+    if let Some(from) = unfinished {
+        drop_unfinished(store, &events, from.max(high_water.end_of(&events)))?;
     }
     let mut unmoved = Unmoved::new(young.is_used());
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
@@ -368,28 +372,63 @@ impl Files {
     }
 }
 
-/// The state after the last whole snapshot and all events since it began, the unmoved messages, and where that snapshot begins. The
+/// Where snapshots begin in an event log.
+#[derive(Default)]
+struct Snapshots {
+    whole: Offset,
+    /// The log ends with its parts.
+    unfinished: Option<Offset>,
+}
+
+/// Frees the files of a snapshot that a crash has interrupted. On a full disk the next one needs them.
+fn drop_unfinished(store: &Store, events: &Log, from: Offset) -> Result<(), LoadError> {
+    let (Store::Local(node), Log::Local(log)) = (store, events) else { return Ok(()) };
+    let files = log.segments().iter().filter(|file| file.base >= from).count() as u64;
+    // Dropping it takes one file.
+    if files < 2 || !log.is_healthy() || log.tail() > log.durable() {
+        return Ok(());
+    }
+    // No shard has claimed these files yet, and they would go back to the file system.
+    let reserve = node.reserve(0);
+    node.set_reserve(0, reserve.target + files * reserve.file_size);
+    if let Err(error) = log.truncate_from(from) {
+        let why = format!("{}: an unfinished snapshot cannot be dropped: {error}", log.name());
+        if !log.is_healthy() {
+            return Err(LoadError::Said(why));
+        }
+        tracing::warn!("{why}");
+    }
+    Ok(())
+}
+
+/// The state after the last whole snapshot and all events since it began, the unmoved messages, and where snapshots begin. The
 /// keys of the messages go to `dedup`.
 fn replay(
     events: &Log,
     listed: &[Catalogued],
     time: &Time,
     dedup: &mut DedupIndex,
-) -> Result<(state::Shard, YoungReplay, Offset), LoadError> {
+) -> Result<(state::Shard, YoungReplay, Snapshots), LoadError> {
     let catalogue = listed.iter().map(|(meta, _)| (meta.id, meta.settings.clone())).collect_tree();
     let now = time.stamp();
     let (mut replay, mut young) =
         (Replay::new(catalogue, Frame::from(now)), YoungReplay::default());
     let read = |error| LoadError::Read { log: events.name().clone(), error };
     let mut reader = events.read_from(events.head()).map_err(read)?;
-    let (mut begun, mut whole) = (Offset::ZERO, Offset::ZERO);
+    let (mut begun, mut snapshots) = (Offset::ZERO, Snapshots::default());
     while let Some(record) = reader.next().map_err(read)? {
         let taken = Entry::decode(&record.payload).and_then(|entry| {
             young.take(record.offset, &entry);
-            if matches!(entry, Entry::SnapshotBegin { .. }) {
-                begun = record.offset;
-            } else if replay.is_completed_by(&entry) {
-                whole = begun;
+            match entry {
+                Entry::SnapshotBegin { .. } => {
+                    begun = record.offset;
+                    snapshots.unfinished.get_or_insert(begun);
+                }
+                Entry::SnapshotPart(_) => {}
+                _ if replay.is_completed_by(&entry) => {
+                    snapshots = Snapshots { whole: begun, unfinished: None }
+                }
+                _ => snapshots.unfinished = None,
             }
             if let Entry::Young(YoungEntry::Publish { queue, band, record }) = &entry {
                 let place = Place { band: *band, offset: record.offset };
@@ -414,7 +453,7 @@ fn replay(
             events.head()
         )));
     }
-    Ok((replay.finish(), young, whole))
+    Ok((replay.finish(), young, snapshots))
 }
 
 /// The head of a log's last message; none if its last segment holds none, or it cannot be read.

@@ -99,6 +99,8 @@ impl<D: Sink> Shard<D> {
 
     /// Refuses a request whose events the reserve cannot pay for.
     pub(crate) fn admit(&mut self, class: Class, bytes: u64) -> Result<(), Fault> {
+        // The reserve must follow soon, even if the shard is otherwise idle.
+        self.next_tick = self.next_tick.min(self.time.elapsed() + crate::owner::TICK);
         if self.funds.balance.is_disk_full() {
             // One turn may take many requests, before any of them is written.
             self.funds.count_at = Duration::ZERO;

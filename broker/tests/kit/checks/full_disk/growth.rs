@@ -2,6 +2,8 @@
 
 use super::run::{HOUR_MS, Run};
 use super::{Scale, Work, check_with, routes};
+use plimsoll::{NewRecord, WriteClass};
+use plimsoll_broker::event::Entry;
 use serde_json::{Value, json};
 use testkit::http::Reply;
 use testkit::until;
@@ -88,9 +90,39 @@ pub fn events_behind_messages(scale: Scale) -> Result<(), String> {
             let (line, body) = Work::Schedule.request("jobs", nth);
             run.must(&line, body);
         }
-        until("a snapshot of the schedules", || events(run).bytes().held > 600_000);
+        let mut reader = events(run).read_from(end).unwrap();
+        until("a snapshot of the schedules", || {
+            let mut records = std::iter::from_fn(|| reader.next().unwrap());
+            records.any(|record| {
+                matches!(Entry::decode(&record.payload), Ok(Entry::SnapshotEnd { .. }))
+            })
+        });
         run.lose_reserve(6);
         until("the files of the messages to be freed", || events(run).head() >= end);
         assert_eq!(run.count("jobs", "ready"), 120);
+    })
+}
+
+/// Crashes have left parts of snapshots, which take most of the reserve.
+pub fn unfinished_snapshots(scale: Scale) -> Result<(), String> {
+    check_with(0, scale, |run| {
+        run.declare("jobs", json!({ "throttles": routes::throttles("t") }));
+        publish(run, 0..scale.messages);
+        for nth in 0..scale.schedules {
+            let (line, body) = Work::Schedule.request("jobs", nth);
+            run.must(&line, body);
+        }
+        run.fill_disk();
+        let node = run.node_without_broker();
+        let events =
+            node.open_log(&"broker/events/01".parse().unwrap(), Default::default()).unwrap();
+        let mut entry = Entry::SnapshotBegin { parts: 100_000 };
+        while node.reserve(0).held > 6 << 16 {
+            let mut bytes = Vec::new();
+            std::mem::replace(&mut entry, Entry::SnapshotPart(vec![0; 16_000])).encode(&mut bytes);
+            events.publish(WriteClass::Acknowledge, &[NewRecord::new(&bytes)]).unwrap();
+        }
+        run.crash();
+        settle_all(run, "ack");
     })
 }

@@ -159,6 +159,13 @@ impl Run {
         self.runtime.block_on(async { self.served = serve(&self.fs, self.options.clone()).await });
     }
 
+    /// Kills the broker, and opens its directory.
+    pub(super) fn node_without_broker(&self) -> Node {
+        self.fs.process_death();
+        let node = Node::builder("/data").options(self.options.node.clone()).keep_reserve();
+        node.file_system(Arc::new(self.fs.process())).without_threads().open().unwrap()
+    }
+
     /// Restarts on a full disk, with so few reserved files as an earlier version may have left.
     pub(super) fn lose_reserve(&mut self, mut left: usize) {
         self.settle_reserve();
