@@ -15,6 +15,11 @@ pub const UNKNOWN: u64 = 0;
     reason = "not the disk: the kernel makes these 37 bytes, and no simulated disk has them"
 )]
 pub fn boot_id() -> u64 {
+    if cfg!(target_os = "macos") {
+        let mut sysctl = std::process::Command::new("/usr/sbin/sysctl");
+        let said = sysctl.args(["-n", "kern.bootsessionuuid"]).output();
+        return said.map_or(UNKNOWN, |said| parse(&String::from_utf8_lossy(&said.stdout)));
+    }
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").map_or(UNKNOWN, |text| parse(&text))
 }
 

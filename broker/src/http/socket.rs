@@ -108,7 +108,11 @@ impl AsyncWrite for Socket {
 /// hears of that only later, and messages would be sent to nobody.
 pub(super) fn has_left(stream: &TcpStream) -> bool {
     // Unlike a read, this also sees an end behind unread bytes, such as the close_notify of TLS: poll(2).
+    #[cfg(target_os = "linux")]
     let ended = PollFlags::from_bits_retain(nix::libc::POLLRDHUP);
+    // macOS reports the end of one side so.
+    #[cfg(not(target_os = "linux"))]
+    let ended = PollFlags::POLLHUP;
     poll(&mut [PollFd::new(stream.as_fd(), ended)], PollTimeout::ZERO) == Ok(1)
 }
 

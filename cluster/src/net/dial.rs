@@ -103,6 +103,7 @@ impl Dialer {
         let stream = TcpStream::connect(socket).await?;
         stream.set_nodelay(true)?;
         // Else TCP backs off during a partition, and stays silent for up to two minutes after it: see `TCP_USER_TIMEOUT` in tcp(7).
+        #[cfg(target_os = "linux")]
         socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PATIENCE))?;
         let shaken = self.secret.connector.connect(ServerName::from(socket.ip()), stream).await;
         let mut stream = shaken.map_err(|why| {

@@ -132,6 +132,7 @@ pub(super) async fn visit(
     let open = async {
         let (mut stream, _) = dialer.dial(address, wanted).await?;
         // The other node may leave a large request unread for a while, which this would take for a failure.
+        #[cfg(target_os = "linux")]
         socket2::SockRef::from(stream.get_ref().0).set_tcp_user_timeout(None)?;
         stream.write_all(&[&(purpose as u32).to_le_bytes()[..], &cluster].concat()).await?;
         stream.flush().await?;

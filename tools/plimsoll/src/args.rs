@@ -9,7 +9,7 @@ use crate::remote::{
 use crate::serve;
 use crate::serve::{ready, settings};
 use crate::storage::{
-    append, bench, delete, inspect, logs, pool, pressure, read, repair, truncate, verify,
+    append, delete, inspect, logs, pool, pressure, read, repair, truncate, verify,
 };
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 use serde_json::json;
@@ -72,7 +72,8 @@ enum Command {
     Pressure(pressure::Pressure),
     Verify(verify::Verify),
     Repair(repair::Repair),
-    Bench(bench::Bench),
+    #[cfg(target_os = "linux")]
+    Bench(crate::storage::bench::Bench),
     Completions(manual::Completions),
     Man(manual::Man),
 }
@@ -117,6 +118,7 @@ impl Cli {
             Command::Pressure(pressure) => pressure.run(self.json),
             Command::Verify(verify) => verify.run(self.json),
             Command::Repair(repair) => repair.run(self.json),
+            #[cfg(target_os = "linux")]
             Command::Bench(bench) => bench.run(self.json),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(_) => manual::print(Self::command()),

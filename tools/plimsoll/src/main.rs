@@ -14,7 +14,7 @@ mod storage;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    #[cfg(feature = "scripts")]
+    #[cfg(all(feature = "scripts", target_os = "linux"))]
     if let Some(code) = serve::scripts::run_or_enable() {
         return code;
     }

@@ -105,7 +105,7 @@ async fn open_all(
 
 /// Whether a directory has anything of a node.
 fn is_there(fs: &dyn FileSystem, dir: &Path) -> bool {
-    let entries = fs.list(dir).unwrap_or_default();
+    let entries = fs.resolve(dir).and_then(|real| fs.list(&real)).unwrap_or_default();
     entries.iter().any(|entry| ["LAYOUT", "LOCK", "logs"].iter().any(|name| entry.name == *name))
 }
 

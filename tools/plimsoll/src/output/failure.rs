@@ -210,6 +210,7 @@ impl From<TruncateError> for Failure {
         match error {
             TruncateError::Stopped(stopped) => stopped.into(),
             TruncateError::Disk(disk) => disk.into(),
+            TruncateError::Read(error) => error.into(),
             _ => Self::new(Exit::Io, sentence),
         }
     }
@@ -227,6 +228,8 @@ impl From<OpenError> for Failure {
                 Self::new(Exit::Io, sentence).with("file", path_text(&path))
             }
             OpenError::Locked { path } => {
+                // The command opens each directory once.
+                let sentence = format!("{} is in use by another process", path.display());
                 let holder = Holder::read(&path).filter(Holder::is_running);
                 let advice = match &holder {
                     Some(holder) => format!("; it is the broker at {}", holder.url),

@@ -20,9 +20,12 @@ pub(crate) struct Shares {
 /// that use `select(2)`, which this one does not.
 pub(crate) fn raise() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    // macOS may refuse more than `OPEN_MAX`, or take it and enforce less: setrlimit(2).
+    let most = cfg!(target_os = "macos").then_some(10_240);
+    let raised = maximum.into_iter().chain(most).min();
     // What the kernel refuses leaves the limit as it was.
-    match setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        Ok(()) => maximum,
+    match setrlimit(Resource::Nofile, Rlimit { current: raised, maximum }) {
+        Ok(()) => raised,
         Err(_) => current,
     }
 }

@@ -6,7 +6,7 @@ pub(crate) mod greet;
 pub(crate) mod logging;
 pub(crate) mod ready;
 mod reload;
-#[cfg(feature = "scripts")]
+#[cfg(all(feature = "scripts", target_os = "linux"))]
 pub(crate) mod scripts;
 mod secrets;
 pub(crate) mod settings;
@@ -28,6 +28,7 @@ use secrets::Secrets;
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::net::{Ipv4Addr, Ipv6Addr};
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -131,6 +132,12 @@ impl Serve {
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         check_each_once(&settings.broker.data)?;
         settings.broker.data.iter().try_for_each(|dir| store::check_usable(dir))?;
+        // No refusal: a service that runs as root over such a directory must survive an upgrade.
+        for dir in &settings.broker.data {
+            if let Some(user) = store::other_user(dir) {
+                tracing::warn!(dir = %dir.display(), user, "running as root: the directory's owner cannot use it again before a chown -R");
+            }
+        }
         share_descriptors(&mut settings.http, &mut settings.broker)?;
         show_shares(&mut settings);
         let signal = Arc::new(Notify::new());
@@ -400,8 +407,9 @@ async fn serve(
 fn tell_systemd(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let address = match name.as_encoded_bytes().strip_prefix(b"@") {
+        #[cfg(target_os = "linux")]
         Some(name) => SocketAddr::from_abstract_name(name),
-        None => SocketAddr::from_pathname(&name),
+        _ => SocketAddr::from_pathname(&name),
     };
     let sent = address.and_then(|to| UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &to));
     if let Err(error) = sent {

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 #[command(after_help = "Example:\n  plimsoll delete /var/lib/plimsoll orders --yes")]
 pub(crate) struct Delete {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// The log
     log: LogName,

@@ -68,6 +68,7 @@ impl Holder {
 
 /// Names a process for good, as its number alone is used again: the boot, the number, and when it began (the 22nd field of
 /// `/proc/PID/stat`, proc_pid_stat(5)).
+#[cfg(target_os = "linux")]
 fn process(id: u32) -> Option<String> {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
@@ -75,6 +76,13 @@ fn process(id: u32) -> Option<String> {
     let (_, fields) = stat.rsplit_once(')')?;
     let began = fields.split_whitespace().nth(19)?;
     Some(format!("{} {id} {began}", boot.trim()))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn process(id: u32) -> Option<String> {
+    let (mut system, pid) = (sysinfo::System::new().ok()?, sysinfo::Pid::from_u32(id));
+    system.refresh_processes(sysinfo::ProcessesToUpdate::Some(&[pid]), false);
+    Some(format!("- {id} {}", system.process(pid)?.start_time()))
 }
 
 #[cfg(test)]

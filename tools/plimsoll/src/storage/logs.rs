@@ -25,6 +25,7 @@ const THREADS: usize = 8;
 #[command(after_help = "Example:\n  plimsoll logs /var/lib/plimsoll")]
 pub(crate) struct Logs {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
 }
 

@@ -1,6 +1,7 @@
 //! The subcommands that work on a data directory or a disk.
 
 pub(crate) mod append;
+#[cfg(target_os = "linux")]
 pub(crate) mod bench;
 pub(crate) mod bytes_json;
 pub(crate) mod cost;

@@ -10,11 +10,11 @@ use crate::storage::inspect::{
 };
 use clap::Args;
 use plimsoll::Allowance;
-use plimsoll::fs::{FileKind, FileSystem, OsFileSystem};
+use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{self as engine, ClassSpares, DeviceSpares, DirSpares, LayoutView, Usage};
 use plimsoll::types::SizeClass;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Show the spares of data directories
 ///
@@ -38,6 +38,7 @@ Example:
 pub(crate) struct Pool {
     /// The data directories
     #[arg(required = true, value_name = "DIR")]
+    #[arg(value_parser = crate::storage::store::followed())]
     dirs: Vec<PathBuf>,
     #[command(flatten)]
     settings: SettingsFile,
@@ -64,14 +65,11 @@ impl Pool {
     }
 }
 
-/// A directory that is named twice, in whatever way, is counted once. A link stays, to be refused.
+/// A directory that is named twice, in whatever way, is counted once.
 pub(crate) fn once_each(dirs: &[PathBuf]) -> Vec<PathBuf> {
-    let is_link =
-        |path: &Path| OsFileSystem.metadata(path).is_ok_and(|found| found.kind == FileKind::Link);
     let mut seen = Vec::new();
     let first = |dir: &&PathBuf| {
-        let real = if is_link(dir) { None } else { std::fs::canonicalize(dir).ok() };
-        let real = real.unwrap_or_else(|| dir.to_path_buf());
+        let real = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_path_buf());
         let new = !seen.contains(&real);
         seen.push(real);
         new

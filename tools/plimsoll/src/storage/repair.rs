@@ -26,6 +26,7 @@ Example:
   plimsoll repair /var/lib/plimsoll orders --yes    does it")]
 pub(crate) struct Repair {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// The log; all logs by default
     log: Option<LogName>,
@@ -43,6 +44,7 @@ impl Repair {
             store.log_dir(log)?;
         }
         let (plan, kept) = if self.yes {
+            crate::storage::store::check_user(&self.dir)?;
             let done = repair::repair(&OsFileSystem, &SystemClock, &self.dir, self.log.as_ref())?;
             (done.plan, Some(done.kept))
         } else {

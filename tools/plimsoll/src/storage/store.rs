@@ -14,6 +14,7 @@ const SIMILAR_MAX: usize = 5;
 /// Opens the node of a data directory that must be there.
 pub(crate) fn open(dir: &Path, settings: &Settings) -> Result<Node, Failure> {
     check_ours(dir)?;
+    check_user(dir)?;
     let mut options = settings.options();
     options.create = false;
     Ok(Node::open(dir, options)?)
@@ -22,7 +23,37 @@ pub(crate) fn open(dir: &Path, settings: &Settings) -> Result<Node, Failure> {
 /// Opens the node of a data directory, made if it is missing.
 pub(crate) fn open_or_create(dir: &Path, settings: &Settings) -> Result<Node, Failure> {
     check_usable(dir)?;
+    check_user(dir)?;
     Ok(Node::open(dir, settings.options())?)
+}
+
+/// A path from the command line. A link to a directory gets a slash, so that every call follows it.
+pub(crate) fn followed() -> impl clap::builder::TypedValueParser<Value = std::path::PathBuf> {
+    let follow = |path: std::path::PathBuf| {
+        if path.is_symlink() && path.is_dir() { path.join("") } else { path }
+    };
+    clap::builder::TypedValueParser::map(clap::builder::PathBufValueParser::new(), follow)
+}
+
+/// The user that a data directory belongs to, if this is root. That user could not open the files that root makes.
+pub(crate) fn other_user(dir: &Path) -> Option<u32> {
+    let owner = std::os::unix::fs::MetadataExt::uid(&dir.join("logs").metadata().ok()?);
+    (rustix::process::geteuid().is_root() && owner != 0).then_some(owner)
+}
+
+pub(crate) fn check_user(dir: &Path) -> Result<(), Failure> {
+    let Some(user) = other_user(dir) else { return Ok(()) };
+    let quoted = |word: OsString| {
+        let word = word.to_string_lossy().into_owned();
+        let is_plain = word.bytes().all(|of| of.is_ascii_alphanumeric() || b"/._-=".contains(&of));
+        if is_plain { word } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    };
+    let line = Vec::from_iter(std::env::args_os().map(quoted)).join(" ");
+    let sentence = format!(
+        "{} belongs to user {user}, who could not open files that root makes; run: sudo -u '#{user}' {line}",
+        dir.display()
+    );
+    Err(Failure::new(Exit::Io, sentence).with("file", dir.display().to_string()))
 }
 
 /// Refuses a directory that holds something else.
@@ -54,8 +85,13 @@ pub(crate) fn check_ours(dir: &Path) -> Result<(), Failure> {
 
 /// The names in a directory that is no data directory; `None` for one, and where the engine is to say what is wrong.
 fn other_names(dir: &Path) -> Option<Vec<OsString>> {
-    let names: Vec<OsString> = match OsFileSystem.list(dir) {
-        Ok(entries) => entries.into_iter().map(|entry| entry.name).collect(),
+    let is_hidden = |of: &plimsoll::fs::DirEntry| {
+        of.kind == plimsoll::fs::FileKind::File && of.name.as_encoded_bytes().starts_with(b".")
+    };
+    let names: Vec<OsString> = match OsFileSystem.list(&dir.join("")) {
+        Ok(entries) => {
+            entries.into_iter().filter(|entry| !is_hidden(entry)).map(|entry| entry.name).collect()
+        }
         Err(_) => return None,
     };
     let ours = names.iter().any(|name| name == "LAYOUT" || name == "LOCK" || name == "logs");

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 #[command(after_help = "Example:\n  plimsoll verify /var/lib/plimsoll")]
 pub(crate) struct Verify {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// How many files to read at a time; by default as many as there are processors
     #[arg(long, value_name = "N", value_parser = within(1_u16, 256))]

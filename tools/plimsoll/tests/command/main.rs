@@ -32,6 +32,7 @@ mod search;
 mod serve;
 mod settings;
 mod support;
+mod surroundings;
 mod terminal;
 mod usage;
 mod verify;

@@ -157,7 +157,7 @@ fn what_is_no_data_directory_ends_with_3_and_the_others_are_shown() {
     let data = store(&dir, "data");
     fill(&data);
     fs::create_dir(dir.path("other")).unwrap();
-    std::os::unix::fs::symlink(&data, dir.path("link")).unwrap();
+    std::os::unix::fs::symlink(dir.path("missing"), dir.path("link")).unwrap();
     for (name, told) in [
         ("other", "not a data directory"),
         ("missing", "No such file"),

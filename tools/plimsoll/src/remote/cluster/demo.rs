@@ -126,9 +126,13 @@ fn start(dir: &Path, node: usize) -> io::Result<Node> {
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     command.stderr(File::options().create(true).append(true).open(&log)?);
-    let with_parent = || Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?);
-    // SAFETY: it makes one system call, and takes no lock and no memory.
-    unsafe { command.pre_exec(with_parent) };
+    #[cfg(target_os = "linux")]
+    {
+        let with_parent =
+            || Ok(rustix::process::set_parent_process_death_signal(Some(Signal::TERM))?);
+        // SAFETY: it makes one system call, and takes no lock and no memory.
+        unsafe { command.pre_exec(with_parent) };
+    }
     Ok(Node { process: command.spawn()?, url, log, is_told: false })
 }
 

@@ -52,6 +52,7 @@ Examples:
   tail -F app.log | plimsoll append /var/lib/plimsoll app --confirm")]
 pub(crate) struct Append {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// The log
     log: LogName,

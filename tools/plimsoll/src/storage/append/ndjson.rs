@@ -77,6 +77,8 @@ fn record(line: &[u8]) -> Result<(Vec<u8>, Vec<u8>), Refused> {
             "headers_base64" => set(&mut headers, &field, base64(&field, raw)?)?,
             "payload" => set(&mut payload, &field, text(&field, raw)?.into_bytes())?,
             "payload_base64" => set(&mut payload, &field, base64(&field, raw)?)?,
+            // As `read --json` prints them. The record gets new ones.
+            "offset" | "time" => {}
             _ => {
                 return Err(refused(
                     bytes_json::quoted(&field),

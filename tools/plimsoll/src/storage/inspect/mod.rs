@@ -33,6 +33,7 @@ Examples:
   plimsoll inspect /var/lib/plimsoll/logs/orders --hex 1234")]
 pub(crate) struct Inspect {
     /// A segment file, a log's directory, or a data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     path: PathBuf,
     /// List every record
     #[arg(long)]

@@ -42,6 +42,7 @@ Examples:
 pub(crate) struct Pressure {
     /// The data directories
     #[arg(required = true, value_name = "DIR")]
+    #[arg(value_parser = crate::storage::store::followed())]
     dirs: Vec<PathBuf>,
     /// Repeat until a signal comes. A terminal is updated in place; other output gets a block, or with --json a line, each time
     #[arg(long)]

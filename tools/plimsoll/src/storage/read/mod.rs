@@ -33,6 +33,7 @@ Examples:
   plimsoll read /var/lib/plimsoll orders --follow")]
 pub(crate) struct Read {
     /// The data directory
+    #[arg(value_parser = crate::storage::store::followed())]
     dir: PathBuf,
     /// The log
     log: LogName,

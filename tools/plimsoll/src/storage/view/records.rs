@@ -3,8 +3,9 @@
 use super::View;
 use crate::output::failure::{Exit, Failure};
 use plimsoll::Offset;
+use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::error::ReadError;
-use plimsoll::segment::{Found, LogWalker, offset_for_time};
+use plimsoll::segment::{Found, LogWalker};
 
 /// A place in a view.
 #[derive(Debug)]
@@ -48,6 +49,9 @@ impl Records {
         let view = self.view();
         let again = super::look(view.dir(), unconfirmed)?;
         let known = view.found().id;
+        if known == again.found().id {
+            again.check_continues(view, self.position())?;
+        }
         if known.is_some() && again.found().id != known || again.end() < self.position() {
             let sentence =
                 format!("{}: the log was deleted or repaired meanwhile", view.dir().display());
@@ -71,9 +75,9 @@ impl Records {
 
 /// The first offset whose record was stamped at `millis` or later, or the end.
 pub(crate) fn since(view: &View, millis: u64) -> Result<Offset, Failure> {
-    match offset_for_time(view, millis) {
+    match view.offset_for_time(millis, SystemClock.unix_millis()) {
         // Truncated meanwhile; what is left is younger.
         Err(ReadError::Gone { next, .. }) => Ok(next),
-        found => Ok(found?.unwrap_or(view.end())),
+        found => Ok(found?),
     }
 }

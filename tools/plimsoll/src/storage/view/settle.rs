@@ -13,7 +13,7 @@ use std::path::Path;
 pub(crate) enum Unsettled {
     /// A process has the directory open and is at work.
     BeingWritten,
-    /// The directory cannot be written to.
+    /// The directory cannot be written to, or belongs to another user.
     NotRecovered,
 }
 
@@ -30,6 +30,17 @@ impl Unsettled {
 /// Recovers logs, if this process may. `None` if it could.
 pub(crate) fn recover(store: &Store, names: &[&LogName]) -> Result<Option<Unsettled>, Failure> {
     const EROFS: i32 = 30;
+    if crate::storage::store::other_user(store.dir()).is_some() {
+        let is_held = plimsoll::fs::FileSystem::lock_held(
+            &plimsoll::fs::OsFileSystem,
+            &store.dir().join("LOCK"),
+        );
+        return Ok(Some(if matches!(is_held, Ok(Some(true))) {
+            Unsettled::BeingWritten
+        } else {
+            Unsettled::NotRecovered
+        }));
+    }
     let mut options = NodeOptions::default();
     options.create = false;
     // Without threads nothing is made ahead: who reads leaves no more behind than recovery must.
