@@ -186,6 +186,21 @@ expect() {
     ((code == $1)) || fail "${*:2}: exit code $code, expected $1"
 }
 
+# An unfinished cut or reset: the last file of a log has the special name, and a later one is still there.
+for kind in cut reset; do
+    data=$SCRATCH/$kind log=$SCRATCH/$kind/logs/a
+    seq 3 | "$PLIMSOLL" append "$data" a >/dev/null
+    "$PLIMSOLL" truncate "$data" a --keep-size 1B >/dev/null
+    cp "$log/00000000000000000003.seg" "$SCRATCH/empty"
+    seq 4 9 | "$PLIMSOLL" append "$data" a >/dev/null
+    mv "$SCRATCH/empty" "$log/00000000000000000003.$kind"
+    touch "$log/.DS_Store"
+    if [[ $kind == cut ]]; then seq 3; fi >"$SCRATCH/kept"
+    reader check "$data" >/dev/null
+    reader records "$data" --log a --payloads 2>/dev/null | cmp "$SCRATCH/kept" -
+    "$PLIMSOLL" read "$data" a | cmp "$SCRATCH/kept" -
+done
+
 # One flipped bit in the middle of a segment that is sealed.
 readonly VICTIM=${segments[1]}
 middle=$(($(stat -c %s "$VICTIM") / 2))

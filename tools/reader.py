@@ -1030,14 +1030,16 @@ def kind_of(path):
 
 
 def list_directory(path):
-    """Sorted [(name, path, kind)]; names that vanish meanwhile are left out."""
+    """Sorted [(name, path, kind)], without hidden files and names that vanish meanwhile."""
     rows = []
     for name in sorted(os.listdir(path)):
         full = os.path.join(path, name)
         try:
-            rows.append((name, full, kind_of(full)))
+            kind = kind_of(full)
         except FileNotFoundError:
             continue
+        if kind != "file" or not name.startswith("."):
+            rows.append((name, full, kind))
     return rows
 
 
@@ -1047,6 +1049,24 @@ def refuse_strangers(kind, path):
         raise Refused(path, "is a symbolic link")
     if kind == "other":
         raise Refused(path, "is neither a directory nor a regular file")
+
+
+def cut_in_name(name: str) -> Optional[int]:
+    """Section 5: the base in the name of an unfinished cut or reset, or None."""
+    return base_in_name(name[:20] + ".seg") if name[20:] in (".cut", ".reset") else None
+
+
+def apply_cut(entries: list) -> list:
+    """Section 5: the files that are left once an unfinished cut is finished."""
+    cuts = [entry for entry in entries if not entry.path.endswith(".seg")]
+    if not cuts:
+        return entries
+    cut = cuts[-1]
+    first = next((entry for entry in entries if entry.is_segment and entry is not cut), cut)
+    if len(cuts) > 1 or not cut.is_segment or cut.header.log_id != first.header.log_id:
+        raise Refused(cut.path, "has the name of a cut, and is none of this log")
+    end = cut.named_base if cut.path.endswith(".cut") else 0
+    return [entry for entry in entries if entry.named_base < end] + [cut]
 
 
 def segment_names(directory):
@@ -1060,6 +1080,8 @@ def segment_names(directory):
                 raise Refused(path, "is a directory with a segment's name")
         elif base is not None:
             names.append((base, path))
+        elif cut_in_name(name) is not None:
+            names.append((cut_in_name(name), path))
         elif not name.endswith(".tmp"):
             raise Refused(path, "is a file of a name that no log has")
     return names
@@ -1081,7 +1103,7 @@ def load_log(directory):
         if isinstance(entry.header, HeaderFault) and entry.header.kind == "newer":
             raise Refused(path, entry.header.text)
         entries.append(entry)
-    return entries
+    return apply_cut(entries)
 
 
 class Fate(NamedTuple):
@@ -1223,26 +1245,48 @@ def state_text(header):
     return f"header of a spare, generation {header.generation}"
 
 
+def past_wrong_stamps(segments: list, found: int, stamp: int, moment: int) -> int:
+    """Section 5, time: passes over the old records behind a stamp from a wrong clock."""
+    right_max = time.time() * 1000 + 3_600_000
+    searching = moment <= right_max < stamp
+    ends = [entry.header.previous_end for entry in segments[1:]] + [None]
+    for entry, end in zip(segments, ends):
+        def take(record, base: int = entry.header.base) -> None:
+            nonlocal found, searching
+            if searching and base + record.relative >= found and record.millis <= right_max:
+                searching = record.millis < moment
+                found = base + record.relative + 1 if searching else found
+
+        if searching:
+            with Segment(entry.path) as segment:
+                segment.limit_to(entry.header.capacity)
+                read_segment(segment, entry.header, end, take)
+    return found
+
+
 def offset_for_time(entries, moment):
     """Section 5, time: the smallest offset whose running maximum reaches it."""
     segments = [entry for entry in entries if entry.is_segment]
     index = next((i for i in reversed(range(len(segments)))
                   if segments[i].header.previous_millis < moment), None)
+    if not segments:
+        return 0
     if index is None:
-        return segments[0].header.base if segments else 0
+        first = segments[0].header
+        return past_wrong_stamps(segments, first.base, first.previous_millis, moment)
     header = segments[index].header
     end = segments[index + 1].header.previous_end if index + 1 < len(segments) else None
     hits = []
 
     def take(record):
         if not hits and record.millis >= moment:
-            hits.append(header.base + record.relative)
+            hits.extend([header.base + record.relative, record.millis])
 
     with Segment(segments[index].path) as segment:
         segment.limit_to(header.capacity)
         outcome = read_segment(segment, header, end, take)
     if hits:
-        return hits[0]
+        return past_wrong_stamps(segments, *hits, moment)
     if end is None:
         return header.base + outcome.walk.expected
     return segments[index + 1].header.base
@@ -1504,7 +1548,7 @@ class Target(NamedTuple):
 
 
 def find_target(path, log_name):
-    kind = kind_of(path)
+    kind = "directory" if os.path.isdir(path) else kind_of(path)
     refuse_strangers(kind, path)
     if log_name is not None:
         return log_target(path, kind, log_name)
