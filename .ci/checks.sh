@@ -176,6 +176,14 @@ fuzz() {
     grep -E '^(stat::number_of_executed_units|stat::average_exec_per_sec|Done )' "$log"
 }
 
+openraft_store() {
+    local example=(--manifest-path examples/openraft/Cargo.toml)
+    cargo fmt "${example[@]}" --check
+    example+=(--locked --target-dir "$TARGET_DIR/openraft")
+    cargo clippy "${example[@]}" --all-targets -- -D warnings
+    cargo test "${example[@]}"
+}
+
 # The benchmarks are outside the workspace, so no other step looks at them. With its peers this one is only checked: to link them
 # takes minutes.
 comparison() {

@@ -13,6 +13,8 @@ readonly TOOLS=(
     mkfs.ext4:e2fsprogs    # small loop mounts, one of each file system
     mkfs.xfs:xfsprogs
     mkfs.btrfs:btrfs-progs
+    mkfs.exfat:exfatprogs  # names that ignore case
+    mount.exfat-fuse:exfat-fuse
     losetup:mount
     mount:mount
     cmp:diffutils
