@@ -19,6 +19,7 @@ struct Engine {
     logs: Vec<Log>,
     /// Nothing may be truncated.
     keeps: bool,
+    is_async: bool,
 }
 
 pub(crate) fn name(log: usize) -> LogName {
@@ -35,7 +36,7 @@ fn with_spares(shape: &Shape) -> NodeOptions {
     options
 }
 
-fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<dyn Store> {
+fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<Engine> {
     if shape.kind == Kind::Idle {
         // Ten seconds by default: so that it is idle sooner.
         options.idle_checkpoint = Duration::from_secs(1);
@@ -51,7 +52,7 @@ fn open(dir: &Path, shape: &Shape, mut options: NodeOptions) -> Box<dyn Store> {
             node.open_log(&name(log), LogOptions::default()).unwrap()
         });
     }
-    let engine = Engine { node: Some(node), logs, keeps: shape.keeps };
+    let engine = Engine { node: Some(node), logs, keeps: shape.keeps, is_async: false };
     if shape.prepared > 0 {
         engine.logs[..shape.prepared].iter().for_each(grow);
         engine.settle();
@@ -112,7 +113,11 @@ impl Engine {
 
 impl Store for Engine {
     fn append(&self, log: usize, payload: &[u8]) {
-        self.logs[log].publish(WriteClass::Publish, &[NewRecord::new(payload)]).unwrap();
+        let (log, record) = (&self.logs[log], [NewRecord::new(payload)]);
+        match self.is_async {
+            true => pollster::block_on(log.publish_async(WriteClass::Publish, &record)).unwrap(),
+            false => log.publish(WriteClass::Publish, &record).unwrap(),
+        };
     }
 
     fn batch(&self, log: usize, payload: &[u8], count: usize) {
@@ -228,6 +233,16 @@ pub(crate) fn systems() -> Vec<System> {
             "publish: one record, durable on return; default options",
             leaves_out,
             |dir: &Path, shape: &Shape| open(dir, shape, with_spares(shape)),
+        ),
+        system(
+            "plimsoll-async",
+            "publish_async, with one task on each writer's thread",
+            leaves_out_same,
+            |dir: &Path, shape: &Shape| {
+                let mut engine = open(dir, shape, with_spares(shape));
+                engine.is_async = true;
+                engine
+            },
         ),
         system(
             "plimsoll-outgrown",
