@@ -71,8 +71,13 @@ cluster_faults() {
 
 # The smallest disks that each file system allows, and large ones.
 retries_on_full_disks() {
-    local disk
-    for disk in ext4:64M xfs:300M ext4:20G xfs:20G; do
+    local disk disks=(ext4:64M xfs:300M ext4:20G xfs:20G)
+    if mkfs.xfs -qN -n parent=1 -d "file,name=$SCRATCH/xfs,size=300m" &>/dev/null; then
+        disks+=(xfs-parent:300M)
+    else
+        echo "SKIPPED retries on XFS with parent pointers: mkfs.xfs is older than 6.10" >>"$TARGET_DIR/skipped.txt"
+    fi
+    for disk in "${disks[@]}"; do
         python3 tools/clusterlab/brokers "$PROGRAM" retries --nodes 1 --fs "${disk%:*}" --disk "${disk#*:}"
     done
     python3 tools/clusterlab/brokers "$PROGRAM" retries --nacks 300000

@@ -213,6 +213,12 @@ pub trait FileSystem: Debug + Send + Sync {
         true
     }
 
+    /// Keeps the space in a data directory that renames need on a full disk. Says whether they need any.
+    #[doc(hidden)]
+    fn keep_ballast(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Fills `bytes` with randomness good enough for identities, from the kernel or from the simulator's seed.
     ///
     /// # Errors

@@ -102,10 +102,14 @@ impl FileSystem for OsFileSystem {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        std::fs::rename(from, to)?;
+        backend::with_ballast(to, || std::fs::rename(from, to))?;
         #[cfg(target_os = "linux")]
         names::settle(to)?;
         Ok(())
+    }
+
+    fn keep_ballast(&self, dir: &Path) -> bool {
+        backend::keep_ballast(dir)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

@@ -65,6 +65,10 @@ impl FileSystem for Resolved {
         self.fs.rename(&self.real(from), &self.real(to))
     }
 
+    fn keep_ballast(&self, dir: &Path) -> bool {
+        self.fs.keep_ballast(&self.real(dir))
+    }
+
     fn random(&self, bytes: &mut [u8]) -> io::Result<()> {
         self.fs.random(bytes)
     }

@@ -23,6 +23,7 @@ pub(super) struct DataDir {
     pub(super) logs: PathBuf,
     pub(super) trash: PathBuf,
     pub(super) source: Arc<Shelf>,
+    pub(super) has_ballast: bool,
     lock: Mutex<Option<Arc<dyn Lock>>>,
     /// Held while folders are made, and while empty ones are removed: else a log is made in one that is just going.
     folders: Mutex<Folders>,
@@ -97,6 +98,7 @@ impl DataDir {
             path: path.to_path_buf(),
             logs,
             trash: path.join("trash"),
+            has_ballast: fs.keep_ballast(path),
             source,
             lock: Mutex::new(Some(Arc::from(lock))),
             folders: Mutex::default(),

@@ -195,6 +195,9 @@ impl Inner {
         }
         self.hub.in_use().extend(again);
         for dir in &self.dirs {
+            if dir.has_ballast {
+                self.fs.keep_ballast(&dir.path);
+            }
             if let Err(error) = dir.empty_trash(&*self.fs) {
                 tracing::warn!(%error, "the trash cannot be emptied");
             }

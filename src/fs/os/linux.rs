@@ -1,9 +1,11 @@
 //! The native backend: direct writes, reserved blocks, and what else only Linux has.
 
+mod ballast;
 mod direct;
 mod dsync;
 mod ioctl;
 
+pub(super) use ballast::{keep_ballast, with_ballast};
 pub(super) use direct::open as open_direct;
 pub(super) use dsync::is_kept_for as keeps_dsync;
 pub(super) use ioctl::{no_copy_on_write, place};

@@ -14,6 +14,14 @@ pub(super) fn open_direct(path: &Path) -> io::Result<Option<Arc<dyn super::File>
     open_regular(path, OFlag::O_RDWR).map(|_| None)
 }
 
+pub(super) fn keep_ballast(_: &Path) -> bool {
+    false
+}
+
+pub(super) fn with_ballast(_: &Path, rename: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    rename()
+}
+
 pub(super) fn keeps_dsync(_: &File) -> bool {
     false
 }

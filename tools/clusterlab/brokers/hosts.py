@@ -10,7 +10,7 @@ import uuid
 
 from testkit import serve, until
 
-MKFS = {"ext4": "mkfs.ext4 -q -m 0", "xfs": "mkfs.xfs -q"}
+MKFS = {"ext4": "mkfs.ext4 -q -m 0", "xfs": "mkfs.xfs -q", "xfs-parent": "mkfs.xfs -q -n parent=1"}
 
 
 class Unable(Exception):

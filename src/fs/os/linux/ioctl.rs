@@ -53,6 +53,19 @@ pub(super) fn is_btrfs(file: impl AsFd) -> bool {
     asked.is_ok()
 }
 
+/// Whether the file is on an XFS with `XFS_FSOP_GEOM_FLAGS_PARENT`.
+pub(super) fn has_parent_pointers(file: impl AsFd) -> bool {
+    /// `XFS_IOC_FSGEOMETRY`; `flags` is the 24th number of its answer.
+    const GEOMETRY: libc::Ioctl = libc::_IOR::<[u32; 64]>(b'X' as u32, 126);
+    let mut geometry = [0_u32; 64];
+    let is_xfs =
+        super::fstatfs(&file).is_ok_and(|of| of.filesystem_type() == super::XFS_SUPER_MAGIC);
+    // SAFETY: the descriptor is open for the whole call, and the kernel writes 256 bytes.
+    is_xfs
+        && unsafe { libc::ioctl(file.as_fd().as_raw_fd(), GEOMETRY, &mut geometry) } == 0
+        && geometry[23] & (1 << 25) != 0
+}
+
 /// Sets the flag; says whether it is there afterwards.
 pub(in crate::fs::os) fn no_copy_on_write(file: impl AsFd) -> io::Result<bool> {
     let flags = match flags(&file) {
