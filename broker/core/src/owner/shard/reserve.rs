@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The pause between two counts of the state, for each queue.
 const COUNT_PAUSE: Duration = Duration::from_micros(100);
+/// New work is claimed so soon, even if the shard is otherwise idle.
+const CLAIM_WITHIN: Duration = Duration::from_millis(25);
 /// On a full disk the balance is read again after so many bytes of events.
 const CHECK_BYTES: u64 = 8 << 10;
 /// Events take at most this part of a log whose messages are being rewritten.
@@ -99,8 +101,7 @@ impl<D: Sink> Shard<D> {
 
     /// Refuses a request whose events the reserve cannot pay for.
     pub(crate) fn admit(&mut self, class: Class, bytes: u64) -> Result<(), Fault> {
-        // The reserve must follow soon, even if the shard is otherwise idle.
-        self.next_tick = self.next_tick.min(self.time.elapsed() + crate::owner::TICK);
+        self.next_tick = self.next_tick.min(self.time.elapsed() + CLAIM_WITHIN);
         if self.funds.balance.is_disk_full() {
             // One turn may take many requests, before any of them is written.
             self.funds.count_at = Duration::ZERO;
