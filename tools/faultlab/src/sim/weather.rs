@@ -107,7 +107,8 @@ fn looks_right(world: &World) {
     let node = world.node();
     let pressure = node.pressure();
     let items = node.attention();
-    let short = pressure.disks.iter().filter(|disk| disk.level > Level::Ok).count();
+    // A disk that has never told its size must have an item too.
+    let short = pressure.disks.iter().filter(|of| of.level > Level::Ok || of.total == 0).count();
     assert_eq!(items.len(), short, "{items:?}, {:?}", pressure.disks);
     for disk in &pressure.disks {
         let lines = disk.thresholds;
