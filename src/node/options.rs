@@ -14,7 +14,8 @@ pub struct NodeOptions {
     pub segment_size: u64,
     /// The largest record in bytes, with header and padding; 8 MiB by default, never above a main file minus 8 KiB.
     pub record_max: u64,
-    /// Threads that commit for callers who do not block, 8 by default: syncs of different logs overlap in the device.
+    /// The most threads that commit for callers who do not block, 64 by default: syncs of different logs overlap in the device. Those
+    /// beyond 8 start when all are busy.
     pub committers: usize,
     /// Threads that recover logs in parallel, 16 by default: most of that time is waiting for syncs.
     pub recovery_threads: usize,
@@ -48,7 +49,7 @@ impl Default for NodeOptions {
         Self {
             segment_size: 64 << 20,
             record_max: 8 << 20,
-            committers: 8,
+            committers: 64,
             recovery_threads: 16,
             open_files: 512,
             idle_checkpoint: Duration::from_secs(10),

@@ -3,6 +3,7 @@
 use super::Inner;
 use super::pressure::SAMPLE_EVERY;
 use crate::error::{DiskError, OpenError};
+use crate::log::Helper;
 use crate::pool::Step;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,28 +15,38 @@ pub(super) const TURN: Duration = Duration::from_millis(250);
 
 /// How long the pool waits between two parts of a file that it makes ahead: 250 MB a second at most.
 const PACE: Duration = Duration::from_millis(4);
+/// Commit threads that start with the node. The others start when all are busy.
+const FIRST_COMMITTERS: usize = 8;
+
 /// Ends the threads when it is dropped. Public handles share it; the threads and the node's own handles of logs do not.
 pub(super) struct Guard {
     inner: Arc<Inner>,
-    threads: Mutex<Threads>,
+    threads: Arc<Mutex<Threads>>,
+    /// Held while they are waited for.
+    ending: Mutex<()>,
 }
 
 impl Guard {
     pub(super) fn start(inner: &Arc<Inner>) -> Result<Self, OpenError> {
-        let threads = if inner.threads { Threads::start(inner)? } else { Threads::default() };
-        Ok(Self { inner: Arc::clone(inner), threads: threads.into() })
+        let threads = Arc::default();
+        if inner.threads {
+            Threads::start(inner, &threads).inspect_err(|_| inner.hub.close())?;
+        }
+        Ok(Self { inner: Arc::clone(inner), threads, ending: Mutex::default() })
     }
 
     pub(super) fn end(&self) {
         self.inner.hub.close();
         self.inner.watch.close();
         self.inner.pool.hurry();
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ending = self.ending.lock();
+        let threads = || self.threads.lock().unwrap_or_else(PoisonError::into_inner);
         // A waker may drop the last handle on one of these threads, which cannot wait for itself.
-        if threads.0.iter().any(|of| of.thread().id() == std::thread::current().id()) {
+        if threads().all.iter().any(|of| of.thread().id() == std::thread::current().id()) {
             return;
         }
-        for thread in threads.0.drain(..) {
+        // One that still commits may start another.
+        for thread in std::iter::from_fn(|| threads().all.pop()) {
             // A thread that panicked has reported itself.
             let _ = thread.join();
         }
@@ -50,19 +61,16 @@ impl Drop for Guard {
 }
 
 #[derive(Default)]
-struct Threads(Vec<JoinHandle<()>>);
+struct Threads {
+    all: Vec<JoinHandle<()>>,
+    committers: usize,
+}
 
 impl Threads {
-    fn start(inner: &Arc<Inner>) -> Result<Self, OpenError> {
-        let mut threads = Self::default();
-        for number in 0..inner.options.committers {
-            let this = Arc::clone(inner);
-            let body = move || {
-                while let Some(log) = this.hub.next_commit() {
-                    log.commit_staged();
-                }
-            };
-            threads.spawn(inner, format!("plimsoll-commit-{number}"), body)?;
+    fn start(inner: &Arc<Inner>, all: &Arc<Mutex<Self>>) -> Result<(), OpenError> {
+        let mut threads = all.lock().unwrap_or_else(PoisonError::into_inner);
+        for _ in 0..inner.options.committers.min(FIRST_COMMITTERS) {
+            threads.add_committer(inner, all)?;
         }
         let this = Arc::clone(inner);
         let body = move || {
@@ -99,7 +107,29 @@ impl Threads {
         for disk in inner.watch.disks() {
             inner.start_sampler(&disk)?;
         }
-        Ok(threads)
+        Ok(())
+    }
+
+    fn add_committer(
+        &mut self,
+        inner: &Arc<Inner>,
+        all: &Arc<Mutex<Self>>,
+    ) -> Result<(), OpenError> {
+        let (this, all) = (Arc::clone(inner), Arc::clone(all));
+        let body = move || {
+            while let Some(log) = this.hub.next_commit() {
+                if !this.hub.has_idle_committer()
+                    && let Ok(mut threads) = all.lock()
+                    && threads.committers < this.options.committers
+                    && let Err(error) = threads.add_committer(&this, &all)
+                {
+                    tracing::debug!(%error, "the node goes on with fewer commit threads");
+                }
+                log.commit_staged();
+            }
+        };
+        self.committers += 1;
+        self.spawn(inner, format!("plimsoll-commit-{}", self.committers - 1), body)
     }
 
     #[allow(clippy::disallowed_methods, reason = "the room that owns the threads")]
@@ -112,11 +142,10 @@ impl Threads {
         let started = std::thread::Builder::new().name(name).spawn(body);
         match started {
             Ok(thread) => {
-                self.0.push(thread);
+                self.all.push(thread);
                 Ok(())
             }
             Err(error) => {
-                inner.hub.close();
                 let path = inner.dirs.first().map_or(Path::new(""), |dir| &dir.path);
                 Err(DiskError::new("start a thread for", path, error).into())
             }

@@ -457,3 +457,26 @@ fn i5_an_append_that_awaits_a_log_that_cannot_heal_is_refused() {
     let again = log.publish(WriteClass::Acknowledge, &[NewRecord::new(b"again")]).unwrap();
     assert_eq!(again.first, Offset(1));
 }
+
+#[test]
+fn more_commit_threads_start_while_all_are_busy() {
+    /// Holds the thread that wakes it.
+    struct Hold(std::sync::mpsc::Sender<()>, Mutex<()>);
+    impl Wake for Hold {
+        fn wake(self: Arc<Self>) {
+            let _ = self.0.send(());
+            drop(self.1.lock());
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::open(dir.path(), NodeOptions::default()).unwrap();
+    let (woken, wakes) = std::sync::mpsc::channel();
+    let hold = Arc::new(Hold(woken, Mutex::default()));
+    let (_held, waker) = (hold.1.lock(), Waker::from(Arc::clone(&hold)));
+    for number in 0..20 {
+        let log = open(&node, &format!("q/{number}"));
+        let ticket = log.append(permit(&log, 1), &[NewRecord::new(b"x")]).unwrap();
+        assert!(pin!(ticket).poll(&mut Context::from_waker(&waker)).is_pending());
+        wakes.recv_timeout(HANGS).expect("a thread commits it");
+    }
+}

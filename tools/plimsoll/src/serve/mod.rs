@@ -191,8 +191,9 @@ fn share_descriptors(http: &mut HttpOptions, options: &mut BrokerOptions) -> Res
             shares.connections,
             wanted.connections,
         );
-    } else {
         // Each holds a file open while it syncs.
+        options.node.committers = COMMITTERS / 4;
+    } else {
         options.node.committers = COMMITTERS;
     }
     Ok(())
