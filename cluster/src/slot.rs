@@ -353,7 +353,9 @@ impl<M: Machine> Slot<M> {
     pub(crate) fn follow_witnesses(&mut self, meta: &Meta) -> Option<Command> {
         let Stage::Running(group) = &mut self.stage else { return None };
         let GroupId::Shard(shard) = self.log.group else { return None };
-        let at = group.follow_witnesses(Witnesses::of(meta, shard), &self.machine);
+        let unknown = |_| Witnesses { are_unknown: true, ..Witnesses::default() };
+        let at = group
+            .follow_witnesses(Witnesses::of(meta, shard).unwrap_or_else(unknown), &self.machine);
         Witnesses::change(meta, shard, self.log.copy, at)
     }
 

@@ -32,6 +32,8 @@ pub(crate) struct Witnesses {
     pub(crate) all: BTreeMap<CopyId, Position>,
     /// All copies run a version that follows these rules. A new format would show that too, and prevent a rollback.
     pub(crate) are_supported: bool,
+    /// The list cannot be read, so any copy may lack data.
+    pub(crate) are_unknown: bool,
 }
 
 fn name(shard: ShardId) -> String {
@@ -39,16 +41,17 @@ fn name(shard: ShardId) -> String {
 }
 
 impl Witnesses {
-    pub(crate) fn of(meta: &Meta, shard: ShardId) -> Self {
-        let Some(placement) = meta.shards.get(&shard) else { return Self::default() };
+    pub(crate) fn of(meta: &Meta, shard: ShardId) -> Result<Self, wire::Unreadable> {
+        let Some(placement) = meta.shards.get(&shard) else { return Ok(Self::default()) };
         let value = meta.values.get(&name(shard));
         let mut all: BTreeMap<_, _> = value
-            .and_then(|value| wire::decode("a list of witnesses", &value.bytes).ok())
+            .map(|value| wire::decode("a list of witnesses", &value.bytes))
+            .transpose()?
             .unwrap_or_default();
         all.retain(|copy, _| !placement.has_retired(*copy));
         let mut nodes = placement.holders().filter_map(|copy| meta.nodes.get(&copy.node));
         let are_supported = nodes.all(|node| !node.about.version.starts_with("0.2."));
-        Self { all, are_supported }
+        Ok(Self { all, are_supported, are_unknown: false })
     }
 
     /// The command that enters a copy, or removes it. It fails if the list has changed meanwhile.
@@ -58,7 +61,7 @@ impl Witnesses {
         copy: CopyId,
         at: Option<Position>,
     ) -> Option<Command> {
-        let (mut all, name) = (Self::of(meta, shard).all, name(shard));
+        let (mut all, name) = (Self::of(meta, shard).ok()?.all, name(shard));
         let old = match at {
             Some(at) => all.insert(copy, at),
             None => all.remove(&copy),
@@ -81,5 +84,21 @@ impl Witnesses {
             true => Some(Taking::FreesEntries),
             false => (shortfall < Shortfall::Confirmed).then_some(Taking::KeepsEntries),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_list_is_not_replaced() {
+        let mut meta = crate::meta::tests::cluster(&["", "", ""], &[1, 2, 3]);
+        let (&shard, placement) = meta.shards.first_key_value().unwrap();
+        let (copy, at) = (placement.holders().next().unwrap(), Position { index: 9, term: 1 });
+        assert!(Witnesses::change(&meta, shard, copy, Some(at)).is_some());
+        meta.apply(Command::Put { name: name(shard), expected: None, value: Some("?".into()) })
+            .unwrap();
+        assert!(Witnesses::change(&meta, shard, copy, Some(at)).is_none());
     }
 }

@@ -84,7 +84,8 @@ impl<M: Machine> Member<M> {
             let is_current = |copy| {
                 witnesses.contains(copy) || lead.copies.keeps_up(copy, now.saturating_sub(LATELY))
             };
-            let is_safe = witnesses.all.is_empty() || group.members().all().all(is_current);
+            let is_safe = !witnesses.are_unknown
+                && (witnesses.all.is_empty() || group.members().all().all(is_current));
             let has_reached =
                 group.is_settled() && is_safe && target.as_ref() == Some(group.members());
             let reached = placement.filter(|of| has_reached && of.reached != of.epoch);

@@ -134,7 +134,7 @@ pub fn salvage(nodes: &[Node], layout: Layout) -> Result<Salvaged, String> {
         newest(
             nodes,
             GroupId::Shard(shard),
-            &Witnesses::of(&meta, shard),
+            &Witnesses::of(&meta, shard).map_err(|why| why.to_string())?,
             |node, log, last, store| {
                 let mirrors = mirrors[node].clone()?;
                 let mut replica = mirrors.machine(shard, log.copy);
