@@ -145,17 +145,20 @@ impl Deliveries {
 
 /// Reads single messages, and from a cursor on all up to the first that lives. Blocks.
 fn look(sources: &Sources, places: &[(Wanted, bool)], time: &Time) -> Swept {
-    let mut swept = Swept::default();
+    let (mut swept, mut failure) = (Swept::default(), None);
     for &(one, is_cursor) in places {
         let result = match sources.log(one.place.band).filter(|_| is_cursor) {
             Some(log) => look_from(log, one.place, time, &mut swept),
             None => look_at(sources, one, time, &mut swept),
         };
         if let Err(error) = result {
-            tracing::warn!(queue = %sources.queue, %error, "cannot check for expired messages");
+            failure = Some(error);
             // Delivery says what is wrong with it; here it is not tried without a pause.
             swept.alive.push((one.place, time.boot_ms() + AGAIN_MS));
         }
+    }
+    if let Some(error) = failure {
+        tracing::warn!(queue = %sources.queue, %error, "cannot check for expired messages");
     }
     swept
 }
