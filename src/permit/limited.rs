@@ -116,6 +116,7 @@ impl fmt::Display for Limited {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { reason, class, detail, .. } = self;
         let retry = self.retry_after_ms();
+        let class = if *class == WriteClass::Coordination { "write" } else { class.name() };
         write!(f, "{}: {class} refused for {reason}: {detail}; try again in {retry} ms", Self::CODE)
     }
 }

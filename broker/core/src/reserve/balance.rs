@@ -85,7 +85,7 @@ fn refusal(whose: &str) -> Fault {
     let why = format!("{whose} disk is full, and the rest of the reserve is kept for workers");
     Limited::new(
         LimitReason::Disk,
-        WriteClass::Publish,
+        WriteClass::Coordination,
         Level::Reserve,
         Duration::from_secs(5),
         why,
