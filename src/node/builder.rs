@@ -100,8 +100,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Keeps the reserve at the size that it is found with, until the first [`Node::set_reserve`]. Otherwise a start on a full disk
-    /// deletes all of it above the limits, before you have read your state.
+    /// Keeps the reserve that it finds, and the reserved files that logs give back, until the first [`Node::set_reserve`]. Otherwise
+    /// a start on a full disk deletes all of it above the limits, before you have read your state.
     #[must_use]
     pub fn keep_reserve(mut self) -> Self {
         self.keeps_reserve = true;

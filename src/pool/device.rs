@@ -51,6 +51,8 @@ pub(super) struct Book {
     pub(super) closed: bool,
     /// Bytes that its user wants kept back.
     pub(super) reserve: u64,
+    /// Its user has not said that yet, so every tiny file that is freed joins the reserve.
+    pub(super) is_reserve_unknown: bool,
     /// Tiny files that the reserve no longer needs. They are deleted, or they would keep larger spares out of the budget.
     pub(super) surplus: u64,
     /// Reserved files that were deleted to make room for names, since the reserve was last whole.
@@ -74,6 +76,7 @@ impl Book {
             space: None,
             closed: false,
             reserve: 0,
+            is_reserve_unknown: false,
             surplus: 0,
             sacrificed: 0,
             counters: Counters::default(),

@@ -86,6 +86,10 @@ impl Shelf {
         self.with(|state| {
             state.books[self.at].short = short;
             let fitting = fit.as_ref().ok().copied();
+            if fitting == Some(SizeClass::Tiny) && state.books[self.at].is_reserve_unknown {
+                let bytes = (state.holding(self.at).held.tiny + 1) * self.sizes.tiny;
+                state.books[self.at].reserve = state.books[self.at].reserve.max(bytes);
+            }
             let kept = fitting.filter(|class| state.holding(self.at).keeps(*class));
             let book = &mut state.books[self.at];
             match (fit, kept) {

@@ -50,13 +50,15 @@ impl Shelf {
             let after = state.holding(self.at).counted(SizeClass::Tiny);
             let book = &mut state.books[self.at];
             book.surplus = (book.surplus + after).saturating_sub(before);
+            book.is_reserve_unknown = false;
         });
         self.bell.ring();
     }
 
-    /// Reserves all tiny spares that are there.
+    /// Reserves all tiny spares that are there, and those that logs give up.
     pub(crate) fn keep_reserve(&self) {
         self.set_reserve(self.with(|state| state.holding(self.at).held.tiny) * self.sizes.tiny);
+        self.with(|state| state.books[self.at].is_reserve_unknown = true);
     }
 
     /// Takes a file of a deleted log, if the reserve lacks files and the disk has no room for new ones. Nobody may have it open.

@@ -98,6 +98,26 @@ fn a_start_on_a_full_disk_keeps_the_reserve_if_asked_to() {
     }
 }
 
+#[test]
+fn files_that_are_freed_before_the_reserve_is_set_return_to_it() {
+    let (machine, node) = Machine::start();
+    let log = open(&node, "acks");
+    node.set_reserve(0, MAIN);
+    machine.settle(&node);
+    machine.hold_full(&node);
+    while node.reserve(0).held > MAIN / 2 {
+        assert!(write(&log));
+    }
+    machine.fs.process_death();
+    drop((log, node));
+    let node = machine.builder().keep_reserve().open().unwrap();
+    let log = open(&node, "acks");
+    log.truncate_before(log.durable()).unwrap();
+    machine.settle(&node);
+    node.set_reserve(0, MAIN);
+    assert!(node.reserve(0).held >= MAIN - TINY, "{:?}", node.reserve(0));
+}
+
 /// Uses the reserve up, and lets `free` give up a large file.
 fn refills_the_reserve(free: impl FnOnce(&Node, &Log)) {
     let (machine, node) = Machine::start();

@@ -41,8 +41,10 @@ struct State {
     catalogue_before: Option<u64>,
     /// The least that other nodes have told, less what was taken since.
     peers: Option<Shares>,
-    /// What the engine was asked for, and when that was last needed.
+    /// The size that it should have, and when that was last needed.
     target: (u64, Duration),
+    /// What the engine was asked for. Until then it keeps every reserved file that is freed.
+    asked: Option<u64>,
 }
 
 impl Account {
@@ -132,10 +134,15 @@ impl Account {
         let balance = self.balance_of(&state);
         let (target, (old, needed_at)) = (balance.target(), state.target);
         // On a full disk, what is given back too early may never return.
-        let may_shrink = state.claims.len() >= self.shards && now >= needed_at + PEAK_KEPT;
+        let knows_all = state.claims.len() >= self.shards;
+        let may_shrink = knows_all && now >= needed_at + PEAK_KEPT;
         if target >= old || may_shrink {
             state.target = (target, now);
-            if target != old && !planted!("reserve_does_not_grow") {
+            let may_ask = knows_all || state.asked.is_some() || !balance.is_disk_full();
+            if may_ask
+                && state.asked.replace(target) != Some(target)
+                && !planted!("reserve_does_not_grow")
+            {
                 self.node.set_reserve(0, target);
             }
         }
