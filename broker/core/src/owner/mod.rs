@@ -96,7 +96,9 @@ impl Owner {
     ) -> Self {
         let (loader, store, contents) = Loader::new(loaded);
         let stats = *inbox.tally.lock().unwrap_or_else(PoisonError::into_inner);
-        let shard = Shard::new(shared, layout, store, contents, stats);
+        let least_bytes = contents.least_bytes;
+        let mut shard = Shard::new(shared, layout, store, contents, stats);
+        shard.measured(least_bytes);
         let mut owner = Self {
             loader,
             deliveries: Deliveries::new(shard.queues.keys().copied(), inbox.hand.clone()),
@@ -120,7 +122,7 @@ impl Owner {
 
     fn start(&mut self) {
         let Self { shard, loader, observer, publishes, deliveries, .. } = self;
-        reclaim::measure(shard);
+
         deliveries.restore_throttles(shard);
         self.timetables.load(shard);
         observer.report_troubles(shard, shard.time.elapsed());
@@ -172,6 +174,9 @@ impl Owner {
             }
             self.publishes.catch_up(&mut self.shard, &mut self.deliveries);
             self.tick();
+            if self.reclaimer.is_snapshot_due() {
+                self.reclaimer.try_snapshot(&mut self.shard).await;
+            }
             self.finish_turn();
             if !self.is_idle() {
                 self.shard.next_tick = self.shard.next_tick.min(self.shard.time.elapsed() + TICK);

@@ -37,8 +37,9 @@ impl Owner {
         observer.reset();
         reclaimer.reset();
         let contents = loader.reset(shard, loaded);
+        let least_bytes = contents.least_bytes;
         let lost = shard.reset(contents);
-        super::reclaim::measure(shard);
+        shard.measured(least_bytes);
         deliver::keep_sets(shard, &lost);
         publishes.resume(shard, deliveries);
         self.timetables.load(shard);

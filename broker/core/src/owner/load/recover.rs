@@ -137,7 +137,7 @@ pub(crate) fn load(
         return Err(LoadError::Said(why));
     }
     if let Some(from) = unfinished {
-        drop_unfinished(store, &events, from.max(high_water.end_of(&events)))?;
+        drop_unfinished(&events, from.max(high_water.end_of(&events)))?;
     }
     let mut unmoved = Unmoved::new(young.is_used());
     let dedup_log = store.open(&crate::logs::dedup(layout.shard), true)?;
@@ -220,6 +220,12 @@ pub(crate) fn load(
     }
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
     let contents = Contents {
+        least_bytes: state
+            .snapshot_within(crate::state::Detail::Least, u64::MAX)
+            .iter()
+            .flatten()
+            .map(|part| part.len() as u64)
+            .sum(),
         state,
         queues,
         next_seq,
@@ -381,16 +387,13 @@ struct Snapshots {
 }
 
 /// Frees the files of a snapshot that a crash has interrupted. On a full disk the next one needs them.
-fn drop_unfinished(store: &Store, events: &Log, from: Offset) -> Result<(), LoadError> {
-    let (Store::Local(node), Log::Local(log)) = (store, events) else { return Ok(()) };
+fn drop_unfinished(events: &Log, from: Offset) -> Result<(), LoadError> {
+    let Log::Local(log) = events else { return Ok(()) };
     let files = log.segments().iter().filter(|file| file.base >= from).count() as u64;
     // Dropping it takes one file.
     if files < 2 || !log.is_healthy() || log.tail() > log.durable() {
         return Ok(());
     }
-    // No shard has claimed these files yet, and they would go back to the file system.
-    let reserve = node.reserve(0);
-    node.set_reserve(0, reserve.target + files * reserve.file_size);
     if let Err(error) = log.truncate_from(from) {
         let why = format!("{}: an unfinished snapshot cannot be dropped: {error}", log.name());
         if !log.is_healthy() {

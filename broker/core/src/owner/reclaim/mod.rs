@@ -8,8 +8,6 @@ mod saved_keys;
 mod snapshot;
 mod truncate;
 
-pub(super) use snapshot::measure;
-
 use super::dead::DeadLetters;
 use super::deliver::Deliveries;
 use super::load::{self, Loader};
@@ -99,7 +97,7 @@ impl Reclaimer {
         self.update_claim(shard);
         self.free(shard, loader, dead_letters);
         self.free_emptied(shard, loader, now);
-        self.snapshot(shard, now);
+        self.snapshot(shard);
         shard.unmoved.look_again();
         self.expire_dedup(shard, now);
         self.save_keys(shard, publishes);

@@ -3,7 +3,8 @@
 use super::{Done, Reclaimer, Sink};
 use crate::event::Entry;
 use crate::owner::shard::{Shard, Then};
-use crate::state::Detail;
+use crate::state::{self, Detail};
+use crate::task::spawn_blocking;
 use plimsoll::Offset;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,6 +20,8 @@ const RETRY: Duration = Duration::from_millis(250);
 const GROWTH_WAIT: Duration = Duration::from_secs(30);
 /// Commands wait at most so long for files to be freed.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Smaller snapshots are encoded within milliseconds.
+const LARGE: u64 = 256 << 10;
 
 type Parts = Vec<Vec<u8>>;
 
@@ -26,25 +29,53 @@ fn size(parts: &Parts) -> u64 {
     parts.iter().map(|part| part.len() as u64).sum()
 }
 
-/// Gives the smallest snapshot, and corrects the shard's claim with its size.
-pub(crate) fn measure(shard: &mut Shard<impl Sink>) -> Parts {
-    let parts = shard.state.snapshot_within(Detail::Least, u64::MAX).unwrap_or_default();
-    shard.measured(size(&parts));
-    parts
+/// Encodes a large state on another thread: only its own shard waits, and Raft's heartbeats go on. `bytes` is its least size.
+async fn encode(state: &mut state::Shard, bytes: u64, detail: Detail, max: u64) -> Option<Parts> {
+    if bytes < LARGE {
+        return state.snapshot_within(detail, max);
+    }
+    let taken = std::mem::take(state);
+    match spawn_blocking(move || (taken.snapshot_within(detail, max), taken)).await {
+        Ok((parts, taken)) => {
+            *state = taken;
+            parts
+        }
+        // The owner must not go on without its state.
+        Err(error) => match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => std::future::pending().await,
+        },
+    }
+}
+
+/// The largest snapshot that the reserve holds now, and the largest that it could grow to hold.
+fn limits(shard: &Shard<impl Sink>) -> (u64, u64) {
+    let (balance, needs) = (shard.funds.balance, &shard.funds.needs);
+    let max =
+        if planted!("snapshot_ignores_reserve") { u64::MAX } else { balance.snapshot_max(needs) };
+    match shard.funds.is_follower_full {
+        true => (max, balance.snapshot_max_of_follower(needs)),
+        false => (max, max.max(balance.growth_max())),
+    }
 }
 
 /// The snapshot with the most details that the reserve could hold: the disk may fill while it is written. None if it has to wait.
-fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
-    let least = measure(shard);
-    let (balance, needs) = (shard.funds.balance, &mut shard.funds.needs);
-    let max =
-        if planted!("snapshot_ignores_reserve") { u64::MAX } else { balance.snapshot_max(needs) };
-    let limit = match shard.funds.is_follower_full {
-        true => balance.snapshot_max_of_follower(needs),
-        false => max.max(balance.growth_max()),
-    };
-    let within = |detail| Some((shard.state.snapshot_within(detail, limit)?, detail));
-    let Some((parts, detail)) = [Detail::All, Detail::Times].into_iter().find_map(within) else {
+async fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail)> {
+    let least = encode(&mut shard.state, shard.funds.needs.now, Detail::Least, u64::MAX).await?;
+    shard.measured(size(&least));
+    let mut chosen = None;
+    for detail in [Detail::All, Detail::Times] {
+        let (_, limit) = limits(shard);
+        let parts = encode(&mut shard.state, size(&least), detail, limit).await;
+        // Another shard may have begun a snapshot meanwhile.
+        shard.funds.balance = shard.shared.account.balance();
+        chosen = parts.filter(|parts| size(parts) <= limits(shard).1).map(|parts| (parts, detail));
+        if chosen.is_some() {
+            break;
+        }
+    }
+    let ((max, _), balance, needs) = (limits(shard), shard.funds.balance, &mut shard.funds.needs);
+    let Some((parts, detail)) = chosen else {
         return balance
             .fits_smallest(size(&least), shard.journal.log().room())
             .then_some((least, Detail::Least));
@@ -59,6 +90,7 @@ fn choose(shard: &mut Shard<impl Sink>, may_wait: bool) -> Option<(Parts, Detail
 /// How far a snapshot is.
 #[derive(Debug, Default)]
 pub(super) struct Snapshot {
+    is_due: bool,
     running: bool,
     /// Its first entry's offset and one more, when its last one is durable; 0 before.
     done: Arc<AtomicU64>,
@@ -112,8 +144,8 @@ impl Reclaimer {
         self.update_claim(shard);
     }
 
-    /// Writes a snapshot when what it lets go is worth it, and frees what is not needed any more.
-    pub(super) fn snapshot(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
+    /// Asks for a snapshot when what it lets go is worth it, and frees what is not needed any more.
+    pub(super) fn snapshot(&mut self, shard: &mut Shard<impl Sink>) {
         let snapshot = &mut self.snapshot;
         if let Some(begin) = snapshot.done.swap(0, Ordering::Relaxed).checked_sub(1) {
             (snapshot.running, snapshot.begin) = (false, Offset(begin));
@@ -134,13 +166,11 @@ impl Reclaimer {
         // The space of moved messages comes back even if nothing else happens.
         let frees = since.first().is_some_and(|base| *base <= oldest);
         let moved = shard.unmoved.is_used() && frees && written >= last_bytes * SNAPSHOT_TIMES;
-        let is_due = match shard.funds.is_any_disk_full() {
+        self.snapshot.is_due = match shard.funds.is_any_disk_full() {
             true => frees && self.is_due_on_full_disk(shard),
             false => long || many || moved || shard.funds.is_reduced,
         };
-        if is_due {
-            self.try_snapshot(shard, now);
-        } else {
+        if !self.snapshot.is_due {
             self.snapshot.waiting = None;
         }
     }
@@ -165,7 +195,13 @@ impl Reclaimer {
                 || events >= funds.balance.events_max(&funds.needs, log.room()))
     }
 
-    fn try_snapshot(&mut self, shard: &mut Shard<impl Sink>, now: Duration) {
+    pub(in crate::owner) const fn is_snapshot_due(&self) -> bool {
+        self.snapshot.is_due
+    }
+
+    pub(in crate::owner) async fn try_snapshot(&mut self, shard: &mut Shard<impl Sink>) {
+        self.snapshot.is_due = false;
+        let now = shard.time.elapsed();
         let (since, retry_at) = self.snapshot.waiting.unwrap_or((now, now));
         let (balance, may_wait) = (shard.funds.balance, now < since + GROWTH_WAIT);
         let is_growing =
@@ -179,7 +215,7 @@ impl Reclaimer {
             shard.dedup.has_recent_keys(queue, boot_ms)
                 || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())
         });
-        self.snapshot.waiting = match choose(shard, may_wait) {
+        self.snapshot.waiting = match choose(shard, may_wait).await {
             Some((parts, detail)) => {
                 // The details are written as soon as there is space again.
                 shard.funds.is_reduced = detail < Detail::All && shard.funds.is_any_disk_full()
@@ -254,5 +290,27 @@ impl Reclaimer {
             shard.journal.push(&entry, then);
         }
         shard.journal.reset_written();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_tasks_run_while_a_large_state_is_encoded() {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            // The other thread is not free before the task has run.
+            let (beat, heard) = std::sync::mpsc::channel();
+            spawn_blocking(move || heard.recv());
+            let heartbeat = tokio::spawn(async move { beat.send(()) });
+            let mut state = state::Shard::default();
+            state.history.is_merged = true;
+            let parts = encode(&mut state, LARGE, Detail::All, u64::MAX).await;
+            assert!(heartbeat.is_finished() && state.history.is_merged);
+            assert_eq!(parts, state.snapshot_within(Detail::All, u64::MAX));
+        });
     }
 }

@@ -81,6 +81,8 @@ impl<D: From<JournalDone> + From<()> + Send + 'static> Sink for D {}
 pub(super) struct Contents {
     /// Where the last whole snapshot begins.
     pub(super) snapshot_at: plimsoll::Offset,
+    /// The size of the smallest snapshot of `state`.
+    pub(super) least_bytes: u64,
     pub(super) state: state::Shard,
     pub(super) queues: ByQueue<Runtime>,
     pub(super) next_seq: ByQueue<Seq>,
@@ -140,6 +142,7 @@ impl<D: Sink> Shard<D> {
         stats: Tally,
     ) -> Self {
         let Contents {
+            least_bytes: _,
             state,
             queues,
             next_seq,
@@ -186,6 +189,7 @@ impl<D: Sink> Shard<D> {
     /// Goes on from what was loaded again. Gives the state that was lost.
     pub(super) fn reset(&mut self, found: Contents) -> state::Shard {
         let Contents {
+            least_bytes: _,
             state,
             mut queues,
             next_seq,
