@@ -77,6 +77,11 @@ impl fmt::Display for QueueName {
 pub struct ConsumerName(Arc<str>);
 
 impl ConsumerName {
+    /// The name travels with each receive and each delivery, also between nodes of different versions.
+    pub(crate) fn is_amqp(&self) -> bool {
+        self.0.starts_with("amqp ")
+    }
+
     /// Checks a name.
     ///
     /// # Errors

@@ -81,6 +81,11 @@ pub const PAYLOAD_CEILING: usize = 1_000 << 10;
 pub const HEADERS_MAX: usize = 4_096;
 /// The header in which AMQP keeps a message's exchange, routing key and properties.
 pub const ENVELOPE_HEADER: &str = "plimsoll-amqp";
+/// Beside that header: the prefix of the publisher's token, if it has one.
+#[doc(hidden)]
+pub const PREFIX_HEADER: &str = "plimsoll-amqp-prefix";
+/// The default of a queue's `max_in_flight`, and its largest value.
+pub(crate) const IN_FLIGHT_MAX: u32 = 100_000;
 /// That header may have so many bytes, beside [`HEADERS_MAX`].
 pub const ENVELOPE_MAX: usize = 16 << 10;
 /// The most bytes of the result that an ack carries, as JSON.

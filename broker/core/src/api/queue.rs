@@ -124,7 +124,7 @@ impl Default for QueueSettings {
             lease_ms: 30_000,
             max_queue_depth: 10_000,
             max_delayed: 100_000,
-            max_in_flight: 100_000,
+            max_in_flight: super::IN_FLIGHT_MAX,
             max_messages: 0,
             max_bytes: 0,
             overflow: Overflow::Reject,
@@ -310,7 +310,7 @@ impl QueueSettings {
             return refuse("throttles", "they must be within the bounds of a declaration");
         }
         self.webhook.iter().try_for_each(|of| of.check()).or_else(|why| refuse("webhook", why))?;
-        if !(1..=100_000).contains(&self.max_in_flight) {
+        if !(1..=super::IN_FLIGHT_MAX).contains(&self.max_in_flight) {
             return refuse("max_in_flight", "1 to 100000 are allowed");
         }
         if self.on_enqueue.as_ref().is_some_and(|source| source.len() > super::SCRIPT_MAX) {

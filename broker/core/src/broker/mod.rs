@@ -113,6 +113,8 @@ struct Inner {
     keeper: tokio::sync::Mutex<declare::Keeper>,
     topology: std::sync::RwLock<crate::routing::Topology>,
     topology_revision: std::sync::atomic::AtomicU64,
+    /// Has a receiver while unused exchanges may be deleted.
+    deleting: tokio::sync::watch::Sender<()>,
     time: Time,
     stopping: AtomicBool,
     in_flight: Arc<AtomicU64>,
@@ -443,7 +445,7 @@ impl Broker {
         name: &QueueName,
         messages: Vec<NewMessage>,
     ) -> Result<Vec<PublishAnswer>, Fault> {
-        self.publish_held(name, messages, None).await
+        self.publish_held(name, messages, None, plimsoll::WriteClass::Publish).await
     }
 
     /// The same; `held` is dropped when the messages leave memory, which may be after the answer: a publish whose caller has
@@ -453,6 +455,7 @@ impl Broker {
         name: &QueueName,
         mut messages: Vec<NewMessage>,
         held: Held,
+        class: plimsoll::WriteClass,
     ) -> Result<Vec<PublishAnswer>, Fault> {
         let Bounds { payload_max, publish_max, .. } = self.bounds();
         if messages.is_empty() || messages.len() > publish_max {
@@ -474,7 +477,7 @@ impl Broker {
         // A queue that has taken the name meanwhile may have another script.
         let answers = self
             .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {
-                Command::Publish(queue, (messages, hashes), held, answer)
+                Command::Publish(queue, (messages, hashes, class), held, answer)
             })
             .await?;
         if answers.iter().any(Result::is_ok) {

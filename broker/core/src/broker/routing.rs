@@ -28,6 +28,17 @@ impl From<Fault> for RoutingError {
 }
 
 impl Broker {
+    pub(crate) fn registry(&self) -> &crate::owner::Registry {
+        &self.inner.registry
+    }
+
+    /// Waits a moment, if this node may be about to delete an unused exchange.
+    pub(crate) async fn finish_deletions(&self) {
+        let _ =
+            tokio::time::timeout(std::time::Duration::from_secs(1), self.inner.deleting.closed())
+                .await;
+    }
+
     pub(crate) fn topology(&self) -> RwLockReadGuard<'_, Topology> {
         self.inner.topology.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -42,7 +53,7 @@ impl Broker {
         boxed(async move {
             let inner = Arc::clone(&self.inner);
             let work = async move {
-                let made = inner.change_routing(change).await;
+                let made = inner.change_routing(change, false).await;
                 Ok(match made {
                     Ok(unused) => {
                         inner.delete_unused(unused).await;
@@ -75,8 +86,9 @@ impl Broker {
         let Some(host) = host else { return self.inner.forget_routing(name, true) };
         let (broker, change) = (self.clone(), Change::DeleteQueue(name.clone(), host));
         if !self.topology().has(&change) {
+            let deleting = self.inner.deleting.subscribe();
             // If that fails, whoever meets the record next removes it.
-            spawn(async move { broker.change_routing(change).await });
+            spawn(async move { (broker.change_routing(change).await, deleting) });
         }
     }
 }
@@ -91,7 +103,8 @@ impl Inner {
     pub(super) fn forget_routing(self: &Arc<Self>, name: &QueueName, in_memory: bool) {
         let (unused, inner) = (self.topology().delete_queue(name, in_memory), Arc::clone(self));
         if !unused.is_empty() {
-            spawn(async move { inner.delete_unused(unused).await });
+            let deleting = self.deleting.subscribe();
+            spawn(async move { (inner.delete_unused(unused).await, deleting) });
         }
     }
 
@@ -124,17 +137,25 @@ impl Inner {
     }
 
     /// Returns the auto-delete exchanges that have lost their last binding.
-    async fn change_routing(&self, change: Change) -> Result<Vec<QueueName>, RoutingError> {
+    async fn change_routing(
+        &self,
+        change: Change,
+        if_unused: bool,
+    ) -> Result<Vec<QueueName>, RoutingError> {
         let until = Cluster::deadline();
         loop {
-            match self.try_routing(change.clone()).await {
+            match self.try_routing(change.clone(), if_unused).await {
                 Err(RoutingError::Other(why)) if is_overtaken(&why) && Instant::now() < until => {}
                 done => return done,
             }
         }
     }
 
-    async fn try_routing(&self, change: Change) -> Result<Vec<QueueName>, RoutingError> {
+    async fn try_routing(
+        &self,
+        change: Change,
+        if_unused: bool,
+    ) -> Result<Vec<QueueName>, RoutingError> {
         let mut keeper = None;
         if let Some(cluster) = self.cluster() {
             keeper = Some(self.current().await?);
@@ -143,7 +164,8 @@ impl Inner {
         loop {
             {
                 let mut topology = self.topology();
-                if topology.has(&change) {
+                let is_kept = matches!(&change, Change::DeleteExchange(name) if if_unused && topology.is_used(name));
+                if is_kept || topology.has(&change) {
                     return Ok(Vec::new());
                 }
                 self.check_routing(&topology, &change)?;
@@ -163,12 +185,11 @@ impl Inner {
     }
 
     async fn delete_unused(&self, mut unused: Vec<QueueName>) {
+        let _deleting = self.deleting.subscribe();
         while let Some(name) = unused.pop() {
-            if !self.topology().is_used(&name) {
-                // If that fails, it only stays.
-                let deleted = self.change_routing(Change::DeleteExchange(name)).await;
-                unused.extend(deleted.unwrap_or_default());
-            }
+            // If that fails, it only stays.
+            let deleted = self.change_routing(Change::DeleteExchange(name), true).await;
+            unused.extend(deleted.unwrap_or_default());
         }
     }
 }

@@ -574,6 +574,7 @@ pub(super) async fn start(
         keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
         kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time).into(),
         topology: keeper.catalogue.topology().clone().into(),
+        deleting: Default::default(),
         topology_revision: 0.into(),
         settings: cluster::Following::new(&options),
         bounds: options.bounds(),

@@ -27,6 +27,7 @@ impl Owner {
             return self.reload_when_idle(now);
         }
         let boot_ms = shard.time.boot_ms();
+        deliveries.note_tick(boot_ms);
         deliveries.maintain_pacing(shard, now);
         shard.watched.extend(shard.state.due(boot_ms));
         shard.watched.retain(|queue| shard.queues.get(queue).is_none_or(|of| of.newer.is_none()));

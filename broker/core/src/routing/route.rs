@@ -2,8 +2,9 @@
 
 use super::{Arguments, Binding, Destination, Keys, Kind, Topology};
 use crate::name::QueueName;
+use crate::tree::CollectTree;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// What a message is routed by.
@@ -61,13 +62,27 @@ impl Topology {
     /// The queues that get a message which is published to this exchange. Each gets one copy, even through a cycle.
     #[must_use]
     pub fn route(&self, exchange: &QueueName, route: &Route<'_>) -> BTreeSet<QueueName> {
+        self.route_with_delays(exchange, route).into_keys().collect_tree()
+    }
+
+    /// The same, and for each queue whether all ways to it lead through a delayed exchange.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn route_with_delays(
+        &self,
+        exchange: &QueueName,
+        route: &Route<'_>,
+    ) -> BTreeMap<QueueName, bool> {
         let (mut queues, mut seen, mut open) =
-            (BTreeSet::new(), BTreeSet::new(), vec![exchange.clone()]);
+            (BTreeMap::new(), BTreeSet::new(), vec![(exchange.clone(), false)]);
         let none = Keys::new();
-        while let Some(name) = open.pop() {
-            let Some(exchange) = self.exchange(&name).filter(|_| seen.insert(name.clone())) else {
+        while let Some((name, is_delayed)) = open.pop() {
+            let Some(exchange) =
+                self.exchange(&name).filter(|_| seen.insert((name.clone(), is_delayed)))
+            else {
                 continue;
             };
+            let is_delayed = is_delayed || exchange.delayed;
             let keys = self.by_source.get(&name).unwrap_or(&none);
             let sets: Vec<_> = match exchange.kind {
                 Kind::Direct => route.keys.iter().filter_map(|key| keys.get(key)).collect(),
@@ -79,12 +94,14 @@ impl Topology {
             };
             let mut bindings = sets.into_iter().flatten().filter(takes).peekable();
             if bindings.peek().is_none() {
-                open.extend(exchange.alternate.clone());
+                open.extend(exchange.alternate.clone().map(|next| (next, is_delayed)));
             }
             for binding in bindings {
                 match &binding.destination {
-                    Destination::Queue(queue) => drop(queues.insert(queue.clone())),
-                    Destination::Exchange(next) => open.push(next.clone()),
+                    Destination::Queue(queue) => {
+                        *queues.entry(queue.clone()).or_insert(true) &= is_delayed
+                    }
+                    Destination::Exchange(next) => open.push((next.clone(), is_delayed)),
                 }
             }
         }

@@ -78,7 +78,29 @@ pub(super) struct Lost {
     last_ms: u64,
 }
 
+/// Why AMQP has dropped messages, as their clients asked.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub enum Dropped {
+    Unroutable,
+    Expired,
+    Overflow,
+    Rejected,
+    Purged,
+    QueueDeleted,
+}
+
+impl Dropped {
+    pub(super) const NAMES: [&str; 6] =
+        ["unroutable", "expired", "overflow", "rejected", "purged", "queue_deleted"];
+}
+
 impl Service {
+    #[doc(hidden)]
+    pub fn note_dropped(&self, why: Dropped, messages: u64) {
+        self.dropped[why as usize].fetch_add(messages, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Only the first call counts.
     pub fn set_amqp(&self, server: Weak<dyn Amqp>) {
         let _ = self.amqp.set(server);

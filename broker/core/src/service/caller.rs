@@ -30,6 +30,10 @@ pub struct Caller {
     pub(super) suggests_names: bool,
     /// It is the broker itself, and pays no rate.
     pub(super) is_own: bool,
+    /// It is a connection of AMQP, whose server checks the properties of its messages.
+    pub(super) is_amqp: bool,
+    /// See [`Caller::moving`].
+    pub(super) is_moving: bool,
     /// Another node has logged it in. Its calls go no further.
     pub(super) is_remote: bool,
     /// The node that its last forwarded call went to, or 0.
@@ -71,6 +75,8 @@ impl Caller {
             is_dashboard: false,
             suggests_names: true,
             is_own: false,
+            is_amqp: false,
+            is_moving: false,
             is_remote: false,
             leader: 0.into(),
         }

@@ -65,6 +65,8 @@ pub(super) struct Identity<'a> {
     without_suggestions: bool,
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     is_own: bool,
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
+    is_moving: bool,
 }
 
 /// Adds the arguments of a call to its packet.
@@ -98,6 +100,7 @@ impl Service {
         Caller {
             is_remote: true,
             is_own: of.is_own,
+            is_moving: of.is_moving,
             is_dashboard: of.is_page,
             suggests_names: !of.without_suggestions,
             ..Caller::new(self, self.keyring.vouched(of.grant.into_owned(), of.token), of.network)
@@ -114,6 +117,7 @@ impl Caller {
             is_page: self.is_dashboard,
             without_suggestions: !self.suggests_names,
             is_own: self.is_own,
+            is_moving: self.is_moving,
         }
     }
 

@@ -8,6 +8,7 @@ mod backup;
 mod budget;
 mod caller;
 mod calls;
+mod channels;
 mod connections;
 mod consume;
 mod error;
@@ -53,10 +54,14 @@ pub use crate::feed::Kind as EventKind;
 pub use crate::outcome::Outcome;
 pub use crate::rates::{Allowance, Budget as RateBudget, Tenant, Tenants};
 pub use admin::{NodeState, limits_tag};
+#[doc(hidden)]
+pub use amqp::Dropped;
 pub use amqp::{Amqp, AmqpConnection, AmqpConnections};
 pub use backup::Backup;
 pub use budget::{Budget, BudgetPart, Hold};
 pub use caller::Caller;
+#[doc(hidden)]
+pub use channels::Holder;
 pub use connections::{Connections, Counted};
 pub use error::{Error, ErrorKind, Refusal};
 pub use history::HistoryResponse;
@@ -123,6 +128,8 @@ pub struct Service {
     subscriptions: subscriptions::Subscriptions,
     amqp: std::sync::OnceLock<std::sync::Weak<dyn Amqp>>,
     lost: Mutex<amqp::Lost>,
+    /// By [`Dropped`].
+    dropped: [std::sync::atomic::AtomicU64; Dropped::NAMES.len()],
     history: history::History,
     meter: Arc<Meter>,
     /// Held while limits are changed, so that no change undoes another.
@@ -158,6 +165,7 @@ impl Service {
             subscriptions: Default::default(),
             amqp: Default::default(),
             lost: Default::default(),
+            dropped: Default::default(),
             history: Default::default(),
             meter: Arc::new(meter),
             limits: Default::default(),

@@ -11,6 +11,7 @@ use crate::rates::{Payer, Reserved, Surface, Usage, Who};
 use crate::rpc::Packet;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use plimsoll::WriteClass;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -167,6 +168,9 @@ impl Caller {
     ) -> BoxFuture<'a, Result<Vec<PublishResult>, Error>> {
         Box::pin(async move {
             self.check(Operation::Publish, Some(queue))?;
+            if !self.is_remote {
+                messages.iter_mut().try_for_each(|of| self.check_envelope(&mut of.headers))?;
+            }
             if !self.is_local(Target::Queue(queue))
                 && let Some(results) = Box::pin(self.send(bill, queue, &mut messages)).await?
             {
@@ -226,9 +230,15 @@ impl Caller {
         hold: Hold,
     ) -> Result<Vec<PublishAnswer>, Fault> {
         let (broker, hold) = (self.broker(), Box::new(hold));
-        messages.iter_mut().for_each(|message| message.tenant.clone_from(&self.principal.tenant));
+        let class = if self.is_moving { WriteClass::Replicate } else { WriteClass::Publish };
+        // A dead letter stays its publisher's.
+        if !self.is_own {
+            messages
+                .iter_mut()
+                .for_each(|message| message.tenant.clone_from(&self.principal.tenant));
+        }
         let Some(payer) = payer else {
-            return broker.publish_held(queue, messages, Some(hold)).await;
+            return broker.publish_held(queue, messages, Some(hold), class).await;
         };
         let mut wanted: Vec<_> = messages.iter().map(|of| Usage::message(of.size())).collect();
         // A quota's hint outlasts a key. Who sends a stored message again must hear that it is stored.
@@ -242,7 +252,7 @@ impl Caller {
         messages.truncate(admitted.len());
         let answers = match admitted {
             [] => Ok(Vec::new()),
-            _ => broker.publish_held(queue, messages, Some(hold)).await,
+            _ => broker.publish_held(queue, messages, Some(hold), class).await,
         };
         payer.settle(&taken, admitted, &answers);
         let mut answers = answers?;

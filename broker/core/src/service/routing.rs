@@ -84,6 +84,10 @@ impl Caller {
                 (&binding.source, Some(to))
             }
         };
+        // What was just declared or bound must not be deleted next.
+        if self.broker().topology().exchange(first).is_some_and(|of| of.auto_delete) {
+            self.broker().finish_deletions().await;
+        }
         let is_repeat = self.broker().topology().has(&change);
         self.check(if is_repeat { Operation::Declare } else { Operation::Manage }, Some(first))?;
         second.iter().try_for_each(|name| rights::check_name(self.grant(), name.as_str()))?;

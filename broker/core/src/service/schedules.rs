@@ -95,9 +95,12 @@ impl Local<'_> {
     pub(super) async fn set_schedule(
         &self,
         name: QueueName,
-        definition: ScheduleDefinition,
+        mut definition: ScheduleDefinition,
     ) -> Result<(ScheduleView, bool), Error> {
         rights::check_operation(self.grant, Operation::Publish)?;
+        let mut headers = Vec::from_iter(definition.message.headers);
+        self.caller.check_envelope(&mut headers)?;
+        definition.message.headers = crate::tree::CollectTree::collect_tree(headers.into_iter());
         let tenant = self.caller.principal.tenant.clone();
         let (shown, is_new) = self.broker.set_schedule(self.name, name, definition, tenant).await?;
         Ok((self.told(shown), is_new))

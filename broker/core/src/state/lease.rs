@@ -3,6 +3,7 @@
 use super::queue::Queue;
 use super::tracked::{State, Tracked};
 use crate::event::{DeliveryId, Place};
+use crate::name::ConsumerName;
 
 /// Deliveries whose leases have ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +26,26 @@ impl Queue {
     pub(crate) fn overdue(&self, now_ms: u64) -> impl Iterator<Item = Place> {
         let leases = self.index.leases.iter();
         leases.take_while(move |(until, _)| *until <= now_ms).map(|(_, place)| place)
+    }
+
+    /// Looks at the first `max` leases that have run out by `now_ms`, and moves those for which `later` gives a new end. Says how many it
+    /// has not moved. In memory only.
+    pub(crate) fn prolong(
+        &mut self,
+        now_ms: u64,
+        max: usize,
+        later: impl Fn(&ConsumerName, u64) -> Option<u64>,
+    ) -> usize {
+        let mut left = 0;
+        for place in Vec::from_iter(self.overdue(now_ms).take(max)) {
+            let until =
+                self.tracked.get(&place).and_then(|of| later(of.consumer.as_ref()?, of.until_ms));
+            match self.last_delivery(place).zip(until) {
+                Some((id, until)) => self.begin_lease(&id, until),
+                None => left += 1,
+            }
+        }
+        left
     }
 
     /// Ends at most `max` leases that have run out by `now_ms`. In memory only.

@@ -47,7 +47,12 @@ pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     /// With the hashes of their contents, or none if the owner is to compute them.
-    Publish(QueueId, (Vec<NewMessage>, Vec<u64>), Held, ReplyTo<Vec<PublishAnswer>>),
+    Publish(
+        QueueId,
+        (Vec<NewMessage>, Vec<u64>, plimsoll::WriteClass),
+        Held,
+        ReplyTo<Vec<PublishAnswer>>,
+    ),
     /// For each idempotency key, whether a publish with it would store nothing new.
     KnowsKeys(QueueId, Vec<Option<String>>, ReplyTo<Vec<bool>>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),

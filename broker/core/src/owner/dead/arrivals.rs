@@ -131,7 +131,12 @@ impl DeadLetters {
         };
         let storing = Arc::new(());
         (arrival.is_open, arrival.storing) = (false, Arc::downgrade(&storing));
-        Some(Command::Publish(queue, (copies, Vec::new()), Some(Box::new(storing)), answer))
+        Some(Command::Publish(
+            queue,
+            (copies, Vec::new(), plimsoll::WriteClass::Publish),
+            Some(Box::new(storing)),
+            answer,
+        ))
     }
 
     pub(super) fn end_arrival(&mut self, shard: &mut Shard<impl Sink>, number: Offset) {

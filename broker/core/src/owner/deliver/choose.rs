@@ -2,8 +2,9 @@
 
 use super::read::read_ahead;
 use super::{Deliveries, Delivering, Sink};
-use crate::api::{Band, NoMessages, QueueId, RECEIVE_BYTES_MAX, Receive, Seq, Turn};
+use crate::api::{Band, IN_FLIGHT_MAX, NoMessages, QueueId, RECEIVE_BYTES_MAX, Receive, Seq, Turn};
 use crate::event::{Place, Stamp};
+use crate::name::ConsumerName;
 use crate::owner::shard::{Loaded, Runtime, Shard};
 use crate::state::{BandState, Next, Queue, UNKNOWN};
 use std::sync::atomic::Ordering;
@@ -122,6 +123,10 @@ fn unread_turns(state: &Queue) -> Option<u8> {
     unread_turns.next().map(Band::priority)
 }
 
+fn is_amqp(ask: &Receive) -> bool {
+    ask.consumer.as_ref().is_some_and(ConsumerName::is_amqp)
+}
+
 impl Deliveries {
     /// What keeps a receiver from more, and how many messages it may have.
     pub(crate) fn allowed(
@@ -151,14 +156,26 @@ impl Deliveries {
         if state.is_held_up() {
             return Err(NoMessages::DelayedCap);
         }
-        let cap = u64::from(runtime.meta.settings.max_in_flight).saturating_sub(counts.in_flight);
-        if cap == 0 {
-            return Err(NoMessages::InFlightCap);
-        }
         // What is in flight here and was not told yet counts too.
         let here = shard.state.in_flight().saturating_sub(shard.reported_in_flight);
         let all = shard.shared.in_flight.load(Ordering::Relaxed).saturating_add(here);
         let node = shard.shared.in_flight_max.saturating_sub(all);
+        let (limit, receivers) = (
+            runtime.meta.settings.max_in_flight,
+            self.queues.get(&queue).map(|own| &own.receivers),
+        );
+        let mut cap = u64::from(limit).saturating_sub(counts.in_flight);
+        // Celery holds each task that has an ETA. Other queues keep half of what the node allows.
+        if cap == 0
+            && limit == IN_FLIGHT_MAX
+            && receivers.is_some_and(|of| of.asks().any(is_amqp))
+            && (!shard.funds.is_any_disk_full() || shard.funds.balance.unclaimed() > 0)
+        {
+            cap = node.saturating_sub(counts.in_flight);
+        }
+        if cap == 0 {
+            return Err(NoMessages::InFlightCap);
+        }
         if node == 0 {
             return Err(NoMessages::NodeInFlightCap);
         }
@@ -175,7 +192,10 @@ impl Deliveries {
         if paid == 0 {
             return Err(NoMessages::Storage);
         }
-        let most = cap.min(node).min(own).min(paid);
+        // AMQP's consumers take turns, so a burst is shared among those that wait.
+        let sharing = receivers.filter(|_| is_amqp(ask)).map(|of| of.waiting().max(1) as u64);
+        let share = sharing.map_or(u64::MAX, |among| counts.ready.div_ceil(among));
+        let most = cap.min(node).min(own).min(paid).min(share);
         Ok(ask.max.min(usize::try_from(most).unwrap_or(usize::MAX)))
     }
 

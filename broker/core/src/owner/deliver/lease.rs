@@ -4,13 +4,26 @@ use super::prefetch::adapts;
 use super::{Deliveries, FollowUp, Sink};
 use crate::api::{QueueId, SETTLE_MAX};
 use crate::event::{DeadReason, DeliveryId, End, Event, Note};
+use crate::name::ConsumerName;
 use crate::owner::command::{Credit, HandoffOutcome};
 use crate::owner::shard::Shard;
-use crate::state::{HANDOFF_MS, Standing};
+use crate::state::{HANDOFF_MS, Queue, Standing};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// The lease of an open AMQP channel goes on in steps of this length. A channel on another node gets as long to renew its leases, after a
+/// takeover or a stall.
+const PROLONG_MS: u64 = 10_000;
+/// No working owner leaves so long between two ticks.
+const STALL_MS: u64 = 4_000;
+
 impl Deliveries {
+    pub(crate) fn note_tick(&mut self, now_ms: u64) {
+        if self.ticked_ms.replace(now_ms).is_none_or(|last| now_ms >= last + STALL_MS) {
+            self.grace_ms = now_ms + PROLONG_MS;
+        }
+    }
+
     /// Deliveries reached their receiver, or did not.
     pub(crate) fn end_handoff(
         &mut self,
@@ -84,11 +97,22 @@ impl Deliveries {
         max: usize,
     ) -> FollowUp {
         let now = shard.time.boot_ms();
-        let Some(state) = shard.state.queue(queue) else { return FollowUp::Nothing };
-        if state.next_deadline().is_none_or(|deadline| deadline > now) {
+        if shard
+            .state
+            .queue(queue)
+            .and_then(Queue::next_deadline)
+            .is_none_or(|deadline| deadline > now)
+        {
             return FollowUp::Nothing;
         }
-        if adapts(shard, queue) {
+        let grace = Some(self.grace_ms).filter(|end| *end > now && shard.store.lead().is_some());
+        let later = |name: &ConsumerName, until| match name.is_amqp() {
+            true if shard.shared.registry.holders.holds(name, until) => Some(now + PROLONG_MS),
+            true => grace,
+            false => None,
+        };
+        let max = shard.state.queue_mut(queue).map_or(0, |mut of| of.prolong(now, max, later));
+        if let Some(state) = shard.state.queue(queue).filter(|_| adapts(shard, queue)) {
             let places: Vec<_> = state.overdue(now).take(max).collect();
             self.adapt(shard, queue, &places, true);
         }

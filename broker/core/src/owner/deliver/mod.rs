@@ -64,6 +64,10 @@ pub(super) struct Deliveries {
     paced: Paced,
     /// Where handoffs say what became of them.
     hand: mpsc::UnboundedSender<HandoffOutcome>,
+    /// The boot time of the last tick.
+    ticked_ms: Option<u64>,
+    /// Until this boot time, no lease of an AMQP channel ends in a cluster.
+    grace_ms: u64,
 }
 
 /// What is kept for one queue.
@@ -106,12 +110,12 @@ impl Deliveries {
         hand: mpsc::UnboundedSender<HandoffOutcome>,
     ) -> Self {
         let queues = queues.map(|queue| (queue, Delivering::default())).collect();
-        Self { queues, paced: Paced::default(), hand }
+        Self { queues, paced: Paced::default(), hand, ticked_ms: None, grace_ms: 0 }
     }
 
     /// After the shard was loaded again: whoever waited still does. All that was read or scheduled is forgotten.
     pub(super) fn reset(&mut self) {
-        let Self { queues, paced, hand: _ } = self;
+        let Self { queues, paced, hand: _, ticked_ms: _, grace_ms: _ } = self;
         for own in queues.values_mut() {
             let receivers = std::mem::take(own).receivers;
             own.receivers.go_on_from(receivers);

@@ -61,7 +61,7 @@ impl Publishes {
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         queue: QueueId,
-        (mut messages, hashes): (Vec<NewMessage>, Vec<u64>),
+        (mut messages, hashes, class): (Vec<NewMessage>, Vec<u64>, WriteClass),
         held: Held,
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
@@ -85,7 +85,7 @@ impl Publishes {
             Ok(()) => self.publish(
                 shard,
                 deliveries,
-                Job { hashes, ..Job::new(queue, messages, held, answer) },
+                Job { hashes, class, ..Job::new(queue, messages, held, answer) },
             ),
             Err(fault) => drop(answer.send(Err(fault))),
         }
@@ -407,6 +407,10 @@ fn admitted(
     job: &mut Job,
     picks: &mut Vec<(usize, u64)>,
 ) -> Admitted {
+    // A full follower would pay for them from its reserve.
+    if job.class != WriteClass::Publish && shard.journal.log().has_full_follower() {
+        job.class = WriteClass::Publish;
+    }
     let mut lanes: Vec<(Band, Log, u64)> = Vec::with_capacity(1);
     for at in 0..picks.len() {
         let message = &job.messages[picks[at].0];
@@ -415,7 +419,7 @@ fn admitted(
             *sum += bytes;
             continue;
         }
-        match log_for(shard, job.queue, band) {
+        match log_for(shard, job.queue, band, job.class) {
             Some(Ok(log)) => lanes.push((band, log, bytes)),
             Some(Err(fault)) if at == 0 => return Admitted::Refuse(fault),
             Some(Err(_)) => {
@@ -432,8 +436,7 @@ fn admitted(
     let (mut admitted, mut longest) = (Vec::with_capacity(lanes.len()), Duration::ZERO);
     for (band, log, bytes) in lanes {
         let permit = permits.remove(&band).filter(|permit| permit.bytes() >= bytes);
-        let decision =
-            permit.map_or_else(|| log.admit(WriteClass::Publish, bytes), Decision::Admit);
+        let decision = permit.map_or_else(|| log.admit(job.class, bytes), Decision::Admit);
         let permit = match decision {
             Decision::Admit(permit) => permit,
             Decision::Delay { wait, permit } => {
@@ -459,7 +462,12 @@ fn admitted(
 }
 
 /// The log of the band, if it is there and takes appends now. `None` if it must be waited for.
-fn log_for(shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) -> Option<Result<Log, Fault>> {
+fn log_for(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    band: Band,
+    class: WriteClass,
+) -> Option<Result<Log, Fault>> {
     let Some(runtime) = shard.queues.get_mut(&queue) else {
         return Some(Err(shard.no_queue(queue)));
     };
@@ -480,7 +488,7 @@ fn log_for(shard: &mut Shard<impl Sink>, queue: QueueId, band: Band) -> Option<R
         }
         None => {
             // A directory needs space too, where none is left for publishes.
-            if let Decision::Refuse(limited) = shard.journal.log().admit(WriteClass::Publish, 1) {
+            if let Decision::Refuse(limited) = shard.journal.log().admit(class, 1) {
                 return Some(Err(limited.into()));
             }
             None

@@ -5,7 +5,7 @@ use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::owner::command::{Held, ReplyTo};
 use crate::owner::shard::Amount;
 use plimsoll::permit::Permit;
-use plimsoll::{Appended, NewRecord, Offset};
+use plimsoll::{Appended, NewRecord, Offset, WriteClass};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ pub(crate) struct Job {
     pub(super) messages: Vec<NewMessage>,
     /// Of their contents, if the publisher's task has computed them.
     pub(super) hashes: Vec<u64>,
+    /// `Replicate` for messages that replace others: they pass at level hard.
+    pub(super) class: WriteClass,
     /// Of each message, once it is known.
     pub(super) answers: Vec<Option<PublishAnswer>>,
     /// Whose log it waits for, or waited for last.
@@ -45,6 +47,7 @@ impl Job {
             band: messages.first().map_or(Band::DEFAULT, NewMessage::band),
             messages,
             hashes: Vec::new(),
+            class: WriteClass::Publish,
             permits: BTreeMap::new(),
             events: 0,
             owes: false,

@@ -6,6 +6,7 @@ mod amount;
 mod announce;
 mod events;
 mod excerpts;
+mod holders;
 mod journal;
 mod lane_log;
 mod logs;

@@ -221,6 +221,7 @@ pub(crate) struct Registry {
     /// The shards that deliver nothing for lack of space. Each data directory has its own, so a number may be here twice.
     out_of_space: Mutex<Vec<u8>>,
     pub(crate) scripts: Arc<Pool>,
+    pub(crate) holders: super::holders::Holders,
 }
 
 impl Registry {

@@ -278,7 +278,14 @@ impl Timetables {
             Done::Marked(sources, Ok(_)) if sources.is_empty() => self.advance(shard, queue),
             Done::Marked(sources, Ok(messages)) => {
                 let (tell, answers) = oneshot::channel();
-                publishes.accept(shard, deliveries, queue, (messages, Vec::new()), None, tell);
+                publishes.accept(
+                    shard,
+                    deliveries,
+                    queue,
+                    (messages, Vec::new(), plimsoll::WriteClass::Publish),
+                    None,
+                    tell,
+                );
                 busy.is_working = true;
                 self.work.push(Box::pin(async move {
                     let lost = |_| Err(Fault::Unknown("the publish got no answer".into()));

@@ -1,7 +1,8 @@
 //! Connections, exchanges and bindings of AMQP.
 
 use super::Text;
-use crate::service::{Service, lock};
+use crate::service::{Dropped, Service, lock};
+use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) fn write(text: &mut Text, service: &Service) {
     let all = service.amqp().map(|of| of.connections()).unwrap_or_default();
@@ -17,4 +18,10 @@ pub(super) fn write(text: &mut Text, service: &Service) {
     }
     let help = "Publishes over AMQP that were not stored, and whose clients may not know that.";
     text.single("amqp_lost_publishes_total", "counter", help, lock(&service.lost).count);
+    let help =
+        "Messages that AMQP has dropped as asked, and that no metric of a stored queue counts.";
+    text.family("amqp_dropped_messages_total", "counter", help);
+    for (reason, count) in Dropped::NAMES.into_iter().zip(&service.dropped) {
+        text.sample("amqp_dropped_messages_total", &[("reason", reason)], count.load(Relaxed));
+    }
 }
