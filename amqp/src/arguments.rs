@@ -22,6 +22,21 @@ const LETTER_KEY: &str = "x-dead-letter-routing-key";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const THROTTLES: &str = "x-throttles";
 const QUEUE_TYPE: &str = "x-queue-type";
+/// The broker adds this: the prefix of the token that has declared a dead-letter exchange.
+pub(crate) const LETTER_PREFIX: &str = "x-plimsoll-prefix";
+
+/// They change what RabbitMQ or its plugins deliver.
+const UNSUPPORTED: [&str; 9] = [
+    "x-max-age",
+    "x-stream-max-segment-size-bytes",
+    "x-stream-filter-size-bytes",
+    "x-stream-offset",
+    "x-stream-filter",
+    "x-stream-match-unfiltered",
+    "x-message-deduplication",
+    "x-credit",
+    "x-priority",
+];
 
 /// A later declaration that sends one of these must send the same value.
 const COMPARED: [&str; 10] = [
@@ -46,6 +61,14 @@ pub(crate) fn arguments(table: &Table) -> Result<Arguments, Exception> {
     let why =
         || format!("the arguments have {len} bytes as JSON; at most {ARGUMENTS_MAX} are allowed");
     (len <= ARGUMENTS_MAX).then_some(arguments).ok_or_else(|| PRECONDITION.because(why()))
+}
+
+/// Checks the arguments of a consumer, and gives its own timeout.
+pub(crate) fn consumer_timeout(table: &Table) -> Result<Option<Duration>, Exception> {
+    let mut all = table.json();
+    all.retain(|name, _| name == CONSUMER_TIMEOUT || UNSUPPORTED.contains(&&**name));
+    let flags = QueueFlags { arguments: Arguments(all), ..QueueFlags::default() };
+    Asked(&flags).check().map(|()| Asked(&flags).consumer_timeout())
 }
 
 /// A list of throttles as over HTTP, or that as JSON text.
@@ -86,6 +109,17 @@ impl<'a> Asked<'a> {
     /// The exchange, and perhaps another routing key.
     pub(crate) fn dead_letters(self) -> Option<(&'a str, Option<&'a str>)> {
         Some((self.text(LETTER_EXCHANGE)?, self.text(LETTER_KEY)))
+    }
+
+    /// Its dead letters go only to queues with this prefix.
+    pub(crate) fn letter_prefix(self) -> &'a str {
+        self.text(LETTER_PREFIX).unwrap_or_default()
+    }
+
+    /// Whether it only delays messages: each becomes a dead letter before a newly declared queue would expire.
+    pub(crate) fn outlives_messages(self) -> bool {
+        self.dead_letters().is_some()
+            && self.number(MESSAGE_TTL).is_some_and(|ttl| Some(ttl) <= self.number(EXPIRES))
     }
 
     fn throttles(self) -> Result<Vec<QueueThrottle>, Exception> {
@@ -163,8 +197,11 @@ impl<'a> Asked<'a> {
             }
         }
         let has_letters = self.dead_letters().is_some();
+        let is_set = |name: &&str| self.get(name).is_some_and(|of| *of != false && *of != 0);
         if self.get("x-single-active-consumer").is_some_and(|value| *value != false) {
             refuse("x-single-active-consumer", "not supported; use an exclusive consumer")
+        } else if let Some(name) = UNSUPPORTED.into_iter().find(is_set) {
+            refuse(name, "not supported")
         } else if let Err(why) = QueueThrottle::check_all(&self.throttles()?) {
             refuse(THROTTLES, &why)
         } else if !has_letters && self.get(LETTER_KEY).is_some() {
@@ -174,6 +211,26 @@ impl<'a> Asked<'a> {
         } else {
             Ok(())
         }
+    }
+
+    /// Compares a declaration with the settings of a queue that was made over HTTP, and keeps them.
+    pub(crate) fn check_settings(self, is: &QueueSettings, name: &str) -> Result<(), Exception> {
+        let asked = self.settings();
+        let compared = [
+            (MESSAGE_TTL, "message_ttl_ms", is.message_ttl_ms == asked.message_ttl_ms),
+            (MAX_LENGTH, "max_messages", is.max_messages == asked.max_messages),
+            (MAX_BYTES, "max_bytes", is.max_bytes == asked.max_bytes),
+            (OVERFLOW, "overflow", is.overflow == asked.overflow),
+            (DELIVERY_LIMIT, "max_attempts", is.max_attempts == asked.max_attempts),
+            (THROTTLES, "throttles", is.throttles == asked.throttles),
+        ];
+        let differs =
+            compared.into_iter().find(|(of, _, is_same)| !is_same && self.get(of).is_some());
+        differs.map_or(Ok(()), |(argument, setting, _)| {
+            Err(PRECONDITION.because(format_args!(
+                "inequivalent arg '{argument}' for queue {name:?}: its setting {setting} differs"
+            )))
+        })
     }
 
     /// Compares a later declaration with the first one.

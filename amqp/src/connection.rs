@@ -26,6 +26,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+/// RabbitMQ waits for two to three.
+const MISSED_MAX: u32 = 3;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// How long a client has to answer the close of its connection.
 const LINGER: Duration = Duration::from_secs(2);
@@ -123,22 +125,32 @@ pub(crate) async fn serve(
 ) {
     let mut input = Input::default();
     let (seat, evicted) = queues.service.connections().enter(accepted.client.ip());
+    let refuse = |why: &str| queues.refusals.log(accepted.client, why);
     let open = Box::pin(async {
         let mut io: Io = match tls {
-            Some(tls) => Box::new(tls.acceptor_without_alpn().accept(stream).await.ok()?),
+            Some(tls) => {
+                let secured = tls.acceptor_without_alpn().accept(stream).await;
+                Box::new(secured.map_err(|why| refuse(&format!("TLS failed: {why}"))).ok()?)
+            }
             None => Box::new(stream),
         };
-        let opened = handshake::run(&mut io, &mut input, &queues.service, &accepted).await?;
+        let opened = handshake::run(&mut io, &mut input, &queues, &accepted).await?;
         Some((io, opened))
     });
     let opened = tokio::select! {
-        opened = timeout(HANDSHAKE_MAX, open) => opened.ok().flatten(),
-        Ok(()) = evicted => None,
+        opened = timeout(HANDSHAKE_MAX, open) => opened.map_err(|_| refuse("no login within 10 s")).ok().flatten(),
+        Ok(()) = evicted => { refuse("it has not logged in, and another connection needs its place"); None }
         () = stopped(&queues.stopping) => None,
     };
     drop(seat);
     let Some((io, (caller, terms))) = opened else { return };
+    let grant = caller.grant();
     let link = Arc::new(Link {
+        tenant: grant
+            .tenant
+            .as_deref()
+            .or(Some(&*grant.prefix).filter(|of| !of.is_empty()))
+            .map(Arc::from),
         number: queues.logins.fetch_add(1, Relaxed),
         since_ms: queues.service.wall_ms(),
         channels: Default::default(),
@@ -243,7 +255,7 @@ impl Connection {
     }
 
     async fn read(&mut self) -> Result<(), End> {
-        let silence = self.link.terms.heartbeat.map_or(Duration::MAX, |every| every * 2);
+        let heartbeat = self.link.terms.heartbeat.unwrap_or(Duration::MAX);
         loop {
             let frame = Frame::take(&mut self.input.bytes, self.link.terms.frame_max);
             if let Some(frame) = frame.map_err(|why| FRAME_ERROR.because(why.0))? {
@@ -254,7 +266,21 @@ impl Connection {
                 self.link.output.drained(UNREAD_MAX).await;
                 self.input.fill(&mut self.from).await
             });
-            timeout(silence, &mut filled).await.map_err(|_| End::Gone)?.map_err(|_| End::Gone)?;
+            // Counted one by one, so that a stall of the broker counts as one at most.
+            for missed in 1.. {
+                match timeout(heartbeat, &mut filled).await {
+                    Ok(Ok(())) => break,
+                    Ok(Err(_)) => return Err(End::Gone),
+                    Err(_) if missed < MISSED_MAX => {}
+                    Err(_) => {
+                        self.link.log_close(
+                            0,
+                            &format!("the client has missed {missed} heartbeats of {heartbeat:?}"),
+                        );
+                        return Err(End::Gone);
+                    }
+                }
+            }
         }
     }
 
@@ -364,7 +390,7 @@ impl Connection {
                 self.channels.remove(&channel);
             }
             Method::Publish(publish) => self.expect(channel, Expected::Header(publish)),
-            // It needs no room, because it never waits behind a publish.
+            // It needs no room, because its channel holds its delivery anyway.
             Method::Settle { tag, multiple, outcome } => {
                 self.pass(channel, Command::Settle { id, tag, multiple, outcome }).await;
             }
@@ -380,6 +406,15 @@ impl Connection {
     async fn hold(&mut self, len: usize, is_publish: bool) -> Held {
         let size = u32::try_from(len + COMMAND_SIZE).unwrap_or(u32::MAX).min(WAITING_MAX);
         let permit = Arc::clone(&self.waiting).acquire_many_owned(size).await.ok();
+        // The budget counts whole KiB.
+        let share = match is_publish && self.link.tenant.is_some() {
+            true => Some(
+                self.link
+                    .take(&self.link.queues.publishes, len.next_multiple_of(1_024) as u64)
+                    .await,
+            ),
+            false => None,
+        };
         let (budget, mut hold, mut blocked) =
             (self.link.queues.service.budget(), Hold::default(), None);
         while is_publish
@@ -389,7 +424,7 @@ impl Connection {
                 .get_or_insert_with(|| self.link.block(&self.link.caller.conceal(error).message));
             sleep(Duration::from_millis(100)).await;
         }
-        Held { _permit: permit, _hold: hold }
+        Held { _permit: permit, _hold: hold, _share: share }
     }
 
     async fn pass(&mut self, channel: u16, command: Command) {

@@ -1,37 +1,62 @@
 //! Moves dead messages to their queue's dead-letter exchange. A copy is stored before the original is deleted, so a crash in between
 //! gives two copies, and never none.
 
+mod pass;
+
 use crate::arguments::Asked;
-use crate::envelope::Envelope;
+use crate::deletion::POLL;
 use crate::exception::is_passing;
 use crate::lock;
-use crate::queues::{Queues, Site, Target};
+use crate::nodes::Question;
+use crate::queues::Queues;
 use crate::server::stopped;
-use crate::wire::{Property, Table, Value};
-use plimsoll_broker_core::api::{DeadFilter, DeadMessage, DeadReason, NewMessage, Seq};
+use pass::{Unmoved, Work};
+use plimsoll_broker_core::api::Receive;
 use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::routing::QueueFlags;
-use plimsoll_broker_core::service::{Error, EventKind};
+use plimsoll_broker_core::service::EventKind;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How often all dead messages are tried, also those that had no route.
+/// How often all dead messages are listed, and some of those without a route are tried again.
 const ALL_EVERY: Duration = Duration::from_secs(60);
-const PAGE: usize = 256;
+/// Between two tries at a queue that refuses for now.
+const AGAIN: Duration = Duration::from_secs(1);
+/// So many queues have a page of letters in memory at once.
+const PAGES_MAX: usize = 16;
+
+/// How far the dead letters of a queue are. Those without a route do not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Letters {
+    #[default]
+    Moved,
+    Moving,
+    /// A queue refuses them for now.
+    Waiting,
+}
+
+#[derive(Debug, Default)]
+struct Mover {
+    /// It has a task unless they are moved.
+    letters: Letters,
+    next: Option<Work>,
+    /// Between two tasks.
+    unmoved: Unmoved,
+}
 
 #[derive(Debug)]
 pub(crate) struct DeadLetters {
     watching: Once,
-    /// The queues that a task works on. With each, the earliest time of death that its next pass must look at.
-    moving: Mutex<BTreeMap<QueueName, Option<u64>>>,
+    movers: Mutex<BTreeMap<QueueName, Mover>>,
+    pages: Semaphore,
 }
 
 impl Default for DeadLetters {
     fn default() -> Self {
-        Self { watching: Once::new(), moving: Mutex::default() }
+        Self { watching: Once::new(), movers: Mutex::default(), pages: Semaphore::new(PAGES_MAX) }
     }
 }
 
@@ -49,8 +74,69 @@ impl DeadLetters {
         });
     }
 
-    pub(crate) fn is_moving(&self, name: &QueueName) -> bool {
-        lock(&self.moving).contains_key(name)
+    fn letters(&self, name: &QueueName) -> Letters {
+        lock(&self.movers).get(name).map_or(Letters::Moved, |of| of.letters)
+    }
+
+    /// What a queue's task does next. Without anything it must end.
+    fn next(&self, name: &QueueName, unmoved: &mut Unmoved) -> Option<Work> {
+        let mut movers = lock(&self.movers);
+        let work = movers.get_mut(name)?.next.take();
+        match work {
+            Some(_) => {}
+            None if unmoved.is_empty() => drop(movers.remove(name)),
+            None => drop(movers.insert(
+                name.clone(),
+                Mover { unmoved: std::mem::take(unmoved), ..Mover::default() },
+            )),
+        }
+        work
+    }
+}
+
+impl Queues {
+    pub(crate) fn has_letters(&self, name: &QueueName) -> bool {
+        self.service
+            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
+    }
+
+    /// Moves what is dead or has expired in a queue that is about to be deleted. Waits for that for about a second.
+    pub(crate) async fn pass_on(self: &Arc<Self>, name: &QueueName) -> Letters {
+        if !self.has_letters(name) {
+            return Letters::Moved;
+        } else if self.service.leads(name) {
+            return self.pass_on_here(name).await;
+        }
+        let own = self.own.clone();
+        let Some(leader) = own.show(name).await.ok().and_then(|_| own.forwarded_to()) else {
+            return Letters::Waiting;
+        };
+        self.ask(leader, name, Question::PassOn).await.ok().flatten().unwrap_or(Letters::Waiting)
+    }
+
+    pub(crate) async fn pass_on_here(self: &Arc<Self>, name: &QueueName) -> Letters {
+        let moved = async {
+            // A receive first removes what has expired. Its own delivery is undone.
+            let ask = Receive {
+                max: 1,
+                wait: Duration::ZERO,
+                lease: None,
+                consumer: None,
+                concurrency: None,
+            };
+            let has_failed =
+                self.own.receive(name, ask, None).await.is_err_and(|of| is_passing(&of));
+            wake(self, name, Work { from: 0, retries: false });
+            while self.dead_letters.letters(name) == Letters::Moving {
+                sleep(POLL).await;
+            }
+            if has_failed || !self.service.leads(name) {
+                Letters::Waiting
+            } else {
+                self.dead_letters.letters(name)
+            }
+        };
+        timeout(AGAIN, moved).await.unwrap_or(Letters::Moving)
     }
 }
 
@@ -64,12 +150,8 @@ async fn listen(queues: &Arc<Queues>) {
         {
             for event in events.iter().filter_map(|text| text.parse::<serde_json::Value>().ok()) {
                 if let Some(Ok(name)) = event["queue"].as_str().map(QueueName::new) {
-                    // An event is sent once the death is durable.
-                    wake(
-                        queues,
-                        &name,
-                        event["at_ms"].as_u64().unwrap_or(0).saturating_sub(30_000),
-                    );
+                    let from = event["id"].as_str().and_then(|id| id.parse().ok()).unwrap_or(0);
+                    wake(queues, &name, Work { from, retries: false });
                 }
             }
         }
@@ -86,215 +168,49 @@ pub(crate) fn wake_all(queues: &Arc<Queues>) {
             topology.queues().filter(|(_, flags)| Asked(flags).dead_letters().is_some());
         Vec::from_iter(with_letters.map(|(name, _)| name.clone()))
     });
-    all.iter().for_each(|name| wake(queues, name, 0));
+    let is_led = |name: &QueueName| all.binary_search(name).is_ok() && queues.service.leads(name);
+    lock(&queues.dead_letters.movers)
+        .retain(|name, of| of.letters != Letters::Moved || is_led(name));
+    all.iter().for_each(|name| wake(queues, name, Work { from: 0, retries: true }));
 }
 
-fn wake(queues: &Arc<Queues>, name: &QueueName, since_ms: u64) {
-    if !queues.service.leads(name)
-        || !queues
-            .service
-            .topology(|of| of.queue(name).is_some_and(|of| Asked(of).dead_letters().is_some()))
-    {
+fn wake(queues: &Arc<Queues>, name: &QueueName, work: Work) {
+    if !queues.service.leads(name) || !queues.has_letters(name) {
         return;
     }
-    let mut moving = lock(&queues.dead_letters.moving);
-    if let Some(next) = moving.get_mut(name) {
-        *next = Some(next.map_or(since_ms, |next| next.min(since_ms)));
-        return;
+    let mut movers = lock(&queues.dead_letters.movers);
+    let mover = movers.entry(name.clone()).or_default();
+    mover.next = Some(mover.next.map_or(work, |next| next.and(work)));
+    if mover.letters == Letters::Moved {
+        mover.letters = Letters::Moving;
+        tokio::spawn(run(Arc::clone(queues), name.clone(), std::mem::take(&mut mover.unmoved)));
     }
-    moving.insert(name.clone(), Some(since_ms));
-    let (queues, name) = (Arc::clone(queues), name.clone());
-    tokio::spawn(async move {
-        let next = || {
-            let mut moving = lock(&queues.dead_letters.moving);
-            moving.get_mut(&name)?.take().or_else(|| moving.remove(&name)?)
-        };
-        while let Some(since_ms) = next() {
-            if let Err(error) = pass(&queues, &name, since_ms).await {
-                tracing::debug!(queue = %name, %error, "dead letters stay for now");
-            }
-        }
-    });
 }
 
-/// Moves the messages that have died since then.
-async fn pass(queues: &Queues, name: &QueueName, since_ms: u64) -> Result<(), Error> {
-    let (filter, mut after) =
-        (DeadFilter { since_ms: Some(since_ms), ..DeadFilter::default() }, None);
-    let mut stays = None;
-    while let Some(flags) = queues.flags(name).filter(|_| queues.service.leads(name)) {
-        let filter = (since_ms > 0).then(|| filter.clone());
-        let (page, _) = queues.own.dead(name, filter, after, PAGE).await?.result?;
-        let (mut copies, mut moved) =
-            (BTreeMap::<QueueName, Vec<(Seq, NewMessage)>>::new(), BTreeMap::new());
-        let mut bytes = 0;
-        after = page.next;
-        for dead in &page.dead {
-            // An operator may have redriven or deleted it.
-            let Ok(view) = queues.own.message(name, dead.seq).await else { continue };
-            let (message, targets) = match letter(queues, name, &flags, dead, &view.message.content)
-            {
-                Ok(letter) => letter,
-                Err(why) => {
-                    stays = Some(why);
-                    continue;
-                }
-            };
-            bytes += message.size();
-            for (target, priority) in targets {
-                copies
-                    .entry(target)
-                    .or_default()
-                    .push((dead.seq, NewMessage { priority, ..message.clone() }));
-            }
-            if bytes > 1 << 20 {
-                after = Some(dead.seq);
-                break;
-            }
-        }
-        for (target, copies) in copies {
-            stays = store(queues, (name, &target), copies, &mut moved).await?.or(stays);
-        }
-        let moved =
-            Vec::from_iter(moved.into_iter().filter_map(|(seq, is_whole)| is_whole.then_some(seq)));
-        if !moved.is_empty() {
-            queues.own.remove_moved(name, moved).await?;
-        }
-        if after.is_none() {
-            break;
-        }
-    }
-    // Only a look at all of them shows that none stays.
-    let has_seen_all = since_ms == 0 || queues.own.show(name).await?.view.summary.counts.dead == 0;
-    if stays.is_some() || has_seen_all {
-        queues.service.note_letters_wait(name, stays);
-    }
-    Ok(())
-}
-
-/// Waits until a queue has taken these copies or cannot ever. Notes for each original whether all its copies so far are stored.
-/// Returns why one is not.
-async fn store(
-    queues: &Queues,
-    (source, target): (&QueueName, &QueueName),
-    mut copies: Vec<(Seq, NewMessage)>,
-    moved: &mut BTreeMap<Seq, bool>,
-) -> Result<Option<String>, Error> {
-    let (mut stays, mut waits) = (None, None);
-    let refused = |why: &dyn Display| format!("queue {:?} refuses them: {why}", target.as_str());
-    let mut note = |seq, refusal: Option<String>| {
-        *moved.entry(seq).or_insert(true) &= refusal.is_none();
-        stays = refusal.or(stays.take());
-    };
-    while !copies.is_empty() {
-        let messages = copies.iter().map(|(_, message)| message.clone()).collect();
-        let mut results = queues.store(&queues.own, target, messages).await.into_iter();
-        copies.retain(|(seq, _)| match results.next() {
-            Some(Err(error)) if is_passing(&error) => {
-                waits = Some(refused(&error));
-                true
-            }
-            Some(Ok(false)) => {
-                note(*seq, Some(refused(&"it is full")));
-                false
-            }
-            result => {
-                note(*seq, result.and_then(Result::err).map(|error| refused(&error)));
-                false
-            }
-        });
-        if !copies.is_empty() {
-            queues.service.note_letters_wait(source, waits.take());
+/// Boxed, because moving letters can lead to the deletion of another queue, and so here.
+fn run(
+    queues: Arc<Queues>,
+    name: QueueName,
+    mut unmoved: Unmoved,
+) -> futures_util::future::BoxFuture<'static, ()> {
+    Box::pin(async move {
+        while let Some(work) = queues.dead_letters.next(&name, &mut unmoved) {
+            let begun = Instant::now();
+            let waits_from =
+                pass::run(&queues, &name, work, &mut unmoved).await.unwrap_or_else(|error| {
+                    tracing::debug!(queue = %name, %error, "dead letters stay for now");
+                    is_passing(&error).then_some(work.from)
+                });
+            let letters = if waits_from.is_some() { Letters::Waiting } else { Letters::Moving };
+            lock(&queues.dead_letters.movers)
+                .entry(name.clone())
+                .and_modify(|of| of.letters = letters);
+            let Some(from) = waits_from else { continue };
             tokio::select! {
-                () = sleep(Duration::from_secs(1)) => {}
-                () = stopped(&queues.stopping) => return Err(Error::stopping()),
+                () = sleep((5 * begun.elapsed()).clamp(AGAIN, 5 * AGAIN)) => {}
+                () = stopped(&queues.stopping) => return,
             }
+            wake(&queues, &name, Work { from, retries: false });
         }
-    }
-    Ok(stays)
-}
-
-/// The copy of a dead message, and where it goes. Or why it stays.
-fn letter(
-    queues: &Queues,
-    name: &QueueName,
-    flags: &QueueFlags,
-    dead: &DeadMessage,
-    message: &NewMessage,
-) -> Result<(NewMessage, Vec<Target>), String> {
-    let short = |name: &QueueName| {
-        name.as_str().strip_prefix(&flags.prefix).unwrap_or(name.as_str()).to_owned()
-    };
-    let (exchange, key) =
-        Asked(flags).dead_letters().ok_or("the queue has no dead-letter exchange")?;
-    let mut envelope = Envelope::of(message, &short(name));
-    let deaths =
-        note_death(&mut envelope, &short(name), dead).ok_or("a dead message cannot be read")?;
-    exchange.clone_into(&mut envelope.exchange);
-    if let Some(key) = key {
-        key.clone_into(&mut envelope.key);
-        envelope.properties.headers.iter_mut().for_each(|headers| headers.remove("CC"));
-    }
-    let (mut targets, _) = queues.route(&flags.prefix, &envelope).map_err(|why| why.text)?;
-    targets.retain(|(target, _)| {
-        !matches!(queues.site(target), Site::Stored) || queues.service.has_queue(target)
-    });
-    if targets.is_empty() {
-        return Err(format!("exchange {exchange:?} has no route for the key {:?}", envelope.key));
-    }
-    targets.retain(|(target, _)| !is_endless(&deaths, &short(target)));
-    if targets.is_empty() {
-        return Err("they would go round a cycle in which nobody rejects them".to_owned());
-    }
-    Ok((envelope.message(message.payload.clone()).map_err(|why| why.text)?, targets))
-}
-
-fn text<'a>(death: &'a Table, name: &str) -> Option<&'a str> {
-    death.get(name)?.as_text()
-}
-
-/// Whether a message would come back to a queue without a consumer having seen it since.
-fn is_endless(deaths: &[Table], target: &str) -> bool {
-    let mut unseen = deaths.iter().take_while(|death| text(death, "reason") != Some("rejected"));
-    unseen.any(|death| text(death, "queue") == Some(target))
-}
-
-/// Counts a death in the header `x-death`, and returns its entries, the newest first.
-fn note_death(envelope: &mut Envelope, queue: &str, dead: &DeadMessage) -> Option<Vec<Table>> {
-    let reason = match dead.reason {
-        DeadReason::Rejected => "rejected",
-        DeadReason::Attempts => "delivery_limit",
-        DeadReason::Expired => "expired",
-        DeadReason::Dropped => "maxlen",
-        DeadReason::Unreadable => return None,
-    };
-    let (keys, properties) = (envelope.keys(), &mut envelope.properties);
-    let earlier = properties.header("x-death").and_then(Value::as_array).unwrap_or_default();
-    let (same, others): (Vec<_>, Vec<_>) =
-        earlier.iter().filter_map(Value::as_table).partition(|death| {
-            text(death, "queue") == Some(queue) && text(death, "reason") == Some(reason)
-        });
-    let count = same.first().and_then(|death| death.get("count")?.as_integer()).unwrap_or(0);
-    let mut death = Table::of([
-        ("count", Value::integer(count.saturating_add(1))),
-        ("reason", Value::text(reason)),
-        ("queue", Value::text(queue)),
-        ("time", Value::timestamp(dead.died_ms / 1_000)),
-        ("exchange", Value::text(&envelope.exchange)),
-        ("routing-keys", Value::array(keys.iter().map(|key| Value::text(key)))),
-    ]);
-    if let Some(expiration) = properties.text(Property::Expiration) {
-        death.set("original-expiration", Value::text(expiration));
-    }
-    properties.set(Property::Expiration, None);
-    let deaths = Vec::from_iter(std::iter::once(death).chain(others));
-    let headers = properties.headers.get_or_insert_default();
-    headers.set("x-death", Value::array(deaths.iter().map(Value::table)));
-    for (part, value) in [("reason", reason), ("queue", queue), ("exchange", &envelope.exchange)] {
-        if headers.get(&format!("x-first-death-{part}")).is_none() {
-            headers.set(&format!("x-first-death-{part}"), Value::text(value));
-        }
-        headers.set(&format!("x-last-death-{part}"), Value::text(value));
-    }
-    Some(deaths)
+    })
 }

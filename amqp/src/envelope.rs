@@ -53,15 +53,43 @@ impl Envelope {
     fn decode(text: &str) -> Option<Self> {
         let mut from = Reader(STANDARD.decode(text).ok()?.into());
         let (exchange, key) = (from.text().ok()?, from.text().ok()?);
-        Some(Self { exchange, key, properties: Properties::parse(from.0).ok()? })
+        let mut envelope = Self { exchange, key, properties: Properties::parse(from.0).ok()? };
+        envelope.take_keys("BCC");
+        Some(envelope)
+    }
+
+    fn listed(&self, header: &str) -> impl Iterator<Item = String> {
+        let list = self.properties.header(header).and_then(Value::as_array).unwrap_or_default();
+        list.into_iter()
+            .filter_map(|key| Some(key.as_text()?.to_owned()))
+            .filter(|key| key.len() <= 255)
+    }
+
+    /// Removes the header `CC` or `BCC`.
+    pub(crate) fn take_keys(&mut self, header: &str) -> Vec<String> {
+        let keys = self.listed(header).collect();
+        self.properties.headers.iter_mut().for_each(|headers| headers.remove(header));
+        keys
+    }
+
+    /// What its header `x-delay` asks of a delayed exchange.
+    pub(crate) fn delay_ms(&self) -> Result<u64, Exception> {
+        let Some(value) =
+            self.properties.header("x-delay").map(Value::json).filter(|of| !of.is_null())
+        else {
+            return Ok(0);
+        };
+        let millis = value.as_f64().or_else(|| value.as_str()?.parse().ok());
+        let delay = millis.and_then(|of| of.max(0.0).abs().ceil().to_string().parse().ok());
+        delay.ok_or_else(|| PRECONDITION.because("x-delay: expected a number of milliseconds"))
     }
 
     /// Its routing key, and those of the headers `CC` and `BCC`.
     pub(crate) fn keys(&self) -> Vec<String> {
-        let lists =
-            ["CC", "BCC"].into_iter().filter_map(|name| self.properties.header(name)?.as_array());
-        let more = lists.flatten().filter_map(|key| Some(key.as_text()?.to_owned()));
-        std::iter::once(self.key.clone()).chain(more.filter(|key| key.len() <= 255)).collect()
+        std::iter::once(self.key.clone())
+            .chain(self.listed("CC"))
+            .chain(self.listed("BCC"))
+            .collect()
     }
 
     /// The priority in a queue with so many.
@@ -70,7 +98,12 @@ impl Envelope {
         highest.and_then(|highest| Band::new(asked.min(highest).min(9))).unwrap_or(Band::DEFAULT)
     }
 
-    pub(crate) fn message(&self, payload: Bytes) -> Result<NewMessage, Exception> {
+    /// `headers` are the broker's own. Their names begin as that of the envelope does.
+    pub(crate) fn message(
+        &self,
+        payload: Bytes,
+        headers: Vec<(String, String)>,
+    ) -> Result<NewMessage, Exception> {
         let Self { exchange, key, properties } = self;
         let expiration = properties.get(Property::Expiration).map(|text| {
             let asked = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
@@ -80,20 +113,19 @@ impl Envelope {
         });
         let mut message = NewMessage {
             payload,
+            headers,
             content_type: properties.text(Property::ContentType).map(str::to_owned),
             correlation_id: properties.text(Property::CorrelationId).map(str::to_owned),
             ttl_ms: expiration.transpose()?,
             ..NewMessage::default()
         };
-        let mut room = HEADERS_MAX - ENVELOPE_HEADER.len() - message.headers_size();
+        let mut room = HEADERS_MAX.saturating_sub(ENVELOPE_HEADER.len() + message.headers_size());
         for (name, value) in properties.headers.iter().flat_map(|table| &table.0) {
-            let text = value
-                .as_text()
-                .map(str::to_owned)
-                .or_else(|| Some(value.as_integer()?.to_string()));
+            let text =
+                value.as_text().map(str::to_owned).or_else(|| Some(value.as_number()?.to_string()));
             let name = std::str::from_utf8(name)
                 .ok()
-                .filter(|name| !matches!(*name, "" | ENVELOPE_HEADER));
+                .filter(|name| !name.is_empty() && !name.starts_with(ENVELOPE_HEADER));
             if let Some((name, text)) = name.zip(text)
                 && let Some(left) = room.checked_sub(name.len() + text.len())
             {

@@ -55,6 +55,10 @@ pub(crate) fn is_no_queue(error: &Error) -> bool {
     error.kind == ErrorKind::Fault(FaultKind::NoQueue)
 }
 
+pub(crate) fn is_disk_full(error: &Error) -> bool {
+    error.refusal.is_some_and(|of| of.reason == "disk")
+}
+
 /// Whether the same request may succeed later.
 pub(crate) fn is_passing(error: &Error) -> bool {
     use FaultKind::{Unavailable, Unknown};

@@ -5,6 +5,7 @@ use crate::exception::{
     ACCESS_REFUSED, COMMAND_INVALID, Exception, FORCED, FRAME_ERROR, NOT_ALLOWED, is_passing,
 };
 use crate::link::Terms;
+use crate::queues::Queues;
 use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
 use bytes::Bytes;
 use plimsoll_broker_core::name::QueueName;
@@ -24,6 +25,7 @@ const HEARTBEAT_SECONDS: u16 = 60;
 /// Why a client is not let in.
 enum Refused {
     Gone,
+    OtherProtocol,
     With(Exception, Id),
 }
 
@@ -119,7 +121,7 @@ async fn negotiate(
     io.read_exact(&mut header).await?;
     if header != *wire::PROTOCOL {
         send(io, |out| out.extend(wire::PROTOCOL)).await?;
-        return Err(Refused::Gone);
+        return Err(Refused::OtherProtocol);
     }
     send(io, |out| {
         let start = wire::method(out, 0, wire::CONNECTION_START).raw(&[0, 9]);
@@ -171,21 +173,25 @@ async fn negotiate(
         takes_cancel: takes("consumer_cancel_notify"),
     };
     send(io, |out| drop(wire::method(out, 0, wire::reply_to(id)).short(""))).await?;
-    Ok((caller.without_suggestions(), terms))
+    Ok((caller.over_amqp(), terms))
 }
 
 /// None if the client has left or was refused.
 pub(crate) async fn run(
     io: &mut Io,
     input: &mut Input,
-    service: &Arc<Service>,
+    queues: &Queues,
     accepted: &Accepted,
 ) -> Option<(Caller, Terms)> {
     let address = Address { client: accepted.client.ip(), is_loopback: accepted.is_loopback };
-    match negotiate(io, input, service, address).await {
+    match negotiate(io, input, &queues.service, address).await {
         Ok(opened) => return Some(opened),
         Err(Refused::Gone) => {}
+        Err(Refused::OtherProtocol) => {
+            queues.refusals.log(accepted.client, "the client does not speak AMQP 0-9-1")
+        }
         Err(Refused::With(exception, cause)) => {
+            queues.refusals.log(accepted.client, &exception.text);
             send(io, |out| exception.write(out, 0, cause)).await.ok()?;
             // Unread bytes would reset the connection before the client has read why.
             while !matches!(next(io, input).await.ok()?.method, Method::CloseOk) {}

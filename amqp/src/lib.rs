@@ -2,16 +2,21 @@
 
 mod arguments;
 mod channel;
+mod closes;
 mod connection;
 mod dead_letters;
+mod deletion;
 mod envelope;
 mod exception;
 mod handshake;
+mod letter;
 mod lifetime;
 mod link;
+mod marks;
 mod memory;
 mod nodes;
 mod output;
+mod pool;
 mod queues;
 mod server;
 #[doc(hidden)]

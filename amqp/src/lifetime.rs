@@ -1,15 +1,21 @@
 //! Queues that are deleted without being asked: with their owner, their last consumer, their time, or their node.
 
 use crate::arguments::Asked;
+use crate::dead_letters::Letters;
+use crate::deletion::POLL;
 use crate::exception::{FORCED, is_no_queue};
+use crate::link::Link;
+use crate::marks::{Mark, Marked};
 use crate::nodes::{CUT_OFF_MAX, Question, SILENCE_MAX, Usage};
 use crate::queues::{Place, Queues, Site};
+use plimsoll_broker_core::api::Fault;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Change, Host, QueueFlags};
 use plimsoll_broker_core::service::{Error, RoutingRefusal};
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Between two questions to other nodes, and two looks at the cluster.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -19,7 +25,11 @@ const ALL_EVERY: u32 = 60;
 impl Queues {
     /// Whether a queue exists. One that has ended with its host is removed first. A silent host keeps an exclusive queue, unless
     /// its name `is_wanted` for a new one.
-    pub(crate) async fn exists(&self, name: &QueueName, is_wanted: bool) -> Result<bool, Error> {
+    pub(crate) async fn exists(
+        self: &Arc<Self>,
+        name: &QueueName,
+        is_wanted: bool,
+    ) -> Result<bool, Error> {
         self.drop_if_replaced(name);
         if self.memory(name).is_some() {
             return Ok(true);
@@ -40,7 +50,11 @@ impl Queues {
         Ok(self.host(name).is_some() || self.service.has_queue(name))
     }
 
-    pub(crate) async fn remove_orphan(&self, name: &QueueName, host: Host) -> Result<(), Error> {
+    pub(crate) async fn remove_orphan(
+        self: &Arc<Self>,
+        name: &QueueName,
+        host: Host,
+    ) -> Result<(), Error> {
         self.service.catch_up().await?;
         let Some(flags) = self.flags(name).filter(|of| of.host == Some(host)) else {
             return Ok(());
@@ -51,6 +65,12 @@ impl Queues {
                 _ => Ok(()),
             };
         }
+        if self.pass_on(name).await != Letters::Moved {
+            return Err(Fault::Unavailable(
+                "an earlier queue of this name still has dead letters to pass on".into(),
+            )
+            .into());
+        }
         match self.own.delete(name, None).await {
             Err(error) if !is_no_queue(&error) => Err(error),
             _ => self.service.catch_up().await,
@@ -58,7 +78,7 @@ impl Queues {
     }
 
     /// Ends a queue whose owner has left. One in memory is gone at once.
-    pub(crate) fn release(self: &Arc<Self>, name: QueueName) {
+    pub(crate) fn release(self: &Arc<Self>, name: QueueName, owner: Weak<Link>) {
         if self.delete_memory(&name).is_some() {
             return;
         }
@@ -68,36 +88,27 @@ impl Queues {
         else {
             return self.forget(&name);
         };
-        let queues = Arc::clone(self);
-        tokio::spawn(async move { queues.delete(&name, &flags).await });
-    }
-
-    /// `flags` are those by which that was decided.
-    async fn delete(&self, name: &QueueName, flags: &QueueFlags) {
-        let is_same = || self.flags(name).as_ref() == Some(flags);
-        let deleted = match self.site(name) {
-            // Another queue has taken its name meanwhile.
-            _ if !is_same() => return,
-            Site::Stored if flags.in_memory => return,
-            Site::Here(_) => {
-                self.delete_memory(name);
-                return;
+        let (queues, mut closing) = (Arc::clone(self), self.marks.set(&name, Mark::Closing));
+        tokio::spawn(async move {
+            // Its channels may still have rejections to write.
+            let has_work = || {
+                queues.has_letters(&name)
+                    && owner.upgrade().is_some_and(|of| of.channels.load(Relaxed) > 0)
+            };
+            while has_work() && closing.age() < AGAIN {
+                sleep(POLL).await;
             }
-            // Consumers that leave because the broker stops will be back.
-            _ if *self.stopping.borrow() => return,
-            Site::There(node) => self.ask::<u64>(node, name, Question::Delete).await.map(drop),
-            // A restore needs all its queues to the end.
-            Site::Stored => match self.own.show(name).await {
-                Ok(of) if of.view.settings.restoring.is_none() && is_same() => {
-                    self.own.delete(name, None).await.map(drop)
+            let ownerless = queues.marks.set(&name, Mark::Ownerless);
+            while ownerless.is_set() {
+                if has_work() {
+                    drop(closing);
+                } else if queues.delete(&flags, closing).await {
+                    break;
                 }
-                shown => shown.map(drop),
-            },
-        };
-        if let Err(error) = deleted {
-            tracing::debug!(queue = %name, %error, "an unused queue was not deleted");
-        }
-        self.forget(name);
+                sleep(AGAIN).await;
+                closing = queues.marks.set(&name, Mark::Closing);
+            }
+        });
     }
 
     pub(crate) async fn leave(self: &Arc<Self>, name: &QueueName, place: Place) {
@@ -105,28 +116,34 @@ impl Queues {
             return;
         }
         self.touch(name);
-        if !self.auto_delete(name).await {
+        let postponed = self.marks.set(name, Mark::Postponed);
+        if !self.auto_delete(name, Some(&postponed)).await {
             let (queues, name) = (Arc::clone(self), name.clone());
             tokio::spawn(async move {
                 sleep(AGAIN).await;
-                while !queues.auto_delete(&name).await && !*queues.stopping.borrow() {
+                while !queues.auto_delete(&name, Some(&postponed)).await
+                    && !*queues.stopping.borrow()
+                {
                     sleep(AGAIN).await;
                 }
             });
         }
     }
 
-    /// Deletes an auto-delete queue unless it has consumers. False if it is stored, and a node that may have some has not answered.
-    async fn auto_delete(&self, name: &QueueName) -> bool {
+    /// Deletes an auto-delete queue unless it has consumers. False if that must wait: for its dead letters, or for a node that may have
+    /// consumers.
+    async fn auto_delete(self: &Arc<Self>, name: &QueueName, postponed: Option<&Marked>) -> bool {
         let Some(flags) = self.flags(name).filter(|flags| flags.auto_delete) else { return true };
+        let closing = self.marks.set(name, Mark::Closing);
         let elsewhere = self.usage_elsewhere(name).await;
-        if elsewhere.consumers + self.usage_here(name).consumers > 0 {
+        if elsewhere.consumers + self.usage_here(name).consumers > 0
+            || postponed.is_some_and(|of| !of.is_set())
+        {
             return true;
         } else if elsewhere.idle.is_zero() && !flags.in_memory {
             return false;
         }
-        self.delete(name, &flags).await;
-        true
+        self.delete(&flags, closing).await
     }
 
     /// A queue was declared or used. The time until it expires begins again.
@@ -149,34 +166,45 @@ impl Queues {
         }
     }
 
-    /// Ends with the queue's flags if it is to be deleted.
-    async fn expired(&self, name: &QueueName, after: Duration) -> Option<QueueFlags> {
-        let mut left = after;
-        loop {
-            sleep(left).await;
-            // It may have been deleted over HTTP, and be another queue by now.
-            let flags = self.flags(name).filter(|of| Asked(of).expires().is_some())?;
-            if !self.looks_after(name) || self.usage_here(name).consumers > 0 {
-                return None;
-            }
-            let usage = self.usage(name).await;
-            let has_letters =
-                Asked(&flags).dead_letters().is_some() && self.dead_letters.is_moving(name);
-            left = match after.saturating_sub(usage.idle) {
-                _ if usage.consumers > 0 || usage.idle.is_zero() => after.max(AGAIN),
-                Duration::ZERO if has_letters => Duration::from_millis(100),
-                Duration::ZERO => return Some(flags),
-                left => left,
-            };
+    /// Deletes a queue if its time is over. Otherwise says when to look again, unless that is up to another task.
+    async fn try_expiry(self: &Arc<Self>, name: &QueueName, after: Duration) -> Option<Duration> {
+        // It may have been deleted over HTTP, and be another queue by now.
+        let flags = self.flags(name).filter(|of| Asked(of).expires().is_some())?;
+        if !self.looks_after(name) || self.usage_here(name).consumers > 0 {
+            return None;
         }
+        let closing = self.marks.set(name, Mark::Closing);
+        let usage = self.usage(name).await;
+        if usage.consumers > 0 || usage.idle.is_zero() {
+            return Some(after.max(AGAIN));
+        } else if usage.idle < after {
+            return Some(after - usage.idle);
+        }
+        let has_messages = async || {
+            self.own.show(name).await.map_or(true, |of| {
+                let counts = of.view.summary.counts;
+                counts.ready + counts.delayed + counts.in_flight > 0
+            })
+        };
+        if Asked(&flags).outlives_messages() && has_messages().await {
+            return Some(AGAIN);
+        }
+        // A use of the queue aborts this task, and must not end the mark while the deletion goes on.
+        let queues = Arc::clone(self);
+        let is_done = tokio::spawn(async move { queues.delete(&flags, closing).await }).await;
+        matches!(is_done, Ok(false)).then_some(AGAIN)
     }
 
     async fn expire(self: Arc<Self>, name: QueueName, after: Duration) {
-        let expired = self.expired(&name, after).await;
-        self.end_expiry(&name);
-        if let Some(flags) = expired {
-            self.delete(&name, &flags).await;
+        let mut next = Some(after);
+        while let Some(left) = next {
+            let due = Instant::now() + left;
+            sleep(left).await;
+            // After a stall, what clients have sent meanwhile comes first.
+            sleep(due.elapsed().min(AGAIN)).await;
+            next = Box::pin(self.try_expiry(&name, after)).await;
         }
+        self.end_expiry(&name);
     }
 
     /// Looks after queues that were declared in an earlier run, on another node, or not over AMQP.
@@ -201,7 +229,9 @@ impl Queues {
                 Some(host) if is_orphan(&name, host) => orphans.push((name, host)),
                 _ if !self.looks_after(&name) => {}
                 // Its connection has ended with an earlier run of the broker.
-                None if is_exclusive && self.owner(&name).is_none() => self.release(name),
+                None if is_exclusive && self.owner(&name).is_none() => {
+                    self.release(name, Weak::new())
+                }
                 _ if self.lacks_expiry(&name) => self.touch(&name),
                 _ => {}
             }
@@ -249,7 +279,7 @@ impl Queues {
                 // Their last consumer may have ended with its node.
                 for name in self.consumed_from_elsewhere() {
                     let queues = Arc::clone(&self);
-                    tokio::spawn(async move { queues.auto_delete(&name).await });
+                    tokio::spawn(async move { queues.auto_delete(&name, None).await });
                 }
             }
         }

@@ -1,10 +1,11 @@
 //! What the channels of one connection share.
 
 use crate::exception::{Exception, LOCKED, NOT_FOUND};
-use crate::lock;
 use crate::output::Output;
+use crate::pool::{Pool, Taken, Tenant};
 use crate::queues::Queues;
 use crate::wire::{self, Id};
+use crate::{closes, lock};
 use plimsoll_broker_core::name::{BadName, QueueName};
 use plimsoll_broker_core::service::{AmqpConnection, Caller};
 use std::collections::BTreeSet;
@@ -13,6 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// After so long the client is told that it is blocked. A confirmed publish to a full queue is nacked then.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What the handshake has settled.
 #[derive(Debug)]
@@ -36,6 +41,7 @@ pub(crate) struct Link {
     pub(crate) number: u64,
     pub(crate) queues: Arc<Queues>,
     pub(crate) caller: Caller,
+    pub(crate) tenant: Tenant,
     pub(crate) client: SocketAddr,
     pub(crate) terms: Terms,
     pub(crate) output: Output,
@@ -71,7 +77,7 @@ impl Link {
             node: self.queues.node,
             client: self.client.to_string(),
             name: self.terms.name.clone(),
-            vhost: self.terms.prefix.strip_suffix('/').unwrap_or("/").to_owned(),
+            vhost: self.vhost().to_owned(),
             since_ms: self.since_ms,
             channels: self.channels.load(Relaxed),
             blocked: (blocks.0 > 0).then(|| blocks.1.clone()),
@@ -83,13 +89,24 @@ impl Link {
         self.queues.owner(name) == Some(self.number)
     }
 
-    pub(crate) fn delete_owned(&self) {
+    pub(crate) fn delete_owned(self: &Arc<Self>) {
         let names = std::mem::take(&mut *lock(&self.owned));
-        names.into_iter().filter(|name| self.owns(name)).for_each(|name| self.queues.release(name));
+        names
+            .into_iter()
+            .filter(|name| self.owns(name))
+            .for_each(|name| self.queues.release(name, Arc::downgrade(self)));
+    }
+
+    /// Takes an exclusive queue over that has outlasted its owner, so that a client which comes back is not locked out.
+    pub(crate) fn inherit(&self, name: &QueueName) {
+        if self.queues.inherit(name, self.number) {
+            lock(&self.owned).insert(name.clone());
+        }
     }
 
     /// Also if another node has only just declared it.
     pub(crate) async fn exists(&self, name: &QueueName) -> Result<bool, Exception> {
+        self.queues.finish_closing(name).await;
         if self.queues.exists(name, false).await? {
             return Ok(true);
         }
@@ -119,10 +136,35 @@ impl Link {
         Ok(())
     }
 
+    fn vhost(&self) -> &str {
+        self.terms.prefix.strip_suffix('/').unwrap_or("/")
+    }
+
+    pub(crate) fn log_close(&self, channel: u16, why: &str) {
+        closes::log(self.client, self.vhost(), channel, why);
+    }
+
+    /// Waits for memory for a publish.
+    pub(crate) async fn take(self: &Arc<Self>, pool: &Arc<Pool>, bytes: u64) -> Taken {
+        if let Ok(taken) = timeout(PATIENCE, pool.take(&self.tenant, bytes)).await {
+            return taken;
+        }
+        let _blocked = self.block(
+            "earlier publishes still take the memory that this one needs (http.body_budget)",
+        );
+        pool.take(&self.tenant, bytes).await
+    }
+
     /// Closes the connection.
     pub(crate) fn fail(&self, exception: &Exception, cause: Id) {
-        tracing::debug!(client = %self.client, why = ?exception.text, "closing an AMQP connection");
-        self.output.close(|out| exception.write(out, 0, cause));
+        let mut was_open = false;
+        self.output.close(|out| {
+            exception.write(out, 0, cause);
+            was_open = true;
+        });
+        if was_open {
+            self.log_close(0, &exception.text);
+        }
         self.failed.notify_one();
     }
 

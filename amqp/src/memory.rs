@@ -2,15 +2,17 @@
 
 use crate::lock;
 use crate::nodes::Settlement;
+use crate::pool::{self, Pool, Taken, Tenant};
 use plimsoll_broker_core::api::{NewMessage, Overflow, QueueSettings, Verb};
-use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{Dropped, Service};
+
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Notify, OwnedMutexGuard};
+use tokio::time::{Instant, sleep, timeout};
 
 /// After a crash, unacknowledged messages are ready again within this time.
 pub(crate) const LEASE: Duration = Duration::from_secs(20);
@@ -18,8 +20,8 @@ pub(crate) const LEASE: Duration = Duration::from_secs(20);
 const LEASE_CHECK: Duration = Duration::from_secs(1);
 /// Another node gets no more messages at once when it has so many bytes.
 const LENT_BYTES: u64 = 256 << 10;
-const MESSAGES_MAX: u64 = 10_000;
-const BYTES_MAX: u64 = 16 << 20;
+/// A consumer that does not take its turn holds up the others for so long.
+const TURN_MAX: Duration = Duration::from_millis(100);
 /// What a message counts as in the shared memory, beside its bytes.
 const ITEM_SIZE: u64 = 512;
 
@@ -32,7 +34,7 @@ pub(crate) struct Item {
     pub(crate) deliveries: u32,
     place: Place,
     expires: Option<Instant>,
-    _memory: OwnedSemaphorePermit,
+    _memory: Taken,
 }
 
 /// A delivery to a consumer on another node.
@@ -52,7 +54,6 @@ struct State {
     bytes: u64,
     arrivals: u64,
     is_deleted: bool,
-    has_warned: bool,
 }
 
 impl State {
@@ -67,8 +68,8 @@ impl State {
         Some(item)
     }
 
-    /// Messages expire when they are first in line.
-    fn expire(&mut self) -> &mut Self {
+    /// Messages expire when they are first in line. Says how many have.
+    fn expire(&mut self) -> u64 {
         if !self.lent.is_empty() && self.leases_checked.is_none_or(|at| at.elapsed() >= LEASE_CHECK)
         {
             let now = *self.leases_checked.insert(Instant::now());
@@ -76,61 +77,71 @@ impl State {
             ended.into_iter().for_each(|(_, (item, _))| self.insert(item));
         }
         let has_expired = |item: &Item| item.expires.is_some_and(|at| at <= Instant::now());
+        let before = self.ready.len();
         while self.ready.values().next().is_some_and(has_expired) {
             self.pop();
         }
-        self
+        (before - self.ready.len()) as u64
     }
+}
+
+/// A consumer's turn. The next one gets messages when this is dropped.
+pub(crate) struct Turn {
+    /// Its share of those that are ready.
+    pub(crate) max: usize,
+    _first: Option<OwnedMutexGuard<()>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Memory {
-    name: QueueName,
+    service: Arc<Service>,
     settings: Box<QueueSettings>,
-    /// A permit for each byte that all queues in memory may still take.
-    shared: Arc<Semaphore>,
+    /// The bytes of all queues in memory.
+    shared: Arc<Pool>,
+    tenant: Tenant,
     state: Mutex<State>,
     changed: Notify,
+    /// Consumers wait for it in order.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Memory {
-    pub(crate) fn new(name: QueueName, settings: QueueSettings, shared: Arc<Semaphore>) -> Self {
-        let (state, changed) = Default::default();
-        Self { name, settings: Box::new(settings), shared, state, changed }
+    pub(crate) fn new(
+        service: Arc<Service>,
+        settings: QueueSettings,
+        shared: Arc<Pool>,
+        tenant: Tenant,
+    ) -> Self {
+        let (state, changed, turn) = Default::default();
+        Self { service, settings: Box::new(settings), shared, tenant, state, changed, turn }
     }
 
-    fn warn(&self, state: &mut State) {
-        if !std::mem::replace(&mut state.has_warned, true) {
-            tracing::warn!(queue = %self.name, "a queue in memory is full, and drops messages");
-        }
+    /// Without what has expired.
+    fn current(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        self.service.note_dropped(Dropped::Expired, state.expire());
+        state
     }
 
-    /// Says whether the queue has taken the message. The oldest ones make room for it.
-    pub(crate) fn push(&self, message: NewMessage) -> bool {
-        let (mut state, size) = (lock(&self.state), message.size());
+    /// False if the queue refuses the message, as its arguments ask. None if there is no memory for it now.
+    pub(crate) fn push(&self, message: NewMessage) -> Option<bool> {
+        let (mut state, size) = (self.current(), message.size());
         let QueueSettings { max_messages, max_bytes, overflow, message_ttl_ms, .. } =
             *self.settings;
-        let is_over = |state: &State, messages, bytes| {
-            messages > 0 && state.ready.len() as u64 >= messages
-                || bytes > 0 && state.bytes + size > bytes
-        };
-        while is_over(state.expire(), max_messages, max_bytes) {
+        while max_messages > 0 && state.ready.len() as u64 >= max_messages
+            || max_bytes > 0 && state.bytes + size > max_bytes
+        {
             if overflow == Overflow::Reject || state.pop().is_none() {
-                self.warn(&mut state);
-                return false;
+                return Some(false);
             }
+            self.service.note_dropped(Dropped::Overflow, 1);
         }
-        let permits = u32::try_from(size + ITEM_SIZE).unwrap_or(u32::MAX);
-        let memory = loop {
-            let memory = Arc::clone(&self.shared).try_acquire_many_owned(permits).ok();
-            if let Some(memory) = memory.filter(|_| !is_over(&state, MESSAGES_MAX, BYTES_MAX)) {
-                break memory;
-            }
-            self.warn(&mut state);
-            if state.pop().is_none() {
-                return false;
-            }
-        };
+        // One queue that is not read leaves room for the others.
+        let used = state.bytes + state.ready.len() as u64 * ITEM_SIZE;
+        if used > 0 && pool::room(used, self.shared.room(&self.tenant)) < size + ITEM_SIZE {
+            return None;
+        }
+        let memory = self.shared.try_take(&self.tenant, size + ITEM_SIZE)?;
         let ttl_ms =
             message.ttl_ms.into_iter().chain((message_ttl_ms > 0).then_some(message_ttl_ms)).min();
         let expires = ttl_ms.map(|ttl| Instant::now() + Duration::from_millis(ttl));
@@ -138,11 +149,19 @@ impl Memory {
         let place = (Reverse(message.priority.priority()), state.arrivals);
         state.insert(Item { message, deliveries: 0, place, expires, _memory: memory });
         self.changed.notify_waiters();
-        true
+        Some(true)
     }
 
-    pub(crate) fn push_all(&self, messages: Vec<NewMessage>) -> Vec<bool> {
-        messages.into_iter().map(|message| self.push(message)).collect()
+    /// No message passes one that has to wait.
+    pub(crate) fn push_all(&self, messages: Vec<NewMessage>) -> Vec<Option<bool>> {
+        let mut last = Some(true);
+        messages
+            .into_iter()
+            .map(|message| {
+                last = last.and_then(|_| self.push(message));
+                last
+            })
+            .collect()
     }
 
     /// Leases messages to another node. They stay here, in case that node fails.
@@ -169,7 +188,8 @@ impl Memory {
         for receipt in receipts {
             let Some((item, _)) = state.lent.remove(receipt) else { continue };
             match settlement {
-                Settlement::As(Verb::Ack | Verb::Reject) => {}
+                Settlement::As(Verb::Ack) => {}
+                Settlement::As(Verb::Reject) => self.service.note_dropped(Dropped::Rejected, 1),
                 Settlement::As(Verb::Nack | Verb::NackAfter(_)) => state.insert(item),
                 Settlement::As(Verb::Extend(lease)) => {
                     drop(state.lent.insert(receipt.clone(), (item, Instant::now() + lease)))
@@ -183,7 +203,7 @@ impl Memory {
     }
 
     pub(crate) fn pop(&self) -> Option<Item> {
-        let item = lock(&self.state).expire().pop()?;
+        let item = self.current().pop()?;
         Some(Item { deliveries: item.deliveries.saturating_add(1), ..item })
     }
 
@@ -194,15 +214,38 @@ impl Memory {
     }
 
     pub(crate) fn len(&self) -> u64 {
-        lock(&self.state).expire().ready.len() as u64
+        self.current().ready.len() as u64
     }
 
     pub(crate) fn is_deleted(&self) -> bool {
         lock(&self.state).is_deleted
     }
 
+    /// Waits for messages, behind the consumers that wait already. None once the queue is deleted.
+    pub(crate) async fn turn(&self) -> Option<Turn> {
+        let is_overdue = async {
+            while self.filled().await {
+                let first = || self.current().ready.keys().next().copied();
+                let before = first();
+                sleep(TURN_MAX).await;
+                if before.is_some() && first() == before {
+                    break;
+                }
+            }
+        };
+        let first = tokio::select! {
+            biased;
+            first = Arc::clone(&self.turn).lock_owned() => Some(first),
+            () = is_overdue => None,
+        };
+        self.filled().await.then(|| {
+            let waiting = (Arc::strong_count(&self.turn) - 1).max(1);
+            Turn { max: self.current().ready.len().div_ceil(waiting), _first: first }
+        })
+    }
+
     /// Waits for a message. False once the queue is deleted.
-    pub(crate) async fn filled(&self) -> bool {
+    async fn filled(&self) -> bool {
         loop {
             let changed = self.changed.notified();
             if self.is_deleted() {
@@ -216,15 +259,16 @@ impl Memory {
     }
 
     /// Says how many messages there were.
-    pub(crate) fn purge(&self) -> u64 {
-        let mut state = lock(&self.state);
-        state.expire().bytes = 0;
+    pub(crate) fn purge(&self, why: Dropped) -> u64 {
+        let mut state = self.current();
+        state.bytes = 0;
+        self.service.note_dropped(why, state.ready.len() as u64);
         std::mem::take(&mut state.ready).len() as u64
     }
 
     pub(crate) fn delete(&self) -> u64 {
         lock(&self.state).is_deleted = true;
         self.changed.notify_waiters();
-        self.purge()
+        self.purge(Dropped::QueueDeleted)
     }
 }

@@ -1,5 +1,6 @@
 //! What the nodes of a cluster ask each other. A queue in memory is on one of them, and each counts its own consumers.
 
+use crate::marks::Mark;
 use crate::memory::{Lent, Memory};
 use crate::queues::{Queues, Site};
 use bytes::Bytes;
@@ -7,9 +8,10 @@ use futures_util::future::join_all;
 use plimsoll_broker_core::api::{Fault, HoldScope, NewMessage, Verb};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::Host;
-use plimsoll_broker_core::service::Error;
+use plimsoll_broker_core::service::{Dropped, Error};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -34,10 +36,19 @@ pub(crate) enum Settlement {
 pub(crate) enum Question {
     Usage,
     Publish(Vec<NewMessage>),
-    Receive { max: usize, wait: Duration },
+    Receive {
+        max: usize,
+        wait: Duration,
+    },
     Settle(Settlement, Vec<String>),
     Purge,
     Delete,
+    /// It was declared again, so a postponed deletion is off.
+    Keep,
+    /// To its leader, before it is deleted.
+    PassOn,
+    /// See [`Mark::WaitsFor`].
+    WaitsFor,
 }
 
 /// How a queue is used on one node, or on several together.
@@ -51,6 +62,11 @@ pub(crate) struct Usage {
     pub(crate) host: Option<Host>,
     /// If the node has it in memory.
     pub(crate) ready: Option<u64>,
+    /// See [`Mark`].
+    #[serde(default)]
+    pub(crate) is_closing: bool,
+    #[serde(default)]
+    pub(crate) is_postponed: bool,
 }
 
 impl Usage {
@@ -59,6 +75,8 @@ impl Usage {
             consumers: self.consumers + other.consumers,
             has_exclusive_consumer: self.has_exclusive_consumer || other.has_exclusive_consumer,
             idle: self.idle.min(other.idle),
+            is_closing: self.is_closing || other.is_closing,
+            is_postponed: self.is_postponed || other.is_postponed,
             ..self
         }
     }
@@ -89,6 +107,12 @@ impl Queues {
         let (name, question): (QueueName, Question) = serde_json::from_slice(&question)?;
         match (question, self.memory(&name)) {
             (Question::Usage, _) => serde_json::to_vec(&self.usage_here(&name)),
+            (Question::Keep, _) => {
+                self.marks.clear(&name, Mark::Postponed);
+                serde_json::to_vec(&())
+            }
+            (Question::PassOn, _) => serde_json::to_vec(&self.pass_on_here(&name).await),
+            (Question::WaitsFor, _) => serde_json::to_vec(&self.marks.awaited_by(&name)),
             (_, None) => serde_json::to_vec(&()),
             (Question::Publish(messages), Some(memory)) => {
                 serde_json::to_vec(&memory.push_all(messages))
@@ -100,7 +124,7 @@ impl Queues {
                 memory.settle(settlement, &receipts);
                 serde_json::to_vec(&())
             }
-            (Question::Purge, Some(memory)) => serde_json::to_vec(&memory.purge()),
+            (Question::Purge, Some(memory)) => serde_json::to_vec(&memory.purge(Dropped::Purged)),
             (Question::Delete, Some(_)) => serde_json::to_vec(&self.delete_memory(&name)),
         }
     }
@@ -114,7 +138,8 @@ impl Queues {
     ) -> Option<Vec<Lent>> {
         if !wait.is_zero() {
             self.note_remote_consumer(name);
-            timeout(wait, memory.filled()).await.unwrap_or(true).then_some(())?;
+            let Ok(turn) = timeout(wait, memory.turn()).await else { return Some(Vec::new()) };
+            return turn.map(|turn| memory.lend(max.min(turn.max), || self.next_id()));
         }
         Some(memory.lend(max, || self.next_id()))
     }
@@ -137,6 +162,24 @@ impl Queues {
     pub(crate) async fn usage(&self, name: &QueueName) -> Usage {
         let elsewhere = self.usage_elsewhere(name).await;
         self.usage_here(name).and(elsewhere)
+    }
+
+    /// The full queues for which the acks of a queue wait on any node, directly or through others.
+    pub(crate) async fn awaited_by(&self, name: QueueName) -> Vec<QueueName> {
+        let (mut found, mut open) = (BTreeSet::new(), vec![name]);
+        while let Some(name) = open.pop() {
+            let ask = |(node, _)| {
+                timeout(ANSWER_MAX, self.ask::<Vec<QueueName>>(node, &name, Question::WaitsFor))
+            };
+            let answers = join_all(self.service.other_nodes().into_iter().map(ask)).await;
+            let all = answers
+                .into_iter()
+                .filter_map(|of| of.ok()?.ok()?)
+                .flatten()
+                .chain(self.marks.awaited_by(&name));
+            open.extend(all.filter(|full| found.insert(full.clone())));
+        }
+        found.into_iter().collect()
     }
 
     /// How many messages are ready in a queue in memory. None if there is no such queue.

@@ -1,13 +1,16 @@
 //! What all connections know of queues: where they are, who owns them, and who consumes them.
 
 use crate::arguments::Asked;
+use crate::closes::Refusals;
 use crate::dead_letters::DeadLetters;
 use crate::envelope::Envelope;
-use crate::exception::{ACCESS_REFUSED, Exception, no_exchange};
+use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, no_exchange};
 use crate::link::Link;
 use crate::lock;
+use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
 use crate::nodes::{Question, Usage};
+use crate::pool::{Pool, Taken, Tenant};
 use crate::server::stopped;
 use crate::wire::Value;
 use bytes::Bytes;
@@ -15,23 +18,26 @@ use futures_util::future::BoxFuture;
 use plimsoll_broker_core::api::{Band, Fault, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
-use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Service};
+use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
-use tokio::sync::{Semaphore, watch};
+use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// The queue of a channel's direct replies goes by this name.
 pub(crate) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+/// The reason of a refusal by a queue in memory whose consumers are behind.
+pub(crate) const BEHIND: &str = "queue_behind";
 /// The most queues in memory.
-const IN_MEMORY_MAX: usize = 100_000;
+const IN_MEMORY_MAX: u64 = 100_000;
 
 /// A queue that is in memory, is exclusive, has consumers, or expires.
 #[derive(Debug, Default)]
 struct Entry {
-    memory: Option<(Arc<Memory>, tokio::sync::OwnedSemaphorePermit)>,
+    memory: Option<(Arc<Memory>, Taken)>,
     /// It is replaced when the queue is deleted, so that consumers of the old one do not count for a new one.
     consumers: Arc<()>,
     has_exclusive_consumer: bool,
@@ -79,8 +85,21 @@ pub(crate) enum Site {
     There(u32),
 }
 
-/// A queue that gets a copy of a message, and its priority there.
-pub(crate) type Target = (QueueName, Band);
+/// A queue that gets a copy of a message.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) queue: QueueName,
+    pub(crate) priority: Band,
+    pub(crate) delay_ms: u64,
+    /// Its dead letters are routed by their own keys.
+    pub(crate) keeps_keys: bool,
+}
+
+impl Target {
+    pub(crate) fn copy(&self, message: &NewMessage) -> NewMessage {
+        NewMessage { priority: self.priority, delay_ms: self.delay_ms, ..message.clone() }
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct Queues {
@@ -91,6 +110,12 @@ pub(crate) struct Queues {
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) dead_letters: DeadLetters,
+    pub(crate) marks: Marks,
+    pub(crate) refusals: Refusals,
+    /// The bytes of tenants' publishes that are not stored yet.
+    pub(crate) publishes: Arc<Pool>,
+    /// The bytes of copies, for publishes that go to several queues.
+    pub(crate) copies: Arc<Pool>,
     /// All connections, numbered by their logins.
     pub(crate) links: Mutex<BTreeMap<u64, Weak<Link>>>,
     pub(crate) logins: AtomicU64,
@@ -100,8 +125,8 @@ pub(crate) struct Queues {
     started: Instant,
     ids: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
-    memory_bytes: Arc<Semaphore>,
-    memory_queues: Arc<Semaphore>,
+    memory_bytes: Arc<Pool>,
+    memory_queues: Arc<Pool>,
 }
 
 impl Amqp for Queues {
@@ -130,7 +155,7 @@ impl Amqp for Queues {
 
 impl Queues {
     pub(crate) fn start(service: &Arc<Service>, listens: bool) -> Arc<Self> {
-        let bytes = usize::try_from(service.budget().max() / 2).unwrap_or(usize::MAX);
+        let bytes = service.budget().max();
         let queues = Arc::new(Self {
             service: Arc::clone(service),
             node: service.node_number(),
@@ -144,8 +169,12 @@ impl Queues {
             links: Default::default(),
             logins: Default::default(),
             entries: Default::default(),
-            memory_bytes: Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))),
-            memory_queues: Arc::new(Semaphore::new(IN_MEMORY_MAX)),
+            memory_bytes: Pool::new(bytes / 2),
+            publishes: Pool::new(bytes),
+            copies: Pool::new(bytes / 2),
+            marks: Default::default(),
+            refusals: Default::default(),
+            memory_queues: Pool::new(IN_MEMORY_MAX),
         });
         service.set_amqp(Arc::<Self>::downgrade(&queues));
         if queues.node.is_none() {
@@ -215,7 +244,7 @@ impl Queues {
 
     /// For each message, whether the queue has taken it. Only one in memory says no.
     pub(crate) async fn store(
-        &self,
+        self: &Arc<Self>,
         caller: &Caller,
         name: &QueueName,
         messages: Vec<NewMessage>,
@@ -238,24 +267,32 @@ impl Queues {
                 }
             }
         };
+        let behind = || {
+            let why = format!(
+                "queue {:?} has its share of the memory, and waits for its consumers",
+                name.as_str()
+            );
+            let refusal = Some(Refusal { reason: BEHIND, retry_after: Duration::from_millis(50) });
+            Error { refusal, ..Fault::Unavailable(why.into()).into() }
+        };
         taken.map_or_else(
             |error| vec![Err(error); count],
-            |taken| taken.into_iter().map(Ok).collect(),
+            |taken| taken.into_iter().map(|of| of.ok_or_else(behind)).collect(),
         )
     }
 
     async fn store_there(
-        &self,
+        self: &Arc<Self>,
         node: u32,
         name: &QueueName,
         messages: Vec<NewMessage>,
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<Option<bool>>, Error> {
         let host = self.host(name).filter(|host| host.node == node);
         if let Some(taken) = self.ask(node, name, Question::Publish(messages)).await? {
             return Ok(taken);
         } else if let Some(host) = host {
             // Or a node that has only paused would go on with a queue that lacks confirmed messages.
-            self.remove_orphan(name, host).await?;
+            Box::pin(self.remove_orphan(name, host)).await?;
         }
         Err(Fault::NoQueue(name.clone()).into())
     }
@@ -268,7 +305,13 @@ impl Queues {
             consumers: entry.map_or(0, Entry::consumers),
             has_exclusive_consumer: entry
                 .is_some_and(|of| of.has_exclusive_consumer && of.consumers() > 0),
-            idle: used.elapsed(),
+            idle: if self.marks.has(name, Mark::Awaited) {
+                Duration::from_nanos(1)
+            } else {
+                used.elapsed()
+            },
+            is_closing: self.marks.has(name, Mark::Closing),
+            is_postponed: self.marks.has(name, Mark::Postponed),
             host: entry.and_then(|of| of.host),
             ready: entry.and_then(|of| of.memory.as_ref()).map(|(memory, _)| memory.len()),
         }
@@ -288,13 +331,19 @@ impl Queues {
         name: &QueueName,
         asked: Asked<'_>,
         owner: Option<u64>,
+        tenant: &Tenant,
     ) -> bool {
         let mut entries = lock(&self.entries);
         if entries.get(name).is_some_and(|entry| entry.memory.is_some()) {
             return true;
         }
-        let Ok(counted) = Arc::clone(&self.memory_queues).try_acquire_owned() else { return false };
-        let memory = Memory::new(name.clone(), asked.settings(), Arc::clone(&self.memory_bytes));
+        let Some(counted) = self.memory_queues.try_take(tenant, 1) else { return false };
+        let memory = Memory::new(
+            Arc::clone(&self.service),
+            asked.settings(),
+            Arc::clone(&self.memory_bytes),
+            tenant.clone(),
+        );
         let mut entry = Entry::default();
         (entry.memory, entry.owner, entry.host) =
             (Some((Arc::new(memory), counted)), owner, self.new_host());
@@ -313,6 +362,16 @@ impl Queues {
         if entry.owner.is_none() {
             (entry.owner, entry.host) = (Some(owner), self.new_host());
         }
+    }
+
+    pub(crate) fn inherit(&self, name: &QueueName, owner: u64) -> bool {
+        let mut entries = lock(&self.entries);
+        let is_ownerless = self.marks.has(name, Mark::Ownerless);
+        if is_ownerless {
+            self.marks.clear(name, Mark::Ownerless);
+            entries.entry(name.clone()).or_default().owner = Some(owner);
+        }
+        is_ownerless
     }
 
     /// The cluster has flags of a queue now. If another node's declaration came first, this one's is dropped.
@@ -443,23 +502,41 @@ impl Queues {
     ) -> Result<(Vec<Target>, Option<Exchange>), Exception> {
         let full = |name: &str| QueueName::new(&format!("{prefix}{name}")).ok();
         let mut keys = envelope.keys();
-        self.service.topology(|topology| {
+        let (targets, exchange) = self.service.topology(|topology| {
             let (queues, exchange) = if envelope.exchange.is_empty() {
                 keys.retain(|key| !key.is_empty());
-                (keys.iter().filter_map(|key| full(key)).collect(), None)
+                (keys.iter().filter_map(|key| Some((full(key)?, false))).collect(), None)
             } else {
                 let found = full(&envelope.exchange)
                     .and_then(|name| Some((topology.exchange(&name)?, name)));
                 let (exchange, name) = found.ok_or_else(|| no_exchange(&envelope.exchange))?;
                 let header = |name: &str| envelope.properties.header(name).map(Value::json);
-                (topology.route(&name, &Route { keys: &keys, header: &header }), Some(exchange))
+                (
+                    topology.route_with_delays(&name, &Route { keys: &keys, header: &header }),
+                    Some(exchange),
+                )
             };
-            let target = |name: QueueName| {
-                let highest =
-                    topology.queue(&name).and_then(|flags| Asked(flags).highest_priority());
-                (name, envelope.priority(highest))
+            let target = |(queue, is_delayed): (QueueName, bool)| {
+                let asked = topology.queue(&queue).map(Asked);
+                Ok(Target {
+                    priority: envelope.priority(asked.and_then(Asked::highest_priority)),
+                    delay_ms: if is_delayed { envelope.delay_ms()? } else { 0 },
+                    keeps_keys: matches!(asked.and_then(Asked::dead_letters), Some((_, None))),
+                    queue,
+                })
             };
-            Ok((queues.into_iter().map(target).collect(), exchange))
-        })
+            let targets: Result<Vec<_>, Exception> = queues.into_iter().map(target).collect();
+            targets.map(|targets| (targets, exchange))
+        })?;
+        match targets
+            .iter()
+            .find(|of| of.delay_ms > 0 && !matches!(self.site(&of.queue), Site::Stored))
+        {
+            Some(of) => Err(PRECONDITION.because(format_args!(
+                "queue {:?} is in memory, and takes no delay",
+                of.queue.as_str()
+            ))),
+            None => Ok((targets, exchange)),
+        }
     }
 }

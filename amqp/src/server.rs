@@ -94,6 +94,7 @@ async fn accept(Listener { socket, address, tls }: Listener, queues: Arc<Queues>
             // Lets that connection close before more descriptors are taken.
             tokio::task::yield_now().await;
         } else if count > connections.max() {
+            queues.refusals.log(client, "too many connections are open (http.connections)");
             continue;
         }
         let accepted = Accepted {

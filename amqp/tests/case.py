@@ -112,6 +112,13 @@ class Case(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr if code else done.stdout
 
+    def fill(self, channel, queue, count):
+        for nth in range(count):
+            channel.basic_publish("", queue, str(nth).encode())
+
+    def is_blocked(self):
+        return any(of["blocked"] for of in self.broker.ask("GET", "amqp/connections")["connections"])
+
     def queue(self, name, path=""):
         return self.broker.ask("GET", f"queue/{quote(name, safe='')}{path}")
 
@@ -178,6 +185,11 @@ class Cluster(Case):
         with ThreadPoolExecutor() as pool:
             list(pool.map(Broker.start, self.nodes))
         self.wait_until_whole()
+
+
+def letters_to(queue, ttl=None):
+    """The arguments of a queue whose dead letters go to another."""
+    return {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue} | ({"x-message-ttl": ttl} if ttl else {})
 
 
 def drain(channel, queue):

@@ -12,8 +12,6 @@ from testkit import until
 
 
 class AsOnOneBroker(Cluster):
-    fill = test_messages.Messages.fill
-
     def test_with_each_connection_on_another_node(self):
         for test in (
             test_routing.Routing.test_refusals_have_their_code_and_a_sentence,

@@ -11,10 +11,6 @@ from testkit import NDJSON, until
 
 
 class Messages(Case):
-    def fill(self, channel, queue, count):
-        for nth in range(count):
-            channel.basic_publish("", queue, str(nth).encode())
-
     def test_properties_arrive_as_they_were_sent(self):
         channel = self.channel("a")
         headers = {"t": "ü", "n": -5, "big": 2**40, "b": True, "none": None, "raw": b"\xff", "list": [1, {"d": Decimal("1.5")}]}

@@ -2,11 +2,11 @@
 
 use super::settle::{Claim, Delivery};
 use super::{Channel, Done, RETRY};
-use crate::arguments::{Asked, THROTTLES, throttles};
+use crate::arguments::{Asked, THROTTLES, consumer_timeout, throttles};
 use crate::envelope::Envelope;
 use crate::exception::{Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing};
 use crate::link::Link;
-use crate::memory::{LEASE, Lent};
+use crate::memory::{LEASE, Lent, Turn};
 use crate::nodes::Question;
 use crate::queues::{Place, REPLY_TO, Site};
 use crate::wire::{self, Consume, Table, Value};
@@ -26,6 +26,8 @@ const UNREAD_MAX: u64 = 64 << 10;
 /// Those that were asked for before go back only beyond this, because that costs as much as a delivery.
 const UNREAD_CEILING: u64 = 1 << 20;
 const CONSUMERS_MAX: usize = 1_000;
+/// At level hard, what a worker publishes for a job may be so much larger than the job.
+const GROWTH_MAX: u64 = 4 << 10;
 /// How long one receive waits. Throttles are renewed by each, and must not lapse in between.
 const WAIT: Duration = Duration::from_secs(10);
 
@@ -60,7 +62,7 @@ pub(super) enum Fetched {
     /// From the memory of another node.
     Lent(Vec<Lent>),
     /// A queue in this node's memory has messages.
-    Filled,
+    Filled(Option<Turn>),
     Deleted,
     Failed(Error),
 }
@@ -70,6 +72,8 @@ pub(super) struct Consumers {
     all: BTreeMap<u64, Consumer>,
     /// Those that are cancelled, until their last receive has ended.
     leaving: BTreeMap<u64, Source>,
+    /// Those of auto-delete queues with a dead-letter exchange, until their rejections are written.
+    parting: Vec<(QueueName, Place)>,
     count: u64,
     /// The prefetch of each consumer, and of all together. 0 for no limit.
     each: u16,
@@ -83,10 +87,6 @@ pub(super) struct Consumers {
 impl Consumers {
     pub(super) fn limit(&mut self, count: u16, is_global: bool) {
         *if is_global { &mut self.together } else { &mut self.each } = count;
-    }
-
-    pub(super) fn are_leaving(&self) -> bool {
-        !self.leaving.is_empty()
     }
 
     pub(super) fn reply_queue(&self) -> Option<&str> {
@@ -162,10 +162,13 @@ impl Source {
 
     async fn fetch(&self, link: &Link, max: usize, wait: Duration) -> Fetched {
         match &self.site {
-            Site::Here(memory) if wait.is_zero() || memory.filled().await => {
-                return Fetched::Filled;
+            Site::Here(_) if wait.is_zero() => return Fetched::Filled(None),
+            Site::Here(memory) => {
+                return memory
+                    .turn()
+                    .await
+                    .map_or(Fetched::Deleted, |of| Fetched::Filled(Some(of)));
             }
-            Site::Here(_) => return Fetched::Deleted,
             Site::There(node) => {
                 let lent =
                     link.queues.ask(*node, &self.queue, Question::Receive { max, wait }).await;
@@ -197,7 +200,7 @@ fn declaration(arguments: &Table, session: &str) -> Result<Option<Declaration>, 
 
 impl Channel {
     async fn source(&mut self, queue: QueueName, no_ack: bool) -> Result<Source, Exception> {
-        let link = &self.link;
+        let (consumer, link) = (Some(self.holder()?), &self.link);
         link.caller.check(Operation::Consume, Some(&queue))?;
         link.check_exists(&queue).await?;
         let flags = link.queues.flags(&queue).unwrap_or_default();
@@ -208,8 +211,7 @@ impl Channel {
             no_ack,
             counts_deliveries: Asked(&flags).counts_deliveries(),
             timeout: Asked(&flags).consumer_timeout(),
-            consumer: ConsumerName::new(&format!("amqp {} channel {}", link.client, self.number))
-                .ok(),
+            consumer,
             throttles: None,
         })
     }
@@ -238,6 +240,7 @@ impl Channel {
             self.queue_name(&queue)?
         };
         let mut source = self.source(name, no_ack).await?;
+        source.timeout = consumer_timeout(&arguments)?.or(source.timeout);
         source.throttles =
             declaration(&arguments, &format!("amqp {} {} {id}", link.client, self.number))?;
         match (&source.throttles, &source.site) {
@@ -311,11 +314,36 @@ impl Channel {
             return;
         };
         self.consumers.leaving.extend(fetch.map(|_| (id, source.clone())));
+        let flags = self.link.queues.flags(&source.queue).unwrap_or_default();
+        if flags.auto_delete && Asked(&flags).dead_letters().is_some() {
+            return self.consumers.parting.push((source.queue, place));
+        }
         self.link.queues.leave(&source.queue, place).await;
         if self.consumers.replies.take_if(|(of, _)| *of == id).is_some() {
             self.link.queues.delete_memory(&source.queue);
         }
         self.disown(&source.queue);
+    }
+
+    /// One whose rejections do not wait for a publish, which may take long.
+    fn next_parting(&self) -> Option<usize> {
+        self.consumers
+            .parting
+            .iter()
+            .position(|(queue, _)| self.unacked.deferred_queues().all(|of| of != queue))
+    }
+
+    pub(super) fn are_leaving(&self) -> bool {
+        !self.consumers.leaving.is_empty() || self.next_parting().is_some()
+    }
+
+    pub(super) async fn part(&mut self) {
+        self.start_settles();
+        while let Some(at) = self.next_parting().filter(|_| self.unacked.is_idle()) {
+            let (queue, place) = self.consumers.parting.swap_remove(at);
+            self.link.queues.leave(&queue, place).await;
+            self.disown(&queue);
+        }
     }
 
     pub(super) fn start_fetches(&mut self) {
@@ -340,6 +368,9 @@ impl Channel {
         let left = self.consumers.leaving.remove(&id);
         self.consumers.all.entry(id).and_modify(|consumer| consumer.fetch = None);
         let Some(fetched) = fetched else { return Ok(()) };
+        if matches!(fetched, Fetched::Failed(_)) {
+            self.doubt_leases();
+        }
         if let Some(source) = left {
             self.deliver(&source, fetched, 0, To::Consumer(id, ""));
             return Ok(());
@@ -386,13 +417,14 @@ impl Channel {
         let (first, mut end) = (self.unacked.next_tag(), None);
         let consumer =
             if let To::Consumer(id, _) = to { Some(id).filter(|_| !source.no_ack) } else { None };
-        let hold = |channel: &mut Self, claim, end: Option<u64>| {
+        let hold = |channel: &mut Self, claim, end: Option<u64>, allowance| {
             let (since, no_ack) = (Instant::now(), source.no_ack);
             let deadline = source.timeout.map(|timeout| since + timeout);
             channel.hold(Delivery {
                 claim,
                 consumer,
-                renewed: since,
+                since,
+                allowance,
                 deadline,
                 no_ack,
                 end: end.filter(|_| no_ack),
@@ -402,7 +434,12 @@ impl Channel {
             source.queue.clone(),
             if let Site::There(node) = source.site { Some(node) } else { None },
         );
+        let mut turn = None;
         let leased = match fetched {
+            Fetched::Filled(own) => {
+                turn = own;
+                Vec::new()
+            }
             Fetched::Stored(mut received) => {
                 // This node's are undone when the rest is dropped.
                 if !received.hand_off.is_final() {
@@ -422,16 +459,22 @@ impl Channel {
         for (nth, Lent { message, deliveries, receipt }) in leased.into_iter().enumerate() {
             if nth < max {
                 end = self.write(source, &message, deliveries, to);
-                hold(self, Claim::Leased(origin.clone(), receipt), end);
+                let allowance = if origin.1.is_none() { message.size() + GROWTH_MAX } else { 0 };
+                hold(self, Claim::Leased(origin.clone(), receipt), end, allowance);
             } else {
                 self.unacked.unsent(origin.clone(), receipt);
             }
         }
         if let Site::Here(memory) = &source.site {
-            for _ in 0..max.min(128) {
+            for _ in 0..max.min(turn.as_ref().map_or(1, |of| of.max.min(128))) {
                 let Some(item) = memory.pop() else { break };
                 end = self.write(source, &item.message, item.deliveries, to);
-                hold(self, Claim::Memory(Arc::clone(memory), Box::new(item)), end);
+                hold(
+                    self,
+                    Claim::Memory(source.queue.clone(), Arc::clone(memory), Box::new(item)),
+                    end,
+                    0,
+                );
                 if !self.link.output.is_below(UNREAD_MAX) {
                     break;
                 }

@@ -1,11 +1,14 @@
 //! Exchanges, queues and bindings: declared and deleted.
 
-use super::Channel;
-use crate::arguments::{Asked, arguments};
+use super::{Channel, RETRY_MAX};
+use crate::arguments::{Asked, LETTER_PREFIX, arguments};
+use crate::dead_letters::Letters;
 use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
 };
+use crate::link::Link;
 use crate::lock;
+use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
@@ -14,7 +17,11 @@ use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
 };
-use plimsoll_broker_core::service::{ErrorKind, Operation, Purge};
+use plimsoll_broker_core::service::{Dropped, ErrorKind, Operation, Purge};
+use tokio::time::Instant;
+
+/// So often a declaration is repeated whose queue is deleted under it.
+const DECLARE_AGAIN: usize = 5;
 
 fn reserved(name: &str) -> Exception {
     ACCESS_REFUSED.because(format_args!(
@@ -34,6 +41,24 @@ fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
         )),
     });
     Ok((kind?, is_delayed))
+}
+
+/// A queue that was made over HTTP is declared over AMQP for the first time. No argument may stay without effect.
+async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Exception> {
+    let settings = link.queues.own.show(name).await?.view.settings;
+    asked.check_settings(&settings, name.as_str())?;
+    if asked.dead_letters().is_some()
+        || asked.highest_priority().is_some()
+        || asked.expires().or(asked.consumer_timeout()).is_some()
+    {
+        link.caller.check(Operation::Manage, Some(name))?;
+    }
+    if asked.dead_letters().is_some() && !settings.dead_letter_expired {
+        link.caller
+            .change(name, serde_json::json!({ "dead_letter_expired": true, "max_dead": 0 }), None)
+            .await?;
+    }
+    Ok(())
 }
 
 impl Channel {
@@ -57,9 +82,17 @@ impl Channel {
             return Err(reserved(&declare.name));
         }
         let (kind, delayed) = kind(&declare)?;
-        let alternate = declare.arguments.get("alternate-exchange").and_then(Value::as_text);
-        let alternate =
-            alternate.filter(|name| !name.is_empty()).map(|name| link.name(name)).transpose()?;
+        let alternate = match declare
+            .arguments
+            .get("alternate-exchange")
+            .filter(|of| !of.json().is_null())
+            .map(Value::as_text)
+        {
+            Some(None | Some("")) => return Err(PRECONDITION.because(
+                "alternate-exchange: expected the name of an exchange other than the default one",
+            )),
+            name => name.flatten().map(|name| link.name(name)).transpose()?,
+        };
         let DeclareExchange { durable, auto_delete, internal, .. } = declare;
         let asked = Exchange { kind, durable, auto_delete, internal, delayed, alternate };
         link.caller.change_routing(Change::Exchange(name.clone(), asked.clone())).await?;
@@ -111,7 +144,9 @@ impl Channel {
             self.link.caller.check(Operation::Declare, Some(&name))?;
             // A queue that has ended with its node must not get the binding.
             self.link.queues.exists(&name, false).await?;
-            self.link.check_owner(&name)?;
+            if self.exchange(&self.link.name(&source)?).is_some() {
+                self.link.check_owner(&name)?;
+            }
             Destination::Queue(name)
         };
         let modes = ["all", "any", "all-with-x", "any-with-x"].map(Some);
@@ -165,8 +200,10 @@ impl Channel {
         flags: &QueueFlags,
     ) -> Result<(), Exception> {
         let owner = flags.exclusive.then_some(self.link.number);
-        if !self.link.queues.create_memory(name, Asked(flags), owner) {
-            return Err(PRECONDITION.because("a broker has at most 100000 queues in memory"));
+        if !self.link.queues.create_memory(name, Asked(flags), owner, &self.link.tenant) {
+            return Err(PRECONDITION.because(
+                "a broker has at most 100000 queues in memory, and a tenant its share of them",
+            ));
         }
         lock(&self.link.owned).extend(owner.map(|_| name.clone()));
         Ok(())
@@ -196,15 +233,37 @@ impl Channel {
         self.link.caller.check(Operation::Declare, Some(&name))?;
         if short.starts_with(REPLY_TO) && queues.ready_in_memory(&name).await?.is_some() {
             return Ok((short, 0, 1));
-        } else if declare.passive {
-            self.link.check_exists(&name).await?;
-        } else {
-            self.create_queue(&name, &declare).await?;
         }
-        queues.touch(&name);
+        let mut counts = self.try_declare(&name, &declare).await;
+        for _ in 0..DECLARE_AGAIN {
+            if !declare.passive && counts.as_ref().is_err_and(|why| why.code == NOT_FOUND) {
+                queues.service.catch_up().await?;
+                counts = self.try_declare(&name, &declare).await;
+            }
+        }
+        let (ready, consumers) = counts?;
         self.last_queue.clone_from(&short);
-        let (ready, usage) = tokio::join!(self.ready(&name), queues.usage(&name));
-        Ok((short, ready?, usage.consumers))
+        Ok((short, ready, consumers))
+    }
+
+    /// Fails with 404 if the queue was deleted meanwhile.
+    async fn try_declare(
+        &mut self,
+        name: &QueueName,
+        declare: &DeclareQueue,
+    ) -> Result<(u64, u64), Exception> {
+        let queues = std::sync::Arc::clone(&self.link.queues);
+        let _awaited = queues.marks.set(name, Mark::Awaited);
+        queues.finish_closing(name).await;
+        match declare.passive {
+            true => self.link.check_exists(name).await?,
+            false => self.create_queue(name, declare).await?,
+        }
+        let consumers = queues.keep(name, declare.passive).await.consumers;
+        let ready = self.ready(name).await?;
+        // Its time begins with the reply.
+        queues.touch(name);
+        Ok((ready, consumers))
     }
 
     /// Creates a queue, or compares it with its first declaration.
@@ -234,6 +293,14 @@ impl Channel {
                 format!("{}{first}", flags.prefix)
             };
             link.caller.check(Operation::Declare, Some(&QueueName::new(&covered)?))?;
+            if !link.caller.grant().prefix.is_empty() {
+                let mut table = declare.arguments.clone();
+                table.set(LETTER_PREFIX, Value::text(&link.caller.grant().prefix));
+                flags.arguments = arguments(&table)?;
+            }
+        }
+        if flags.exclusive && link.caller.check(Operation::Manage, Some(name)).is_ok() {
+            link.inherit(name);
         }
         if !queues.exists(name, true).await? {
             if declare.name.starts_with("amq.") {
@@ -252,6 +319,8 @@ impl Channel {
             {
                 return Err(error.into());
             }
+        } else if queues.flags(name).is_none() && matches!(queues.site(name), Site::Stored) {
+            adopt(link, name, Asked(&flags)).await?;
         }
         let check_owner = || {
             link.check_owner(name)?;
@@ -283,7 +352,7 @@ impl Channel {
         self.link.caller.check(Operation::Manage, Some(&name))?;
         self.link.check_exists(&name).await?;
         match self.link.queues.site(&name) {
-            Site::Here(memory) => Ok(memory.purge()),
+            Site::Here(memory) => Ok(memory.purge(Dropped::Purged)),
             Site::There(node) => {
                 Ok(self.link.queues.ask(node, &name, Question::Purge).await?.unwrap_or(0))
             }
@@ -303,6 +372,7 @@ impl Channel {
         if !link.exists(&name).await? {
             return Ok(0);
         }
+        link.inherit(&name);
         link.check_owner(&name)?;
         if if_unused && link.queues.usage(&name).await.consumers > 0 {
             return Err(
@@ -318,6 +388,9 @@ impl Channel {
         } else if let Site::There(node) = link.queues.site(&name) {
             return Ok(link.queues.ask(node, &name, Question::Delete).await?.unwrap_or(0));
         }
+        // Letters that a queue refuses do not hold it up, because a deletion must work on a full disk.
+        let until = Instant::now() + RETRY_MAX;
+        while link.queues.pass_on(&name).await == Letters::Moving && Instant::now() < until {}
         link.queues.forget(&name);
         self.disown(&name);
         match link.caller.delete(&name, None).await {

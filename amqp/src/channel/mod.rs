@@ -1,12 +1,15 @@
-//! One channel. Its commands run in order, except that acks never wait behind a publish.
+//! One channel. Its commands run in order. An ack takes effect once the publishes before it are stored.
 
 mod consume;
 mod declare;
+mod leases;
+mod lines;
 mod publish;
 mod settle;
 
 use crate::exception::{COMMAND_INVALID, Exception};
 use crate::link::Link;
+use crate::pool::Taken;
 use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Writer};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -26,10 +29,11 @@ const RETRY: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// The memory of a command, until it is done.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Held {
     pub(crate) _permit: Option<OwnedSemaphorePermit>,
     pub(crate) _hold: Hold,
+    pub(crate) _share: Option<Taken>,
 }
 
 #[derive(Debug)]
@@ -66,13 +70,19 @@ impl Command {
 
 /// Work that has ended.
 enum Done {
-    Published(QueueName, Vec<publish::PublishResult>),
+    /// There is memory for the copies of a publish.
+    Admitted(Box<publish::Routed>, Taken),
+    Published(QueueName, Vec<lines::PublishResult>),
+    /// A full queue, and the queues whose room its consumers wait for.
+    Awaits(QueueName, Vec<QueueName>),
     Fetched(u64, Option<consume::Fetched>),
     /// The socket has taken the deliveries with these tags, which need no ack.
     Sent(Vec<u64>),
     /// With what is to be tried again.
     Settled(settle::Outbox),
     Tick,
+    /// Whether all leases were renewed that were due at this time.
+    Renewed(Instant, bool),
     Paused,
 }
 
@@ -84,6 +94,8 @@ struct Channel {
     publishes: publish::Publishes,
     consumers: consume::Consumers,
     unacked: settle::Unacked,
+    leases: leases::Leases,
+    lines: lines::Lines,
     /// Since when the first of those commands fails, and whether it waits for its next try.
     failing_since: Option<Instant>,
     is_paused: bool,
@@ -108,6 +120,8 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         publishes: Default::default(),
         consumers: Default::default(),
         unacked: Default::default(),
+        leases: Default::default(),
+        lines: Default::default(),
         failing_since: None,
         is_paused: false,
         caught_up_for: 0,
@@ -142,7 +156,7 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
 
 impl Channel {
     fn is_written(&self) -> bool {
-        self.publishes.is_idle() && self.unacked.is_idle() && !self.consumers.are_leaving()
+        self.publishes.is_idle() && self.unacked.is_idle() && !self.are_leaving()
     }
 
     /// Returns where the frames end, if they are sent.
@@ -168,19 +182,30 @@ impl Channel {
             Command::Settle { id, tag, multiple, outcome } => {
                 if let Err(exception) = self.settle(tag, multiple, outcome) {
                     // In its turn, so that the publishes before it count.
-                    let held = Held { _permit: None, _hold: Hold::default() };
+
                     if !matches!(self.waiting.back(), Some(Command::Refuse(..))) {
-                        self.waiting.push_back(Command::Refuse(exception, id, held));
+                        self.waiting.push_back(Command::Refuse(exception, id, Held::default()));
                     }
                 }
             }
-            command => self.waiting.push_back(command),
+            command => {
+                self.publishes.arrived +=
+                    u64::from(matches!(command, Command::Publish(..) | Command::Refuse(..)));
+                self.waiting.push_back(command);
+            }
         }
     }
 
     /// Runs the commands that can run, and starts the work that they need.
     async fn advance(&mut self) {
-        while !self.is_paused {
+        loop {
+            self.release_acks();
+            if self.are_leaving() {
+                Box::pin(self.part()).await;
+            }
+            if self.is_paused {
+                break;
+            }
             let is_written = self.is_written();
             let Some(command) =
                 self.waiting.pop_front_if(|next| is_written || !next.waits_for_writes())
@@ -267,10 +292,12 @@ impl Channel {
             }
             Method::Cancel { tag } => {
                 self.cancel(&tag).await;
-                while self.consumers.are_leaving()
+                self.part().await;
+                while self.are_leaving()
                     && let Some(done) = self.work.next().await
                 {
                     self.done(done).await;
+                    self.part().await;
                 }
                 return reply(self, &|to| to.short(&tag));
             }
@@ -296,8 +323,14 @@ impl Channel {
                 self.dismiss_stranded().await;
                 self.renew().err().map(|why| (why, (0, 0)))
             }
+            Done::Awaits(queue, others) => return self.lines.note_awaited(&queue, others),
             Done::Sent(tags) => return self.sent(&tags),
-            Done::Settled(again) => return self.unacked.settled(again),
+            Done::Settled(again) => return self.settled(again),
+            Done::Renewed(begun, is_whole) => return self.renewed(begun, is_whole),
+            Done::Admitted(routed, memory) => {
+                self.is_paused = false;
+                return self.distribute(*routed, Some(memory));
+            }
             Done::Paused => return self.is_paused = false,
         };
         if let Some((exception, cause)) = failure {
@@ -311,8 +344,10 @@ impl Channel {
         if exception.ends_connection() {
             self.link.fail(exception, cause);
         } else if !self.is_ending {
+            self.link.log_close(self.number, &exception.text);
             self.send(|out| exception.write(out, self.number, cause));
         }
+        self.publishes.fail_rest();
         // Without confirms a client may leave before it reads why, so operators are told too.
         if cause == wire::PUBLISH && (self.is_ending || !self.publishes.has_confirms()) {
             self.link.queues.service.note_lost(1);

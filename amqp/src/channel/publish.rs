@@ -1,29 +1,19 @@
-//! Publishes. Each queue takes its copies in order, a batch at a time. What is refused for now waits, and is tried again.
+//! Publishes: checked, routed, and confirmed when each queue has its copy.
 
+use super::lines::{FAILOVER_PAUSE, Verdict, copy_size};
 use super::{Channel, Content, Done, Held};
 use crate::envelope::Envelope;
-use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, is_no_queue, is_passing};
-use crate::link::{Blocked, Link};
-use crate::queues::{REPLY_TO, Site};
+use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION};
+use crate::letter::hidden_headers;
+use crate::pool::Taken;
+use crate::queues::{REPLY_TO, Target};
 use crate::wire::{self, Property, Publish};
 use bytes::Bytes;
-use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage};
-use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::service::{Error, ErrorKind, Operation, Refusal};
-use std::collections::{BTreeMap, VecDeque};
+use plimsoll_broker_core::api::NewMessage;
+use plimsoll_broker_core::service::{Dropped, Operation};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-/// After so long the client is told that it is blocked. A confirmed publish to a full queue is nacked then.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Any other confirmed publish is nacked after so long.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Between two tries while a queue has no leader.
-const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
-
-/// False if a queue in memory has refused the message.
-pub(super) type PublishResult = Result<bool, Error>;
 
 /// A publish of which some copies are not stored yet.
 struct Pending {
@@ -36,26 +26,28 @@ struct Pending {
     /// What is returned if no queue takes it.
     mandatory: Option<Box<(Envelope, Bytes)>>,
     _held: Held,
+    /// The memory of its copies, if it has several.
+    copies: Option<Taken>,
 }
 
-/// The copies for one queue.
-#[derive(Default)]
-struct Line {
-    copies: VecDeque<(u64, NewMessage)>,
-    /// Before the next try.
-    pause: Duration,
-    blocked: Option<Blocked>,
+/// A publish whose copies are yet to be put in line.
+pub(super) struct Routed {
+    message: NewMessage,
+    targets: Vec<Target>,
 }
 
 #[derive(Default)]
 pub(super) struct Publishes {
+    /// How many have come, how many of them were accepted, and how many have their copies in line. They are numbered from 1.
+    pub(super) arrived: u64,
     count: u64,
+    pub(super) distributed: u64,
+    /// The first one that is not stored, while its client cannot act on that.
+    first_lost: Option<u64>,
     /// The last number in confirms, once the client has asked for them.
     last_tag: Option<u64>,
     pending: BTreeMap<u64, Pending>,
-    lines: BTreeMap<QueueName, Line>,
-    /// The lines of which no batch is under way.
-    startable: Vec<QueueName>,
+
     /// The numbers of stored publishes whose acks are yet to be sent.
     acks: Vec<u64>,
 }
@@ -73,42 +65,31 @@ impl Publishes {
         self.pending.is_empty()
     }
 
+    /// The number of the first one that is not decided.
+    pub(super) fn first_open(&self) -> u64 {
+        self.pending.keys().next().copied().unwrap_or(self.count + 1)
+    }
+
+    /// Whether it has a confirm, and since when it waits.
+    pub(super) fn waiting(&self, number: u64) -> Option<(bool, Instant)> {
+        self.pending.get(&number).map(|of| (of.tag.is_some(), of.since))
+    }
+
+    pub(super) fn has_lost(&self, up_to: u64) -> bool {
+        self.first_lost.is_some_and(|first| first <= up_to)
+    }
+
+    pub(super) fn lose(&mut self, number: u64) {
+        self.first_lost = Some(self.first_lost.map_or(number, |first| first.min(number)));
+    }
+
+    /// No more are accepted.
+    pub(super) fn fail_rest(&mut self) {
+        self.lose(self.count + 1);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.pending.len()
-    }
-}
-
-/// What becomes of one copy after a try.
-#[derive(Debug, PartialEq, Eq)]
-enum Verdict {
-    Stored,
-    Dropped,
-    NoQueue,
-    Nack,
-    TryAgain(Duration),
-    /// It can never be stored.
-    Fail,
-}
-
-/// A publish without confirms is never given up, because nothing could tell its client.
-fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdict {
-    let error = match result {
-        Ok(true) => return Verdict::Stored,
-        Ok(false) => return Verdict::Dropped,
-        Err(error) => error,
-    };
-    let is_not_stored = error.kind == ErrorKind::Fault(FaultKind::Unavailable);
-    match error.refusal {
-        Some(Refusal { reason, retry_after }) => {
-            let most = if reason == "queue_full" { PATIENCE } else { WAIT_MAX };
-            let pause = retry_after.clamp(Duration::from_millis(1), PATIENCE);
-            if has_confirm && waited >= most { Verdict::Nack } else { Verdict::TryAgain(pause) }
-        }
-        None if is_no_queue(error) => Verdict::NoQueue,
-        None if !is_passing(error) => Verdict::Fail,
-        None if is_not_stored && waited < WAIT_MAX => Verdict::TryAgain(FAILOVER_PAUSE),
-        None if has_confirm => Verdict::Nack,
-        None => Verdict::TryAgain(PATIENCE),
     }
 }
 
@@ -118,18 +99,6 @@ fn together(tags: &mut [u64], undecided: Option<u64>) -> impl Iterator<Item = (u
     let is_run =
         move |one: &u64, next: &u64| one + 1 == *next && undecided.is_none_or(|of| *next < of);
     tags.chunk_by(is_run).map(|run| (run[run.len() - 1], run.len() > 1))
-}
-
-async fn store(link: &Link, queue: &QueueName, messages: Vec<NewMessage>) -> Vec<PublishResult> {
-    if link.is_reserved && link.queues.service.connections().are_many() {
-        let why = "too many connections are open, and the last ones are kept for consumers";
-        let refusal = Some(Refusal { reason: "connections", retry_after: PATIENCE });
-        return vec![
-            Err(Error { refusal, ..Fault::Unavailable(why.into()).into() });
-            messages.len()
-        ];
-    }
-    link.queues.store(&link.caller, queue, messages).await
 }
 
 impl Channel {
@@ -144,6 +113,17 @@ impl Channel {
             .is_some_and(|user| user != self.link.terms.user.as_bytes())
         {
             return Err(PRECONDITION.because("user_id is not the user of this connection"));
+        } else if properties.get(Property::UserId).is_some()
+            && !self.link.caller.is_user(&self.link.terms.user)
+        {
+            return Err(PRECONDITION
+                .because("user_id is neither the name nor the tenant of this connection's token"));
+        }
+        for name in ["CC", "BCC"] {
+            if properties.header(name).is_some_and(|of| of.as_array().is_none()) {
+                return Err(PRECONDITION
+                    .because(format_args!("the header {name} must be an array of routing keys")));
+            }
         }
         if properties.text(Property::ReplyTo) == Some(REPLY_TO) {
             let missing = || {
@@ -166,73 +146,113 @@ impl Channel {
     ) -> Result<(), Exception> {
         let (link, is_mandatory) = (Arc::clone(&self.link), publish.mandatory);
         let mut envelope = self.envelope(publish, properties)?;
-        let mut routed = link.queues.route(&link.terms.prefix, &envelope);
-        let is_refused =
-            routed.as_ref().map_or(true, |(targets, _)| is_mandatory && targets.is_empty());
-        if is_refused && link.queues.node.is_some() && self.caught_up_for == 0 {
-            // Another node may only just have made the exchange or the binding.
+        // Another node may only just have confirmed a binding, or replaced a queue in memory. A stored queue's leader speaks for itself.
+        let needs_table = || {
+            !envelope.exchange.is_empty()
+                || envelope
+                    .keys()
+                    .iter()
+                    .flat_map(|key| link.name(key))
+                    .any(|name| link.queues.host(&name).is_some())
+        };
+        if link.queues.node.is_some() && self.caught_up_for == 0 && needs_table() {
+            self.send_acks();
             while link.queues.service.catch_up().await.is_err() {
                 sleep(FAILOVER_PAUSE).await;
             }
             self.caught_up_for = self.waiting.len() + 1;
-            routed = link.queues.route(&link.terms.prefix, &envelope);
         }
-        let (targets, exchange) = routed?;
+        let (targets, exchange) = link.queues.route(&link.terms.prefix, &envelope)?;
         if exchange.as_ref().is_some_and(|exchange| exchange.internal) {
             return Err(ACCESS_REFUSED
                 .because(format_args!("exchange {:?} is internal", envelope.exchange)));
         }
-        envelope.properties.headers.iter_mut().for_each(|headers| headers.remove("BCC"));
-        let mut message = envelope.message(body.clone())?;
-        if exchange.is_some_and(|exchange| exchange.delayed) {
-            let delay = envelope.properties.header("x-delay");
-            let delay = delay.and_then(|of| of.as_integer().or_else(|| of.as_text()?.parse().ok()));
-            message.delay_ms = delay.and_then(|delay| delay.try_into().ok()).unwrap_or(0);
-        }
-        for (queue, _) in &targets {
+        let headers = hidden_headers(&mut envelope, &targets, &link.caller.grant().prefix);
+        let message = envelope.message(body.clone(), headers)?;
+        for Target { queue, .. } in &targets {
             link.caller.check(Operation::Publish, Some(queue))?;
-            if message.delay_ms > 0 && !matches!(link.queues.site(queue), Site::Stored) {
-                return Err(PRECONDITION.because(format_args!(
-                    "queue {:?} is in memory, and takes no delay",
-                    queue.as_str()
-                )));
+            if link.queues.node.is_some() {
+                link.queues.drop_if_replaced(queue);
             }
         }
         let publishes = &mut self.publishes;
         publishes.count += 1;
         publishes.last_tag = publishes.last_tag.map(|tag| tag + 1);
-        let mut pending = Pending {
+        let pending = Pending {
             tag: publishes.last_tag,
             since: Instant::now(),
-            copies_left: 0,
+            copies_left: targets.len(),
+            copies: None,
             is_routed: false,
             is_refused: false,
             mandatory: is_mandatory.then(|| Box::new((envelope, body))),
             _held: held,
         };
-        let copies = std::iter::repeat_n(message, targets.len());
-        for ((queue, priority), copy) in targets.into_iter().zip(copies) {
-            let copy = NewMessage { priority, ..copy };
-            if let Some(memory) = link.queues.memory(&queue) {
-                pending.is_routed = true;
-                if !memory.push(copy) {
-                    pending.is_refused = true;
-                    link.queues.service.note_lost(pending.tag.is_none().into());
-                }
-                continue;
-            }
-            pending.copies_left += 1;
-            let line = publishes.lines.entry(queue).or_insert_with_key(|queue| {
-                publishes.startable.push(queue.clone());
-                Line::default()
-            });
-            line.copies.push_back((publishes.count, copy));
+        if targets.is_empty() {
+            publishes.distributed += 1;
+            self.answer(&pending);
+            return Ok(());
         }
-        match pending.copies_left {
-            0 => self.answer(&pending),
-            _ => drop(publishes.pending.insert(publishes.count, pending)),
+        publishes.pending.insert(publishes.count, pending);
+        // The first copy is paid for, and a queue in memory pays for its own.
+        let more =
+            targets.iter().skip(1).filter(|of| link.queues.memory(&of.queue).is_none()).count()
+                as u64;
+        let (bytes, routed) = (more * copy_size(&message), Routed { message, targets });
+        if more == 0 {
+            self.distribute(routed, None);
+        } else if let Some(memory) = link.queues.copies.try_take(&link.tenant, bytes) {
+            self.distribute(routed, Some(memory));
+        } else {
+            self.is_paused = true;
+            self.work.push(Box::pin(async move {
+                Done::Admitted(Box::new(routed), link.take(&link.queues.copies, bytes).await)
+            }));
         }
         Ok(())
+    }
+
+    pub(super) fn distribute(
+        &mut self,
+        Routed { message, targets }: Routed,
+        memory: Option<Taken>,
+    ) {
+        self.publishes.distributed += 1;
+        let (number, message) = (self.publishes.distributed, Arc::new(message));
+        self.publishes.pending.entry(number).and_modify(|of| of.copies = memory);
+        for target in targets {
+            let memory =
+                self.link.queues.memory(&target.queue).filter(|_| !self.lines.has(&target.queue));
+            match memory.and_then(|of| of.push(target.copy(&message))) {
+                Some(true) => self.decide(number, &Verdict::Stored),
+                Some(false) => self.decide(number, &Verdict::Dropped),
+                None => self.lines.push(number, target, Arc::clone(&message)),
+            }
+        }
+    }
+
+    /// One copy of a publish will not be tried again.
+    pub(super) fn decide(&mut self, number: u64, verdict: &Verdict) {
+        let Some(pending) = self.publishes.pending.get_mut(&number) else { return };
+        pending.copies.iter_mut().for_each(|memory| memory.release_one_of(pending.copies_left));
+        pending.copies_left -= 1;
+        pending.is_routed |= *verdict != Verdict::NoQueue;
+        pending.is_refused |= matches!(verdict, Verdict::Dropped | Verdict::Nack | Verdict::Fail);
+        if *verdict == Verdict::Dropped && pending.tag.is_none() {
+            self.link.queues.service.note_lost(1);
+            self.link.queues.service.note_dropped(Dropped::Overflow, 1);
+        }
+        // A client that has left reads no nack.
+        let is_lost = *verdict == Verdict::Fail
+            || self.is_ending && pending.is_refused && pending.tag.is_some();
+        if pending.copies_left == 0
+            && let Some(pending) = self.publishes.pending.remove(&number)
+        {
+            self.answer(&pending);
+        }
+        if is_lost {
+            self.publishes.lose(number);
+        }
     }
 
     fn answer(&mut self, pending: &Pending) {
@@ -244,6 +264,8 @@ impl Channel {
                 method.short(&envelope.exchange).short(&envelope.key);
                 envelope.write(out, self.number, body, self.link.terms.frame_max);
             });
+        } else if !pending.is_routed {
+            self.link.queues.service.note_dropped(Dropped::Unroutable, 1);
         }
         match pending.tag {
             Some(tag) if pending.is_refused => self.method(wire::NACK, |to| to.u64(tag).bit(false)),
@@ -261,71 +283,6 @@ impl Channel {
             self.method(wire::ACK, |to| to.u64(tag).bit(multiple));
         }
     }
-
-    pub(super) fn start_publishes(&mut self) {
-        for queue in self.publishes.startable.drain(..) {
-            let Some(line) = self.publishes.lines.get(&queue) else { continue };
-            let (link, pause) = (Arc::clone(&self.link), line.pause);
-            let batch = line.copies.iter().take(link.queues.service.bounds().publish_max);
-            let messages = Vec::from_iter(batch.map(|(_, message)| message.clone()));
-            self.work.push(Box::pin(async move {
-                if !pause.is_zero() {
-                    sleep(pause).await;
-                }
-                let results = store(&link, &queue, messages).await;
-                Done::Published(queue, results)
-            }));
-        }
-    }
-
-    pub(super) fn published(
-        &mut self,
-        queue: &QueueName,
-        results: Vec<PublishResult>,
-    ) -> Result<(), Exception> {
-        let Some(mut line) = self.publishes.lines.remove(queue) else { return Ok(()) };
-        let (mut again, mut failure, now) = (Vec::new(), None, Instant::now());
-        line.pause = Duration::ZERO;
-        for (result, (number, copy)) in
-            results.into_iter().zip(std::iter::from_fn(|| line.copies.pop_front()))
-        {
-            let Some(pending) = self.publishes.pending.get_mut(&number) else { continue };
-            let verdict = verdict(&result, pending.tag.is_some(), now - pending.since);
-            if let (Verdict::TryAgain(pause), Err(error)) = (&verdict, &result) {
-                if again.is_empty() {
-                    line.pause = *pause;
-                }
-                if now - pending.since >= PATIENCE {
-                    line.blocked.get_or_insert_with(|| self.link.block(&error.message));
-                }
-                again.push((number, copy));
-                continue;
-            }
-            pending.copies_left -= 1;
-            pending.is_routed |= verdict != Verdict::NoQueue;
-            pending.is_refused |=
-                matches!(verdict, Verdict::Dropped | Verdict::Nack | Verdict::Fail);
-            self.link
-                .queues
-                .service
-                .note_lost((verdict == Verdict::Dropped && pending.tag.is_none()).into());
-            failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
-            if pending.copies_left == 0
-                && let Some(pending) = self.publishes.pending.remove(&number)
-            {
-                self.answer(&pending);
-            }
-        }
-        if again.is_empty() {
-            line.blocked = None;
-        }
-        again.into_iter().rev().for_each(|copy| line.copies.push_front(copy));
-        if !line.copies.is_empty() {
-            self.publishes.lines.insert(queue.clone(), line);
-            self.publishes.startable.push(queue.clone());
-        }
-        failure.map_or(Ok(()), |error| Err(error.into()))
-    }
 }
 
 #[cfg(test)]
@@ -336,32 +293,5 @@ mod tests {
     fn acks_are_joined_only_before_the_first_undecided_publish() {
         let acks = Vec::from_iter(together(&mut [9, 2, 1, 4, 8, 5, 6], Some(7)));
         assert_eq!(acks, [(2, true), (6, true), (8, false), (9, false)]);
-    }
-
-    #[test]
-    fn only_a_publish_with_a_confirm_is_ever_given_up() {
-        let refused = |reason| {
-            let refusal = Some(Refusal { reason, retry_after: Duration::from_secs(5) });
-            Err(Error { refusal, ..Error::starting() })
-        };
-        let unknown = || Err(Fault::Unknown("a write failed".into()).into());
-        for (result, has_confirm, seconds, expected) in [
-            (refused("disk"), true, 59, Verdict::TryAgain(PATIENCE)),
-            (refused("disk"), true, 60, Verdict::Nack),
-            (refused("queue_full"), true, 1, Verdict::Nack),
-            (refused("queue_full"), false, 9_999, Verdict::TryAgain(PATIENCE)),
-            (Err(Error::starting()), true, 59, Verdict::TryAgain(FAILOVER_PAUSE)),
-            (Err(Error::starting()), true, 60, Verdict::Nack),
-            (Ok(false), false, 0, Verdict::Dropped),
-            (unknown(), true, 0, Verdict::Nack),
-            (unknown(), false, 9_999, Verdict::TryAgain(PATIENCE)),
-            (Err(Fault::Invalid("no key".into()).into()), false, 0, Verdict::Fail),
-        ] {
-            assert_eq!(
-                verdict(&result, has_confirm, Duration::from_secs(seconds)),
-                expected,
-                "{result:?}"
-            );
-        }
     }
 }

@@ -1,20 +1,17 @@
-//! Deliveries that wait for their acks. AMQP knows no leases, so the channel renews them for as long as it lives.
+//! Deliveries that wait for their acks.
 
 use super::{Channel, Done, RETRY, RETRY_MAX};
 use crate::exception::{Exception, PRECONDITION, is_passing};
-use crate::memory::{Item, LEASE, Memory};
+use crate::memory::{Item, Memory};
 use crate::nodes::Settlement;
 use crate::wire::Outcome;
 use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Verb};
 use plimsoll_broker_core::name::QueueName;
-use std::collections::BTreeMap;
+use plimsoll_broker_core::service::Dropped;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-/// How often leases of at least this age are renewed.
-const RENEW: Duration = Duration::from_secs(3);
 
 /// A stored queue, or one in the memory of this other node.
 pub(super) type Origin = (QueueName, Option<u32>);
@@ -24,15 +21,17 @@ pub(super) type Outbox = BTreeMap<Origin, Vec<(Settlement, Vec<String>)>>;
 pub(super) enum Claim {
     /// With its receipt.
     Leased(Origin, String),
-    Memory(Arc<Memory>, Box<Item>),
+    Memory(QueueName, Arc<Memory>, Box<Item>),
 }
 
 pub(super) struct Delivery {
     pub(super) claim: Claim,
     /// The consumer whose prefetch it counts for.
     pub(super) consumer: Option<u64>,
-    pub(super) renewed: Instant,
-    /// From the queue's `x-consumer-timeout`.
+    pub(super) since: Instant,
+    /// So many bytes may be published in its place at level hard.
+    pub(super) allowance: u64,
+    /// From `x-consumer-timeout`.
     pub(super) deadline: Option<Instant>,
     /// It is acknowledged once the socket has taken it.
     pub(super) no_ack: bool,
@@ -40,15 +39,26 @@ pub(super) struct Delivery {
     pub(super) end: Option<u64>,
 }
 
+impl Delivery {
+    const fn queue(&self) -> &QueueName {
+        let (Claim::Leased((queue, _), _) | Claim::Memory(queue, ..)) = &self.claim;
+        queue
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Unacked {
     count: u64,
     by_tag: BTreeMap<u64, Delivery>,
+    /// Acks and rejections, each with the number of the last publish before it.
+    deferred: VecDeque<(u64, Delivery, Outcome)>,
+    /// The allowances of all deliveries, and how much of them publishes have used.
+    allowance: u64,
+    spent: u64,
     /// Receipts that wait for the request under way, so that many share the next one.
     outbox: Outbox,
     failing_since: Option<Instant>,
     is_settling: bool,
-    is_ticking: bool,
 }
 
 impl Unacked {
@@ -60,16 +70,28 @@ impl Unacked {
         self.outbox.is_empty() && !self.is_settling
     }
 
-    /// What is given up is delivered again when its lease ends.
-    pub(super) fn settled(&mut self, again: Outbox) {
-        let since = self.failing_since.take().unwrap_or_else(Instant::now);
-        self.is_settling = false;
-        if !again.is_empty() && since.elapsed() < RETRY_MAX {
-            self.failing_since = Some(since);
-            again.into_iter().for_each(|(origin, batches)| {
-                self.outbox.entry(origin).or_default().extend(batches)
-            });
-        }
+    /// The first tag whose time is over.
+    pub(super) fn overdue(&self, now: Instant) -> Option<u64> {
+        self.by_tag
+            .iter()
+            .find(|(_, of)| of.deadline.is_some_and(|at| at <= now))
+            .map(|(tag, _)| *tag)
+    }
+
+    /// The queue of each ack that waits for a publish.
+    pub(super) fn deferred_queues(&self) -> impl Iterator<Item = &QueueName> {
+        self.deferred.iter().map(|(_, delivery, _)| delivery.queue())
+    }
+
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        self.by_tag.values().chain(self.deferred.iter().map(|(_, delivery, _)| delivery))
+    }
+
+    /// Whether so many more bytes may be published in the place of deliveries.
+    pub(super) const fn spend(&mut self, bytes: u64) -> bool {
+        let is_allowed = self.spent + bytes <= self.allowance;
+        self.spent += if is_allowed { bytes } else { 0 };
+        is_allowed
     }
 
     /// Gives back a delivery that no client has got.
@@ -78,7 +100,7 @@ impl Unacked {
     }
 }
 
-fn post(outbox: &mut Outbox, queue: Origin, verb: Settlement, receipt: String) {
+pub(super) fn post(outbox: &mut Outbox, queue: Origin, verb: Settlement, receipt: String) {
     let batches = outbox.entry(queue).or_default();
     match batches.iter_mut().find(|(of, receipts)| *of == verb && receipts.len() < SETTLE_MAX) {
         Some((_, receipts)) => receipts.push(receipt),
@@ -90,39 +112,24 @@ impl Channel {
     /// Gives a delivery the next tag.
     pub(super) fn hold(&mut self, delivery: Delivery) {
         self.unacked.count += 1;
+        self.unacked.allowance += delivery.allowance;
         self.unacked.by_tag.insert(self.unacked.count, delivery);
         self.tick_later();
     }
 
-    fn tick_later(&mut self) {
-        if !std::mem::replace(&mut self.unacked.is_ticking, true) {
-            self.work.push(Box::pin(async {
-                sleep(RENEW).await;
-                Done::Tick
-            }));
+    /// What is given up is delivered again when its lease ends.
+    pub(super) fn settled(&mut self, again: Outbox) {
+        let since = self.unacked.failing_since.take().unwrap_or_else(Instant::now);
+        self.unacked.is_settling = false;
+        if again.is_empty() {
+            return;
+        } else if since.elapsed() >= RETRY_MAX {
+            return self.doubt_leases();
         }
-    }
-
-    pub(super) fn renew(&mut self) -> Result<(), Exception> {
-        let (Unacked { by_tag, outbox, is_ticking, .. }, now) = (&mut self.unacked, Instant::now());
-        *is_ticking = false;
-        for (tag, delivery) in by_tag.iter_mut() {
-            if delivery.deadline.is_some_and(|deadline| deadline <= now) {
-                return Err(PRECONDITION.because(format_args!(
-                    "delivery {tag} was not acknowledged within x-consumer-timeout"
-                )));
-            }
-            if let Claim::Leased(queue, receipt) = &delivery.claim
-                && now - delivery.renewed >= RENEW
-            {
-                post(outbox, queue.clone(), Settlement::As(Verb::Extend(LEASE)), receipt.clone());
-                delivery.renewed = now;
-            }
-        }
-        if !by_tag.is_empty() {
-            self.tick_later();
-        }
-        Ok(())
+        self.unacked.failing_since = Some(since);
+        again.into_iter().for_each(|(origin, batches)| {
+            self.unacked.outbox.entry(origin).or_default().extend(batches)
+        });
     }
 
     /// With `multiple`, all up to this tag, and for tag 0 all.
@@ -142,8 +149,45 @@ impl Channel {
             (_, false) => tag..=tag,
         };
         let tags = by_tag.range(tags).filter(|(_, delivery)| !delivery.no_ack).map(|(tag, _)| *tag);
-        Vec::from_iter(tags).into_iter().for_each(|tag| self.finish(tag, outcome));
+        for tag in Vec::from_iter(tags) {
+            if outcome == Outcome::Requeue
+                || self.publishes.first_open() > self.publishes.arrived
+                    && self.unacked.deferred.is_empty()
+                    && !self.publishes.has_lost(u64::MAX)
+            {
+                self.finish(tag, outcome);
+            } else if let Some(delivery) = self.unacked.by_tag.remove(&tag) {
+                self.unacked.deferred.push_back((self.publishes.arrived, delivery, outcome));
+            }
+        }
         Ok(())
+    }
+
+    /// Lets the acks take effect whose earlier publishes are stored or nacked. If one of those is lost, the message goes back instead.
+    pub(super) fn release_acks(&mut self) {
+        if self.unacked.deferred.is_empty() {
+            return;
+        }
+        // Without confirms, a publish would wait for ever at a full queue for the acks that wait for it.
+        let full = self.lines.first_if_full().filter(|_| !self.publishes.has_confirms());
+        let (open, mut at) = (self.publishes.first_open(), 0);
+        while let Some((after, delivery, _)) = self.unacked.deferred.get(at) {
+            let makes_room = full.as_ref().is_some_and(|(queues, next)| {
+                queues.contains(delivery.queue())
+                    && *after < *next
+                    && *after <= self.publishes.distributed
+            });
+            let is_lost = self.publishes.has_lost(*after);
+            if (*after < open || makes_room || is_lost)
+                && let Some((_, delivery, outcome)) = self.unacked.deferred.remove(at)
+            {
+                self.end_delivery(delivery, if is_lost { Outcome::Requeue } else { outcome });
+            } else if full.is_some() {
+                at += 1;
+            } else {
+                break;
+            }
+        }
     }
 
     pub(super) fn ack_when_sent(&mut self, tags: Vec<u64>, end: u64) {
@@ -167,9 +211,20 @@ impl Channel {
     }
 
     fn finish(&mut self, tag: u64, outcome: Outcome) {
-        let Some(Delivery { claim, consumer, .. }) = self.unacked.by_tag.remove(&tag) else {
-            return;
-        };
+        if let Some(delivery) = self.unacked.by_tag.remove(&tag) {
+            self.end_delivery(delivery, outcome);
+        }
+    }
+
+    fn end_delivery(
+        &mut self,
+        Delivery { claim, consumer, allowance, .. }: Delivery,
+        outcome: Outcome,
+    ) {
+        self.unacked.allowance -= allowance;
+        if outcome == Outcome::Ack {
+            self.unacked.spent = self.unacked.spent.saturating_sub(allowance);
+        }
         consumer.into_iter().for_each(|id| self.consumers.release(id));
         let verb = match outcome {
             Outcome::Ack => Verb::Ack,
@@ -180,8 +235,12 @@ impl Channel {
             Claim::Leased(queue, receipt) => {
                 post(&mut self.unacked.outbox, queue, Settlement::As(verb), receipt)
             }
-            Claim::Memory(queue, item) if outcome == Outcome::Requeue => queue.requeue(*item),
-            Claim::Memory(..) => {}
+            Claim::Memory(_, queue, item) if outcome == Outcome::Requeue => queue.requeue(*item),
+            Claim::Memory(..) => self
+                .link
+                .queues
+                .service
+                .note_dropped(Dropped::Rejected, (outcome == Outcome::Reject).into()),
         }
     }
 
@@ -204,11 +263,8 @@ impl Channel {
             for ((origin, batch), result) in batches.into_iter().zip(results) {
                 let Err(error) = result else { continue };
                 tracing::debug!(%error, "deliveries over AMQP were not settled");
-                // A receipt counts once, so a repeat is safe. The next renewal comes by itself.
-                if is_passing(&error)
-                    && !matches!(batch.0, Settlement::As(Verb::Extend(_)))
-                    && !*queues.stopping.borrow()
-                {
+                // A receipt counts once, so a repeat is safe.
+                if is_passing(&error) && !*queues.stopping.borrow() {
                     again.entry(origin.clone()).or_default().push(batch.clone());
                 }
             }

@@ -91,6 +91,14 @@ impl Value {
         Some(digits.iter().fold(sign, |number, byte| number << 8 | i64::from(*byte)))
     }
 
+    /// A number of any type.
+    pub(crate) fn as_number(&self) -> Option<serde_json::Number> {
+        match self.0[0] {
+            b'f' | b'd' | b'D' => self.json().as_number().cloned(),
+            _ => self.as_integer().map(Into::into),
+        }
+    }
+
     pub fn as_array(&self) -> Option<Vec<Self>> {
         let mut from = Reader(self.inner(b"A")?);
         Some(std::iter::from_fn(|| value(&mut from, 1).ok()).collect())

@@ -1,0 +1,269 @@
+//! The copies of a channel's publishes. Each queue takes its own in order, a batch at a time. What is refused for now is tried again.
+
+use super::{Channel, Done};
+use crate::exception::{Exception, is_disk_full, is_no_queue, is_passing};
+use crate::link::{Blocked, Link, PATIENCE};
+use crate::marks::{Mark, Marked};
+use crate::queues::{BEHIND, Target};
+use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage};
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{Error, ErrorKind, Refusal};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// A confirmed publish is nacked after so long.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Between two tries while a queue has no leader.
+pub(super) const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
+/// No more batches begin while so many bytes are under way.
+const UNDER_WAY_MAX: u64 = 8 << 20;
+
+/// False if a queue in memory has refused the message.
+pub(super) type PublishResult = Result<bool, Error>;
+
+/// About the memory that a copy takes on its way to the disk.
+pub(super) fn copy_size(message: &NewMessage) -> u64 {
+    2 * message.size() + 128 * message.headers.len() as u64 + 1_024
+}
+
+struct Queued {
+    /// Of its publish.
+    number: u64,
+    target: Target,
+    message: Arc<NewMessage>,
+    /// It replaces a delivery, so it passes at level hard.
+    is_move: bool,
+}
+
+/// The copies for one queue.
+#[derive(Default)]
+struct Line {
+    copies: VecDeque<Queued>,
+    /// Before the next try.
+    pause: Duration,
+    under_way: u64,
+    /// It waits for the queue's consumers.
+    is_full: bool,
+    /// Then these say which queues' acks wait for it, and for which full queues its own acks wait.
+    waiting: Vec<Marked>,
+    awaits: Vec<QueueName>,
+    awaited: Option<Marked>,
+    blocked: Option<Blocked>,
+}
+
+#[derive(Default)]
+pub(super) struct Lines {
+    all: BTreeMap<QueueName, Line>,
+    /// Those of which no batch is under way.
+    startable: VecDeque<QueueName>,
+    under_way: u64,
+}
+
+impl Lines {
+    pub(super) fn has(&self, queue: &QueueName) -> bool {
+        self.all.contains_key(queue)
+    }
+
+    pub(super) fn push(&mut self, number: u64, target: Target, message: Arc<NewMessage>) {
+        let line = self.all.entry(target.queue.clone()).or_insert_with_key(|queue| {
+            self.startable.push_back(queue.clone());
+            Line::default()
+        });
+        line.copies.push_back(Queued { number, target, message, is_move: false });
+    }
+
+    pub(super) fn note_awaited(&mut self, queue: &QueueName, others: Vec<QueueName>) {
+        if let Some(line) = self.all.get_mut(queue) {
+            line.awaits = others;
+        }
+    }
+
+    /// The full queue for which a publish has waited longest, with those that it waits for in turn. Also the first publish of any other line.
+    pub(super) fn first_if_full(&self) -> Option<(Vec<QueueName>, u64)> {
+        let first = |line: &Line| line.copies.front().map_or(u64::MAX, |copy| copy.number);
+        let (full, line) =
+            self.all.iter().filter(|(_, line)| line.is_full).min_by_key(|(_, line)| first(line))?;
+        let others =
+            self.all.iter().filter(|(queue, _)| *queue != full).map(|(_, line)| first(line));
+        Some((
+            line.awaits.iter().chain([full]).cloned().collect(),
+            others.min().unwrap_or(u64::MAX),
+        ))
+    }
+}
+
+/// What becomes of one copy after a try.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Stored,
+    Dropped,
+    NoQueue,
+    Nack,
+    TryAgain(Duration),
+    /// It can never be stored.
+    Fail,
+}
+
+/// A publish without confirms is never given up, because nothing could tell its client.
+fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdict {
+    let error = match result {
+        Ok(true) => return Verdict::Stored,
+        Ok(false) => return Verdict::Dropped,
+        Err(error) => error,
+    };
+    let is_not_stored = error.kind == ErrorKind::Fault(FaultKind::Unavailable);
+    match error.refusal {
+        Some(Refusal { reason, retry_after }) => {
+            let most = if reason == "queue_full" { PATIENCE } else { WAIT_MAX };
+            let pause = retry_after.clamp(Duration::from_millis(1), PATIENCE);
+            if has_confirm && waited >= most { Verdict::Nack } else { Verdict::TryAgain(pause) }
+        }
+        None if is_no_queue(error) => Verdict::NoQueue,
+        None if !is_passing(error) => Verdict::Fail,
+        None if is_not_stored && waited < WAIT_MAX => Verdict::TryAgain(FAILOVER_PAUSE),
+        None if has_confirm => Verdict::Nack,
+        None => Verdict::TryAgain(PATIENCE),
+    }
+}
+
+async fn store(
+    link: &Link,
+    queue: &QueueName,
+    messages: Vec<NewMessage>,
+    is_move: bool,
+) -> Vec<PublishResult> {
+    if link.is_reserved && link.queues.service.connections().are_many() {
+        let why = "too many connections are open, and the last ones are kept for consumers";
+        let refusal = Some(Refusal { reason: "connections", retry_after: PATIENCE });
+        return vec![
+            Err(Error { refusal, ..Fault::Unavailable(why.into()).into() });
+            messages.len()
+        ];
+    }
+    let moving = is_move.then(|| link.caller.moving());
+    link.queues.store(moving.as_ref().unwrap_or(&link.caller), queue, messages).await
+}
+
+impl Channel {
+    pub(super) fn start_publishes(&mut self) {
+        let lines = &mut self.lines;
+        while let Some(queue) = lines.startable.pop_front_if(|_| lines.under_way < UNDER_WAY_MAX) {
+            let Some(line) = lines.all.get_mut(&queue) else { continue };
+            let (link, pause) = (Arc::clone(&self.link), line.pause);
+            if line.is_full && !self.publishes.has_confirms() {
+                let sources = BTreeSet::from_iter(self.unacked.deferred_queues()).into_iter();
+                line.waiting = sources
+                    .map(|of| link.queues.marks.set(of, Mark::WaitsFor(queue.clone())))
+                    .collect();
+            }
+            if !line.waiting.is_empty() {
+                let (queues, queue) = (Arc::clone(&link.queues), queue.clone());
+                self.work.push(Box::pin(async move {
+                    Done::Awaits(queue.clone(), queues.awaited_by(queue).await)
+                }));
+            }
+            let is_move = line.copies.front().is_some_and(|copy| copy.is_move);
+            let batch = line.copies.iter().take(link.queues.service.bounds().publish_max);
+            let count = batch.take_while(|copy| copy.is_move == is_move).count();
+            let messages = Vec::from_iter(
+                line.copies.range(..count).map(|copy| copy.target.copy(&copy.message)),
+            );
+            line.under_way = messages.iter().map(copy_size).sum::<u64>().min(UNDER_WAY_MAX / 4);
+            lines.under_way += line.under_way;
+            self.work.push(Box::pin(async move {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                let results = store(&link, &queue, messages, is_move).await;
+                Done::Published(queue, results)
+            }));
+        }
+    }
+
+    pub(super) fn published(
+        &mut self,
+        queue: &QueueName,
+        results: Vec<PublishResult>,
+    ) -> Result<(), Exception> {
+        let Some(mut line) = self.lines.all.remove(queue) else { return Ok(()) };
+        let (mut again, mut failure, now) = (Vec::<Queued>::new(), None, Instant::now());
+        self.lines.under_way -= line.under_way;
+        for (result, mut copy) in
+            results.into_iter().zip(std::iter::from_fn(|| line.copies.pop_front()))
+        {
+            let Some((has_confirm, since)) = self.publishes.waiting(copy.number) else { continue };
+            let verdict = verdict(&result, has_confirm, now - since);
+            let (Verdict::TryAgain(pause), Err(error)) = (&verdict, &result) else {
+                self.decide(copy.number, &verdict);
+                failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
+                continue;
+            };
+            let becomes_move = !copy.is_move
+                && is_disk_full(error)
+                && again.last().is_none_or(|before| before.is_move)
+                && self.unacked.spend(copy.message.size());
+            copy.is_move |= becomes_move;
+            if again.is_empty() {
+                line.pause = if becomes_move { Duration::ZERO } else { *pause };
+                line.is_full =
+                    error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
+                line.awaited
+                    .get_or_insert_with(|| self.link.queues.marks.set(queue, Mark::Awaited));
+                // It may never be stored, and the jobs that it follows must go back while they still can.
+                if !becomes_move && *self.link.queues.stopping.borrow() {
+                    self.publishes.lose(copy.number);
+                }
+            }
+            if now - since >= PATIENCE {
+                line.blocked.get_or_insert_with(|| self.link.block(&error.message));
+            }
+            again.push(copy);
+        }
+        if again.is_empty() {
+            if line.awaited.is_some() {
+                self.link.queues.touch(queue);
+            }
+            line = Line { copies: line.copies, ..Line::default() };
+        }
+        again.into_iter().rev().for_each(|copy| line.copies.push_front(copy));
+        if !line.copies.is_empty() {
+            self.lines.all.insert(queue.clone(), line);
+            self.lines.startable.push_back(queue.clone());
+        }
+        failure.map_or(Ok(()), |error| Err(error.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_publish_with_a_confirm_is_ever_given_up() {
+        let refused = |reason| {
+            let refusal = Some(Refusal { reason, retry_after: Duration::from_secs(5) });
+            Err(Error { refusal, ..Error::starting() })
+        };
+        let unknown = || Err(Fault::Unknown("a write failed".into()).into());
+        for (result, has_confirm, seconds, expected) in [
+            (refused("disk"), true, 59, Verdict::TryAgain(PATIENCE)),
+            (refused("disk"), true, 60, Verdict::Nack),
+            (refused("queue_full"), true, 1, Verdict::Nack),
+            (refused("queue_full"), false, 9_999, Verdict::TryAgain(PATIENCE)),
+            (Err(Error::starting()), true, 59, Verdict::TryAgain(FAILOVER_PAUSE)),
+            (Err(Error::starting()), true, 60, Verdict::Nack),
+            (Ok(false), false, 0, Verdict::Dropped),
+            (unknown(), true, 0, Verdict::Nack),
+            (unknown(), false, 9_999, Verdict::TryAgain(PATIENCE)),
+            (Err(Fault::Invalid("no key".into()).into()), false, 0, Verdict::Fail),
+        ] {
+            assert_eq!(
+                verdict(&result, has_confirm, Duration::from_secs(seconds)),
+                expected,
+                "{result:?}"
+            );
+        }
+    }
+}
