@@ -3,6 +3,8 @@
 # lapin, and those of clusters, which need an optimised program.
 #
 #   scripts/check-amqp.sh PROGRAM
+#   scripts/check-amqp.sh PROGRAM differential    random programs beside RabbitMQ (micromamba); SEEDS=0:2000 runs more than 50
+#   scripts/check-amqp.sh PROGRAM partitions      bindings that change while nodes are cut off or paused (root)
 #
 # Needs python3 3.11 or later, openssl, and at first the registries of pip and cargo. The tests of full disks need root.
 # shellcheck source=../tools/testkit/shell/testkit.sh
@@ -18,6 +20,27 @@ install_clients() {
         mkdir "$VENV/kombu" && tar -xf "$VENV"/kombu-*.tar.gz -C "$VENV/kombu" --strip-components 1 --wildcards '*/t/*'
 }
 install_once "$VENV" "$VENV $(cksum <"$LIST")" install_clients || fail "the packages of $LIST need python3-venv, and pip's registry"
+
+cd "$ROOT/amqp/tests"
+case ${2:-} in
+differential)
+    if conda_tools rabbitmq rabbitmq-server=4.2; then
+        "$VENV/bin/python" -W ignore -m unittest differential
+    else
+        skipped "AMQP beside RabbitMQ: it needs micromamba, and conda-forge"
+    fi
+    exit
+    ;;
+partitions)
+    if unshare --net --mount ip link add hub type bridge; then
+        PYTHONPATH+=:$ROOT/tools/clusterlab/brokers timeout 900 unshare --net --mount "$VENV/bin/python" -W ignore -m unittest partitions
+    else
+        skipped "AMQP through partitions: it needs network namespaces"
+    fi
+    exit
+    ;;
+?*) fail "expected differential or partitions, not $2" ;;
+esac
 
 # The tests in lapin's package, in a crate of their own, with the versions that the benchmark uses.
 readonly LAPIN=$TOOLS/lapin BENCH=$ROOT/benches/brokers
@@ -38,7 +61,6 @@ export CARGO_PROFILE_DEV_DEBUG=false
 
 # The tests mostly wait, so their files run side by side.
 declare -A running=()
-cd "$ROOT/amqp/tests"
 for file in test_*.py; do
     [[ -n ${PLIMSOLL_FULL:-} || $file != test_cluster* ]] || continue
     timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" >"$SCRATCH/$file.log" 2>&1 &
