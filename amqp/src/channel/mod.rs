@@ -368,6 +368,9 @@ impl Channel {
 
 impl Drop for Channel {
     fn drop(&mut self) {
+        // Queues in memory have no lease that would bring back what was acknowledged after a lost publish.
+        self.publishes.lose(0);
+        self.release_acks();
         self.link.channels.fetch_sub(1, Relaxed);
         let waiting = self.waiting.iter().filter(|command| matches!(command, Command::Publish(..)));
         let messages = waiting.count() + self.publishes.len();

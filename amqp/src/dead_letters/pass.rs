@@ -120,7 +120,12 @@ pub(super) async fn run(
             let content = match queues.own.message(name, dead.seq).await {
                 Ok(view) => Ok(view.message.content),
                 Err(error) if is_passing(&error) && dead.reason != DeadReason::Unreadable => {
-                    return Err(error);
+                    if !queues.service.leads(name) {
+                        return Err(error);
+                    }
+                    // One damaged letter holds up no other.
+                    pass.waits.get_or_insert_with(|| (dead.seq.0, error.to_string()));
+                    continue;
                 }
                 Err(error) => Err(format!("a dead message cannot be read: {error}")),
             };
