@@ -5,10 +5,12 @@ use broker_tests::common::{declare, disk, message, name, on_disk};
 use futures_util::StreamExt;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{NothingPersisted, Seeded, SimFileSystem};
+use plimsoll::{LogName, LogOptions, Node, Offset};
 use plimsoll_broker::api::{Band, NewMessage};
 use plimsoll_broker::broker::{Broker, BrokerOptions};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 const QUEUE: &str = "/data/logs/broker/queue/0000000000000001";
@@ -155,4 +157,28 @@ async fn q1_no_end_of_a_first_start_leaves_a_directory_that_is_refused() {
         .collect()
         .await;
     assert!(wrong.is_empty(), "{calls} calls: {wrong:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_snapshot_that_a_failed_write_left_unfinished_prevents_no_later_start() {
+    let fs = disk(12);
+    Broker::start(small(&fs.process())).await.unwrap().stop().await;
+    fs.process_death();
+    let node = Node::builder("/data").options(small(&fs).node);
+    let node = node.file_system(Arc::new(fs.process())).open().unwrap();
+    let events = LogName::new("broker/events/01").unwrap();
+    // As after a failed write, the log goes on in a second file.
+    node.open_log(&events, LogOptions::default()).unwrap().truncate_from(Offset(1)).unwrap();
+    node.close().unwrap();
+    fs.process_death();
+
+    let broker = Broker::start(small(&fs.process())).await.unwrap();
+    declare(&broker, &name("jobs")).await;
+    let large = message(&"x".repeat(40_000));
+    broker.publish(&name("jobs"), vec![large]).await.unwrap().remove(0).unwrap();
+    let left = fs.fork();
+    left.process_death();
+    let again = Broker::start(small(&left.process())).await.unwrap();
+    assert_eq!(again.list(None, 1)[0].counts.ready, 1);
+    tokio::join!(broker.stop(), again.stop());
 }

@@ -136,7 +136,8 @@ pub(crate) fn load(
     {
         return Err(LoadError::Said(why));
     }
-    if let Some(from) = unfinished {
+    // The first one stays, because the next start would take an empty log for a lost one.
+    if let Some(from) = unfinished.filter(|from| *from > Offset::ZERO) {
         drop_unfinished(&events, from.max(high_water.end_of(&events)))?;
     }
     let mut unmoved = Unmoved::new(young.is_used());
