@@ -23,6 +23,7 @@ ALLOWED = {
     "`basic.qos` applies to new consumers": "it is set when a channel opens",
     "`x-max-length` counts ready messages": "such a queue is only read without acks",
     "a dead letter with a new routing key still shows its `CC`": "only the keys in x-death are compared",
+    "`x-death` omits a routing key that was once in `BCC`": "such keys are not compared",
     "up to 255 priorities": "queues have 4",
 }
 STEPS, TTL_MS = 30, 40
@@ -33,8 +34,9 @@ WORK, QUEUES, EXCHANGES = ["a", "b", "c"], ["a", "b", "c", "wait", "short"], ["x
 def shown(method, properties, body):
     headers = dict(properties.headers or {})
     deaths = [{name: value for name, value in death.items() if name != "time"} for death in headers.pop("x-death", [])]
-    if deaths:
+    for death in deaths:
         headers.pop("CC", None)
+        death["routing-keys"] = [key for key in death["routing-keys"] if key not in headers["blind"]]
     return body, method.exchange, method.routing_key, method.redelivered, properties.priority, properties.expiration, headers, deaths
 
 
@@ -216,7 +218,7 @@ class Program:
         # Elsewhere its end would race with a consumer.
         expiration = "5" if key.endswith("wait") and not exchange and not copies else "600000"
         properties = pika.BasicProperties(priority=self.pick(None, 1, 2, 7), expiration=self.pick(None, expiration))
-        properties.headers = {"n": self.pick(1, 2), "t": self.pick("u", "v")} | copies
+        properties.headers = {"n": self.pick(1, 2), "t": self.pick("u", "v"), "blind": copies.get("BCC", [])} | copies
         self.both(who, "basic_publish", exchange, key, str(len(self.lines)), properties, self.chance(0.3))
 
     def expire(self, who):

@@ -144,9 +144,6 @@ impl Channel {
             self.link.caller.check(Operation::Declare, Some(&name))?;
             // A queue that has ended with its node must not get the binding.
             self.link.queues.exists(&name, false).await?;
-            if self.exchange(&self.link.name(&source)?).is_some() {
-                self.link.check_owner(&name)?;
-            }
             Destination::Queue(name)
         };
         let modes = ["all", "any", "all-with-x", "any-with-x"].map(Some);
@@ -161,6 +158,18 @@ impl Channel {
             key,
             arguments: arguments(&table)?,
         };
+        if let Destination::Queue(name) = &binding.destination
+            && let Err(locked) = self.link.check_owner(name)
+        {
+            // As in RabbitMQ, what is missing counts before who owns the queue.
+            return match is_bound {
+                true if self.exchange(&binding.source).is_none() => Err(no_exchange(&source)),
+                false if !self.link.queues.own.routing(false)?.bindings.contains(&binding) => {
+                    Ok(())
+                }
+                _ => Err(locked),
+            };
+        }
         let change = if is_bound { Change::Bind(binding) } else { Change::Unbind(binding) };
         Ok(self.link.caller.change_routing(change).await?)
     }
