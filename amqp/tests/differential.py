@@ -179,11 +179,13 @@ class Program:
         """Waits until both brokers have come to rest in the same state."""
         end = time.monotonic() + DEADLINE_SECONDS
         while True:
-            is_busy, theirs, ours = self.is_busy(), self.state(1), self.state(0)
-            if not is_busy and ours == theirs and ours[0].get(self.prefix + "wait", 404) in (404, (0, 0)):
+            until(lambda: not self.is_busy())
+            theirs, ours = self.state(1), self.state(0)
+            if ours == theirs and ours[0].get(self.prefix + "wait", 404) in (404, (0, 0)):
                 break
             if time.monotonic() > end:
-                self.case.assertEqual((ours, bool(is_busy)), (theirs, False), "Plimsoll's state, then RabbitMQ's")
+                self.case.assertEqual(ours, theirs, "Plimsoll's state, then RabbitMQ's")
+                self.case.fail("neither broker lets its messages expire")
             time.sleep(0.01)
         for name in self.dead:
             self.case.played["dead letters that stay"] += 1

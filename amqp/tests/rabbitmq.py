@@ -31,7 +31,7 @@ def start(case):
         "RABBITMQ_DIST_PORT": str(nodes),
         "ERL_EPMD_ADDRESS": "127.0.0.1",
         "ERL_EPMD_PORT": str(mapper),
-        "ERL_FLAGS": "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
+        "ERL_FLAGS": "+S 1 -start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
     }
     for program, awaited in [("epmd", mapper), ("rabbitmq-server", port)]:
         process = case.enterContext(subprocess.Popen([program], env=environment, stdout=subprocess.DEVNULL, process_group=0))
