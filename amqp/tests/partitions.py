@@ -12,12 +12,17 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 import pika
-from faults import cut_off, cut_one_link, stop
+from faults import cut_off, part, stop
 from hosts import enter_hub
 from lab import Lab
 from testkit import until
 
 QUEUES = [f"q{nth}" for nth in range(9)]
+
+
+async def cut_one_link(lab, host, lasting):
+    """Not the one to the node that binds: a node that cannot reach the cluster's leader refuses clients."""
+    await part([(host, lab.hosts[lab.hosts.index(host) - 2])], lasting)
 
 
 class Partitions(unittest.TestCase):
