@@ -1,4 +1,5 @@
-//! One replica misses a backlog, because its disk is full. It then stands in for each of the other two in turn.
+//! One replica misses a backlog, because its disk is full. It then stands in for each of the other two in turn, or a second full
+//! one stands in for it.
 
 use super::service::shard_of;
 use super::storm::hold_full;
@@ -59,6 +60,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
     chance.shuffle(&mut nodes);
     let [full, first, second] = nodes[..] else { panic!("a shard has three replicas") };
     fill(QUEUE, EARLY).await;
+    let (mut count, mut acknowledged) = (EARLY + MISSED, BTreeSet::new());
     hold_full(&[full], 0, async {
         wait::millis(1_500).await;
         let mut client = client(BALANCER);
@@ -73,7 +75,7 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             })
             .await;
         }
-        let mut count = EARLY + MISSED;
+
         if chance.u8(..4) == 0 {
             first.stop().await;
         } else {
@@ -90,8 +92,10 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
                 tokio::join!(client.publish(QUEUE, &last), crash).0,
                 Answer::Done(_)
             ));
+            // A leader takes this before it misses the crashed node, whose unwritten messages are then not the last ones.
+            count += usize::from(matches!(client.publish(QUEUE, &last).await, Answer::Done(_)));
         }
-        let mut acknowledged = BTreeSet::new();
+
         work(&mut acknowledged, EARLY / 2, None).await;
         let rest = count - acknowledged.len();
         work(&mut BTreeSet::new(), rest, Some(&"x".repeat(900))).await;
@@ -113,15 +117,46 @@ pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
             leave(full, chance).await;
             full.start();
         }
+        if chance.bool() {
+            outrun().await;
+            let stand_in = async {
+                first.start();
+                leave(full, chance).await;
+                let more = acknowledged.len() + 1;
+                work(&mut acknowledged, more, None).await;
+                if chance.bool() {
+                    leave(first, chance).await;
+                    first.start();
+                }
+                // Each of the two lacks messages, and gets them from the other when space returns.
+                leave(second, chance).await;
+                full.start();
+            };
+            first.disk.fill(0);
+            return hold_full(&[first], 0, stand_in).await;
+        }
         // Now the full replica has the longest log, and only the other one has the messages.
         leave(second, chance).await;
         first.start();
         work(&mut acknowledged, count, None).await;
-
-        second.start();
     })
     .await;
+    work(&mut acknowledged, count, None).await;
+    second.start();
     stall(cluster, shard).await;
+}
+
+/// Writes so many entries that a full replica which is away needs a snapshot.
+async fn outrun() {
+    let (mut client, lease) = (client(BALANCER), Duration::from_secs(5));
+    let ask = Receive { lease: Some(lease), ..Receive::now(32) };
+    wait::millis(10_000).await;
+    let receive = async || done(client.receive(QUEUE, &ask).await);
+    let held = receipts(&until("the retries are delivered", 30, receive).await.0);
+    for _ in 0..300 {
+        let extend = async || done(client.extend(QUEUE, &held, lease).await);
+        until("an extend works with a full replica", 30, extend).await;
+    }
 }
 
 /// The catalogue takes the reserve of a full node too, whichever node is asked.
