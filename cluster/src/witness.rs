@@ -8,14 +8,12 @@ use crate::wire;
 use std::collections::BTreeMap;
 
 /// What a copy that has no room would lack after a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortfall {
     /// Nothing, if it keeps the entries whose data it cannot write.
     Unwritten,
-    /// Data that it never had.
+    /// Data of entries that it has not applied.
     Missing,
-    /// Also data that it has confirmed.
-    Confirmed,
 }
 
 /// How a copy takes a snapshot.
@@ -78,11 +76,13 @@ impl Witnesses {
     }
 
     /// How a copy that lacks data may take a snapshot, once it is listed with that. A majority has committed the snapshot without it,
-    /// and has all the data unless one of them is a witness too.
-    pub(crate) fn allow(&self, copy: CopyId, shortfall: Shortfall) -> Option<Taking> {
-        match self.all.keys().all(|witness| *witness == copy) {
-            true => Some(Taking::FreesEntries),
-            false => (shortfall < Shortfall::Confirmed).then_some(Taking::KeepsEntries),
+    /// and has all the data unless one of them is a witness too. Such a one lacks only data up to its own snapshot, so this copy first
+    /// applies those entries, and keeps them.
+    pub(crate) fn allow(&self, copy: CopyId, applied: u64) -> Option<Taking> {
+        let others = self.all.iter().filter(|(witness, _)| **witness != copy);
+        match others.map(|(_, at)| at.index).max() {
+            None => Some(Taking::FreesEntries),
+            Some(index) => (index <= applied).then_some(Taking::KeepsEntries),
         }
     }
 }
@@ -90,6 +90,16 @@ impl Witnesses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_second_witness_keeps_what_the_first_may_lack() {
+        let [first, second] = [1, 2].map(|node| CopyId::of_meta(crate::id::NodeId(node)));
+        let all = [(first, Position { index: 9, term: 1 })].into();
+        let listed = Witnesses { all, ..Witnesses::default() };
+        assert_eq!(listed.allow(first, 3), Some(Taking::FreesEntries));
+        assert_eq!(listed.allow(second, 8), None);
+        assert_eq!(listed.allow(second, 9), Some(Taking::KeepsEntries));
+    }
 
     #[test]
     fn an_unreadable_list_is_not_replaced() {

@@ -54,14 +54,10 @@ impl Group {
         {
             return None;
         }
-        let unapplied = self.store().cached(applied + 1).into_iter().flatten();
-        let unapplied = Vec::from_iter(
-            unapplied.filter(|entry| !entry.is_change).map(|entry| entry.data.clone()),
-        );
-        let taking = match machine.shortfall(&unapplied)? {
+        let taking = match machine.shortfall()? {
             Shortfall::Unwritten => return Some(Taking::KeepsEntries),
             _ if !self.witnesses.are_supported => return None,
-            shortfall => self.witnesses.allow(self.me, shortfall)?,
+            Shortfall::Missing => self.witnesses.allow(self.me, applied)?,
         };
         let is_listed =
             self.witnesses.all.get(&self.me).is_some_and(|at| at.index >= snapshot.at.index);

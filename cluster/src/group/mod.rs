@@ -72,10 +72,9 @@ pub trait Machine {
         true
     }
 
-    /// If only a lack of room keeps [`Machine::prepare`] from ending: what it would lack. It gets the entries that its copy has
-    /// confirmed and not applied.
+    /// If only a lack of room keeps [`Machine::prepare`] from ending: what it would lack.
     #[doc(hidden)]
-    fn shortfall(&self, _unapplied: &[Bytes]) -> Option<Shortfall> {
+    fn shortfall(&self) -> Option<Shortfall> {
         None
     }
 

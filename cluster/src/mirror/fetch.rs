@@ -86,7 +86,10 @@ fn answer(mirror: &Arc<Mirror>, ask: &Ask) -> Result<Answer, String> {
             op::put_record(&mut records, millis, record);
             offset.0
         };
-        match reader.next_with(put).map_err(failed)? {
+        // Another copy may have the rest, and lack these.
+        let read =
+            reader.next_with(put).or_else(|why| if next > first { Ok(None) } else { Err(why) });
+        match read.map_err(failed)? {
             Some(offset) if offset == next => next += 1,
             Some(_) => {
                 return Err(format!("{} has a gap from a repair; empty its queue", ask.name));

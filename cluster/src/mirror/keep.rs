@@ -1,7 +1,7 @@
 //! Makes a copy's engine logs follow its entries: frees, deletes and writes, in rounds.
 
 use super::files::Local;
-use super::logs::{List, Name};
+use super::logs::{Held, List, Name};
 use super::{Mirror, State, lock};
 use plimsoll::Offset;
 use plimsoll::clock::{Clock, SystemClock};
@@ -101,9 +101,10 @@ impl Mirror {
             // One that only waits to be fetched needs no entries.
             let held = again.keys().filter_map(|name| {
                 let held = state.logs.as_ref()?.all.get(name)?;
-                (held.tail_bytes > 0 || !held.has_gap(state.written_to(name))).then_some(held)
+                (held.unwritten_bytes() > 0 || !held.has_gap(state.written_to(name)))
+                    .then_some(held)
             });
-            state.refused = held.map(|held| held.tail_bytes).reduce(|sum, bytes| sum + bytes);
+            state.refused = held.map(Held::unwritten_bytes).reduce(|sum, bytes| sum + bytes);
             state.written = state.written.max(applied);
         }
         if let Some(logs) = &mut state.logs {
@@ -165,6 +166,16 @@ impl Mirror {
         let written = state.written_to(name);
         if held.has_gap(written) {
             self.fetch.notify_one();
+            // No other copy that is alive may have those before the gap.
+            let first = written.max(held.floor);
+            let records = Vec::from_iter(held.tail_from(first).cloned());
+            drop(state);
+            if !records.is_empty() {
+                self.finish(
+                    name,
+                    self.stage(name, &self.local_for(name, first)?, first, &records)?,
+                )?;
+            }
             return Ok(None);
         }
         let start = held.tail_start();

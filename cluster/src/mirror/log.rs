@@ -321,7 +321,7 @@ impl Reader {
             return Err(ReadError::Gone { wanted, next: Offset(held.floor) });
         } else if self.position > held.end {
             return Err(ReadError::Beyond { wanted, end: Offset(held.end) });
-        } else if self.position >= held.tail_start() {
+        } else if self.position == held.end || held.tail_from(self.position).next().is_some() {
             let records: Vec<_> =
                 held.tail_from(self.position).take(Self::AT_ONCE).cloned().collect();
             self.source = Source::Memory(records.into_iter());

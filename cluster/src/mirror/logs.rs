@@ -46,6 +46,8 @@ pub(super) struct Held {
     /// The records just before `end` that were not written to an engine log yet.
     tail: VecDeque<Record>,
     pub(super) tail_bytes: u64,
+    /// Unwritten records before a gap, which a snapshot on a full disk has left. Each run is the tail that the log had then.
+    earlier: Vec<Self>,
     /// It is in [`Logs::changed`].
     is_changed: bool,
 }
@@ -55,10 +57,27 @@ impl Held {
         self.end - self.tail.len() as u64
     }
 
-    /// The records in memory from an offset on; none if it is before them.
+    /// Bytes of all records in memory.
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.tail_bytes + self.earlier.iter().map(|run| run.tail_bytes).sum::<u64>()
+    }
+
+    /// The records in memory from an offset on, up to a gap; none if that one is not among them.
     pub(super) fn tail_from(&self, offset: u64) -> impl Iterator<Item = &Record> {
-        let nth = offset.checked_sub(self.tail_start()).and_then(|nth| usize::try_from(nth).ok());
-        self.tail.range(nth.unwrap_or(usize::MAX).min(self.tail.len())..)
+        let run = self.earlier.iter().find(|run| offset < run.end).unwrap_or(self);
+        let nth = offset.checked_sub(run.tail_start()).and_then(|nth| usize::try_from(nth).ok());
+        run.tail.range(nth.unwrap_or(usize::MAX).min(run.tail.len())..)
+    }
+
+    /// Moves the end without the records in between. An earlier end belongs to another log of this name.
+    fn skip_to(&mut self, end: u64) {
+        if end != self.end {
+            let mut run = std::mem::replace(self, Self { end, ..Self::default() });
+            if run.end < end {
+                self.earlier = std::mem::take(&mut run.earlier);
+                self.earlier.push(run);
+            }
+        }
     }
 
     fn append(&mut self, records: Vec<Record>) {
@@ -69,6 +88,10 @@ impl Held {
 
     /// Drops records from memory.
     pub(super) fn forget_before(&mut self, offset: u64) {
+        self.earlier.retain_mut(|run| {
+            run.forget_before(offset);
+            !run.tail.is_empty()
+        });
         while self.tail_start() < offset
             && let Some(record) = self.tail.pop_front()
         {
@@ -178,14 +201,12 @@ impl Logs {
         Ok(())
     }
 
-    /// Takes records from entries before the snapshot, as far as they reach the end of their log and are not `written` to it.
+    /// Takes records from entries before the snapshot, as far as they are not `written` to their log.
     pub(super) fn recover(&mut self, entries: &[Bytes], written: impl Fn(&str) -> u64) {
         let mut found = BTreeMap::<Bytes, Held>::new();
         for (name, first, records) in appends(entries) {
             let held = found.entry(name).or_default();
-            if held.end != first {
-                *held = Held { end: first, ..Held::default() };
-            }
+            held.skip_to(first);
             held.append(records);
         }
         self.take_tails(|name| found.remove(name.as_bytes()), written);
@@ -198,38 +219,23 @@ impl Logs {
         written: impl Fn(&str) -> u64,
     ) -> bool {
         for (name, held) in &mut self.all {
-            if let Some(found) = found(name).filter(|of| of.end == held.end) {
-                (held.tail, held.tail_bytes) = (found.tail, found.tail_bytes);
+            if let Some(mut found) = found(name) {
+                found.skip_to(held.end);
+                *held = Held { floor: held.floor, is_changed: held.is_changed, ..found };
                 held.forget_before(held.floor.max(written(name)));
             }
         }
-        self.all.values().any(|held| held.tail_bytes > 0)
+        self.all.values().any(|held| held.unwritten_bytes() > 0)
     }
 
     /// What would be lacking after a snapshot, if the engine logs lack these ends of its ranges.
-    pub(super) fn shortfall(
-        &self,
-        lacking: &[(Name, Range<u64>)],
-        unapplied: &[Bytes],
-    ) -> Shortfall {
-        let mut confirmed = BTreeMap::new();
-        for (name, first, records) in appends(unapplied) {
-            confirmed.entry(name).or_insert(first..first).end = first + records.len() as u64;
-        }
-        let of_log = |(name, lacking): &(Name, Range<u64>)| {
-            let overlaps = |of: &Range<u64>| of.start.max(lacking.start) < of.end.min(lacking.end);
-            let tail = self.all.get(name).map_or(0..0, |held| held.tail_start()..held.end);
-            // Memory holds only the end of a log.
-            let stays = tail.end == lacking.end;
-            if !stays && overlaps(&tail) || confirmed.get(name.as_bytes()).is_some_and(overlaps) {
-                Shortfall::Confirmed
-            } else if stays && tail.start <= lacking.start {
-                Shortfall::Unwritten
-            } else {
-                Shortfall::Missing
-            }
+    pub(super) fn shortfall(&self, lacking: &[(Name, Range<u64>)]) -> Shortfall {
+        let is_in_memory = |(name, range): &(Name, Range<u64>)| {
+            self.all
+                .get(name)
+                .is_some_and(|of| of.end == range.end && of.tail_start() <= range.start)
         };
-        lacking.iter().map(of_log).max().unwrap_or(Shortfall::Unwritten)
+        if lacking.iter().all(is_in_memory) { Shortfall::Unwritten } else { Shortfall::Missing }
     }
 
     /// The logs that have changed since the last [`Logs::take_changed`].

@@ -459,14 +459,13 @@ impl Machine for Replica {
         is_ready
     }
 
-    fn shortfall(&self, unapplied: &[Bytes]) -> Option<Shortfall> {
+    fn shortfall(&self) -> Option<Shortfall> {
         let is_short = self.mirror.as_ref()?.is_at(Level::Hard);
         let (mirror, state) =
             self.current().filter(|(_, state)| is_short && state.fetch_trouble.is_some())?;
         let (logs, (_, lacking)) = (state.logs.as_ref()?, state.lacking());
         let is_small = |(name, _): &(Name, _)| (mirror.layout.is_small)(name);
-        (state.target.is_some() && !lacking.iter().any(is_small))
-            .then(|| logs.shortfall(&lacking, unapplied))
+        (state.target.is_some() && !lacking.iter().any(is_small)).then(|| logs.shortfall(&lacking))
     }
 
     fn lacks_data(&self) -> bool {

@@ -128,34 +128,34 @@ fn passing_over_records_must_save_more_than_the_file_that_is_lost() {
 }
 
 #[test]
-fn only_the_sole_witness_gives_up_records_that_it_has_confirmed() {
-    use crate::witness::{Taking::*, Witnesses};
+fn unwritten_records_outlast_snapshots_that_leave_gaps() {
     let append = |first| {
-        let (mut entry, records) = (vec![op::NOTHING], (0..5).map(|_| (0, NewRecord::new(b"x"))));
+        let records = (0..5_u32).map(|nth| (first + u64::from(nth), NewRecord::new(b"x")));
+        let mut entry = vec![op::NOTHING];
         op::put_append(&mut entry, &LogName::new("a").unwrap(), first, records);
         Bytes::from(entry)
     };
+    let snapshot = |range| Logs::new(List { version: 1, logs: [("a".to_owned(), range)].into() });
     // Records 10 to 15 are only in its Raft log.
-    let mut logs = Logs::new(List { version: 1, logs: [("a".to_owned(), 0..10)].into() });
-    logs.apply(2, append(10), |_| ()).unwrap();
-    let [me, other] = [1, 2].map(|node| CopyId { node: NodeId(node), since: 1 });
-    let listed =
-        |copy| Witnesses { all: [(copy, Position::default())].into(), ..Witnesses::default() };
-    for (lacking, unapplied, shortfall, beside_another) in [
-        (10..15, vec![], Shortfall::Unwritten, Some(KeepsEntries)),
-        (10..15, vec![append(15)], Shortfall::Unwritten, Some(KeepsEntries)),
-        (5..15, vec![], Shortfall::Missing, Some(KeepsEntries)),
-        (15..30, vec![], Shortfall::Missing, Some(KeepsEntries)),
-        (20..30, vec![append(15)], Shortfall::Missing, Some(KeepsEntries)),
-        (14..30, vec![], Shortfall::Confirmed, None),
-        (19..30, vec![append(15)], Shortfall::Confirmed, None),
-    ] {
-        assert_eq!(
-            logs.shortfall(&[("a".into(), lacking.clone())], &unapplied),
-            shortfall,
-            "{lacking:?}"
-        );
-        assert_eq!(listed(other).allow(me, shortfall), beside_another);
-        assert_eq!(listed(me).allow(me, shortfall), Some(FreesEntries));
+    let mut old = snapshot(0..10);
+    old.apply(2, append(10), |_| ()).unwrap();
+    assert_eq!(old.shortfall(&[("a".into(), 10..15)]), Shortfall::Unwritten);
+    for lacking in [5..15, 14..30, 15..30] {
+        assert_eq!(old.shortfall(&[("a".into(), lacking)]), Shortfall::Missing);
+    }
+    let (mut next, mut running, mut started) =
+        (snapshot(0..20), snapshot(12..30), snapshot(12..30));
+    assert!(next.take_tails(|name| old.all.remove(name), |_| 10));
+    next.apply(3, append(20), |_| ()).unwrap();
+    assert!(running.take_tails(|name| next.all.remove(name), |_| 10));
+    started.recover(&[append(10), append(20)], |_| 10);
+    for mut logs in [running, started] {
+        let held = logs.all.get_mut("a").unwrap();
+        let kept =
+            (0..31).filter(|at| held.tail_from(*at).next().is_some_and(|of| of.millis == *at));
+        assert_eq!(Vec::from_iter(kept), [12, 13, 14, 20, 21, 22, 23, 24]);
+        assert_eq!(held.tail_from(12).count(), 3);
+        held.forget_before(25);
+        assert_eq!(held.unwritten_bytes(), 0);
     }
 }
