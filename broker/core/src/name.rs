@@ -79,7 +79,7 @@ pub struct ConsumerName(Arc<str>);
 impl ConsumerName {
     /// The name travels with each receive and each delivery, also between nodes of different versions.
     pub(crate) fn is_amqp(&self) -> bool {
-        self.0.starts_with("amqp ")
+        self.0.starts_with("amqp ") && self.0.contains(" channel ")
     }
 
     /// Checks a name.

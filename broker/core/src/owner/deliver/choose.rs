@@ -192,9 +192,9 @@ impl Deliveries {
         if paid == 0 {
             return Err(NoMessages::Storage);
         }
-        // AMQP's consumers take turns, so a burst is shared among those that wait.
-        let sharing = receivers.filter(|_| is_amqp(ask)).map(|of| of.waiting().max(1) as u64);
-        let share = sharing.map_or(u64::MAX, |among| counts.ready.div_ceil(among));
+        let share = receivers.filter(|_| is_amqp(ask)).map_or(u64::MAX, |of| {
+            of.throughput.share(shard.time.boot_ms(), counts.ready, counts.in_flight, of.waiting())
+        });
         let most = cap.min(node).min(own).min(paid).min(share);
         Ok(ask.max.min(usize::try_from(most).unwrap_or(usize::MAX)))
     }

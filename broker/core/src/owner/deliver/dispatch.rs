@@ -114,6 +114,7 @@ impl Deliveries {
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let at = shard.time.stamp();
+        own.receivers.throughput.add(at.boot_ms, chosen.len() as u64);
         let mut items = Vec::with_capacity(chosen.len());
         let mut delivered = Vec::with_capacity(chosen.len());
         let mut expiries = Vec::with_capacity(chosen.len());

@@ -16,6 +16,7 @@ mod read;
 mod receivers;
 mod retry;
 mod settle;
+mod share;
 
 pub(super) use control::pause;
 pub(super) use dispatch::ends_in;

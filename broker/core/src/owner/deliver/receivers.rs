@@ -1,6 +1,7 @@
 //! A queue's receivers: those that wait, who has asked lately, and what was read for them beside the order of arrival.
 
 use super::prefetch::Windows;
+use super::share::Throughput;
 use super::{Deliveries, Sink};
 use crate::api::{Consumer, Declaration, Fault, QueueId, Receive, Seq};
 use crate::event::DeliveryId;
@@ -57,6 +58,7 @@ pub(super) struct Receivers {
     /// Messages whose turn has come are being read.
     pub(super) promoting: bool,
     pub(super) windows: Windows,
+    pub(super) throughput: Throughput,
 }
 
 impl Receivers {
