@@ -163,6 +163,7 @@ pub(crate) async fn serve(
         owned: Default::default(),
         failed: Default::default(),
         blocks: Default::default(),
+        allowance: Default::default(),
     });
     lock(&link.queues.links).insert(link.number, Arc::downgrade(&link));
     let (from, to) = tokio::io::split(io);

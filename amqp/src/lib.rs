@@ -1,5 +1,6 @@
 //! AMQP 0-9-1, with RabbitMQ's extensions. It reaches queues only through the [service](plimsoll_broker_core::service).
 
+mod allowance;
 mod arguments;
 mod channel;
 mod closes;

@@ -1,5 +1,6 @@
 //! What the channels of one connection share.
 
+use crate::allowance::Allowance;
 use crate::exception::{Exception, LOCKED, NOT_FOUND};
 use crate::output::Output;
 use crate::pool::{Pool, Taken, Tenant};
@@ -49,6 +50,7 @@ pub(crate) struct Link {
     pub(crate) is_reserved: bool,
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
+    pub(crate) allowance: Mutex<Allowance>,
     /// Its exclusive queues. One that has expired may have left its name to another connection.
     pub(crate) owned: Mutex<BTreeSet<QueueName>>,
     /// The broker has closed the connection.

@@ -2,8 +2,10 @@
 
 import contextlib
 import signal
+import socket
 
 import pika
+import test_losses
 import test_messages
 import test_operators
 import test_routing
@@ -128,6 +130,31 @@ class Nodes(Cluster):
         paused.resume()
         pump(owner, lambda: cancelled)
         self.assertEqual([of.method.consumer_tag for of in cancelled], ["missed"])
+
+    def test_a_node_that_is_behind_does_not_delete_an_exchange_that_is_in_use(self):
+        for nth, node in enumerate(self.nodes):
+            behind, other = (self.channel(port=self.ports[of]) for of in (nth, nth - 1))
+            other.exchange_declare(f"x{nth}", "fanout")
+            node.program.pause()
+            behind._impl.exchange_delete(f"x{nth}", if_unused=True, callback=lambda _: self.fail("it was deleted"))
+            behind.connection.process_data_events(0)
+            other.exchange_bind("amq.fanout", f"x{nth}")
+            node.program.resume()
+            with self.refused(406, "has bindings"):
+                pump(behind, lambda: False)
+
+    def test_a_job_in_memory_returns_when_the_publish_before_its_ack_is_given_up(self):
+        channel, worker = self.channel(port=self.ports[0]), self.connect(port=self.ports[0]).channel()
+        channel.queue_declare("jobs", auto_delete=True)
+        channel.queue_declare("full", arguments=test_losses.FULL)
+        for queue in ("jobs", "full"):
+            self.fill(channel, queue, 1)
+        tag = take(worker, "jobs")[0].delivery_tag
+        worker.basic_publish("", "full", b"")
+        worker.basic_ack(tag)
+        pump(worker, self.is_blocked)
+        worker.connection._impl._transport._sock.shutdown(socket.SHUT_RDWR)
+        until(lambda: drain(channel, "jobs") == [b"0"], LONG)
 
     def test_a_node_without_a_majority_sends_its_clients_away_and_a_restart_ends_its_queues(self):
         channel = self.channel("kept", port=self.ports[0])

@@ -1,5 +1,6 @@
 """Ordinary patterns in which a confirmed message could get lost."""
 
+import os
 import signal
 import socket
 import time
@@ -19,6 +20,10 @@ class Order(Case):
         channel.basic_qos(prefetch_count=2)
         channel.basic_consume(source, lambda of, got, _, body: (of.basic_publish("", target, body), of.basic_ack(got.delivery_tag)))
         return channel
+
+    def reach_level_hard(self):
+        self.broker.ask("PATCH", "limits", disk={"soft": {"share": "98%"}, "hard": {"share": "97%"}})
+        until(lambda: self.queue("done", "/explain")["publish"] and self.broker.ask("GET", "node")["level"] == "hard")
 
     def test_an_ack_waits_for_the_publish_before_it_and_other_channels_go_on(self):
         channel = self.channel("jobs", "other")
@@ -65,12 +70,48 @@ class Order(Case):
         channel = self.channel("jobs", "done")
         channel.queue_declare("next", arguments=letters_to("done", ttl=1))
         self.fill(channel, "jobs", 20)
-        self.broker.ask("PATCH", "limits", disk={"soft": {"share": "98%"}, "hard": {"share": "97%"}})
-        until(lambda: self.queue("done", "/explain")["publish"] and self.broker.ask("GET", "node")["level"] == "hard")
+        self.reach_level_hard()
         self.connect().channel().basic_publish("", "done", b"new")
         self.addCleanup(self.broker.program.close)
         pump(self.forward("jobs", "next"), lambda: self.queue("done")["messages"]["ready"] == 20 and self.is_blocked())
         self.assertEqual(drain(channel, "done"), [b"%d" % nth for nth in range(20)])
+
+    def test_a_worker_may_publish_on_a_second_channel_at_level_hard(self):
+        self.use_small_disk()
+        worker = self.channel("jobs", "done")
+        self.fill(worker, "jobs", 20)
+        self.reach_level_hard()
+        second = worker.connection.channel()
+        second.confirm_delivery()
+        for _ in range(20):
+            tag = take(worker, "jobs")[0].delivery_tag
+            second.basic_publish("", "done", bytes(3_000))
+            worker.basic_ack(tag)
+        self.addCleanup(self.broker.program.close)
+        worker.connection.channel().basic_publish("", "done", bytes(3_000))
+        pump(worker, self.is_blocked)
+        self.assertEqual(len(drain(worker, "done")), 20)
+
+    def test_at_zero_bytes_a_worker_that_publishes_keeps_its_job_and_others_go_on(self):
+        self.use_small_disk()
+        channel = self.channel("jobs", "done", "other")
+        for queue in ("jobs", "other"):
+            self.fill(channel, queue, 20)
+        filler = self.enterContext(open(self.broker.directory / "data" / "filler", "wb", buffering=0))
+
+        def is_full():
+            free = os.fstatvfs(filler.fileno())
+            filler.write(bytes(free.f_bavail * free.f_frsize))
+            return self.broker.ask("GET", "node")["level"] == "reserve"
+
+        until(is_full)
+        pump(self.forward("jobs", "done"), lambda: is_full() and self.is_blocked())
+        self.assertIn("publish refused", str(self.broker.ask("GET", "amqp/connections")))
+        self.assertEqual(len(drain(channel, "other")), 20)
+        self.restart(signal.SIGTERM)
+        filler.truncate(0)
+        pump(self.forward("jobs", "done"), lambda: self.queue("done")["messages"]["ready"] == 20)
+        self.assertEqual(drain(self.channel(), "done"), [b"%d" % nth for nth in range(20)])
 
 
 class Deletion(Case):
@@ -178,6 +219,23 @@ class Drops(Case):
         for body in (b"0", b"1", b"2", b"3"):
             channel.basic_publish("", "a", body)
             self.assertEqual(take(channel, "rest")[2], body)
+
+    def test_a_damaged_letter_holds_up_no_other(self):
+        channel = self.channel()
+        channel.queue_declare("full", arguments=FULL)
+        channel.queue_declare("a", arguments=letters_to("full") | {"x-max-priority": 2})
+        self.fill(channel, "full", 1)
+        for priority, body in enumerate([b"to be damaged", b"whole"]):
+            channel.basic_publish("", "a", body, BasicProperties(priority=priority))
+            channel.basic_reject(take(channel, "a")[0].delivery_tag, requeue=False)
+        self.restart(signal.SIGTERM)
+        for path in filter(os.path.isfile, (self.broker.directory / "data" / "logs").rglob("*")):
+            with path.open("r+b") as file:
+                if (at := file.read().find(b"to be damaged")) >= 0:
+                    os.pwrite(file.fileno(), b"?", at)
+        self.broker.ask("PATCH", "queue/full", max_messages=0)
+        channel = self.channel()
+        self.assertEqual([take(channel, "full")[2] for _ in range(2)], [b"0", b"whole"])
 
     def test_what_a_client_asks_to_drop_is_counted_by_reason(self):
         channel = self.channel()

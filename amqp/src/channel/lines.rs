@@ -3,6 +3,7 @@
 use super::{Channel, Done};
 use crate::exception::{Exception, is_disk_full, is_no_queue, is_passing};
 use crate::link::{Blocked, Link, PATIENCE};
+use crate::lock;
 use crate::marks::{Mark, Marked};
 use crate::queues::{BEHIND, Target};
 use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage};
@@ -203,7 +204,10 @@ impl Channel {
             let becomes_move = !copy.is_move
                 && is_disk_full(error)
                 && again.last().is_none_or(|before| before.is_move)
-                && self.unacked.spend(copy.message.size());
+                && self
+                    .unacked
+                    .allowance
+                    .spend(&mut lock(&self.link.allowance), copy.message.size());
             copy.is_move |= becomes_move;
             if again.is_empty() {
                 line.pause = if becomes_move { Duration::ZERO } else { *pause };

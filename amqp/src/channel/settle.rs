@@ -1,7 +1,9 @@
 //! Deliveries that wait for their acks.
 
 use super::{Channel, Done, RETRY, RETRY_MAX};
+use crate::allowance::Allowance;
 use crate::exception::{Exception, PRECONDITION, is_passing};
+use crate::lock;
 use crate::memory::{Item, Memory};
 use crate::nodes::Settlement;
 use crate::wire::Outcome;
@@ -52,9 +54,7 @@ pub(super) struct Unacked {
     by_tag: BTreeMap<u64, Delivery>,
     /// Acks and rejections, each with the number of the last publish before it.
     deferred: VecDeque<(u64, Delivery, Outcome)>,
-    /// The allowances of all deliveries, and how much of them publishes have used.
-    allowance: u64,
-    spent: u64,
+    pub(super) allowance: Allowance,
     /// Receipts that wait for the request under way, so that many share the next one.
     outbox: Outbox,
     failing_since: Option<Instant>,
@@ -87,13 +87,6 @@ impl Unacked {
         self.by_tag.values().chain(self.deferred.iter().map(|(_, delivery, _)| delivery))
     }
 
-    /// Whether so many more bytes may be published in the place of deliveries.
-    pub(super) const fn spend(&mut self, bytes: u64) -> bool {
-        let is_allowed = self.spent + bytes <= self.allowance;
-        self.spent += if is_allowed { bytes } else { 0 };
-        is_allowed
-    }
-
     /// Gives back a delivery that no client has got.
     pub(super) fn unsent(&mut self, origin: Origin, receipt: String) {
         post(&mut self.outbox, origin, Settlement::Unsent, receipt);
@@ -112,7 +105,8 @@ impl Channel {
     /// Gives a delivery the next tag.
     pub(super) fn hold(&mut self, delivery: Delivery) {
         self.unacked.count += 1;
-        self.unacked.allowance += delivery.allowance;
+        self.unacked.allowance.hold(delivery.allowance);
+        lock(&self.link.allowance).hold(delivery.allowance);
         self.unacked.by_tag.insert(self.unacked.count, delivery);
         self.tick_later();
     }
@@ -221,10 +215,8 @@ impl Channel {
         Delivery { claim, consumer, allowance, .. }: Delivery,
         outcome: Outcome,
     ) {
-        self.unacked.allowance -= allowance;
-        if outcome == Outcome::Ack {
-            self.unacked.spent = self.unacked.spent.saturating_sub(allowance);
-        }
+        self.unacked.allowance.release(allowance, outcome == Outcome::Ack);
+        lock(&self.link.allowance).release(allowance, outcome == Outcome::Ack);
         consumer.into_iter().for_each(|id| self.consumers.release(id));
         let verb = match outcome {
             Outcome::Ack => Verb::Ack,

@@ -444,7 +444,7 @@ fn admitted(
                 permit
             }
             Decision::Refuse(limited) if admitted.is_empty() => {
-                return Admitted::Refuse(limited.into());
+                return Admitted::Refuse(refusal(limited));
             }
             Decision::Refuse(_) => {
                 let is_of = |(index, _): &(usize, u64)| job.messages[*index].band() == band;
@@ -459,6 +459,12 @@ fn admitted(
     }
     job.permits = admitted.into_iter().map(|(band, _, permit)| (band, permit)).collect_tree();
     Admitted::Delay(longest)
+}
+
+/// To its client, a message that replaces another is a publish too.
+fn refusal(mut limited: plimsoll::Limited) -> Fault {
+    limited.class = WriteClass::Publish;
+    limited.into()
 }
 
 /// The log of the band, if it is there and takes appends now. `None` if it must be waited for.
@@ -489,7 +495,7 @@ fn log_for(
         None => {
             // A directory needs space too, where none is left for publishes.
             if let Decision::Refuse(limited) = shard.journal.log().admit(class, 1) {
-                return Some(Err(limited.into()));
+                return Some(Err(refusal(limited)));
             }
             None
         }
