@@ -36,6 +36,8 @@ pub use crate::owner::{Handoff, Received, ShardLog};
 pub use cluster::parse_question;
 
 pub use cluster::ClusterOptions;
+#[cfg(test)]
+pub(crate) use cluster::NodeMethod;
 pub(crate) use cluster::{CatchingUp, Cluster, Route, Section};
 pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 pub use options::BrokerOptions;

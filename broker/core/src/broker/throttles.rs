@@ -1,6 +1,6 @@
 //! Throttles: declared, held and looked at. The grantor knows their counts, and the owners know what waits.
 
-use super::cluster::lending::{LENDER, Lending, Question, waits_for};
+use super::cluster::lending::{LENDER, Lending, ask, waits_for};
 use super::{Broker, Received, check_receipts, declare, in_time};
 use crate::api::{
     ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, NoMessages,
@@ -94,7 +94,7 @@ impl Broker {
             lending.gathered(throttle, Instant::now() + SHARD_WAIT).await?;
             let bucket = lending.lender().ledger.bucket_id(throttle, key);
             let shards = cluster.shards_of_throttle(throttle).await.into_iter();
-            let held = shards.map(|shard| cluster.keep_asking(shard, Question::Hold(bucket, time)));
+            let held = shards.map(|shard| cluster.keep_asking(shard, ask::Hold(bucket, time)));
             let held: Result<(), Fault> = join_all(held).await.into_iter().collect();
             held.map_err(|fault| match fault {
                 Fault::Unavailable(why) => Fault::Unknown(why),
@@ -279,7 +279,7 @@ impl Broker {
         }
         let (until, select) = (Instant::now() + SHARD_WAIT, &select);
         let ask = |(shard, queues)| async move {
-            let asked = cluster.ask_shard(shard, Question::Waiting(queues, select.clone()), until);
+            let asked = cluster.ask_shard(shard, ask::Waiting(queues, select.clone()), until);
             asked.await.map_err(|_| shard)
         };
         let answers: Vec<Result<Vec<Waiting>, u8>> = join_all(shards.into_iter().map(ask)).await;
@@ -313,7 +313,7 @@ impl Broker {
                     );
                 }
             };
-            let question = Question::Bucket(throttle.clone(), key);
+            let question = ask::Bucket(throttle.clone(), key);
             match cluster.ask_shard(LENDER, question, Instant::now() + SHARD_WAIT).await {
                 Ok(view) => explained(&throttle, &BucketView { waiting: messages, ..view }),
                 Err(why) => Waits {

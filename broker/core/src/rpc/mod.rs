@@ -2,12 +2,14 @@
 
 mod client;
 mod frame;
+mod method;
 mod server;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use client::{Call, Client, Failed, Reply};
 pub(crate) use frame::{PACKET_MAX, Packet, parse_frames};
+pub(crate) use method::{Method, methods};
 pub(crate) use server::{Guard, Responder, serve};
 
 use futures_util::future::BoxFuture;

@@ -1,6 +1,6 @@
 //! What the server for AMQP tells operators through the service.
 
-use super::peers::{AMQP_CONNECTIONS, AMQP_CONSUMERS};
+use super::methods;
 use super::{Caller, Error, Operation, Service};
 use crate::api::AttentionItem;
 use crate::name::QueueName;
@@ -157,7 +157,7 @@ impl Caller {
     pub async fn amqp_connections(&self, max: usize) -> Result<AmqpConnections, Error> {
         self.check(Operation::ShowNode, None)?;
         let mut all = self.service.amqp_connections();
-        for more in self.peers_say::<AmqpConnections>(AMQP_CONNECTIONS).await {
+        for (_, more) in self.peers_say::<methods::AmqpConnections>().await {
             (all.enabled, all.total) = (all.enabled || more.enabled, all.total + more.total);
             all.connections.extend(more.connections);
         }
@@ -169,10 +169,10 @@ impl Caller {
     /// How many consume each queue over AMQP, as far as the token covers them.
     pub async fn amqp_consumers(&self) -> BTreeMap<QueueName, u64> {
         let mut all = self.service.amqp_consumers();
-        let others = self.peers_say::<BTreeMap<QueueName, u64>>(AMQP_CONSUMERS).await;
+        let others = self.peers_say::<methods::AmqpConsumers>().await;
         others
             .into_iter()
-            .flatten()
+            .flat_map(|(_, of)| of)
             .for_each(|(name, count)| *all.entry(name).or_default() += count);
         all.retain(|name, _| self.grant().covers(name.as_str()));
         all

@@ -1,12 +1,12 @@
 //! Backups and restores. The node that is asked collects a backup from all nodes.
 
 use super::caller::Local;
-use super::{Caller, Error, IfMatch, Operation};
+use super::{Caller, Error, IfMatch, Operation, methods};
 use crate::api::Fault;
 use crate::backup::{self, End, Failed, Hash, Record};
 use crate::broker::backup::{Question, Reply, failed};
 use crate::broker::{RestoreNeeds, RestorePart, restore};
-use crate::rpc::{Lane, Packet, Peer};
+use crate::rpc::{Lane, Method, Packet, Peer};
 use crate::task::spawn_blocking;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,7 +15,6 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(super) const METHOD: &str = "backup";
 /// How often all nodes hear that a backup goes on.
 const GO_ON_EVERY: Duration = Duration::from_secs(5);
 /// How long a node may take for a question.
@@ -39,10 +38,10 @@ pub struct Backup {
 
 /// Answers another node.
 pub(super) async fn serve(caller: &Caller, mut call: Packet) -> io::Result<Packet> {
-    let (id, question): (String, Question) = call.take_json()?;
+    let (id, question) = methods::Backup::take_request(&mut call)?;
     caller.check(Operation::Administer, None).map_err(io::Error::other)?;
     let reply = caller.broker().ask_backup(&id, question).await;
-    let mut packet = Packet::of(&reply);
+    let mut packet = methods::Backup::reply(&reply);
     packet.push(reply.map(|reply| reply.records).unwrap_or_default());
     Ok(packet)
 }
@@ -56,8 +55,8 @@ async fn ask(
     let Some((peer, cluster)) = node.zip(caller.broker().cluster()) else {
         return caller.broker().ask_backup(id, question).await;
     };
-    let mut packet = caller.packet(METHOD, None);
-    packet.push_json(&(id, question));
+    let mut packet = caller.packet(methods::Backup::NAME, None);
+    methods::Backup::put_request(&mut packet, &(id.to_owned(), question));
     let lost = |why: &dyn std::fmt::Display| failed(format_args!("node {}: {why}", peer.node));
     let called = timeout(ANSWER_MAX, cluster.rpc.call(peer, Lane::Other, packet)).await;
     let mut packet = match called.map_err(|_| lost(&"it does not answer"))? {
@@ -66,7 +65,7 @@ async fn ask(
             return Err(lost(&why));
         }
     };
-    let reply: Result<Reply, Failed> = packet.take_json().map_err(|why| lost(&why))?;
+    let reply = methods::Backup::take_reply(&mut packet).map_err(|why| lost(&why))?;
     Ok(Reply { records: packet.take().map_err(|why| lost(&why))?, ..reply? })
 }
 

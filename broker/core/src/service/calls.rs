@@ -5,7 +5,7 @@
 //! `as` gives the name in the RPC, where that differs.
 
 use super::forward::{Effect, Target};
-use super::serve::reply;
+use super::serve::unless_deposed;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
@@ -34,7 +34,7 @@ macro_rules! calls {
                         let arguments = |packet: &mut Packet| packet.push_json(&($(&$argument,)*));
                         let method = ([$(stringify!($rpc),)? stringify!($method)][0], Effect::$effect);
                         if let Some(mut reply) = self.forward(target, method, &arguments).await? {
-                            return reply.result();
+                            return reply.result(Packet::take_json);
                         }
                     }
                     if planted!("calls_hang") {
@@ -45,6 +45,9 @@ macro_rules! calls {
             }
         )+}
 
+        #[cfg(test)]
+        pub(super) const NAMES: &[&str] = &[$([$(stringify!($rpc),)? stringify!($method)][0],)+];
+
         /// Does a call that another node has forwarded. Fails before it begins if the call cannot be read.
         pub(super) async fn serve(
             caller: &Caller,
@@ -54,7 +57,7 @@ macro_rules! calls {
         ) -> io::Result<Packet> {
             $(if method == [$(stringify!($rpc),)? stringify!($method)][0].as_bytes() {
                 let ($($argument,)*) = packet.take_json()?;
-                return reply(caller.$method(name, $($argument),*).await);
+                return Ok(Packet::of(&unless_deposed(caller.$method(name, $($argument),*).await)?));
             })+
             Err(io::Error::other("it runs an earlier version, which lacks this operation"))
         }

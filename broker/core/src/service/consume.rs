@@ -2,14 +2,15 @@
 
 use super::caller::Local;
 use super::forward::{Effect, Forwarded, REPLACED, Target};
-use super::serve::reply;
+use super::methods;
+use super::serve::unless_deposed;
 use super::{Caller, Error, ErrorKind, Operation};
 use crate::api::{
     Declaration, Delivered, HoldScope, NoMessages, RETRY_DELAY_MAX, Receive, Settled, Verb, bounds,
 };
 use crate::broker::{Credit, Handoff, Received};
 use crate::name::QueueName;
-use crate::rpc::{Guard, Packet};
+use crate::rpc::{Guard, Method, Packet};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::future::poll_fn;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 /// Deliveries between nodes. Their payloads follow as parts of their own.
 #[derive(Serialize, Deserialize)]
-struct Deliveries {
+pub(super) struct Deliveries {
     messages: Vec<Delivered>,
     why: Option<NoMessages>,
     ends_in: Option<Duration>,
@@ -37,15 +38,17 @@ impl Caller {
     ) -> BoxFuture<'a, Result<Received, Error>> {
         Box::pin(async move {
             self.check(Operation::Consume, Some(queue))?;
-            let target = Target::Queue(queue);
+            let (target, request) = (Target::Queue(queue), (ask, declaration));
             if !self.is_local(target) {
-                let arguments = |packet: &mut Packet| packet.push_json(&(&ask, &declaration));
-                let forward = self.forward(target, ("receive", Effect::Receive), &arguments);
+                let arguments =
+                    |packet: &mut Packet| methods::Receive::put_request(packet, &request);
+                let forward =
+                    self.forward(target, (methods::Receive::NAME, Effect::Receive), &arguments);
                 if let Some(mut reply) = Box::pin(forward).await? {
                     return reply.deliveries();
                 }
             }
-            let local = self.local(queue);
+            let (local, (ask, declaration)) = (self.local(queue), request);
             local.check_throttles(declaration.as_ref())?;
             self.until_ended(local.receive(ask, None, declaration.map(Arc::new))).await
         })
@@ -56,7 +59,7 @@ impl Caller {
         let Received { mut messages, why, ends_in, hand_off: mut handoff } = received;
         let take = |of: &mut Delivered| std::mem::take(&mut of.message.content.payload);
         let payloads: Vec<_> = messages.iter_mut().map(take).collect();
-        let mut packet = Packet::of(&Ok::<_, Error>(Deliveries { messages, why, ends_in }));
+        let mut packet = methods::Receive::reply(&Ok(Deliveries { messages, why, ends_in }));
         payloads.into_iter().for_each(|payload| packet.push(payload));
         let hold = self.hold_response(packet.size()).await?;
         if !poll_fn(|context| handoff.poll_allowed(context)).await {
@@ -77,7 +80,8 @@ impl Caller {
 
 impl Forwarded {
     pub(super) fn deliveries(&mut self) -> Result<Received, Error> {
-        let Deliveries { mut messages, why, ends_in } = self.result()?;
+        let Deliveries { mut messages, why, ends_in } =
+            self.result(methods::Receive::take_reply)?;
         for Delivered { message, .. } in &mut messages {
             message.content.payload = self.packet.take().map_err(|why| self.unreadable(&why))?;
         }
@@ -91,10 +95,10 @@ pub(super) async fn serve(
     queue: &QueueName,
     mut call: Packet,
 ) -> io::Result<(Packet, Option<Guard>)> {
-    let (ask, declaration) = call.take_json()?;
+    let (ask, declaration) = methods::Receive::take_request(&mut call)?;
     match async { caller.pack(caller.receive(queue, ask, declaration).await?).await }.await {
         Ok((packet, guard)) => Ok((packet, Some(guard))),
-        Err(error) => Ok((reply::<()>(Err(error))?, None)),
+        Err(error) => Ok((methods::Receive::reply(&unless_deposed(Err(error))?), None)),
     }
 }
 

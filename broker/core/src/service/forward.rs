@@ -7,7 +7,6 @@ use crate::broker::{Cluster, Route};
 use crate::name::QueueName;
 use crate::rpc::{self, Failed, Lane, PACKET_MAX, Packet, Peer, Reply};
 use crate::task::{Boxed, boxed};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::io;
@@ -84,8 +83,11 @@ pub(super) struct Forwarded {
 
 impl Forwarded {
     /// The first part of each reply.
-    pub(super) fn result<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
-        self.packet.take_json().map_err(|why| self.unreadable(&why))?
+    pub(super) fn result<T>(
+        &mut self,
+        take: fn(&mut Packet) -> io::Result<Result<T, Error>>,
+    ) -> Result<T, Error> {
+        take(&mut self.packet).map_err(|why| self.unreadable(&why))?
     }
 
     pub(super) fn unreadable(&self, why: &io::Error) -> Error {

@@ -4,7 +4,7 @@ pub use super::forward::Target;
 pub use plimsoll_cluster::net::{Guest, Visit};
 
 use super::forward::{REPLACED, RETRY, not_taken, unanswered};
-use super::{Bill, Caller, Error, ErrorKind, Service, peers};
+use super::{Bill, Caller, Error, ErrorKind, Service, methods::ClientMethod};
 use crate::broker::{Cluster, Route};
 use crate::rpc::Peer;
 use base64::Engine;
@@ -58,7 +58,7 @@ pub fn take_connections(service: &Service) -> Option<mpsc::Receiver<Guest>> {
 
 /// Answers what they ask below `/node/`, as JSON.
 pub async fn answer(service: &Arc<Service>, question: &str) -> io::Result<Bytes> {
-    service.answer_peer(question).await?.take()
+    service.answer_peer(question.as_bytes()).await?.take()
 }
 
 /// The caller of a request that such a node has forwarded.
@@ -153,9 +153,9 @@ impl Caller {
         peer: &Peer,
         method: &str,
     ) -> Option<Bytes> {
-        let path = match method {
-            peers::ATTENTION => "/api/v1/attention".to_owned(),
-            peers::THROTTLES => "/api/v1/throttle".to_owned(),
+        let path = match ClientMethod::named(method.as_bytes()) {
+            Some(ClientMethod::Attention) => "/api/v1/attention".to_owned(),
+            Some(ClientMethod::Throttles) => "/api/v1/throttle".to_owned(),
             _ => format!("/node/{method}"),
         };
         cluster.get_legacy(peer, &path, &format!("{IDENTITY}: {}", identity(self))).await

@@ -25,6 +25,7 @@ mod lists;
 mod lobby;
 mod login;
 mod messages;
+mod methods;
 mod metrics;
 mod nodes;
 mod pace;

@@ -1,16 +1,14 @@
 //! What the server for AMQP needs of a cluster. It has state of its own on each node, and the nodes ask each other about that.
 
 use super::forward::{not_taken, unanswered};
-use super::{Error, Service};
+use super::{Error, Service, methods};
 use crate::broker::Cluster;
 use crate::name::QueueName;
-use crate::rpc::{Failed, Lane, Packet};
+use crate::rpc::{Failed, Lane, Method, Packet};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-
-pub(super) const METHOD: &str = "amqp";
 
 impl Service {
     /// In a cluster, waits until this node has a majority.
@@ -69,7 +67,7 @@ impl Service {
         let call = async {
             let peer = cluster.peers().into_iter().find(|peer| peer.node == node);
             let peer = peer.ok_or_else(|| not_taken(node, "this node does not reach it"))?;
-            let mut packet = self.own_caller().packet(METHOD, None);
+            let mut packet = self.own_caller().packet(methods::Amqp::NAME, None);
             packet.push(question);
             match cluster.rpc.call(&peer, Lane::Other, packet).await {
                 Ok(mut reply) => reply.take().map_err(|why| unanswered(node, &why.to_string())),

@@ -2,11 +2,12 @@
 
 use super::amqp::AMQP_LOST;
 use super::lately::{CONNECTIONS, RATE_LIMITED, Refusing};
+use super::methods::{self, StatusMethod};
 use super::{Caller, Service};
 use crate::activity::Figures;
 use crate::api::{AttentionItem, ThrottleView};
-use crate::broker::{Broker, CatchingUp, ClusterView};
-use crate::rpc::{Lane, Packet, Peer};
+use crate::broker::{Broker, ClusterView};
+use crate::rpc::{Lane, Method, Packet, Peer};
 use crate::task::{Boxed, boxed, spawn_blocking};
 use crate::tree::CollectTree;
 use bytes::Bytes;
@@ -24,76 +25,75 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A survey is reused for this long for each queue beyond the first hundred.
 const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(500);
 
-/// The methods that are asked of every node. Each has no arguments, and replies with one part.
-pub(super) const FIGURES: &str = "figures";
-pub(super) const CATCHING_UP: &str = "catching-up";
-pub(super) const CATCH_UP: &str = "catch-up";
-pub(super) const ATTENTION: &str = "attention";
-pub(super) const AMQP_CONNECTIONS: &str = "amqp-connections";
-pub(super) const AMQP_CONSUMERS: &str = "amqp-consumers";
-const REFUSALS: &str = "refusals";
-const OUT_OF_SPACE: &str = "out-of-space";
-pub(super) const THROTTLES: &str = "throttles";
-
 /// The last survey of all nodes, and until when it is used.
 pub(super) type LastSurvey = tokio::sync::Mutex<Option<(Arc<[Figures]>, Instant)>>;
 
-/// The reply to [`ATTENTION`] or [`THROTTLES`].
+/// A node's alerts, or its throttles.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Lists {
+pub(super) struct Lists {
     items: Vec<AttentionItem>,
     throttles: Vec<ThrottleView>,
 }
 
-fn read<T: DeserializeOwned + Default>((_, json): &(u32, Bytes)) -> T {
-    serde_json::from_slice(json).unwrap_or_default()
+/// A node whose reply cannot be read counts as one that has not answered.
+fn read<M: Method<Reply: DeserializeOwned>>(
+    (node, json): &(u32, Bytes),
+) -> Option<(u32, M::Reply)> {
+    let reply = serde_json::from_slice(json).inspect_err(|why| {
+        tracing::error!(node, call = M::NAME, ?why, "the reply of another node cannot be read");
+    });
+    Some((*node, reply.ok()?))
 }
 
-/// Answers another node.
-pub(super) async fn serve(caller: &Caller, method: &[u8]) -> io::Result<Packet> {
-    match std::str::from_utf8(method).unwrap_or_default() {
-        ATTENTION => {
-            let items = caller.attention().await.map_err(io::Error::other)?;
-            Ok(Packet::of(&Lists { items, ..Lists::default() }))
-        }
-        THROTTLES => {
-            let throttles = caller.throttles().await.map_err(io::Error::other)?;
-            Ok(Packet::of(&Lists { throttles, ..Lists::default() }))
-        }
-        method => caller.service.answer_peer(method).await,
-    }
+pub(super) async fn serve_attention(caller: &Caller) -> io::Result<Packet> {
+    let items = caller.attention().await.map_err(io::Error::other)?;
+    Ok(methods::Attention::reply(&Lists { items, ..Lists::default() }))
+}
+
+pub(super) async fn serve_throttles(caller: &Caller) -> io::Result<Packet> {
+    let throttles = caller.throttles().await.map_err(io::Error::other)?;
+    Ok(methods::Throttles::reply(&Lists { throttles, ..Lists::default() }))
 }
 
 impl Service {
     /// What does not depend on who asks.
     pub(super) fn answer_peer<'a>(
         self: &'a Arc<Self>,
-        method: &'a str,
+        method: &'a [u8],
     ) -> Boxed<'a, io::Result<Packet>> {
         boxed(async move {
-            match (method, self.broker.cluster()) {
-                (FIGURES, _) => {
+            let known = StatusMethod::named(method).zip(self.broker.cluster());
+            let (method, cluster) =
+                known.ok_or_else(|| io::Error::other("this node knows no such question"))?;
+            Ok(match method {
+                StatusMethod::Figures => {
                     let (all, service) = (self.broker.survey().await, Arc::clone(self));
                     let own = move || {
-                        Packet::of(&Vec::from_iter(
-                            all.iter().filter(|of| leads(&service.broker, of)),
-                        ))
+                        let own = all.iter().filter(|of| leads(&service.broker, of));
+                        methods::Figures::reply(&own.cloned().collect())
                     };
-                    Ok(spawn_blocking(own).await?)
+                    spawn_blocking(own).await?
                 }
-                (REFUSALS, _) => Ok(Packet::of(&self.refusals())),
-                (OUT_OF_SPACE, _) => Ok(Packet::of(&self.broker.shards_out_of_space())),
-                (AMQP_CONNECTIONS, _) => Ok(Packet::of(&self.amqp_connections())),
-                (AMQP_CONSUMERS, _) => Ok(Packet::of(&self.amqp_consumers())),
-                (CATCHING_UP, Some(cluster)) => Ok(Packet::of(&cluster.catching_up().await)),
-                (CATCH_UP, _) => {
+                StatusMethod::Refusals => methods::Refusals::reply(&self.refusals()),
+                StatusMethod::OutOfSpace => {
+                    methods::OutOfSpace::reply(&self.broker.shards_out_of_space())
+                }
+                StatusMethod::AmqpConnections => {
+                    methods::AmqpConnections::reply(&self.amqp_connections())
+                }
+                StatusMethod::AmqpConsumers => {
+                    methods::AmqpConsumers::reply(&self.amqp_consumers())
+                }
+                StatusMethod::CatchingUp => {
+                    methods::CatchingUp::reply(&cluster.catching_up().await)
+                }
+                StatusMethod::CatchUp => {
                     self.broker.catch_up().await.map_err(io::Error::other)?;
                     self.broker.follow_live_changes().await;
-                    Ok(Packet::of(&()))
+                    methods::CatchUp::reply(&())
                 }
-                _ => Err(io::Error::other("this node knows no such question")),
-            }
+            })
         })
     }
 }
@@ -121,28 +121,28 @@ impl Caller {
         })
     }
 
-    pub(super) async fn peers_say<T: DeserializeOwned + Default>(
+    pub(super) async fn peers_say<M: Method<Reply: DeserializeOwned>>(
         &self,
-        method: &'static str,
-    ) -> Vec<T> {
-        self.ask_peers(method).await.iter().map(read).collect()
+    ) -> Vec<(u32, M::Reply)> {
+        self.ask_peers(M::NAME).await.iter().filter_map(read::<M>).collect()
     }
 
     /// So a client that goes to another node next finds there what it has just changed.
     pub(super) async fn let_peers_catch_up(&self) {
-        self.ask_peers(CATCH_UP).await;
+        self.ask_peers(methods::CatchUp::NAME).await;
     }
 
-    async fn peers_lists(&self, method: &'static str) -> Vec<Lists> {
+    async fn peers_lists<M: Method<Reply = Lists>>(&self) -> Vec<(u32, Lists)> {
         match self.is_remote {
             true => Vec::new(),
-            false => self.peers_say(method).await,
+            false => self.peers_say::<M>().await,
         }
     }
 
     /// Only what is about their queues and their publishers.
     pub(super) async fn peers_attention(&self) -> Vec<AttentionItem> {
-        let all = self.peers_lists(ATTENTION).await.into_iter().flat_map(|of| of.items);
+        let all =
+            self.peers_lists::<methods::Attention>().await.into_iter().flat_map(|(_, of)| of.items);
         all.filter(|item| {
             item.queue.is_some() || [CONNECTIONS, RATE_LIMITED, AMQP_LOST].contains(&item.reason)
         })
@@ -152,14 +152,19 @@ impl Caller {
     /// Those of all nodes: any of them may refuse a publish before the queue's leader hears of it.
     pub(super) fn refusals(&self) -> Boxed<'_, Vec<Refusing>> {
         boxed(async move {
-            let (others, mut all) = (self.ask_peers(REFUSALS).await, self.service.refusals());
-            all.extend(others.iter().flat_map(read::<Vec<Refusing>>));
+            let (others, mut all) =
+                (self.peers_say::<methods::Refusals>().await, self.service.refusals());
+            all.extend(others.into_iter().flat_map(|(_, of)| of));
             all
         })
     }
 
     pub(super) async fn peers_throttles(&self) -> Vec<ThrottleView> {
-        self.peers_lists(THROTTLES).await.into_iter().flat_map(|of| of.throttles).collect()
+        self.peers_lists::<methods::Throttles>()
+            .await
+            .into_iter()
+            .flat_map(|(_, of)| of.throttles)
+            .collect()
     }
 
     /// All queues by name, each as its leader sees it.
@@ -173,9 +178,11 @@ impl Caller {
                 return Arc::clone(all);
             }
             let (begun, service) = (Instant::now(), Arc::clone(&self.service));
-            let (own, others) = tokio::join!(self.broker().survey(), self.ask_peers(FIGURES));
+            let (own, others) =
+                tokio::join!(self.broker().survey(), self.ask_peers(methods::Figures::NAME));
             let merge = move || {
-                let told = others.iter().flat_map(read::<Vec<Figures>>);
+                let told =
+                    others.iter().filter_map(read::<methods::Figures>).flat_map(|(_, of)| of);
                 let mut told: BTreeMap<_, _> =
                     told.map(|of| (of.summary.name.clone(), of)).collect_tree();
                 let best = |own: &Figures| match told.remove(&own.summary.name) {
@@ -198,17 +205,17 @@ impl Caller {
         let (mut view, own, others, full) = tokio::join!(
             self.broker().cluster_view(),
             cluster.catching_up(),
-            self.ask_peers(CATCHING_UP),
-            self.ask_peers(OUT_OF_SPACE)
+            self.peers_say::<methods::CatchingUp>(),
+            self.peers_say::<methods::OutOfSpace>()
         );
-        let full = full.iter().flat_map(read::<Vec<u8>>).chain(self.broker().shards_out_of_space());
+        let full =
+            full.into_iter().flat_map(|(_, of)| of).chain(self.broker().shards_out_of_space());
         for shard in full {
             view.mark_unserved(shard.into(), "its owner delivers nothing for lack of space");
         }
         // Heartbeats show that only after three seconds, and an operator may stop the next node by then.
         view.mark_silent(|node| node != cluster.node() && others.iter().all(|of| of.0 != node));
-        let others = others.iter().map(|of| (of.0, read::<Vec<(u32, CatchingUp)>>(of)));
-        for (node, all) in others.chain([(cluster.node(), own)]) {
+        for (node, all) in others.into_iter().chain([(cluster.node(), own)]) {
             for (shard, news) in all {
                 let shards = view.shards.iter_mut().filter(|of| of.shard == shard);
                 let copies = shards.flat_map(|of| &mut of.copies).filter(|copy| copy.node == node);
@@ -216,5 +223,16 @@ impl Caller {
             }
         }
         view
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_reply_is_not_taken_for_an_empty_one() {
+        assert_eq!(read::<methods::OutOfSpace>(&(2, "[]".into())), Some((2, Vec::new())));
+        assert_eq!(read::<methods::OutOfSpace>(&(2, "[1,".into())), None);
     }
 }

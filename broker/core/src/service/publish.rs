@@ -2,13 +2,14 @@
 
 use super::forward::{Effect, Target};
 use super::intake::{SMALL, Ticket};
-use super::serve::reply;
+use super::methods::Publish;
+use super::serve::unless_deposed;
 use super::{BudgetPart, Caller, Error, ErrorKind, Hold, Operation, RateBudget, Refusal};
 use crate::access::network_of;
 use crate::api::{Fault, NewMessage, PublishAnswer, Published};
 use crate::name::QueueName;
 use crate::rates::{Payer, Reserved, Surface, Usage, Who};
-use crate::rpc::Packet;
+use crate::rpc::{Method, Packet};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plimsoll::WriteClass;
@@ -22,9 +23,6 @@ const UNKNOWN_LEN: u64 = 64 << 10;
 
 /// What became of one message.
 pub type PublishResult = Result<Published, Error>;
-
-/// What a leader replies.
-type Reply = (Result<Vec<PublishResult>, Error>, Option<Box<RateBudget>>);
 
 /// What the publishes of one request cost. Each node charges for the queues that it leads.
 #[derive(Debug)]
@@ -203,21 +201,21 @@ impl Caller {
         &self,
         bill: &Bill,
         queue: &QueueName,
-        messages: &mut [NewMessage],
+        messages: &mut Vec<NewMessage>,
     ) -> Result<Option<Vec<PublishResult>>, Error> {
         let payloads: Vec<Bytes> =
             messages.iter_mut().map(|message| std::mem::take(&mut message.payload)).collect();
         let arguments = |packet: &mut Packet| {
             bill.is_forwarded.store(true, Relaxed);
-            packet.push_json(&messages);
+            Publish::put_request(packet, messages);
             payloads.iter().for_each(|payload| packet.push(payload.clone()));
         };
-        let method = ("publish", Effect::Publish);
+        let method = (Publish::NAME, Effect::Publish);
         let Some(mut reply) = self.forward(Target::Queue(queue), method, &arguments).await? else {
             messages.iter_mut().zip(payloads).for_each(|(of, payload)| of.payload = payload);
             return Ok(None);
         };
-        let (results, budget): Reply = reply.result()?;
+        let (results, budget) = reply.result(Publish::take_reply)?;
         let _ = budget.map(|budget| bill.leaders.set(budget));
         results.map(Some)
     }
@@ -277,18 +275,16 @@ pub(super) async fn serve(
     mut call: Packet,
 ) -> io::Result<Packet> {
     let (service, bill, size) = (&caller.service, caller.bill(), call.size() as u64);
-    let mut messages: Vec<NewMessage> = call.take_json()?;
+    let mut messages = Publish::take_request(&mut call)?;
     for message in &mut messages {
         message.payload = call.take()?;
     }
     let mut hold = Hold::default();
     if let Err(error) = service.budget.cover(BudgetPart::Publish, &mut hold, size).await {
         service.note_refusal(Some(queue), &error);
-        return reply::<Reply>(Err(caller.conceal(error)));
+        return Ok(Publish::reply(&Err(caller.conceal(error))));
     }
     hold.attach(service.intake.count(queue.as_str(), size));
-    reply::<Reply>(match caller.publish(&bill, queue, messages, hold).await {
-        Err(error) if error.kind == ErrorKind::NotLeader => Err(error),
-        results => Ok((results, bill.budget().map(Box::new))),
-    })
+    let results = unless_deposed(caller.publish(&bill, queue, messages, hold).await)?;
+    Ok(Publish::reply(&Ok((results, bill.budget().map(Box::new)))))
 }

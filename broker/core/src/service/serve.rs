@@ -1,19 +1,19 @@
 //! Answers the calls that other nodes forward.
 
 use super::forward::{Identity, REPLACED};
+use super::methods::ClientMethod;
 use super::{Error, ErrorKind, Service, backup, calls, consume, nodes, peers, publish, subscribe};
 use crate::name::QueueName;
 use crate::rpc::{Guard, Handler, Packet, Responder};
 use futures_util::future::BoxFuture;
-use serde::Serialize;
 use std::io;
 use std::sync::Arc;
 
-/// The first part of a reply. Fails if the other node should try again.
-pub(super) fn reply<T: Serialize>(result: Result<T, Error>) -> io::Result<Packet> {
+/// Fails if the other node should try again.
+pub(super) fn unless_deposed<T>(result: Result<T, Error>) -> io::Result<Result<T, Error>> {
     match result {
         Err(error) if error.kind == ErrorKind::NotLeader => Err(io::Error::other(REPLACED)),
-        result => Ok(Packet::of(&result)),
+        result => Ok(result),
     }
 }
 
@@ -43,22 +43,21 @@ impl Service {
         let (identity, name): (Identity<'_>, Option<QueueName>) = call.take_json()?;
         let caller = self.vouched(identity);
         // Boxed, or each call would carry the largest future of all.
-        let packet = match (&method[..], &name) {
-            (method, None) if method == backup::METHOD.as_bytes() => {
-                Box::pin(backup::serve(&caller, call)).await?
+        let queue = || name.as_ref().ok_or_else(|| io::Error::other("the call names no queue"));
+        let packet = match ClientMethod::named(&method) {
+            Some(ClientMethod::Publish) => publish::serve(&caller, queue()?, call).await?,
+            Some(ClientMethod::Receive) => {
+                return Box::pin(consume::serve(&caller, queue()?, call)).await;
             }
-            (method, None) if method == nodes::METHOD.as_bytes() => {
-                nodes::serve(self, call).await?
+            Some(ClientMethod::Subscribe) => {
+                Box::pin(subscribe::serve(&caller, queue()?, call, responder)).await?
             }
-            (method, None) => Box::pin(peers::serve(&caller, method)).await?,
-            (b"publish", Some(queue)) => publish::serve(&caller, queue, call).await?,
-            (b"receive", Some(queue)) => {
-                return Box::pin(consume::serve(&caller, queue, call)).await;
-            }
-            (b"subscribe", Some(queue)) => {
-                Box::pin(subscribe::serve(&caller, queue, call, responder)).await?
-            }
-            (method, Some(name)) => calls::serve(&caller, method, name, call).await?,
+            Some(ClientMethod::Backup) => Box::pin(backup::serve(&caller, call)).await?,
+            Some(ClientMethod::Amqp) => nodes::serve(self, call).await?,
+            Some(ClientMethod::Attention) => Box::pin(peers::serve_attention(&caller)).await?,
+            Some(ClientMethod::Throttles) => Box::pin(peers::serve_throttles(&caller)).await?,
+            None if name.is_none() => self.answer_peer(&method).await?,
+            None => calls::serve(&caller, &method, queue()?, call).await?,
         };
         Ok((packet, None))
     }

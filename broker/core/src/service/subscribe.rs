@@ -1,13 +1,14 @@
 //! Push consumers. The loop runs on the queue's leader, and another node only passes its deliveries on.
 
 use super::forward::{Effect, Forwarded, REPLACED, Target};
-use super::serve::reply;
+use super::methods;
+use super::serve::unless_deposed;
 use super::subscriptions::Listed;
 use super::{Caller, Error, Operation};
 use crate::api::{CREDIT_MAX, Declaration, Fault, RECEIVE_MAX, Receive};
 use crate::broker::{Credit, Received};
 use crate::name::{ConsumerName, QueueName};
-use crate::rpc::{self, Failed, Packet, Reply, Responder};
+use crate::rpc::{self, Failed, Method, Packet, Reply, Responder};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -102,8 +103,8 @@ impl Caller {
                 let said = format!("credit is {}; 1 to {CREDIT_MAX} are allowed", request.credit);
                 return Err(Error::invalid(said));
             }
-            let arguments = |packet: &mut Packet| packet.push_json(&request);
-            let method = ("subscribe", Effect::Write);
+            let arguments = |packet: &mut Packet| methods::Subscribe::put_request(packet, &request);
+            let method = (methods::Subscribe::NAME, Effect::Write);
             if let Some(mut reply) = self.forward(Target::Queue(queue), method, &arguments).await? {
                 let first = reply.deliveries()?;
                 let ended = || io::Error::other("the subscription has no stream");
@@ -171,7 +172,11 @@ async fn pass_on(
         sink.ready().await;
         match call.next().await {
             Ok(Reply::Item(packet)) => reply.packet = packet,
-            Ok(Reply::Last(packet)) => return Forwarded { packet, ..reply }.result(),
+            Ok(Reply::Last(packet)) => {
+                reply.packet = packet;
+                let end = reply.result(methods::Subscribe::take_reply)?;
+                return end.ok_or_else(|| cut_off(reply.leader.node, "it has lost its connection"));
+            }
             Err(Failed::NotDone(why) | Failed::Unanswered(why)) => {
                 return Err(cut_off(reply.leader.node, &why));
             }
@@ -271,13 +276,15 @@ pub(super) async fn serve(
     mut call: Packet,
     responder: &Responder,
 ) -> io::Result<Packet> {
-    let (request, sink) = (call.take_json()?, Remote { caller, responder });
+    let (request, sink) =
+        (methods::Subscribe::take_request(&mut call)?, Remote { caller, responder });
     let end = match caller.subscribe(queue, request).await {
         Ok(subscription) => subscription.run(&sink).await,
         Err(error) => Some(End::Failed(error)),
     };
-    reply(match end {
+    let end = unless_deposed(match end {
         Some(End::Failed(error)) => Err(error),
         end => Ok(end),
-    })
+    })?;
+    Ok(methods::Subscribe::reply(&end))
 }

@@ -1,8 +1,13 @@
-//! Joins the [RPC](crate::rpc) to the cluster's connections.
+//! The calls that nodes make for themselves, and the connections that carry the [RPC](crate::rpc).
 
 use super::legacy::{self, Versions};
 use super::{Cluster, courier, lending, lock, reserve, tallies};
-use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder};
+use crate::api::QueueId;
+use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder, methods};
+use crate::{
+    rates,
+    reserve::{Claim, Shares},
+};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use plimsoll_cluster::id::NodeId;
@@ -12,6 +17,15 @@ use std::io;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+
+methods! { NodeMethod:
+    /// The headers and payloads of messages follow the request.
+    Transfer = "transfer", (QueueId, courier::Question) => Result<courier::Answer, courier::Failure>;
+    /// With a shard's number. Each [question](lending::ask) has its own type of reply.
+    Lending = "lending", (u8, lending::Question) => Packet;
+    Tally = "tally", rates::Cursor => rates::Tally;
+    Reserve = "reserve", () => (Vec<(u8, Claim)>, Option<Shares>);
+}
 
 #[derive(Debug)]
 pub(super) struct Dialer(pub(super) Running<Replica>, pub(super) Versions);
@@ -39,22 +53,15 @@ impl Cluster {
 
 impl Handler for Cluster {
     fn handle(self: Arc<Self>, call: Packet, responder: Responder) -> BoxFuture<'static, ()> {
-        if call.peek() == Some(courier::METHOD.as_bytes()) {
-            return Box::pin(courier::serve(self, call, responder));
-        }
-        if call.peek() == Some(lending::METHOD.as_bytes()) {
-            return Box::pin(lending::serve(self, call, responder));
-        }
-        if call.peek() == Some(tallies::METHOD.as_bytes()) {
-            return Box::pin(tallies::serve(self, call, responder));
-        }
-        if call.peek() == Some(reserve::METHOD.as_bytes()) {
-            return Box::pin(async move { reserve::serve(&self, responder) });
-        }
-        let service = lock(&self.service).as_ref().and_then(Weak::upgrade);
-        match service {
-            Some(service) => service.handle(call, responder),
-            None => Box::pin(async { responder.refuse("it serves no clients now") }),
+        match call.peek().and_then(NodeMethod::named) {
+            Some(NodeMethod::Transfer) => Box::pin(courier::serve(self, call, responder)),
+            Some(NodeMethod::Lending) => Box::pin(lending::serve(self, call, responder)),
+            Some(NodeMethod::Tally) => Box::pin(tallies::serve(self, call, responder)),
+            Some(NodeMethod::Reserve) => Box::pin(async move { reserve::serve(&self, responder) }),
+            None => match lock(&self.service).as_ref().and_then(Weak::upgrade) {
+                Some(service) => service.handle(call, responder),
+                None => Box::pin(async { responder.refuse("it serves no clients now") }),
+            },
         }
     }
 }

@@ -2,7 +2,7 @@
 //! shard, its leader counts the throttle. With a second shard the throttle is *shared* for good, and the [lender](super::lending) counts.
 
 use super::catalogue::{fault_of, is_overtaken};
-use super::lending::{LENDER, Question};
+use super::lending::{LENDER, ask};
 use super::{Cluster, lock};
 use crate::api::{Declaration, ExtraSettings, Fault, QueueId, Throttle};
 use crate::broker::{Broker, Inner};
@@ -10,7 +10,7 @@ use crate::catalogue::Catalogue;
 use crate::logs::{SHARDS, shard};
 use crate::name::QueueName;
 use crate::task::{Boxed, boxed};
-use crate::throttle::Counts;
+
 use plimsoll_cluster::Member;
 use plimsoll_cluster::meta::{Command, Value};
 use plimsoll_cluster::mirror::Replica;
@@ -181,8 +181,8 @@ impl Cluster {
     ) -> Result<(), Fault> {
         for (name, value) in dead {
             if let Some(shard) = shards(queues(&value)).first().filter(|_| may_ask) {
-                let question = Question::Counts(name.clone(), 0, None);
-                if !self.keep_asking::<Counts>(*shard, question).await?.is_empty() {
+                let question = ask::Counts(name.clone(), 0, None);
+                if !self.keep_asking(*shard, question).await?.is_empty() {
                     continue;
                 }
             }
@@ -204,7 +204,7 @@ impl Cluster {
         throttle: &Throttle,
     ) -> Result<(), Fault> {
         let counter = self.shard_of_throttle(&throttle.name).await.unwrap_or(LENDER);
-        let question = Question::Check(queue, name.clone(), throttle.clone());
+        let question = ask::Check(queue, name.clone(), throttle.clone());
         let merged: Option<Throttle> = self.keep_asking(counter, question).await?;
         merged.inspect(|merged| inner.grantor.ledger().set_merged(merged));
         Ok(())

@@ -2,6 +2,7 @@
 //! on this node or another. `owner::arrivals` is its part. The question of [`Cluster::is_up_to_date`] goes the same way.
 
 use super::Cluster;
+use super::calls::Transfer;
 use super::routes::Route;
 use crate::api::{Fault, NewMessage, QueueId, Seq};
 use crate::broker::Inner;
@@ -10,7 +11,7 @@ use crate::broker::transfer::{Stored, not_done, refusal, step};
 use crate::logs::{self, SHARDS};
 use crate::message::{self, MessageHead};
 use crate::owner::{self, Command, Expected, Handle, Listed, Step};
-use crate::rpc::{self, Failed, Lane, Packet, Peer, Responder};
+use crate::rpc::{self, Failed, Lane, Method, Packet, Peer, Responder};
 use crate::task::{Boxed, boxed};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};
@@ -32,9 +33,6 @@ const TIDY_EVERY: Duration = Duration::from_secs(2);
 
 /// How long other nodes may take to tell their last indexes.
 const TOLD_WITHIN: Duration = Duration::from_millis(200);
-
-/// The name of these questions in the RPC.
-pub(super) const METHOD: &str = "transfer";
 
 /// What the owner of a queue is asked.
 #[derive(Debug, Serialize, Deserialize)]
@@ -124,9 +122,8 @@ impl Question {
             Self::LastIndex => (Lane::Urgent, Vec::new()),
             _ => (Lane::Other, Vec::new()),
         };
-        let mut packet = Packet::default();
-        packet.push(METHOD);
-        packet.push_json(&(queue, self));
+        let mut packet = Transfer::call();
+        Transfer::put_request(&mut packet, &(queue, self));
         for (headers, payload) in copies {
             packet.push(headers);
             packet.push(payload);
@@ -136,7 +133,7 @@ impl Question {
 
     fn from_packet(mut packet: Packet) -> io::Result<(QueueId, Self)> {
         packet.take()?;
-        let (queue, mut question) = packet.take_json()?;
+        let (queue, mut question) = Transfer::take_request(&mut packet)?;
         while let (Self::Arrive(_, copies), Ok(headers)) = (&mut question, packet.take()) {
             copies.push((headers.into(), packet.take()?));
         }
@@ -267,7 +264,7 @@ impl Cluster {
             return Box::pin(self.ask_legacy(peer, queue, question)).await;
         }
         let (lane, packet) = question.into_packet(queue);
-        let answer = self.rpc.call(peer, lane, packet).await?.take_json();
+        let answer = Transfer::take_reply(&mut self.rpc.call(peer, lane, packet).await?);
         answer.map_err(|why| Failed::Unanswered(why.to_string()))
     }
 
@@ -330,7 +327,7 @@ pub(super) async fn serve(cluster: Arc<Cluster>, call: Packet, responder: Respon
     match Question::from_packet(call) {
         Ok((queue, question)) => {
             let answer = cluster.answer(queue, question).await.map_err(Failure::from);
-            responder.finish(Packet::of(&answer), None);
+            responder.finish(Transfer::reply(&answer), None);
         }
         Err(why) => responder.refuse(why.to_string()),
     }

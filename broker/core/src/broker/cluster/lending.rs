@@ -2,14 +2,14 @@
 //! [`crate::throttle`] decides; this carries the messages.
 
 use super::routes::Route;
-use super::{Cluster, lock};
+use super::{Cluster, calls, lock};
 use crate::api::{BucketView, Fault, QueueId, Throttle, ThrottleConflict};
 use crate::broker::declare::ask;
 use crate::broker::{Broker, Inner};
 use crate::event::BucketId;
 use crate::name::QueueName;
 use crate::owner::{self, Command, Select, ShardCommand};
-use crate::rpc::{Lane, Packet, Responder};
+use crate::rpc::{Lane, Method, Packet, Responder};
 use crate::task::{Boxed, boxed};
 use crate::throttle::{Counts, Lender, Request, Response};
 use futures_util::future::join_all;
@@ -24,8 +24,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Its leader is the lender. New queues go there last.
 pub(in crate::broker) const LENDER: u8 = 0;
-/// The name of these questions in the RPC.
-pub(super) const METHOD: &str = "lending";
 
 /// How long a shard waits for the lender, and the lender for a shard, before it asks again.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -34,21 +32,55 @@ const POLL: Duration = Duration::from_millis(5);
 /// How often a shard is asked while its deliveries are on their way. After that they count as late as they can be.
 const DRAIN_TRIES: usize = 5;
 
-/// What the leader of a shard is asked. The type of the answer stands first.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::broker) enum Question {
-    /// `Option<Response>`, from the lender.
-    Lease(Request),
-    /// `Option<Throttle>`: what other queues declare, unless this conflicts with it.
-    Check(QueueId, QueueName, Throttle),
-    /// `BucketView`, from the lender.
-    Bucket(String, Vec<String>),
-    /// `Counts` of a throttle from a bucket on. With a term, the lender of that term gathers them.
-    Counts(String, u64, Option<u64>),
-    /// `()`: replaces a bucket's hold.
-    Hold(BucketId, Duration),
-    /// `Vec<Waiting>` of these queues.
-    Waiting(Vec<QueueName>, Select),
+/// A [`Question`] whose type tells that of its answer.
+pub(in crate::broker) trait Ask: Clone + Into<Question> {
+    type Answer: Serialize + DeserializeOwned;
+
+    fn reply(answer: Self::Answer) -> Packet {
+        Packet::of(&Ok::<_, Failure>(answer))
+    }
+}
+
+macro_rules! questions {
+    ($($(#[$doc:meta])+ $name:ident($($field:ident: $type:ty),+) -> $answer:ty;)+) => {
+        /// What the leader of a shard is asked.
+        #[derive(Debug, Serialize, Deserialize)]
+        pub(in crate::broker) enum Question {$($name($($type),+),)+}
+
+        pub(in crate::broker) mod ask {
+            use super::*;
+            $(
+                $(#[$doc])+
+                #[derive(Clone)]
+                pub(in crate::broker) struct $name($(pub(in crate::broker) $type),+);
+
+                impl Ask for $name {
+                    type Answer = $answer;
+                }
+
+                impl From<$name> for Question {
+                    fn from($name($($field),+): $name) -> Self {
+                        Self::$name($($field),+)
+                    }
+                }
+            )+
+        }
+    };
+}
+
+questions! {
+    /// To the lender.
+    Lease(request: Request) -> Option<Response>;
+    /// What other queues declare, unless this conflicts with it.
+    Check(queue: QueueId, name: QueueName, throttle: Throttle) -> Option<Throttle>;
+    /// To the lender.
+    Bucket(throttle: String, key: Vec<String>) -> BucketView;
+    /// From a bucket on. With a term, the lender of that term gathers them.
+    Counts(throttle: String, from: u64, term: Option<u64>) -> super::Counts;
+    /// Replaces a bucket's hold.
+    Hold(bucket: BucketId, time: Duration) -> ();
+    /// The messages that wait at throttles.
+    Waiting(queues: Vec<QueueName>, select: Select) -> Vec<owner::Waiting>;
 }
 
 /// A fault, as far as throttles tell them apart.
@@ -179,7 +211,7 @@ impl Cluster {
     ) -> Result<Vec<(Counts, u64)>, Fault> {
         let (mut parts, mut next) = (Vec::new(), Some(0));
         while let Some(from) = next {
-            let question = Question::Counts(name.to_owned(), from, Some(lending.lead.term()));
+            let question = ask::Counts(name.to_owned(), from, Some(lending.lead.term()));
             let counts: Counts = self.ask_shard(shard, question, Instant::now() + PATIENCE).await?;
             next = counts.next;
             parts.push((counts, inner.time.boot_us()));
@@ -191,12 +223,13 @@ impl Cluster {
     }
 
     /// Asks the leader of a shard once, on this node or another.
-    pub(in crate::broker) async fn ask_shard<T: DeserializeOwned>(
+    pub(in crate::broker) async fn ask_shard<Q: Ask>(
         self: &Arc<Self>,
         shard: u8,
-        question: Question,
+        question: Q,
         until: Instant,
-    ) -> Result<T, Fault> {
+    ) -> Result<Q::Answer, Fault> {
+        let question = question.into();
         let silent = |why: &str| Fault::Unavailable(format!("shard {shard}: {why}").into());
         let exchange = async {
             let Route::There(peer) = self.route(Some(shard), until).await? else {
@@ -204,9 +237,8 @@ impl Cluster {
             };
             let lane =
                 if matches!(question, Question::Lease(_)) { Lane::Urgent } else { Lane::Other };
-            let mut packet = Packet::default();
-            packet.push(METHOD);
-            packet.push_json(&(shard, question));
+            let mut packet = calls::Lending::call();
+            calls::Lending::put_request(&mut packet, &(shard, question));
             tokio::select! {
                 biased;
                 reply = self.rpc.call(&peer, lane, packet) => reply.map_err(|_| silent("its leader cannot be reached")),
@@ -224,11 +256,11 @@ impl Cluster {
     }
 
     /// The same for as long as a request waits for a failover. The question must bear repeating.
-    pub(in crate::broker) async fn keep_asking<T: DeserializeOwned>(
+    pub(in crate::broker) async fn keep_asking<Q: Ask>(
         self: &Arc<Self>,
         shard: u8,
-        question: Question,
-    ) -> Result<T, Fault> {
+        question: Q,
+    ) -> Result<Q::Answer, Fault> {
         let until = Self::deadline();
         loop {
             match self.ask_shard(shard, question.clone(), until).await {
@@ -256,9 +288,6 @@ impl Cluster {
         question: Question,
     ) -> Boxed<'_, Result<Packet, Fault>> {
         boxed(async move {
-            fn answer(answer: impl Serialize) -> Packet {
-                Packet::of(&Ok::<_, Failure>(answer))
-            }
             let inner = &self.inner()?;
             let owner = inner.owners.get(usize::from(shard)).ok_or_else(owner::elsewhere)?;
             let gathered = async |name: &str| {
@@ -270,18 +299,23 @@ impl Cluster {
                 self.barrier().await?;
             }
             Ok(match question {
-                Question::Lease(request) => answer(self.lend(inner, &request).await?),
+                Question::Lease(request) => ask::Lease::reply(self.lend(inner, &request).await?),
                 Question::Check(queue, name, asked) if self.is_shared(&asked.name).await => {
                     let lending = gathered(&asked.name).await?;
-                    answer(lending.lender().check((queue, &name), &asked, inner.time.boot_us())?)
+                    ask::Check::reply(lending.lender().check(
+                        (queue, &name),
+                        &asked,
+                        inner.time.boot_us(),
+                    )?)
                 }
                 Question::Check(queue, name, asked) => {
-                    answer(inner.grantor.ledger().check(queue, &name, &[], &[asked])?)
+                    inner.grantor.ledger().check(queue, &name, &[], &[asked])?;
+                    ask::Check::reply(None)
                 }
                 Question::Bucket(name, key) => {
                     let (lending, now) = (gathered(&name).await?, inner.time.boot_us());
                     let view: BucketView = lending.lender().ledger.bucket(&name, key, 0, now);
-                    answer(view)
+                    ask::Bucket::reply(view)
                 }
                 Question::Counts(name, from, term) => {
                     let command =
@@ -293,14 +327,14 @@ impl Cluster {
                             counts = ask(owner, command).await?;
                         }
                     }
-                    answer(counts)
+                    ask::Counts::reply(counts)
                 }
-                Question::Hold(bucket, time) => answer(
+                Question::Hold(bucket, time) => ask::Hold::reply(
                     ask(owner, |to| Command::Shard(ShardCommand::Hold(bucket, time, to))).await?,
                 ),
-                Question::Waiting(queues, select) => {
-                    answer(Broker { inner: Arc::clone(inner) }.waiting_here(&queues, select).await?)
-                }
+                Question::Waiting(queues, select) => ask::Waiting::reply(
+                    Broker { inner: Arc::clone(inner) }.waiting_here(&queues, select).await?,
+                ),
             })
         })
     }
@@ -326,7 +360,7 @@ impl Cluster {
 
 /// Answers another node's question.
 pub(super) async fn serve(cluster: Arc<Cluster>, mut call: Packet, responder: Responder) {
-    match call.take().and_then(|_| call.take_json()) {
+    match call.take().and_then(|_| calls::Lending::take_request(&mut call)) {
         Ok((shard, question)) => {
             responder.finish(cluster.answer_shard(shard, question).await, None)
         }
@@ -358,7 +392,7 @@ pub(super) async fn lease(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8) {
                 continue;
             }
         };
-        let question = Question::Lease(request.clone());
+        let question = ask::Lease(request.clone());
         let asked = cluster.ask_shard(LENDER, question, Instant::now() + PATIENCE);
         let response: Option<Response> = asked.await.ok().flatten();
         let now = inner.time.boot_us();

@@ -15,6 +15,8 @@ mod shards;
 mod status;
 mod tallies;
 
+#[cfg(test)]
+pub(crate) use calls::NodeMethod;
 pub(super) use catalogue::{Agreed, is_overtaken, load as load_catalogue};
 pub(super) use courier::Courier;
 pub use courier::parse_question;

@@ -2,28 +2,27 @@
 //! and what their reserves can pay for.
 
 use super::Cluster;
+use super::calls::Reserve;
 use crate::reserve::{Account, Claim, Shares};
-use crate::rpc::{Lane, Packet, Peer, Responder};
+use crate::rpc::{Lane, Method, Peer, Responder};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-pub(super) const METHOD: &str = "reserve";
 const EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn serve(cluster: &Cluster, responder: Responder) {
     let all = cluster.account.get().map(|account| account.claims()).unwrap_or_default();
     let own = Vec::from_iter(all.into_iter().filter(|(shard, _)| cluster.serves(*shard)));
     let shares = cluster.account.get().map(|account| account.balance().shares());
-    responder.finish(Packet::of(&(own, shares)), None);
+    responder.finish(Reserve::reply(&(own, shares)), None);
 }
 
 /// A node of an earlier version refuses the call.
 async fn ask(cluster: &Cluster, peer: Peer) -> Option<(Vec<(u8, Claim)>, Option<Shares>)> {
-    let mut call = Packet::default();
-    call.push(METHOD);
-    timeout(EVERY, cluster.rpc.call(&peer, Lane::Other, call)).await.ok()?.ok()?.take_json().ok()
+    let reply = timeout(EVERY, cluster.rpc.call(&peer, Lane::Other, Reserve::call())).await;
+    Reserve::take_reply(&mut reply.ok()?.ok()?).ok()
 }
 
 pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {

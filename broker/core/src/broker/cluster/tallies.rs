@@ -1,9 +1,10 @@
 //! Each node asks each other one for what tenants have spent there. The reply waits until it is due.
 
 use super::Cluster;
+use super::calls::Tally;
 use crate::broker::Inner;
 use crate::rates::{Heard, Limiter, TALLY_EVERY};
-use crate::rpc::{Lane, Packet, Peer, Responder};
+use crate::rpc::{Lane, Method, Packet, Peer, Responder};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-pub(super) const METHOD: &str = "tally";
 /// Between two calls to a node. With small bursts every publish is urgent.
 const PAUSE: Duration = Duration::from_millis(1);
 /// After so long a call is made anew, on another connection if its own has gone silent.
@@ -19,22 +19,21 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(cluster: Arc<Cluster>, mut call: Packet, responder: Responder) {
     let limiter = cluster.inner.get().and_then(Weak::upgrade).map(|of| Arc::clone(&of.limiter));
-    let tally = match (limiter, call.take().and_then(|_| call.take_json())) {
+    let tally = match (limiter, call.take().and_then(|_| Tally::take_request(&mut call))) {
         (Some(limiter), Ok(cursor)) => limiter.tally(cursor).await,
         _ => None,
     };
     match tally {
-        Some(tally) => responder.finish(Packet::of(&tally), None),
+        Some(tally) => responder.finish(Tally::reply(&tally), None),
         None => responder.refuse("it has no tally"),
     }
 }
 
 async fn ask(cluster: &Cluster, limiter: &Limiter, peer: Peer, mut heard: Heard) -> (u32, Heard) {
-    let mut call = Packet::default();
-    call.push(METHOD);
-    call.push_json(&heard.cursor);
+    let mut call = Tally::call();
+    Tally::put_request(&mut call, &heard.cursor);
     let reply = timeout(PATIENCE, cluster.rpc.call(&peer, Lane::Urgent, call)).await;
-    let tally = reply.ok().and_then(|reply| reply.ok()?.take_json().ok());
+    let tally = reply.ok().and_then(|reply| Tally::take_reply(&mut reply.ok()?).ok());
     let pause = if tally.is_some() { PAUSE } else { TALLY_EVERY };
     tally.into_iter().for_each(|tally| limiter.hear(peer.node, &mut heard, tally));
     sleep(pause).await;
