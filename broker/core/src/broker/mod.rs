@@ -2,29 +2,37 @@
 
 mod attention;
 mod audit;
+#[path = "transfer/back.rs"]
 mod back;
 pub(crate) mod backup;
 mod cluster;
 mod dead;
+#[path = "catalogue/declare.rs"]
 mod declare;
 mod failure;
 mod filter;
+#[path = "settings/kept.rs"]
 mod kept;
+#[path = "settings/limits.rs"]
 mod limits;
 mod message;
 mod options;
 mod outcome;
+#[path = "settings/rates.rs"]
 mod rates;
 pub(crate) mod restore;
+#[path = "catalogue/routing.rs"]
 mod routing;
 mod salvage;
 mod schedules;
 mod search;
 mod start;
 mod stats;
+#[path = "catalogue/stuck.rs"]
 mod stuck;
 mod survey;
 mod throttles;
+#[path = "catalogue/tokens.rs"]
 mod tokens;
 mod transfer;
 mod webhook;
