@@ -152,6 +152,7 @@ function call(target, [name, ...rest]) {
 async function main(job) {
   const client = new plimsoll.Client(camelCase(job.client))
   const [queue, options] = [client.queue(job.queue), camelCase(special(job.options))]
+  if (options.throttles) options.throttles = options.throttles.map((one) => camelCase({ ...one, limits: one.limits.map(camelCase) }))
   switch (job.do) {
     case 'declare':
       await queue.declare(options)
@@ -170,7 +171,6 @@ async function main(job) {
     case 'together':
       return emit({ outcomes: await Promise.all(job.payloads.map((step) => call(queue, step))) })
     case 'work':
-      options.throttles = options.throttles?.map((one) => camelCase({ ...one, limits: one.limits.map(camelCase) }))
       return queue.worker(job.payloads.length > 0 ? generator : behave, options).run()
     case 'workers':
       return Promise.all(job.payloads.map((name) => client.queue(name).worker(behave).run()))

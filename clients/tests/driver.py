@@ -213,6 +213,9 @@ async def main(job):
     queue, payloads, options = client.queue(job["queue"]), job["payloads"], special(job["options"])
     match job["do"]:
         case "declare":
+            for nth, one in enumerate(options.get("throttles", [])):
+                if "only" not in one:
+                    options["throttles"][nth] = plimsoll.Throttle(**one | {"limits": [plimsoll.Limit(**of) for of in one["limits"]]})
             await done(queue.declare(**options))
             emit()
         case "publish":

@@ -42,3 +42,16 @@ class Node(Case):
         """
         self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
         self.assertHas(self.ask("GET"), depth=1)
+
+    def test_throttles_of_the_status_can_be_changed_by_either_name(self):
+        self.ask("PATCH", throttles=[{"name": "either", "limits": [{"count": 1, "per_ms": 1_000}, {"count": 2, "per_ms": 5_000}]}])
+        source = f"""
+            import {{ Client }} from 'plimsoll-client'
+            const queue = new Client().queue({json.dumps(self.queue)})
+            const {{ throttles }} = (await queue.status()).settings
+            throttles[0].limits[0].per_ms += 1
+            throttles[0].limits[1].perMs += 7
+            await queue.update({{ throttles }})
+        """
+        self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
+        self.assertEqual([of["per_ms"] for of in self.ask("GET")["settings"]["throttles"][0]["limits"]], [1_001, 5_007])

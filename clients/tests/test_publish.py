@@ -4,6 +4,7 @@ import json
 import posixpath
 import re
 import socket
+from pathlib import Path
 from urllib.parse import unquote
 
 from case import Case, also_on_fake
@@ -19,6 +20,26 @@ class Publish(Case):
         self.assertHas(conflict, code="QUEUE_EXISTS", status=409, outcome_unknown=False)
         self.assertIn("max_attempts", conflict["details"]["differs"])
         self.assertTrue(conflict["request_id"])
+
+    def test_the_types_have_each_setting_of_the_openapi_document(self):
+        root = Path(__file__).parents[2]
+        schemas = json.loads((root / "broker/openapi.json").read_text())["components"]["schemas"]
+        # Only the broker sets it.
+        settings = schemas["QueueSettings"]["properties"].keys() - {"restoring"}
+        for file, types, field in [
+            ("python/src/plimsoll_client/_options.py", r"class Queue(?:Settings|Config)\(.*?\n\n\n", r"\n    (\w+):"),
+            ("node/src/options.ts", r"interface QueueSettings .*?\n}", r"\n  (\w+)\?:"),
+        ]:
+            names = re.findall(field, "".join(re.findall(types, (root / "clients" / file).read_text(), re.DOTALL)))
+            self.assertEqual({re.sub("([A-Z])", r"_\1", name).lower() for name in names}, settings, file)
+
+    def test_throttles_are_a_setting(self):
+        self.ask("DELETE")
+        plain = {"name": "all-mail", "limits": [{"count": 5, "per_ms": 1_000}], "key": [{"header": "toWhom"}]}
+        throttles = [plain | {"when_key_missing": "unthrottled"}, plain | {"name": "bulk", "only": {"header": "task", "is": ["news"]}}]
+        self.assertEqual(self.start("declare", throttles=throttles, delay_header="eta").event(), {})
+        for stored, given in zip(self.ask("GET")["settings"]["throttles"], throttles, strict=True):
+            self.assertHas(stored, **given)
 
     def test_a_webhook_is_set_and_changed(self):
         hook = {"sender": "github", "secret": "s", "per_second": 7}

@@ -2,8 +2,8 @@
 
 import { randomUUID } from 'node:crypto'
 import { refuseUnknown } from './errors.js'
-import type { KeyPart } from './throttle.js'
-import { requestFields, toJson, wellFormed } from './values.js'
+import type { KeyPart, Throttle } from './throttle.js'
+import { camelCase, type Fields, requestFields, toJson, wellFormed } from './values.js'
 
 export type Payload = string | Uint8Array
 
@@ -35,6 +35,8 @@ export interface QueueSettings {
   resultRetentionMs?: number
   tenantFairness?: boolean
   adaptivePrefetch?: boolean
+  delayHeader?: string
+  throttles?: (Throttle & { only?: { header: string; is: string[] } })[]
   webhook?: {
     sender?: 'github' | 'stripe' | 'slack' | 'standard'
     secret?: string
@@ -71,6 +73,30 @@ export interface Line {
   text: string
   key: string
   isDelayed: boolean
+}
+
+function mapThrottles(settings: Fields, convert: (fields: object) => object): Fields {
+  if (!Array.isArray(settings.throttles)) return settings
+  const throttles = (settings.throttles as Partial<Throttle>[]).map((one) => convert({ ...one, limits: one.limits?.map(convert) }))
+  return { ...settings, throttles }
+}
+
+export function writeSettings(settings: object): Fields {
+  return mapThrottles(requestFields(settings), requestFields)
+}
+
+export function readSettings(settings: Fields): QueueSettings {
+  if (settings.webhook) settings.webhook = camelCase(settings.webhook)
+  return camelCase(mapThrottles(settings, withCamelCase))
+}
+
+/** Programs for version 0.2.0 read and change throttles by the broker's names. So those stay, and the others are aliases. */
+function withCamelCase(fields: object): object {
+  const own = fields as Fields
+  for (const [alias, name] of Object.entries({ perMs: 'per_ms', whenKeyMissing: 'when_key_missing' })) {
+    if (name in own) Object.defineProperty(own, alias, { get: () => own[name], set: (value) => (own[name] = value) })
+  }
+  return own
 }
 
 export function writeLine(payload: Payload, options: PublishOptions): Line {

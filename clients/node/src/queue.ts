@@ -12,11 +12,13 @@ import {
   type Published,
   type PublishOptions,
   type QueueSettings,
+  readSettings,
   refuseSharedKey,
   writeJsonLine,
   writeLine,
+  writeSettings,
 } from './options.js'
-import { camelCase, type Fields, requestFields } from './values.js'
+import { camelCase, type Fields } from './values.js'
 import { makePlan, Worker, type WorkerOptions } from './worker.js'
 
 /** A queue as the HTTP API shows it, with names in camel case. */
@@ -85,12 +87,12 @@ export class Queue {
 
   /** Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter. */
   async declare(settings: QueueSettings = {}): Promise<void> {
-    await this.#operations.declare(requestFields(settings))
+    await this.#operations.declare(writeSettings(settings))
   }
 
   /** Changes these settings, and no others. Null stands for the default. */
   async update(settings: { [Name in keyof QueueSettings]: QueueSettings[Name] | null }): Promise<void> {
-    await this.#operations.ask('PATCH', '', requestFields(settings), 'result')
+    await this.#operations.ask('PATCH', '', writeSettings(settings), 'result')
   }
 
   /** Resolves when the message is on the broker's disk. After a refusal it waits, and tries again until the timeout. */
@@ -126,8 +128,7 @@ export class Queue {
 
   async status(): Promise<QueueStatus> {
     const { messages, totals, settings, ...rest } = await this.#operations.ask<Record<string, Fields>>('GET', '', undefined, 'settings')
-    if (settings?.webhook) settings.webhook = camelCase(settings.webhook)
-    return camelCase({ ...rest, messages: camelCase(messages), totals: camelCase(totals), settings: camelCase(settings) })
+    return camelCase({ ...rest, messages: camelCase(messages), totals: camelCase(totals), settings: readSettings(settings) })
   }
 
   /** The next ready messages, at most 32, without leasing them. */

@@ -6,7 +6,7 @@ from ._cron import ScheduleOptions
 from ._errors import Hold, PlimsollError, Reject, RetryLater
 from ._message import DeadLetter, Message, current_message
 from ._operations import Published
-from ._options import PublishOptions, QueueSettings, WorkerOptions
+from ._options import PublishOptions, QueueConfig, QueueSettings, WorkerOptions
 from ._pacer import NotReady, Pacer
 from ._throttle import Limit, Throttle
 from ._worker import AsyncWorker, Worker
@@ -32,6 +32,7 @@ __all__ = [
     "PublishOptions",
     "Published",
     "Queue",
+    "QueueConfig",
     "QueueSettings",
     "Reject",
     "RetryLater",

@@ -11,7 +11,7 @@ from ._io import wait
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
-from ._options import Payload, PublishOptions, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
+from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
 from ._values import Duration
 from ._worker import AsyncWorker, plan_for_handler
@@ -53,10 +53,10 @@ class AsyncQueue:
         self.name = operations.name
         self._operations = operations
 
-    async def declare(self, **settings: Unpack[QueueSettings]) -> None:
+    async def declare(self, **settings: Unpack[QueueConfig]) -> None:
         await wait(self._operations.declare(settings))
 
-    async def update(self, **settings: Unpack[QueueSettings]) -> None:
+    async def update(self, **settings: Unpack[QueueConfig]) -> None:
         await wait(self._operations.update(settings))
 
     async def publish(self, payload: Payload, **options: Unpack[PublishOptions]) -> Published:

@@ -10,7 +10,7 @@ from ._cron import ScheduleOptions
 from ._jobs import BaseJob, Registry, plans, write_job
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
-from ._options import Payload, PublishOptions, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
+from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
 from ._throttle import Throttle
 from ._values import Duration
 from ._waits import block
@@ -56,11 +56,11 @@ class Queue:
         self.name = operations.name
         self._operations = operations
 
-    def declare(self, **settings: Unpack[QueueSettings]) -> None:
+    def declare(self, **settings: Unpack[QueueConfig]) -> None:
         """Creates the queue if it is missing. Fails with QUEUE_EXISTS if one of these settings differs; others do not matter."""
         block(self._operations.declare(settings))
 
-    def update(self, **settings: Unpack[QueueSettings]) -> None:
+    def update(self, **settings: Unpack[QueueConfig]) -> None:
         """Changes these settings, and no others. None stands for the default."""
         block(self._operations.update(settings))
 

@@ -12,7 +12,7 @@ from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
 from ._io import io_loop
 from ._message import Message, read_message
-from ._options import Line
+from ._options import Line, write_settings
 from ._process import PerProcess, now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Lane, Reply, Request, Transport
@@ -107,7 +107,7 @@ class Operations:
         return (await self.transport.send(request, Retry(self._client._timeout_ms, now_ms()))).fields
 
     async def declare(self, settings: Mapping[str, Any]) -> Any:
-        named = request_fields(settings)
+        named = write_settings(settings)
         try:
             return await self.ask("PUT", "", {**self._defaults, **self.settings, **named}, "result")
         except PlimsollError as conflict:
@@ -134,7 +134,7 @@ class Operations:
 
     async def update(self, settings: Mapping[str, Any]) -> None:
         # In a merge patch, null stands for the default.
-        await self.ask("PATCH", "", {**dict.fromkeys(settings), **request_fields(settings)}, "result")
+        await self.ask("PATCH", "", {**dict.fromkeys(settings), **write_settings(settings)}, "result")
 
     async def status(self) -> dict[str, Any]:
         return await self.send(Request(self.path, b"", "settings", "GET"))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple, TypedDict
 
-from ._throttle import KeyPart, Throttle
+from ._throttle import KeyPart, Throttle, write_throttles
 from ._values import Duration, delay_until, encode_request, request_fields, to_json
 
 Payload = str | bytes
@@ -54,6 +54,13 @@ class QueueSettings(TypedDict, total=False):
     webhook: Webhook | None
 
 
+class QueueConfig(QueueSettings, total=False):
+    """With the setting whose name `job_queue` uses for its workers' throttles."""
+
+    throttles: Sequence[Throttle | Mapping[str, object]] | None
+    """A mapping has the fields of the HTTP API, among them `only`."""
+
+
 class PublishOptions(TypedDict, total=False):
     key: str | None
     """The idempotency key; a random one by default. All tries carry it, so the message is stored once."""
@@ -94,6 +101,13 @@ class Line(NamedTuple):
 def refuse_unknown(options: Mapping[str, object], known: Iterable[str]) -> None:
     for name in options.keys() - known:
         raise TypeError(f"unknown option {name!r}")
+
+
+def write_settings(settings: Mapping[str, object]) -> dict[str, object]:
+    fields = request_fields(settings)
+    if isinstance(throttles := fields.get("throttles"), (list, tuple)):
+        fields["throttles"] = [write_throttles([one])[0] if isinstance(one, Throttle) else one for one in throttles]
+    return fields
 
 
 def write_line(payload: Payload, options: PublishOptions) -> Line:
