@@ -6,6 +6,7 @@
 //! `super`, in `use` trees and in line, and names file, line and rule for each one that the table does not allow.
 //! What is compiled for tests only (`#[cfg(test)]`) may use anything.
 
+mod broker;
 mod owner;
 mod source;
 mod tables;

@@ -11,34 +11,37 @@ const FILES_MAX: usize = 10;
 const TOP: &str = "owner";
 
 /// Each folder, and the others that it uses.
-type Imports = BTreeMap<String, BTreeSet<String>>;
+pub(super) type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// `files` are paths below the owner's folder, and their text.
-fn parse(files: &[(String, String)]) -> impl Iterator<Item = (Source, &str)> {
-    files.iter().map(|(file, text)| (Source::new(&Path::new(TOP).join(file), text), text.as_str()))
+fn parse<'a>(top: &str, files: &'a [(String, String)]) -> impl Iterator<Item = (Source, &'a str)> {
+    files
+        .iter()
+        .map(move |(file, text)| (Source::new(&Path::new(top).join(file), text), text.as_str()))
 }
 
 fn implementing(files: &[(String, String)]) -> Vec<String> {
-    let found = parse(files).filter(|(source, _)| source.implements("Owner"));
+    let found = parse(TOP, files).filter(|(source, _)| source.implements("Owner"));
     found.map(|(source, _)| source.file.display().to_string()).collect()
 }
 
-fn imports(files: &[(String, String)]) -> Imports {
+pub(super) fn imports(top: &str, files: &[(String, String)]) -> Imports {
     let folder_of = |file: &str| file.split_once('/').map(|(folder, _)| folder.to_owned());
     let folders: BTreeSet<_> = files.iter().filter_map(|(file, _)| folder_of(file)).collect();
-    let mut imports = Imports::from([(TOP.to_owned(), folders.clone())]);
-    for ((file, _), (source, text)) in files.iter().zip(parse(files)) {
+    let mut imports = Imports::from([(top.to_owned(), folders.clone())]);
+    for ((file, _), (source, text)) in files.iter().zip(parse(top, files)) {
         let Some(folder) = folder_of(file) else { continue };
         let used = imports.entry(folder.clone()).or_default();
         for (line, path) in source.paths() {
             let is_visibility = || text.lines().nth(line - 1).is_some_and(|of| of.contains("pub("));
             match &path.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-                ["crate", TOP] if is_visibility() => {}
-                ["crate", TOP, name, ..] if folders.contains(*name) => {
+                ["crate", of, ..] if *of != top => {}
+                ["crate", _] if is_visibility() => {}
+                ["crate", _, name, ..] if folders.contains(*name) => {
                     used.insert((*name).to_owned());
                 }
                 // Also what the top only hands on: that would hide whose it is.
-                ["crate", TOP, ..] => drop(used.insert(TOP.to_owned())),
+                ["crate", _, ..] => drop(used.insert(top.to_owned())),
                 _ => {}
             }
         }
@@ -64,7 +67,7 @@ fn few_files_implement_the_owner() {
 
 #[test]
 fn its_folders_import_each_other_in_no_circle() {
-    let imports = imports(&sources());
+    let imports = imports(TOP, &sources());
     assert!(circle(&imports).is_empty(), "a circle among {:?}: {imports:?}", circle(&imports));
 }
 
@@ -73,7 +76,7 @@ fn its_folders_import_what_is_documented() {
     let path = crate::repository().join("docs/internals/modules.md");
     let rows = documented(&std::fs::read_to_string(path).unwrap(), "| folder of `owner` |");
     let rows = rows.into_iter().map(|(folder, used)| (folder, BTreeSet::from_iter(used)));
-    let mut imports = imports(&sources());
+    let mut imports = imports(TOP, &sources());
     imports.remove(TOP);
     assert_eq!(rows.collect::<Imports>(), imports);
 }
@@ -92,7 +95,7 @@ fn the_checks_catch_what_they_are_for() {
         ("fn f(owner: &mut super::Owner) {}", true),
         ("use super::*;", true),
     ] {
-        assert_eq!(!circle(&imports(&with(text))).is_empty(), is_circle, "{text}");
+        assert_eq!(!circle(&imports(TOP, &with(text))).is_empty(), is_circle, "{text}");
     }
     for (text, count) in [
         ("// impl Owner {}\nimpl Low { fn f(_: impl Sized) -> Owner {} }", 1),

@@ -23,9 +23,10 @@ impl Broker {
             }
         }
         let now = self.inner.time.elapsed();
-        let catalogue = self.inner.stuck.catalogue(now).map(|stuck| self.of_catalogue(stuck));
+        let catalogue =
+            self.inner.catalogue.stuck.catalogue(now).map(|stuck| self.of_catalogue(stuck));
         let mut troubled = self.troubled();
-        for (queue, since_ms) in self.inner.stuck.declared(now) {
+        for (queue, since_ms) in self.inner.catalogue.stuck.declared(now) {
             let known = troubled.iter().any(|(name, _, _)| *name == queue);
             if !known && self.inner.registry.find(&queue).is_ok() {
                 let why = "the event log of its shard cannot be written";
@@ -45,11 +46,9 @@ impl Broker {
             .chain(letters)
             .chain(trimmed)
             .chain(scripts.into_iter().map(of_script))
+            .chain(self.cluster().into_iter().flat_map(|cluster| cluster.following.attention()))
             .chain(self.inner.settings.attention())
-            .chain(self.inner.kept.attention())
-            .chain(self.inner.rates.attention())
-            .chain(self.inner.limiter.attention())
-            .chain(self.inner.keyring.attention())
+            .chain(self.inner.catalogue.keyring.attention())
             .collect()
     }
 

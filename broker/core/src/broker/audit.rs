@@ -47,7 +47,7 @@ impl Broker {
 impl Inner {
     /// When nothing more is done that could be noted.
     pub(super) async fn end_audit(&self) {
-        let writer = self.audit_writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let writer = self.writers.audit.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(writer) = writer {
             self.audit.stop(writer).await;
         }

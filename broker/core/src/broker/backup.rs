@@ -3,7 +3,6 @@
 //! All queues of all nodes are pinned before any is cut. So the file has every message that was unfinished at one moment in between.
 //! Transfers between queues wait from the first pin until after the last cut, so that no dead letter is saved twice.
 
-use super::transfer::Mover;
 use super::{Broker, in_time};
 use crate::api::{Fault, QueueId};
 use crate::audit::{Action, counted};
@@ -152,7 +151,7 @@ impl Broker {
         &self,
         prefix: &str,
     ) -> Result<(Vec<u8>, BTreeMap<QueueId, QueueName>), Fault> {
-        let catalogue = &self.inner.current().await?.catalogue;
+        let catalogue = &self.inner.catalogue.current().await?.catalogue;
         let queues = catalogue.iter().filter(|queue| queue.name.as_str().starts_with(prefix));
         let queues = queues.map(|queue| (queue.id, queue.name.clone())).collect();
         Ok((opening(catalogue, self.inner.time.wall_ms(), prefix), queues))
@@ -342,8 +341,7 @@ async fn pin(
     queue: &Arc<Listed>,
 ) -> Result<(Arc<Pin>, OwnedMutexGuard<()>), Fault> {
     let inner = &broker.inner;
-    let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
-    let mover = Mover::new(registry, inner.cluster.clone(), Arc::clone(queue), time);
+    let mover = inner.transfers.mover(Arc::clone(queue));
     let transfers = in_time(inner.answer_max, mover.hold()).await?;
     Ok((step(broker, queue, BackupStep::Pin).await?, transfers))
 }
@@ -353,6 +351,6 @@ pub(super) async fn step<T>(
     queue: &Listed,
     step: impl FnOnce(crate::owner::ReplyTo<T>) -> BackupStep,
 ) -> Result<T, Fault> {
-    let asked = super::declare::ask(&queue.owner, |answer| Command::Backup(queue.id, step(answer)));
+    let asked = super::owners::ask(&queue.owner, |answer| Command::Backup(queue.id, step(answer)));
     in_time(broker.inner.answer_max, asked).await
 }

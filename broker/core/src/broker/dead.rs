@@ -1,7 +1,6 @@
 //! Dead messages: looked at, and made ready again.
 
-use super::back::Redrive;
-use super::transfer::Mover;
+use super::transfer::Redrive;
 use super::{Broker, detached, in_time};
 use crate::api::{DeadMessages, DeadPage, Fault, Moved, Purged, Redriven, Seq, bounds};
 use crate::audit::Action;
@@ -9,7 +8,6 @@ use crate::event::ERROR_MAX;
 use crate::name::QueueName;
 use crate::owner::Command;
 use crate::task::{Boxed, boxed};
-use std::sync::Arc;
 
 /// The most messages that are redriven by name.
 pub(crate) const REDRIVE_MAX: usize = 1_000;
@@ -95,7 +93,7 @@ impl Broker {
             // Each number would move a copy.
             let mut named = std::collections::HashSet::new();
             let ids = ids.map(|ids| ids.into_iter().filter(|id| named.insert(*id)).collect());
-            self.inner.check_running()?;
+            self.inner.owners.check_running()?;
             let source = self.inner.registry.find(name)?;
             if let Some(to) = &to {
                 self.inner.registry.find(to)?;
@@ -103,8 +101,7 @@ impl Broker {
             let id = source.id;
             let (prefix, time) = (prefix.to_owned(), self.inner.answer_max / 2);
             let ask = Redrive { name: name.clone(), ids, to, prefix, time };
-            let (registry, cluster) = (Arc::clone(&self.inner.registry), self.cluster().cloned());
-            let way = Mover::new(registry, cluster, source, self.inner.time.clone());
+            let way = self.inner.transfers.mover(source);
             let work = detached(ask.run(way, self.inner.audit.clone()));
             let answer = in_time(self.inner.answer_max, work).await;
             answer.map_err(|fault| self.or_deleted(name, id, fault))

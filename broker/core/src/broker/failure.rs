@@ -63,7 +63,9 @@ impl Broker {
     /// No node is left that does not know the logs of traces.
     pub(crate) async fn keeps_traces(&self) -> bool {
         match self.cluster() {
-            Some(cluster) => self.inner.traces.is_replicated() || cluster.format().await >= 2,
+            Some(cluster) => {
+                self.inner.results.traces.is_replicated() || cluster.format().await >= 2
+            }
             None => true,
         }
     }
@@ -86,7 +88,7 @@ impl Broker {
     pub(crate) async fn trace(&self, name: &QueueName, seq: Seq) -> Result<Trace, Fault> {
         let (queue, id) = (self.inner.registry.find(name)?.id, seq.to_string());
         self.check_owned(name).await?;
-        match self.inner.traces.kept(queue, seq) {
+        match self.inner.results.traces.kept(queue, seq) {
             Ok((Entry { outcome, result, .. }, _)) => Ok(Trace {
                 id,
                 trace: result.as_deref().map(str::to_owned),

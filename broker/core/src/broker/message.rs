@@ -1,6 +1,6 @@
 //! One message by its number: looked at, cancelled, or run now.
 
-use super::{Broker, declare, detached, in_time};
+use super::{Broker, detached, in_time, owners};
 use crate::api::{Cancelled, Fault, FoundState, MessageView, RunNow, Seq};
 use crate::audit::Action;
 use crate::name::QueueName;
@@ -35,12 +35,12 @@ impl Broker {
     /// # Errors
     /// No such queue, [`Fault::NoMessage`], [`Fault::MessageInFlight`], or of storage.
     pub async fn cancel(&self, name: &QueueName, seq: Seq) -> Result<Cancelled, Fault> {
-        self.inner.check_running()?;
+        self.inner.owners.check_running()?;
         let listed = self.inner.registry.find(name)?;
         let (id, audit, of) = (listed.id, self.inner.audit.clone(), name.clone());
         let work = async move {
             let deed = |answer| Command::One(id, seq, Deed::Cancel(answer));
-            let cancelled: Cancelled = declare::ask(&listed.owner, deed).await?;
+            let cancelled: Cancelled = owners::ask(&listed.owner, deed).await?;
             let said = format!("message {seq}, before {}", cancelled.was.name());
             audit.note(Action::Cancel, Some(of.as_str()), &said);
             Ok(cancelled)
@@ -51,12 +51,12 @@ impl Broker {
 
     /// Makes a delayed or retrying message ready, and leaves any other as it is. Goes on when the caller leaves.
     pub(crate) async fn run_now(&self, name: &QueueName, seq: Seq) -> Result<RunNow, Fault> {
-        self.inner.check_running()?;
+        self.inner.owners.check_running()?;
         let listed = self.inner.registry.find(name)?;
         let (id, audit, of) = (listed.id, self.inner.audit.clone(), name.clone());
         let work = async move {
             let deed = |answer| Command::One(id, seq, Deed::RunNow(answer));
-            let was: FoundState = declare::ask(&listed.owner, deed).await?;
+            let was: FoundState = owners::ask(&listed.owner, deed).await?;
             if matches!(was, FoundState::Delayed | FoundState::Retrying) {
                 let said = format!("message {seq}, before {}", was.name());
                 audit.note(Action::Run, Some(of.as_str()), &said);

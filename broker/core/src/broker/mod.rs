@@ -2,37 +2,27 @@
 
 mod attention;
 mod audit;
-#[path = "transfer/back.rs"]
-mod back;
 pub(crate) mod backup;
+mod catalogue;
 mod cluster;
 mod dead;
-#[path = "catalogue/declare.rs"]
-mod declare;
 mod failure;
 mod filter;
-#[path = "settings/kept.rs"]
-mod kept;
-#[path = "settings/limits.rs"]
 mod limits;
 mod message;
 mod options;
 mod outcome;
-#[path = "settings/rates.rs"]
-mod rates;
+mod owners;
 pub(crate) mod restore;
-#[path = "catalogue/routing.rs"]
 mod routing;
 mod salvage;
 mod schedules;
 mod search;
+mod settings;
 mod start;
 mod stats;
-#[path = "catalogue/stuck.rs"]
-mod stuck;
 mod survey;
 mod throttles;
-#[path = "catalogue/tokens.rs"]
 mod tokens;
 mod transfer;
 mod webhook;
@@ -43,6 +33,7 @@ pub use crate::owner::{Handoff, Received, ShardLog};
 #[doc(hidden)]
 pub use cluster::parse_question;
 
+pub(crate) use catalogue::RoutingError;
 pub use cluster::ClusterOptions;
 #[cfg(test)]
 pub(crate) use cluster::NodeMethod;
@@ -51,13 +42,11 @@ pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatu
 pub use options::BrokerOptions;
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};
-pub(crate) use routing::RoutingError;
 pub use salvage::{Salvage, SalvagedShard};
 pub use schedules::check_schedule;
 pub use stats::BrokerStats;
 pub use survey::QueueHistory;
 
-use crate::access::Keyring;
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
@@ -68,21 +57,18 @@ use crate::api::{
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
-use crate::catalogue::QueueMeta;
 use crate::dedup::Digests;
 use crate::feed::Feed;
 use crate::name::QueueName;
 use crate::outcome::{Outcomes, Writing};
-use crate::owner::{Command, Handle, Held, Listed, Registry, STOP_MAX, stopping};
-use crate::rates::{Keeping, Limiter};
-use crate::receipt::Receipts;
+use crate::owner::{Command, Held, Listed, Registry, STOP_MAX};
+use crate::rates::Keeping;
 use crate::task::{Boxed, boxed, spawn, spawn_blocking};
 use crate::throttle::Grantor;
 use plimsoll::Node;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -104,67 +90,34 @@ pub enum StartError {
 
 #[derive(Debug)]
 struct Inner {
-    bootstrap_failure: std::sync::Mutex<Option<crate::api::AttentionItem>>,
-    keyring: Arc<Keyring>,
-    kept: Arc<kept::Kept>,
-    settings: cluster::Following,
-    limiter: Arc<Limiter>,
-    rates: rates::Sources,
-    quotas: Keeping,
-    bounds: Bounds,
-    queues_max: usize,
-    nodes: Vec<Node>,
+    catalogue: Arc<catalogue::Store>,
+    settings: Arc<settings::Settings>,
+    transfers: transfer::Transfers,
+    owners: Arc<owners::Owners>,
     registry: Arc<Registry>,
     grantor: Arc<Grantor>,
-    /// By directory, then shard.
-    owners: Vec<Handle>,
-    shards: u8,
-    shards_used: u8,
-    keeper: tokio::sync::Mutex<declare::Keeper>,
-    topology: std::sync::RwLock<crate::routing::Topology>,
-    topology_revision: std::sync::atomic::AtomicU64,
-    /// Has a receiver while unused exchanges may be deleted.
-    deleting: tokio::sync::watch::Sender<()>,
-    time: Time,
-    stopping: AtomicBool,
-    in_flight: Arc<AtomicU64>,
-    answer_max: Duration,
-    audit: Audit,
-    audit_writer: Mutex<Option<JoinHandle<()>>>,
-    transfers: transfer::Transfers,
-    stuck: stuck::Stuck,
-    backups: backup::Backups,
-    receipts: Receipts,
-    digests: Digests,
-    feed: Arc<Feed>,
-    outcomes: Arc<Outcomes>,
-    outcomes_writer: Writing,
-    traces: Arc<Outcomes>,
-    traces_writer: Writing,
-    searches: search::Threads,
-    last_survey: survey::LastSurvey,
-    /// How long publishes took to be confirmed.
-    confirms: Histogram,
-    waits: Arc<Histogram>,
+    nodes: Vec<Node>,
     cluster: Option<Arc<Cluster>>,
+    bootstrap_failure: Mutex<Option<crate::api::AttentionItem>>,
+    bounds: Bounds,
+    answer_max: Duration,
+    time: Time,
+    audit: Audit,
+    results: outcome::Results,
+    activity: survey::Activity,
+    writers: Writers,
+    backups: backup::Backups,
+    searches: search::Threads,
+    digests: Digests,
 }
 
-impl Inner {
-    fn check_running(&self) -> Result<(), Fault> {
-        match self.stopping.load(Ordering::Acquire) {
-            true => Err(stopping()),
-            false => Ok(()),
-        }
-    }
-
-    fn owner_of(&self, meta: &QueueMeta) -> Result<&Handle, Fault> {
-        let shard = crate::logs::shard(meta.id, self.shards);
-        let at =
-            usize::from(meta.settings.data_dir) * usize::from(self.shards) + usize::from(shard);
-        self.owners
-            .get(at)
-            .ok_or_else(|| Fault::Unavailable("the queue's directory is missing".into()))
-    }
+/// The tasks that write logs in the background.
+#[derive(Debug)]
+struct Writers {
+    audit: Mutex<Option<JoinHandle<()>>>,
+    outcomes: Writing,
+    traces: Writing,
+    quotas: Keeping,
 }
 
 /// A running broker. Cheap to clone.
@@ -211,9 +164,9 @@ impl Broker {
     ) -> Boxed<'static, Result<Self, StartError>> {
         boxed(async move {
             let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
-            broker.apply_kept_limits().await;
+            broker.inner.settings.apply_kept_limits().await;
             if let Some(cluster) = broker.cluster() {
-                cluster.begin(&broker, &broker.inner.keeper.lock().await.log);
+                cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
             }
             Ok(broker)
         })
@@ -224,11 +177,11 @@ impl Broker {
     }
 
     pub(crate) fn feed(&self) -> &Arc<Feed> {
-        &self.inner.feed
+        &self.inner.activity.feed
     }
 
     pub(crate) fn outcomes(&self) -> &Outcomes {
-        &self.inner.outcomes
+        &self.inner.results.outcomes
     }
 
     pub(crate) fn time(&self) -> &Time {
@@ -237,7 +190,7 @@ impl Broker {
 
     /// How long publishes took to be confirmed, and how long messages waited for their first delivery.
     pub(crate) fn histograms(&self) -> [&Histogram; 2] {
-        [&self.inner.confirms, &self.inner.waits]
+        [&self.inner.activity.confirms, &self.inner.activity.waits]
     }
 
     pub(crate) fn totals_of(&self, name: &QueueName) -> Result<QueueTotals, Fault> {
@@ -248,16 +201,16 @@ impl Broker {
     /// [`Fault::Unavailable`].
     pub async fn stop(&self) {
         let inner = &self.inner;
-        inner.stopping.store(true, Ordering::Release);
+        inner.owners.refuse_work();
         if let Some(cluster) = &inner.cluster {
             cluster.refuse_work(crate::owner::stopping());
         }
         // What is on its way between two queues is found with the next start.
         inner.transfers.stop();
         // A declaration that is under way ends first, if its disk lets it.
-        let keeper = tokio::time::timeout(STOP_MAX, inner.keeper.lock()).await;
+        let keeper = tokio::time::timeout(STOP_MAX, inner.catalogue.lock()).await;
         let mut ending = Vec::new();
-        for owner in &inner.owners {
+        for owner in &inner.owners.all {
             let (answer, ended) = tokio::sync::oneshot::channel();
             if owner.stop.send(answer).is_ok() {
                 ending.push(ended);
@@ -273,9 +226,9 @@ impl Broker {
         }
         tokio::join!(
             inner.end_audit(),
-            inner.outcomes_writer.stop(),
-            inner.traces_writer.stop(),
-            inner.quotas.stop()
+            inner.writers.outcomes.stop(),
+            inner.writers.traces.stop(),
+            inner.writers.quotas.stop()
         );
         let closing: Vec<_> = inner
             .nodes
@@ -330,7 +283,7 @@ impl Broker {
         time: Duration,
         command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
     ) -> Result<T, Fault> {
-        self.inner.check_running()?;
+        self.inner.owners.check_running()?;
         let listed = self.inner.registry.find(name)?;
         self.ask_listed(name, &listed, time, command).await
     }
@@ -342,7 +295,7 @@ impl Broker {
         time: Duration,
         command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
     ) -> Result<T, Fault> {
-        let asked = declare::ask(&listed.owner, |answer| command(listed.id, answer));
+        let asked = owners::ask(&listed.owner, |answer| command(listed.id, answer));
         let answer = in_time(time, asked).await;
         answer.map_err(|fault| self.or_deleted(name, listed.id, fault))
     }
@@ -390,14 +343,21 @@ impl Broker {
         settings: (QueueSettings, Option<ExtraSettings>),
         if_match: Option<u64>,
     ) -> Boxed<'a, Result<Declared, Fault>> {
-        boxed(async move {
-            let name = name.clone();
-            let declare = move |inner: Arc<Inner>| {
-                inner.declare(name.clone(), settings.clone(), if_match, declare::Declarer::Client)
-            };
-            let work = Arc::clone(&self.inner).again(declare);
-            in_time(self.inner.answer_max, detached(work)).await
-        })
+        let (name, by) = (name.clone(), catalogue::Declarer::Client);
+        self.change(move |store| store.declare(name.clone(), settings.clone(), if_match, by))
+    }
+
+    /// Changes the catalogue. Goes on when the caller leaves.
+    fn change<
+        T: Send + 'static,
+        F: Future<Output = Result<T, catalogue::Unchanged>> + Send + 'static,
+    >(
+        &self,
+        change: impl Fn(Arc<catalogue::Store>) -> F + Send + 'static,
+    ) -> Boxed<'_, Result<T, Fault>> {
+        let store = Arc::clone(&self.inner.catalogue);
+        let work = catalogue::again(move || change(Arc::clone(&store)));
+        boxed(in_time(self.inner.answer_max, detached(work)))
     }
 
     /// Deletes a queue with all that it holds: gone for good when this returns. Goes on when the caller leaves.
@@ -415,12 +375,8 @@ impl Broker {
         if_match: Option<u64>,
         as_owner: bool,
     ) -> Boxed<'a, Result<Deleted, Fault>> {
-        boxed(async move {
-            let name = name.clone();
-            let work = Arc::clone(&self.inner)
-                .again(move |inner| inner.delete(name.clone(), if_match, as_owner));
-            in_time(self.inner.answer_max, detached(work)).await
-        })
+        let name = name.clone();
+        self.change(move |store| store.delete(name.clone(), if_match, as_owner))
     }
 
     /// At most `max` queues by name after `after`. Reads memory only and never waits.
@@ -479,7 +435,7 @@ impl Broker {
         let (listed, begun) = (self.inner.registry.find(name)?, self.inner.time.elapsed());
         messages.iter_mut().for_each(|message| message.attributes = Attributes::NONE);
         listed.classify(&mut messages, &self.inner.time).await?;
-        self.inner.check_running()?;
+        self.inner.owners.check_running()?;
         let id = listed.id;
         // Here, because many threads can do this at once, and a shard has one task.
         let hash = |of: &NewMessage| of.key.as_ref().map_or(0, |_| self.inner.digests.content(of));
@@ -491,7 +447,7 @@ impl Broker {
             })
             .await?;
         if answers.iter().any(Result::is_ok) {
-            self.inner.confirms.add(self.inner.time.elapsed().saturating_sub(begun));
+            self.inner.activity.confirms.add(self.inner.time.elapsed().saturating_sub(begun));
         }
         let answers = answers.into_iter();
         Ok(answers.map(|answer| answer.map_err(|fault| self.or_deleted(name, id, fault))).collect())

@@ -4,12 +4,21 @@ use super::Broker;
 use crate::api::{Fault, MessageState, MessageView, QueueId, RESULT_MAX, Seq, Settled};
 use crate::feed::Kind;
 use crate::name::QueueName;
-use crate::outcome::{Entry, Missing, Outcome, unread};
+use crate::outcome::{Entry, Missing, Outcome, Outcomes, unread};
 use crate::owner::Command;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+/// What is kept of finished and failed messages.
+#[derive(Debug)]
+pub(super) struct Results {
+    pub(super) outcomes: Arc<Outcomes>,
+    pub(super) traces: Arc<Outcomes>,
+    /// Finds the message of an ack.
+    pub(super) receipts: crate::receipt::Receipts,
+}
 
 /// Where a message stands, for its publisher.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,10 +63,10 @@ impl Broker {
             return Err(Fault::Invalid(said.into()));
         }
         let queue = self.inner.registry.find(name)?.id;
-        let delivery = self.inner.receipts.read(queue, &receipt);
+        let delivery = self.inner.results.receipts.read(queue, &receipt);
         let ack = |queue, answer| Command::AckWithResult(queue, receipt, result.into(), answer);
         let settled = self.checked(name, self.ask(name, ack).await?).await?;
-        match delivery.map(|id| self.inner.outcomes.kept(queue, id.seq)) {
+        match delivery.map(|id| self.inner.results.outcomes.kept(queue, id.seq)) {
             Some(Err(Missing::Unread)) if settled == [Settled::Already] => Err(unread()),
             Some(Ok((entry, _))) => Ok((settled, entry.result.is_some())),
             _ => Ok((settled, false)),
@@ -78,7 +87,7 @@ impl Broker {
         let queue = self.inner.registry.find(name)?.id;
         loop {
             // Before the look, so that an end between the two is not missed.
-            let waiter = self.inner.outcomes.watch(queue, seq);
+            let waiter = self.inner.results.outcomes.watch(queue, seq);
             let expires_ms = match self.standing_now(name, queue, seq).await? {
                 Standing::Open { expires_ms, .. } if Instant::now() < until => expires_ms,
                 standing => return Ok(standing),
@@ -98,7 +107,7 @@ impl Broker {
         queue: QueueId,
         seq: Seq,
     ) -> Result<Standing, Fault> {
-        let outcomes = &self.inner.outcomes;
+        let outcomes = &self.inner.results.outcomes;
         let kept = || {
             let (Entry { outcome, result, .. }, left_ms) = outcomes.kept(queue, seq)?;
             Ok(Standing::Finished { outcome, result, left_ms: Some(left_ms) })

@@ -1,7 +1,7 @@
 //! Restores a backup. Its queues have the setting `restoring`, and are not served, until all of it is stored and verified.
 
-use super::declare::Declarer;
-use super::{Broker, Inner, detached, in_time};
+use super::catalogue::{Declarer, again};
+use super::{Broker, detached, in_time};
 use crate::api::{Fault, QueueConfig, Restoring};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
@@ -14,7 +14,6 @@ use crate::task::{Boxed, boxed};
 use crate::tree::CollectTree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Some records of one queue, as they stand in the file.
@@ -75,13 +74,13 @@ impl Broker {
         needs: RestoreNeeds,
         records: &Bytes,
     ) -> Result<bool, Fault> {
-        let (inner, keeper) = (&self.inner, self.inner.current().await?);
+        let (inner, keeper) = (&self.inner, self.inner.catalogue.current().await?);
         let catalogue = &keeper.catalogue;
         let begun = Vec::from_iter(catalogue.iter().filter_map(|queue| restoring(queue, backup)));
         if begun.iter().any(|of| of.verified) {
             return Ok(true);
         }
-        let (others, max) = (catalogue.len() - begun.len(), inner.queues_max);
+        let (others, max) = (catalogue.len() - begun.len(), inner.catalogue.queues_max);
         if needs.queues > max.saturating_sub(others) as u64 {
             let queues = counted(needs.queues, "more queue");
             return Err(invalid(format_args!("broker.queues_max is {max}: too few for {queues}")));
@@ -122,7 +121,11 @@ impl Broker {
                 invalid(format_args!("queue {:?}: {why}", queue.name.as_str()))
             };
             queue.settings.check().map_err(|why| named(&why))?;
-            inner.check_script(&queue.name, &queue.settings).await.map_err(|why| named(&why))?;
+            inner
+                .catalogue
+                .check_script(&queue.name, &queue.settings)
+                .await
+                .map_err(|why| named(&why))?;
         }
         Ok(false)
     }
@@ -134,10 +137,9 @@ impl Broker {
         (if_match, shard): (Option<u64>, Option<u8>),
     ) -> Result<(), Fault> {
         let (name, settings, by) = (name.clone(), (base, Some(extra)), Declarer::Restore(shard));
-        let declare =
-            move |inner: Arc<Inner>| inner.declare(name.clone(), settings.clone(), if_match, by);
-        let work = Arc::clone(&self.inner).again(declare);
-        in_time(self.inner.answer_max, detached(work)).await.map(drop)
+        self.change(move |store| store.declare(name.clone(), settings.clone(), if_match, by))
+            .await
+            .map(drop)
     }
 
     /// Declares a queue of a backup, unless an earlier try has.
@@ -219,7 +221,7 @@ impl Broker {
         boxed(async move {
             let broker = self.clone();
             detached(async move {
-                let keeper = broker.inner.current().await?;
+                let keeper = broker.inner.catalogue.current().await?;
                 let queues =
                     keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
                 let mut queues = Vec::from_iter(queues.cloned());
@@ -256,33 +258,31 @@ impl Broker {
     async fn restore_admin(&self, saved: backup::Admin, is_alone: bool) -> Result<bool, Fault> {
         let backup::Admin { tokens, needs_tokens, limits, rates } = saved;
         let tokens = tokens.into_iter().map(|token| (token.sha256, token)).collect_tree();
-        let saved = Arc::new(Admin { tokens, needs_tokens, limits, rates });
-        let restore = move |inner: Arc<Inner>| {
-            let saved = Arc::clone(&saved);
-            async move {
-                let mut keeper = inner.current().await?;
-                let own = keeper.catalogue.admin().clone();
-                // An earlier try may have stored some of them.
-                if !own.changes().all(|change| saved.has(&change)) || !is_alone {
-                    return Ok(own == *saved);
-                }
-                for change in saved.changes() {
-                    let old = keeper.catalogue.admin().clone();
-                    if !old.has(&change) {
-                        let record = catalogue::Record::Admin(change);
-                        inner.stuck.write(&inner.time, &mut keeper, &record).await?;
-                        inner.follow_admin(&old, keeper.catalogue.admin());
-                    }
-                }
-                Ok(true)
+        let saved = Admin { tokens, needs_tokens, limits, rates };
+        let inner = &self.inner;
+        again(|| async {
+            let mut keeper = inner.catalogue.current().await?;
+            let own = keeper.catalogue.admin().clone();
+            // An earlier try may have stored some of them.
+            if !own.changes().all(|change| saved.has(&change)) || !is_alone {
+                return Ok(own == saved);
             }
-        };
-        Arc::clone(&self.inner).again(restore).await
+            for change in saved.changes() {
+                let old = keeper.catalogue.admin().clone();
+                if !old.has(&change) {
+                    let record = catalogue::Record::Admin(change);
+                    inner.catalogue.write(&mut keeper, &record).await?;
+                    inner.catalogue.follow_admin(&old, keeper.catalogue.admin());
+                }
+            }
+            Ok(true)
+        })
+        .await
     }
 
     /// The queues that restores have left unfinished.
     pub(crate) async fn unrestored(&self) -> Result<Vec<(QueueName, u64)>, Fault> {
-        let keeper = self.inner.current().await?;
+        let keeper = self.inner.catalogue.current().await?;
         let queues = keeper.catalogue.iter().filter(|queue| queue.settings.restoring.is_some());
         Ok(queues.map(|queue| (queue.name.clone(), queue.revision)).collect())
     }

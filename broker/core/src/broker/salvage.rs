@@ -1,7 +1,8 @@
 //! Makes a backup from the data of stopped nodes, after their cluster has lost its majority.
 
 use super::backup::{Export, opening};
-use super::cluster::{layout, load_catalogue};
+use super::catalogue::load as load_catalogue;
+use super::cluster::layout;
 use crate::backup::Hash;
 use crate::boot::Time;
 use crate::logs::{self, Store};

@@ -124,6 +124,6 @@ impl Broker {
             let found = all.iter().find(|(_, of)| of.owner.commands.same_channel(&owner.commands));
             found.map(|(name, _)| name.clone())
         };
-        self.inner.owners.iter().filter_map(of_shard).collect()
+        self.inner.owners.all.iter().filter_map(of_shard).collect()
     }
 }

@@ -140,7 +140,7 @@ impl Broker {
         }
         if found.next.is_none() && matches!(search.state, None | Some(FoundState::Finished)) {
             let from = if let Cursor::Outcome(seq) = cursor { seq } else { Seq(0) };
-            let outcomes = Arc::clone(&self.inner.outcomes);
+            let outcomes = Arc::clone(&self.inner.results.outcomes);
             let work = move || search_outcomes(&outcomes, (queue, from), &wish, found);
             let thread = self.inner.searches.take().await?;
             found = on_thread(thread, work).await.map_err(|_| stopping())??;

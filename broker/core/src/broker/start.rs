@@ -1,11 +1,14 @@
 //! Starting: storage, catalogue, shards. Reads little, and writes only what a first start needs, so that a broker starts on a
 //! disk without a byte free.
 
+use super::catalogue::Keeper;
 use super::cluster::{self, ClusterOptions, Vacant};
-use super::declare::Keeper;
-use super::stuck::Stuck;
+use super::outcome::Results;
+use super::owners::Owners;
+use super::settings::Settings;
+use super::survey::Activity;
 use super::transfer::Transfers;
-use super::{BrokerOptions, Inner, ShardLog, StartError};
+use super::{BrokerOptions, Inner, ShardLog, StartError, Writers};
 use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
@@ -25,7 +28,7 @@ use plimsoll::fs::FileSystem;
 use plimsoll::{Log, LogName, NewRecord, Node, SpareBudget, WriteClass};
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
@@ -451,8 +454,8 @@ pub(super) async fn start(
     let quotas = spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
     let number = cluster.as_ref().map_or(0, |cluster| cluster.node());
     let limiter = Limiter::new(&quotas, number, time.clone(), audit.clone());
-    let admin = keeper.catalogue.admin();
-    let rates = super::rates::Sources::new(options.rates.clone(), admin, &limiter, time.wall_ms());
+    let (configured, admin) = ((&options.node.limits, &options.rates), keeper.catalogue.admin());
+    let settings = Arc::new(Settings::new(configured, admin, limiter, nodes.clone(), time.clone()));
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
@@ -554,51 +557,48 @@ pub(super) async fn start(
         owners.push(handle);
     }
     grantor.begin_evicting();
-    let transfers = Transfers::start(Arc::clone(&registry), cluster.clone(), time.clone());
+    let owners = Arc::new(Owners::new(owners, format.shards));
+    let queues_max = if cluster.is_some() { cluster::QUEUES_MAX } else { usize::MAX };
+    let catalogue = super::catalogue::Store::new(
+        keeper,
+        (options.queues_max.min(queues_max), options.shards_used),
+        (Arc::clone(&owners), Arc::clone(&registry), Arc::clone(&grantor)),
+        Arc::clone(&settings),
+        cluster.clone().map(|of| Box::new(cluster::Replicator(of)) as _),
+        audit.clone(),
+        time.clone(),
+    );
+    let courier = cluster.clone().map(|of| Arc::new(cluster::Courier::new(of)) as _);
     Ok(Inner {
+        catalogue: catalogue.into(),
+        transfers: Transfers::start(Arc::clone(&registry), courier, time.clone()),
+        writers: Writers {
+            outcomes: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
+            traces: Writing::start(Arc::clone(&traces), first.clone(), traces_log),
+            quotas: Keeping::start(Arc::clone(&settings.limiter), first.clone(), &quotas),
+            audit: Mutex::new(Some(spawn(audit_writer))),
+        },
+        results: Results { outcomes, traces, receipts: Receipts::new(format.receipt_key) },
+        activity: Activity {
+            feed,
+            in_flight,
+            confirms: Histogram::for_confirms(),
+            waits,
+            last_survey: Default::default(),
+        },
         bootstrap_failure: Mutex::default(),
-        receipts: Receipts::new(format.receipt_key),
         digests: crate::dedup::Digests::new(format.receipt_key),
-        feed,
-        outcomes_writer: Writing::start(Arc::clone(&outcomes), first.clone(), results_log),
-        outcomes,
-        traces_writer: Writing::start(Arc::clone(&traces), first.clone(), traces_log),
-        traces,
         searches: Default::default(),
-        quotas: Keeping::start(Arc::clone(&limiter), first.clone(), &quotas),
-        limiter,
-        rates,
-        last_survey: Default::default(),
-        confirms: Histogram::for_confirms(),
-        waits,
-        keyring: super::tokens::keyring(keeper.catalogue.admin(), &time),
-        kept: super::kept::Kept::new(&options.node.limits, keeper.catalogue.admin(), &time).into(),
-        topology: keeper.catalogue.topology().clone().into(),
-        deleting: Default::default(),
-        topology_revision: 0.into(),
-        settings: cluster::Following::new(&options),
+        backups: Default::default(),
         bounds: options.bounds(),
-        queues_max: options.queues_max.min(if cluster.is_some() {
-            cluster::QUEUES_MAX
-        } else {
-            usize::MAX
-        }),
+        answer_max: options.answer_max,
+        settings,
         nodes,
         registry,
         grantor,
         owners,
-        shards: format.shards,
-        shards_used: options.shards_used,
-        keeper: tokio::sync::Mutex::new(keeper),
         time,
-        stopping: AtomicBool::new(false),
-        in_flight,
-        answer_max: options.answer_max,
         audit,
-        audit_writer: Mutex::new(Some(spawn(audit_writer))),
-        transfers,
-        stuck: Stuck::default(),
-        backups: Default::default(),
         cluster,
     })
 }

@@ -61,12 +61,12 @@ impl Broker {
     pub fn stats(&self) -> BrokerStats {
         let mut sum = BrokerStats {
             queues: self.inner.registry.len() as u64,
-            in_flight: self.inner.in_flight.load(Ordering::Relaxed),
+            in_flight: self.inner.activity.in_flight.load(Ordering::Relaxed),
             script_runs: self.inner.registry.scripts.runs.load(Ordering::Relaxed),
             script_failures: self.inner.registry.scripts.failures.load(Ordering::Relaxed),
             ..BrokerStats::default()
         };
-        for owner in &self.inner.owners {
+        for owner in &self.inner.owners.all {
             let tally = *owner.tally.lock().unwrap_or_else(PoisonError::into_inner);
             sum.published += tally.all.published;
             sum.shard_log_published += tally.shared;

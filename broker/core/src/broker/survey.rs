@@ -1,14 +1,16 @@
 //! The figures of all queues, shared by all who look at about the same time.
 
-use super::{Broker, declare};
-use crate::activity::{Figures, Series};
+use super::{Broker, owners};
+use crate::activity::{Figures, Histogram, Series};
 use crate::api::Fault;
+use crate::feed::Feed;
 use crate::name::QueueName;
 use crate::owner::Command;
 use crate::task::{Boxed, boxed, spawn_blocking};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -17,8 +19,17 @@ const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(500);
 /// How long owners are waited for. A disk that hangs leaves its queues with the figures that they had.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The last survey, and until when it is used.
-pub(super) type LastSurvey = tokio::sync::Mutex<(Arc<[Figures]>, Duration)>;
+/// What all shards report.
+#[derive(Debug)]
+pub(super) struct Activity {
+    pub(super) feed: Arc<Feed>,
+    pub(super) in_flight: Arc<AtomicU64>,
+    /// How long publishes took to be confirmed.
+    pub(super) confirms: Histogram,
+    pub(super) waits: Arc<Histogram>,
+    /// With the time until which it is used.
+    pub(super) last_survey: tokio::sync::Mutex<(Arc<[Figures]>, Duration)>,
+}
 
 /// Ten minutes of a queue.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,11 +50,11 @@ impl Broker {
         boxed(async move {
             let inner = &self.inner;
             let asked = inner.time.elapsed();
-            let mut last = inner.last_survey.lock().await;
+            let mut last = inner.activity.last_survey.lock().await;
             if asked < last.1 {
                 return Arc::clone(&last.0);
             }
-            let surveys = inner.owners.iter().map(|owner| declare::ask(owner, Command::Survey));
+            let surveys = inner.owners.all.iter().map(|owner| owners::ask(owner, Command::Survey));
             let _ = timeout(WAIT_MAX, join_all(surveys)).await;
             let (registry, time) = (Arc::clone(&inner.registry), inner.time.clone());
             // Many queues take milliseconds: not on a thread that carries publishes.

@@ -1,7 +1,7 @@
 //! Throttles: declared, held and looked at. The grantor knows their counts, and the owners know what waits.
 
 use super::cluster::lending::{LENDER, Lending, ask, waits_for};
-use super::{Broker, Received, check_receipts, declare, in_time};
+use super::{Broker, Received, check_receipts, in_time, owners};
 use crate::api::{
     ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, NoMessages,
     QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
@@ -108,7 +108,7 @@ impl Broker {
             return lending.lender().ledger.hold(bucket, until);
         }
         // Each of their shards may have stored an earlier hold.
-        self.inner.check_running()?;
+        self.inner.owners.check_running()?;
         let bucket = self.inner.grantor.ledger().bucket_id(throttle, key);
         let mut owners: Vec<Handle> = Vec::new();
         for listed in queues.iter().filter_map(|name| self.inner.registry.find(name).ok()) {
@@ -117,7 +117,7 @@ impl Broker {
             }
         }
         let hold = |answer| Command::Shard(ShardCommand::Hold(bucket, time, answer));
-        let asked = owners.iter().map(|of| in_time(self.inner.answer_max, declare::ask(of, hold)));
+        let asked = owners.iter().map(|of| in_time(self.inner.answer_max, owners::ask(of, hold)));
         join_all(asked).await.into_iter().collect()
     }
 

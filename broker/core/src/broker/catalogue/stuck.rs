@@ -1,9 +1,7 @@
 //! What keeps queues from being declared and deleted, for who looks at what needs attention now: the catalogue's log takes nothing, or a
 //! shard has not taken a queue that is declared already. A queue that is there tells its own trouble.
 
-use super::cluster::is_overtaken;
-use super::declare::Keeper;
-use crate::api::Fault;
+use super::{Keeper, Unchanged};
 use crate::boot::Time;
 use crate::catalogue::Record;
 use crate::name::QueueName;
@@ -55,7 +53,7 @@ struct Progress {
 
 /// What is told, and since when, Unix milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Stuck(Mutex<Progress>);
+pub(in crate::broker) struct Stuck(Mutex<Progress>);
 
 impl Stuck {
     fn hold(&self) -> MutexGuard<'_, Progress> {
@@ -68,13 +66,14 @@ impl Stuck {
         time: &Time,
         keeper: &mut Keeper,
         record: &Record,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Unchanged> {
         keeper.admit(Class::of_record(record), record.encode().len())?;
         self.hold().writing = Some(Begun::now(time));
         let written = keeper.write(record).await;
         let mut state = self.hold();
         state.writing = None;
-        state.failed = written.as_ref().err().filter(|why| !is_overtaken(why)).map(|why| Failed {
+        let failed = if let Err(Unchanged::Failed(why)) = &written { Some(why) } else { None };
+        state.failed = failed.map(|why| Failed {
             since_ms: state.failed.as_ref().map_or_else(|| time.wall_ms(), |had| had.since_ms),
             why: why.to_string(),
             until: if keeper.is_behind { Duration::MAX } else { time.elapsed() + FAILED_KEPT },
@@ -96,7 +95,7 @@ impl Stuck {
     }
 
     /// Why the catalogue takes nothing.
-    pub(super) fn catalogue(&self, now: Duration) -> Option<(u64, String)> {
+    pub(in crate::broker) fn catalogue(&self, now: Duration) -> Option<(u64, String)> {
         let state = self.hold();
         let failed = state.failed.as_ref().filter(|failed| now < failed.until);
         let slow = state.writing.filter(|begun| begun.is_slow(now));
@@ -105,7 +104,7 @@ impl Stuck {
     }
 
     /// Declared queues that their shard does not take.
-    pub(super) fn declared(&self, now: Duration) -> Vec<(QueueName, u64)> {
+    pub(in crate::broker) fn declared(&self, now: Duration) -> Vec<(QueueName, u64)> {
         let state = self.hold();
         let slow = state.declared.iter().filter(|(_, begun)| begun.is_slow(now));
         slow.map(|(queue, begun)| (queue.clone(), begun.at_ms)).collect()

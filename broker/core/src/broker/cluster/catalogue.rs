@@ -1,75 +1,23 @@
-//! The catalogue of a cluster: the records of a single broker, in the journal of the meta group.
-//!
-//! Any node plans a change on the catalogue as it knows it, and appends it only if the journal still ends there. Every node applies what
-//! the others have appended.
+//! What a cluster does for the [catalogue](crate::broker::catalogue).
 
-use super::Cluster;
-use crate::api::Fault;
+use super::{Cluster, place};
+use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
 use crate::broker::Inner;
-use crate::broker::declare::Keeper;
-use crate::catalogue::{Admin, AdminChange, Catalogue, QueueEntry, Record};
+use crate::broker::catalogue::{Keeper, Replication, Store, Unchanged, WAIT, no_majority};
+use crate::catalogue::{AdminChange, Catalogue, Record};
 use crate::logs::{self, SHARDS};
+use crate::name::QueueName;
 use crate::task::{Boxed, boxed};
-use plimsoll::Offset;
+use crate::throttle::Grantor;
 use plimsoll_cluster::id::ShardId;
-use plimsoll_cluster::member::RequestError;
-use plimsoll_cluster::meta::{Command, FORMAT, Journal, Refused};
-use plimsoll_cluster::mirror::Replica;
-use plimsoll_cluster::net::Running;
+use plimsoll_cluster::meta::{Command, FORMAT};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long a request waits for a majority.
-pub(super) const WAIT: Duration = Duration::from_secs(5);
 /// A barrier is sent again after so long: its leader may have died.
 const BARRIER_AGAIN: Duration = Duration::from_millis(400);
-const OVERTAKEN: &str = "other nodes keep changing the catalogue; try again";
-
-pub(super) fn no_majority() -> Fault {
-    Fault::Unavailable("this node does not reach a majority of its cluster".into())
-}
-
-pub(super) fn fault_of(error: RequestError) -> Fault {
-    match error {
-        RequestError::Refused(Refused::OtherRevision(_)) => Fault::Unavailable(OVERTAKEN.into()),
-        RequestError::Refused(why) => Fault::Invalid(why.to_string().into()),
-        RequestError::Unavailable => no_majority(),
-        RequestError::Unknown => Fault::Unknown(error.to_string().into()),
-    }
-}
-
-/// Where a keeper writes.
-#[derive(Debug)]
-pub(in crate::broker) struct Agreed {
-    pub(super) running: Running<Replica>,
-    /// The keeper's catalogue has all records before this one.
-    pub(super) next: u64,
-}
-
-impl Agreed {
-    pub(in crate::broker) async fn append(
-        &mut self,
-        records: Vec<Vec<u8>>,
-        replaces: bool,
-    ) -> Result<(), Fault> {
-        let (at, count) = (self.next, records.len() as u64);
-        let records = records.into_iter().map(Into::into).collect();
-        self.running.request(Command::Append { at, records, replaces }).await.map_err(fault_of)?;
-        self.next += count;
-        Ok(())
-    }
-}
-
-/// It begins with a compaction, which no log has at offset 0.
-pub(in crate::broker) fn load(journal: &Journal) -> Result<Catalogue, String> {
-    let offsets = (journal.first + 1..).map(Offset);
-    let catalogue =
-        Catalogue::load(offsets.zip(&journal.records)).map_err(|why| why.to_string())?;
-    let newer = catalogue.iter().find_map(|queue| Some(catalogue.newer(queue.id)?.why()));
-    newer.map_or(Ok(catalogue), Err)
-}
 
 impl Cluster {
     /// Returns when this node's meta group has all that was agreed before the call. Callers share barriers.
@@ -113,7 +61,7 @@ pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
         let followed = match cluster.running.look(|member| member.meta().check_format(FORMAT)).await
         {
             Some(Err(why)) => Err(Fault::Unavailable(why.to_string().into())),
-            _ => inner.catch_up(&mut *inner.keeper.lock().await).await,
+            _ => inner.catalogue.catch_up(&mut *inner.catalogue.lock().await).await,
         };
         if let Err(error) = followed {
             tracing::error!(%error, "this node serves nothing any more");
@@ -135,170 +83,81 @@ pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     }
 }
 
-impl Inner {
-    /// The catalogue, with all that was confirmed anywhere before the call.
-    pub(in crate::broker) fn current(&self) -> Boxed<'_, Result<MutexGuard<'_, Keeper>, Fault>> {
-        boxed(async move {
-            if let Some(cluster) = self.cluster() {
-                cluster.barrier().await?;
-            }
-            let mut keeper = self.keeper.lock().await;
-            self.check_running()?;
-            self.catch_up(&mut keeper).await?;
-            Ok(keeper)
-        })
-    }
-
-    /// The same for a shard's new owner. It first writes a record that changes nothing, so that no deletion by an earlier owner can
-    /// follow: this one would go on storing messages in that queue.
-    pub(super) async fn taken_over(&self, shard: u8) -> Result<MutexGuard<'_, Keeper>, Fault> {
-        let mut first_end = None;
-        loop {
-            let mut keeper = self.current().await?;
-            let (catalogue, end) =
-                (&keeper.catalogue, keeper.agreed.as_ref().map(|agreed| agreed.next));
-            // Any other record does as well.
-            let has_grown = *first_end.get_or_insert(end) < end || planted!("deletion_not_fenced");
-            if has_grown || catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
-                return Ok(keeper);
-            }
-            let same = Record::Admin(AdminChange::Limits(catalogue.admin().limits.clone()));
-            // Its leader may have died with the last owner, and a request would wait for seconds.
-            match timeout(2 * BARRIER_AGAIN, keeper.write(&same)).await {
-                Ok(Err(fault)) if is_overtaken(&fault) => {}
-                Ok(written) => return written.map(|()| keeper),
-                Err(_) => {}
-            }
+/// The catalogue for a shard's new owner. It first writes a record that changes nothing, so that no deletion by an earlier owner can
+/// follow: this one would go on storing messages in that queue.
+pub(super) async fn taken_over(store: &Store, shard: u8) -> Result<MutexGuard<'_, Keeper>, Fault> {
+    let mut first_end = None;
+    loop {
+        let mut keeper = store.current().await?;
+        let (catalogue, end) =
+            (&keeper.catalogue, keeper.agreed.as_ref().map(|agreed| agreed.next));
+        // Any other record does as well.
+        let has_grown = *first_end.get_or_insert(end) < end || planted!("deletion_not_fenced");
+        if has_grown || catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
+            return Ok(keeper);
         }
-    }
-
-    /// Makes a change again that another node's has overtaken.
-    pub(in crate::broker) async fn again<T, F: Future<Output = Result<T, Fault>>>(
-        self: Arc<Self>,
-        change: impl Fn(Arc<Self>) -> F,
-    ) -> Result<T, Fault> {
-        let until = Instant::now() + WAIT;
-        loop {
-            match change(Arc::clone(&self)).await {
-                Err(fault) if is_overtaken(&fault) && Instant::now() < until => {}
-                done => return done,
-            }
-        }
-    }
-
-    async fn catch_up(&self, keeper: &mut Keeper) -> Result<(), Fault> {
-        let Keeper { agreed: Some(agreed), catalogue, since, .. } = keeper else { return Ok(()) };
-        let next = agreed.next;
-        let new = agreed.running.look(move |member| {
-            let Journal { first, records } = &member.meta().journal;
-            let known = usize::try_from(next.saturating_sub(*first)).unwrap_or(usize::MAX);
-            Journal {
-                first: next.max(*first),
-                records: records.get(known..).unwrap_or_default().to_vec(),
-            }
-        });
-        let Some(new) = new.await.filter(|new| !new.records.is_empty()) else { return Ok(()) };
-        let unreadable = |why: String| {
-            Fault::Unavailable(
-                format!(
-                    "this node cannot read the cluster's catalogue, and may need an upgrade: {why}"
-                )
-                .into(),
-            )
-        };
-        // A queue's owner must know that a throttle is shared before it hears of the queue.
-        let note_shared = || async {
-            if let Some(cluster) = self.cluster() {
-                cluster.note_shared(self).await;
-            }
-        };
-        if new.first > next {
-            note_shared().await;
-            let old = std::mem::replace(catalogue, load(&new).map_err(unreadable)?);
-            self.topology().clone_from(catalogue.topology());
-            let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
-            deleted.for_each(|queue| drop(self.unlist(queue)));
-            let changed = |queue: &&QueueEntry| old.entry(&queue.name) != Some(queue);
-            catalogue.entries().filter(changed).for_each(|queue| drop(self.enlist(queue)));
-            self.follow_admin(old.admin(), catalogue.admin());
-            (agreed.next, *since) = (new.end(), 0);
-            return Ok(());
-        }
-        for record in &new.records {
-            let record = Record::decode(record).map_err(unreadable)?;
-            if matches!(record.parts().0, Record::Declare { settings, .. } if !settings.throttles.is_empty())
-            {
-                note_shared().await;
-            }
-            *since = if matches!(record, Record::End { .. }) { 0 } else { *since + 1 };
-            self.follow_record(catalogue, &record).map_err(unreadable)?;
-            agreed.next += 1;
-        }
-        Ok(())
-    }
-
-    fn follow_record(&self, catalogue: &mut Catalogue, record: &Record) -> Result<(), String> {
-        let apply = |to: &mut Catalogue| to.apply(record).map_err(|why| why.to_string());
-        let (known, newer) = record.parts();
-        if let Some(newer) = newer.filter(|of| of.has_unknown()) {
-            return Err(newer.why());
-        }
-        match known {
-            Record::Declare { name, .. } => {
-                apply(catalogue)?;
-                drop(catalogue.entry(name).map(|queue| self.enlist(queue)));
-            }
-            Record::Delete { id, .. } => {
-                if let Some(queue) = catalogue.get_id(*id) {
-                    drop(self.unlist(queue));
-                    self.topology().delete_queue(&queue.name, false);
-                }
-                apply(catalogue)?;
-            }
-            Record::Admin(AdminChange::Routing(change)) => {
-                apply(catalogue)?;
-                self.topology().apply(change.clone());
-            }
-            Record::Admin(AdminChange::Token(token)) => {
-                apply(catalogue)?;
-                self.keyring.add(token.clone());
-            }
-            Record::Admin(AdminChange::Revoke(digest)) => {
-                apply(catalogue)?;
-                self.keyring.revoke(&digest.id());
-                self.keyring.remove(digest);
-            }
-            Record::Admin(_) => {
-                let old = catalogue.admin().clone();
-                apply(catalogue)?;
-                self.follow_admin(&old, catalogue.admin());
-            }
-            // A compaction says what is known already.
-            _ => {}
-        }
-        Ok(())
-    }
-
-    pub(in crate::broker) fn follow_admin(&self, old: &Admin, new: &Admin) {
-        for (digest, _) in old.tokens.iter().filter(|(digest, _)| !new.tokens.contains_key(digest))
-        {
-            self.keyring.revoke(&digest.id());
-            self.keyring.remove(digest);
-        }
-        let added = new.tokens.values().filter(|token| !old.tokens.contains_key(&token.sha256));
-        added.for_each(|token| self.keyring.add(token.clone()));
-        if new.needs_tokens {
-            self.keyring.require_tokens();
-        }
-        if old.limits != new.limits {
-            self.kept.follow(&new.limits, &self.nodes);
-        }
-        if old.rates != new.rates {
-            self.rates.follow(new, &self.limiter, self.time.wall_ms());
+        let same = Record::Admin(AdminChange::Limits(catalogue.admin().limits.clone()));
+        // Its leader may have died with the last owner, and a request would wait for seconds.
+        match timeout(2 * BARRIER_AGAIN, keeper.write(&same)).await {
+            Ok(Err(Unchanged::Overtaken)) => {}
+            Ok(written) => return written.map(|()| keeper).map_err(Unchanged::fault),
+            Err(_) => {}
         }
     }
 }
 
-pub(in crate::broker) fn is_overtaken(fault: &Fault) -> bool {
-    matches!(fault, Fault::Unavailable(why) if **why == *OVERTAKEN)
+#[derive(Debug)]
+pub(in crate::broker) struct Replicator(pub(in crate::broker) Arc<Cluster>);
+
+impl Replication for Replicator {
+    fn barrier(&self) -> Boxed<'_, Result<(), Fault>> {
+        self.0.barrier()
+    }
+
+    fn note_shared<'a>(&'a self, grantor: &'a Grantor) -> Boxed<'a, ()> {
+        boxed(self.0.note_shared(grantor))
+    }
+
+    fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8 {
+        place::shard_for(catalogue, name, settings, &self.0.choices())
+    }
+
+    fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>> {
+        boxed(self.0.check_owned(shard))
+    }
+
+    fn check_upgraded<'a>(&'a self, what: &'a str) -> Boxed<'a, Result<(), Fault>> {
+        self.0.check_upgraded(what)
+    }
+
+    fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>> {
+        boxed(async move {
+            let (all, mut newer) =
+                (settings.all_fields(), QueueSettings::omitted_defaults().into_iter());
+            if let Some((name, _)) = newer.find(|(name, default)| all[*name] != *default) {
+                self.0.check_upgraded(&format!("a queue can have the setting {name}")).await?;
+            }
+            if settings.max_attempts == 0 {
+                self.0.check_upgraded("max_attempts can be 0").await?;
+            }
+            self.0.check_extra(&settings.extra).await
+        })
+    }
+
+    fn claim<'a>(
+        &'a self,
+        catalogue: &'a Catalogue,
+        queue: (QueueId, &'a QueueName),
+        throttles: &'a [Throttle],
+    ) -> Boxed<'a, Result<(), Unchanged>> {
+        boxed(async move {
+            self.check_upgraded("a queue can have the setting throttles").await?;
+            let inner = self.0.inner()?;
+            for throttle in throttles {
+                self.0.claim(&inner, Some(catalogue), queue.0, &throttle.name).await?;
+                self.0.check(&inner, queue, throttle).await?;
+            }
+            Ok(())
+        })
+    }
 }

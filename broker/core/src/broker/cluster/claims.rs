@@ -1,15 +1,16 @@
 //! A queue *claims* a throttle before it declares it: the meta group has a value with the numbers of those queues. While they are in one
 //! shard, its leader counts the throttle. With a second shard the throttle is *shared* for good, and the [lender](super::lending) counts.
 
-use super::catalogue::{fault_of, is_overtaken};
 use super::lending::{LENDER, ask};
 use super::{Cluster, lock};
 use crate::api::{Declaration, ExtraSettings, Fault, QueueId, Throttle};
+use crate::broker::catalogue::{Unchanged, again};
 use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
 use crate::logs::{SHARDS, shard};
 use crate::name::QueueName;
 use crate::task::{Boxed, boxed};
+use crate::throttle::Grantor;
 
 use plimsoll_cluster::Member;
 use plimsoll_cluster::meta::{Command, Value};
@@ -112,29 +113,30 @@ impl Cluster {
     }
 
     /// Tells this node's ledger which throttles are shared.
-    pub(super) async fn note_shared(&self, inner: &Inner) {
+    pub(super) async fn note_shared(&self, grantor: &Grantor) {
         let shared = self.running.look(|member| {
             let shared = claims(member).filter(|(_, value)| shards(queues(value)).len() > 1);
             Vec::from_iter(shared.map(|(name, _)| name.to_owned()))
         });
         for name in shared.await.unwrap_or_default() {
-            inner.grantor.share(&name);
+            grantor.share(&name);
         }
     }
 
     /// Claims a throttle for a queue. `catalogue` is given if the caller holds it.
-    async fn claim(
+    pub(super) async fn claim(
         self: &Arc<Self>,
         inner: &Inner,
         catalogue: Option<&Catalogue>,
         queue: QueueId,
         throttle: &str,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Unchanged> {
         // Before the catalogue, so that no queue that the value names is missing because it is new.
         let (value, count) = self.claim_of(throttle).await;
         let mut all = Vec::from_iter(value.iter().flat_map(queues));
         if !all.contains(&queue) {
-            let keeper = if catalogue.is_none() { Some(inner.current().await?) } else { None };
+            let keeper =
+                if catalogue.is_none() { Some(inner.catalogue.current().await?) } else { None };
             let catalogue = catalogue.or(keeper.as_ref().map(|keeper| &keeper.catalogue));
             let lives = |queue| catalogue.is_none_or(|catalogue| lives(catalogue, queue));
             let may_share = self.format().await >= SHARING;
@@ -142,7 +144,7 @@ impl Cluster {
             if !may_share && shards(all.iter().copied()).len() > 1 {
                 return Err(needs_upgrade(&format!(
                     "a queue of another shard has the throttle {throttle:?}, and shards share throttles"
-                )));
+                )).into());
             }
             let dead = match value.is_none() && count >= CLAIMS_MAX {
                 true => Some(self.dead_claims(lives).await),
@@ -153,7 +155,7 @@ impl Cluster {
                 self.drop_a_claim(dead, may_share).await?;
             }
             let put = put(throttle, value.map(|value| value.revision), &all);
-            self.running.request(put).await.map_err(fault_of)?;
+            self.running.request(put).await.map_err(Unchanged::of)?;
         }
         if shards(all).len() > 1 {
             inner.grantor.share(throttle);
@@ -178,7 +180,7 @@ impl Cluster {
         self: &Arc<Self>,
         dead: Vec<(String, Value)>,
         may_ask: bool,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), Unchanged> {
         for (name, value) in dead {
             if let Some(shard) = shards(queues(&value)).first().filter(|_| may_ask) {
                 let question = ask::Counts(name.clone(), 0, None);
@@ -188,16 +190,16 @@ impl Cluster {
             }
             let (name, expected) = (format!("{PREFIX}{name}"), Some(value.revision));
             let put = Command::Put { name, expected, value: None };
-            return self.running.request(put).await.map(drop).map_err(fault_of);
+            return self.running.request(put).await.map(drop).map_err(Unchanged::of);
         }
         let why = format!(
             "the queues of this cluster have used {CLAIMS_MAX} names of throttles; delete some of those queues"
         );
-        Err(Fault::ThrottlesFull(why.into()))
+        Err(Fault::ThrottlesFull(why.into()).into())
     }
 
     /// Has a claimed throttle checked by the node that counts it.
-    async fn check(
+    pub(super) async fn check(
         self: &Arc<Self>,
         inner: &Inner,
         (queue, name): (QueueId, &QueueName),
@@ -229,24 +231,6 @@ impl Cluster {
             _ => Ok(()),
         }
     }
-
-    /// Claims and checks the new throttles of a queue's settings, before those are written.
-    pub(in crate::broker) fn claim_settings<'a>(
-        self: &'a Arc<Self>,
-        inner: &'a Inner,
-        catalogue: &'a Catalogue,
-        queue: (QueueId, &'a QueueName),
-        throttles: &'a [Throttle],
-    ) -> Boxed<'a, Result<(), Fault>> {
-        boxed(async move {
-            self.check_upgraded("a queue can have the setting throttles").await?;
-            for throttle in throttles {
-                self.claim(inner, Some(catalogue), queue.0, &throttle.name).await?;
-                self.check(inner, queue, throttle).await?;
-            }
-            Ok(())
-        })
-    }
 }
 
 impl Broker {
@@ -261,12 +245,7 @@ impl Broker {
         for throttle in &declaration.throttles {
             let claim = (queue, throttle.name.clone());
             if !lock(&cluster.claims).contains(&claim) {
-                let until = Cluster::deadline();
-                while let Err(fault) = cluster.claim(&self.inner, None, queue, &claim.1).await {
-                    if !is_overtaken(&fault) || tokio::time::Instant::now() >= until {
-                        return Err(fault);
-                    }
-                }
+                again(|| cluster.claim(&self.inner, None, queue, &claim.1)).await?;
                 let mut known = lock(&cluster.claims);
                 if known.len() >= KNOWN_MAX {
                     known.clear();

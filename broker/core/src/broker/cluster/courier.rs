@@ -6,8 +6,8 @@ use super::calls::Transfer;
 use super::routes::Route;
 use crate::api::{Fault, NewMessage, QueueId, Seq};
 use crate::broker::Inner;
-use crate::broker::declare::ask;
-use crate::broker::transfer::{Stored, not_done, refusal, step};
+use crate::broker::owners::ask;
+use crate::broker::transfer::{self, Stored, not_done, refusal, step};
 use crate::logs::{self, SHARDS};
 use crate::message::{self, MessageHead};
 use crate::owner::{self, Command, Expected, Handle, Listed, Step};
@@ -175,50 +175,57 @@ impl Courier {
     async fn inquire(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
         self.ask(queue, question).await.map_err(not_done)
     }
+}
 
-    pub(in crate::broker) async fn refusal(&self, to: QueueId) -> Result<Option<String>, Fault> {
-        match self.inquire(to, Question::Refusal).await? {
-            Answer::Refusal(why) => Ok(why),
-            _ => Err(misfit()),
-        }
+impl transfer::Courier for Courier {
+    fn refusal(&self, to: QueueId) -> Boxed<'_, Result<Option<String>, Fault>> {
+        boxed(async move {
+            match self.inquire(to, Question::Refusal).await? {
+                Answer::Refusal(why) => Ok(why),
+                _ => Err(misfit()),
+            }
+        })
     }
 
-    /// Gives the number of the arrival.
-    pub(in crate::broker) async fn open(
-        &self,
-        from: QueueId,
-        to: QueueId,
-    ) -> Result<(u64, Expected), Fault> {
-        match self.inquire(to, Question::Open(from.0)).await? {
-            Answer::Opened(number, expected) => Ok((number, expected)),
-            _ => Err(misfit()),
-        }
+    fn open(&self, from: QueueId, to: QueueId) -> Boxed<'_, Result<(u64, Expected), Fault>> {
+        boxed(async move {
+            match self.inquire(to, Question::Open(from.0)).await? {
+                Answer::Opened(number, expected) => Ok((number, expected)),
+                _ => Err(misfit()),
+            }
+        })
     }
 
-    pub(in crate::broker) async fn publish(
+    fn publish(
         &self,
         to: QueueId,
         number: u64,
         copies: Vec<NewMessage>,
-    ) -> Result<Vec<Stored>, Fault> {
-        match self.ask(to, Question::Arrive(number, copies.into_iter().map(pack).collect())).await?
-        {
-            Answer::Stored(all) => Ok(all.into_iter().map(|one| Ok(one?)).collect()),
-            _ => Err(misfit()),
-        }
+    ) -> Boxed<'_, Result<Vec<Stored>, Fault>> {
+        boxed(async move {
+            match self
+                .ask(to, Question::Arrive(number, copies.into_iter().map(pack).collect()))
+                .await?
+            {
+                Answer::Stored(all) => Ok(all.into_iter().map(|one| Ok(one?)).collect()),
+                _ => Err(misfit()),
+            }
+        })
     }
 
-    /// Which messages have arrived. No others will.
-    pub(in crate::broker) async fn find(&self, expected: Expected) -> Result<HashSet<Seq>, Fault> {
-        match self.inquire(expected.to(), Question::Find(expected)).await? {
-            Answer::Found(found) => Ok(found.into_iter().map(Seq).collect()),
-            _ => Err(misfit()),
-        }
+    fn find(&self, expected: Expected) -> Boxed<'_, Result<HashSet<Seq>, Fault>> {
+        boxed(async move {
+            match self.inquire(expected.to(), Question::Find(expected)).await? {
+                Answer::Found(found) => Ok(found.into_iter().map(Seq).collect()),
+                _ => Err(misfit()),
+            }
+        })
     }
 
-    /// If this fails, the arrival ends when it is overdue.
-    pub(in crate::broker) async fn end(&self, to: QueueId, number: u64) {
-        let _ = self.ask(to, Question::End(number)).await;
+    fn end(&self, to: QueueId, number: u64) -> Boxed<'_, ()> {
+        boxed(async move {
+            let _ = self.ask(to, Question::End(number)).await;
+        })
     }
 }
 
@@ -316,7 +323,7 @@ impl Inner {
     /// None if the queue is deleted.
     async fn listed(&self, queue: QueueId) -> Result<Option<Arc<Listed>>, Fault> {
         if self.registry.by_id(queue).is_none() {
-            drop(self.current().await?);
+            drop(self.catalogue.current().await?);
         }
         Ok(self.registry.by_id(queue))
     }

@@ -2,10 +2,10 @@
 
 use super::calls::{self, Dialer};
 use super::legacy::Versions;
-use super::{Agreed, Cluster, ClusterOptions, lock};
+use super::{Cluster, ClusterOptions, lock};
 use crate::api::QueueId;
 use crate::boot::Time;
-use crate::broker::declare::Keeper;
+use crate::broker::catalogue::{Agreed, Keeper, load};
 use crate::broker::{BrokerOptions, StartError};
 use crate::catalogue::{Admin, Catalogue, Record};
 use crate::logs::{self, ends};
@@ -163,7 +163,7 @@ pub(in crate::broker) async fn join(
     keeper: &mut Keeper,
     files: Files,
     options: ClusterOptions,
-    BrokerOptions { node: engine_options, payload_max, .. }: &BrokerOptions,
+    broker @ BrokerOptions { node: engine_options, payload_max, .. }: &BrokerOptions,
 ) -> Result<Arc<Cluster>, StartError> {
     let ClusterOptions { listener, address, zone, join, join_timeout, sync_after, secret } =
         options;
@@ -215,6 +215,7 @@ pub(in crate::broker) async fn join(
         legacy_connections: Mutex::new(Some(legacy_connections)),
         barrier: Default::default(),
         claims: Default::default(),
+        following: super::settings::Following::new(broker),
         lending: Mutex::default(),
         concerns: Mutex::default(),
         vacant: Mutex::default(),
@@ -254,7 +255,7 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper, claims: &Claims) -> Resu
         };
         let journal = agreed.await.ok_or_else(left)?.map_err(said)?;
         if journal.end() > 0 {
-            keeper.catalogue = super::catalogue::load(&journal).map_err(said)?;
+            keeper.catalogue = load(&journal).map_err(said)?;
             keeper.since = journal.records.len() as u64;
             keeper.agreed = Some(Agreed { running: running.clone(), next: journal.end() });
             return Ok(());

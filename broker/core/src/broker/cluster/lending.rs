@@ -4,7 +4,7 @@
 use super::routes::Route;
 use super::{Cluster, calls, lock};
 use crate::api::{BucketView, Fault, QueueId, Throttle, ThrottleConflict};
-use crate::broker::declare::ask;
+use crate::broker::owners::ask;
 use crate::broker::{Broker, Inner};
 use crate::event::BucketId;
 use crate::name::QueueName;
@@ -289,7 +289,7 @@ impl Cluster {
     ) -> Boxed<'_, Result<Packet, Fault>> {
         boxed(async move {
             let inner = &self.inner()?;
-            let owner = inner.owners.get(usize::from(shard)).ok_or_else(owner::elsewhere)?;
+            let owner = inner.owners.all.get(usize::from(shard)).ok_or_else(owner::elsewhere)?;
             let gathered = async |name: &str| {
                 let lending = self.lending_of(inner, name)?;
                 lending.gathered(name, Instant::now() + PATIENCE / 4).await.map(|()| lending)
@@ -376,7 +376,7 @@ pub(super) fn parse(bytes: &[u8]) {
 /// Carries the requests of a shard that this node leads to the lender, one at a time.
 pub(super) async fn lease(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8) {
     let (signal, owner) =
-        (inner.grantor.ledger().lease_signal(shard), &inner.owners[usize::from(shard)]);
+        (inner.grantor.ledger().lease_signal(shard), &inner.owners.all[usize::from(shard)]);
     let Some(signal) = signal else { return };
     loop {
         let now = inner.time.boot_us();

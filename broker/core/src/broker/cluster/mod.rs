@@ -17,14 +17,13 @@ mod tallies;
 
 #[cfg(test)]
 pub(crate) use calls::NodeMethod;
-pub(super) use catalogue::{Agreed, is_overtaken, load as load_catalogue};
+pub(super) use catalogue::Replicator;
 pub(super) use courier::Courier;
 pub use courier::parse_question;
 pub(super) use join::{MARK, join, layout, not_alone};
-pub(super) use place::shard_for;
 pub(crate) use routes::Route;
 pub(crate) use settings::Section;
-pub(super) use settings::{Following, parse as parse_settings};
+pub(super) use settings::parse as parse_settings;
 pub(crate) use status::CatchingUp;
 pub use status::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 
@@ -38,7 +37,6 @@ use plimsoll_cluster::mirror::{Mirrors, Replica};
 use plimsoll_cluster::net::{Guest, Running, Secret};
 use routes::Routes;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -103,6 +101,7 @@ pub(crate) struct Cluster {
     /// When the last barrier that has passed was begun. Held while one is under way.
     barrier: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     claims: claims::Known,
+    pub(super) following: settings::Following,
     lending: Mutex<Option<Arc<lending::Lending>>>,
     /// What needs attention.
     concerns: Mutex<Vec<AttentionItem>>,
@@ -161,7 +160,7 @@ impl Cluster {
         let (cluster, inner) = (Arc::clone(self), Arc::clone(inner));
         lock(&self.tasks).spawn(async move {
             let has_panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
-            if has_panicked && !inner.stopping.load(Ordering::Acquire) {
+            if has_panicked && inner.owners.check_running().is_ok() {
                 cluster.refuse_work(Fault::Unavailable(
                     "this node has had an internal error: restart it".into(),
                 ));
@@ -173,14 +172,14 @@ impl Cluster {
     pub(super) fn begin(self: &Arc<Self>, broker: &Broker, gate: &plimsoll::Log) {
         let _ = self.inner.set(Arc::downgrade(&broker.inner));
         let inner = &broker.inner;
-        for (shard, owner) in (0..).zip(inner.owners.iter().cloned()) {
+        for (shard, owner) in (0..).zip(inner.owners.all.iter().cloned()) {
             self.need(inner, courier::tidy(Arc::clone(self), Arc::clone(inner), shard, owner));
         }
         self.need(inner, routes::watch(Arc::clone(self), Arc::clone(inner)));
         self.need(inner, catalogue::follow(Arc::clone(self), Arc::clone(inner)));
         self.need(inner, settings::run(Arc::clone(self), Arc::clone(inner)));
         let (cluster, outcomes) =
-            (Arc::clone(self), [&inner.outcomes, &inner.traces].map(Arc::clone));
+            (Arc::clone(self), [&inner.results.outcomes, &inner.results.traces].map(Arc::clone));
         self.need(inner, async move {
             cluster.reaches_format(2).await;
             outcomes.iter().for_each(|of| of.begin_replicating());

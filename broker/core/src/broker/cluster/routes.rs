@@ -3,8 +3,8 @@
 mod stalls;
 
 use super::Cluster;
-use super::catalogue::{WAIT, no_majority};
 use crate::api::Fault;
+use crate::broker::catalogue::{WAIT, no_majority};
 use crate::broker::{Broker, Inner};
 use crate::logs::{self, SHARDS};
 use crate::name::QueueName;
@@ -158,7 +158,10 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             });
             cluster.note(concerns, cut.clone(), inner.time.wall_ms());
             if cluster.routes.borrow().heard != heard {
-                inner.limiter.share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
+                inner
+                    .settings
+                    .limiter
+                    .share_among(heard.alive.len() as u64 + 1, heard.nodes.max(1));
                 cluster.routes.send_modify(|routes| {
                     routes.is_current &= heard.has_majority;
                     let since =
@@ -180,7 +183,7 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let catch_up = async {
         let mut routes = cluster.routes.subscribe();
         while routes.wait_for(|of| of.heard.has_majority && !of.is_current).await.is_ok() {
-            if inner.current().await.is_ok() {
+            if inner.catalogue.current().await.is_ok() {
                 cluster.routes.send_modify(|routes| routes.is_current = routes.heard.has_majority);
             } else {
                 sleep(TICK).await;
@@ -338,7 +341,7 @@ impl Broker {
 
     /// Applies all that was confirmed on any node.
     pub(crate) fn catch_up(&self) -> Boxed<'_, Result<(), Fault>> {
-        boxed(async move { self.inner.current().await.map(drop) })
+        boxed(async move { self.inner.catalogue.current().await.map(drop) })
     }
 }
 

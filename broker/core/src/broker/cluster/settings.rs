@@ -2,12 +2,13 @@
 
 mod value;
 
-use super::catalogue::{WAIT, fault_of, is_overtaken};
 use super::{Cluster, lock};
 use crate::api::bounds::Bounds;
 use crate::api::{AttentionItem, Fault};
 use crate::audit::Action;
-use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time, limits, rates};
+use crate::broker::catalogue::{Unchanged, again};
+use crate::broker::settings::{limits, rates};
+use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time};
 use crate::json;
 use crate::tree::CollectTree;
 use plimsoll_cluster::meta::{Command, Role};
@@ -16,7 +17,7 @@ use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use value::{Digests, Settings};
 
 /// Of the meta group's value.
@@ -29,6 +30,15 @@ const AGAIN: Duration = Duration::from_secs(1);
 pub(crate) enum Section {
     Limits,
     Rates,
+}
+
+impl Section {
+    pub(in crate::broker) const fn action(self) -> Action {
+        match self {
+            Self::Limits => Action::Limits,
+            Self::Rates => Action::Rates,
+        }
+    }
 }
 
 /// The value's revision, and the nodes that have not left.
@@ -109,22 +119,21 @@ impl Cluster {
     }
 
     async fn follow_settings(&self, inner: &Inner) {
-        let mut applied = inner.settings.applied.lock().await;
+        let mut applied = self.following.applied.lock().await;
         let Some((version, bytes)) = self.settings().await.filter(|(new, _)| *new != *applied)
         else {
             return;
         };
         let (settings, now_ms) = (Settings::read(&bytes, &version.1), inner.time.wall_ms());
         let item = |detail| {
-            let noted = lock(&inner.settings.differences);
+            let noted = lock(&self.following.differences);
             let since_ms =
                 noted.iter().find(|old| old.detail == detail).map_or(now_ms, |old| old.since_ms);
             AttentionItem::of_settings(since_ms, detail)
         };
         let differences = settings.differences(self.node()).into_iter().map(item).collect();
-        *lock(&inner.settings.differences) = differences;
-        inner.rates.follow_live(settings.rates, &inner.limiter, now_ms);
-        inner.kept.follow_live(settings.limits, &inner.nodes).await;
+        *lock(&self.following.differences) = differences;
+        inner.settings.follow_live(settings.limits, settings.rates).await;
         *applied = version;
     }
 
@@ -134,9 +143,8 @@ impl Cluster {
         inner: &Inner,
         change: impl Fn(&mut Settings, BTreeSet<u32>) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let mut has_started = inner.settings.has_started.lock().await;
-        let until = Instant::now() + WAIT;
-        loop {
+        let mut has_started = self.following.has_started.lock().await;
+        again(|| async {
             self.barrier().await?;
             let ((expected, members), bytes) =
                 self.settings().await.ok_or_else(crate::owner::stopping)?;
@@ -144,20 +152,17 @@ impl Cluster {
             let mut new = old.clone();
             // Before any change of this node, which its own start must not end.
             if !*has_started {
-                new.note_start(self.node(), &inner.settings.digests);
+                new.note_start(self.node(), &self.following.digests);
             }
             change(&mut new, members)?;
             if new == old {
-                break;
+                return Ok(());
             }
             let value = Some(json!(new).to_string().into());
             let put = Command::Put { name: NAME.to_owned(), expected, value };
-            match self.running.request(put).await.map_err(fault_of) {
-                Ok(_) => break,
-                Err(fault) if is_overtaken(&fault) && Instant::now() < until => {}
-                Err(fault) => return Err(fault),
-            }
-        }
+            self.running.request(put).await.map(drop).map_err(Unchanged::of)
+        })
+        .await?;
         *has_started = true;
         self.follow_settings(inner).await;
         Ok(())
@@ -174,15 +179,18 @@ impl Inner {
     ) -> Result<(), Fault> {
         match section {
             Section::Limits => {
-                let old =
-                    self.kept.with_live(&settings.limits).unwrap_or_else(|_| self.kept.lasting());
+                let old = self
+                    .settings
+                    .kept
+                    .with_live(&settings.limits)
+                    .unwrap_or_else(|_| self.settings.kept.lasting());
                 let new = limits::patched(&old, patch)?;
                 value::add(&mut settings.limits, &json!(old), &json!(new), patch);
                 json::subtract(&mut settings.limits, &json!({ "memory": { "limit": null } }));
-                self.kept.with_live(&settings.limits).map(drop)
+                self.settings.kept.with_live(&settings.limits).map(drop)
             }
             Section::Rates => {
-                let lasting = self.rates.lasting();
+                let lasting = self.settings.rates.lasting();
                 let with = |live: &Settings| rates::patched(&lasting, &[&json!(live.rates)]);
                 let old = with(settings).unwrap_or_else(|_| lasting.clone());
                 let new = rates::patched(&old, &[patch])?;
@@ -211,17 +219,13 @@ impl Broker {
         let inner = Arc::clone(&self.inner);
         let work = async move {
             let Some(cluster) = inner.cluster() else { return Ok(()) };
-            drop(inner.current().await?);
+            drop(inner.catalogue.current().await?);
             let change = |settings: &mut Settings, members| {
                 settings.holders = members;
                 inner.add_live(settings, section, &patch)
             };
             cluster.change_settings(&inner, change).await?;
-            let action = match section {
-                Section::Limits => Action::Limits,
-                Section::Rates => Action::Rates,
-            };
-            inner.audit.note(action, None, &patch.to_string());
+            inner.audit.note(section.action(), None, &patch.to_string());
             Ok(())
         };
         in_time(self.inner.answer_max, detached(work)).await

@@ -36,7 +36,11 @@ pub(super) async fn run(
         };
         let begun = tokio::time::Instant::now();
         // The events of a queue that the catalogue lacks would be dropped, so it must be as new as they are.
-        let Some(keeper) = inbox.stand_in(inner.taken_over(layout.shard)).await else { return };
+        let Some(keeper) =
+            inbox.stand_in(super::catalogue::taken_over(&inner.catalogue, layout.shard)).await
+        else {
+            return;
+        };
         let Ok(keeper) = keeper else {
             sleep(AGAIN / 10).await;
             continue;
@@ -47,7 +51,7 @@ pub(super) async fn run(
         // A lender may have gathered from the last owner.
         let shared_throttles = async {
             if !planted!("mode_without_barrier") {
-                cluster.note_shared(&inner).await;
+                cluster.note_shared(&inner.grantor).await;
             }
         };
         // The changes that wait are in the catalogue, and those from here on are for the owner.

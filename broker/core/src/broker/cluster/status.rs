@@ -1,10 +1,10 @@
 //! What operators see of a cluster, and what they can ask of it.
 
 use super::Cluster;
-use super::catalogue::fault_of;
 use crate::api::{AttentionItem, Fault};
 use crate::audit::Action;
 use crate::broker::Broker;
+use crate::broker::catalogue::Unchanged;
 use crate::logs::SHARDS;
 use crate::task::{Boxed, boxed};
 use crate::tree::CollectTree;
@@ -424,7 +424,7 @@ impl Broker {
             (Err(RequestError::Refused(Refused::Gone(node))), _) => {
                 return Err(Fault::Invalid(format!("{node} is leaving, or has left").into()));
             }
-            (done, _) => done.map_err(fault_of)?,
+            (done, _) => done.map_err(|why| Unchanged::of(why).fault())?,
         };
         self.inner.audit.note(Action::Cluster, None, &said);
         Ok(())

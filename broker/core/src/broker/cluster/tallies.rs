@@ -18,7 +18,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(cluster: Arc<Cluster>, mut call: Packet, responder: Responder) {
-    let limiter = cluster.inner.get().and_then(Weak::upgrade).map(|of| Arc::clone(&of.limiter));
+    let limiter =
+        cluster.inner.get().and_then(Weak::upgrade).map(|of| Arc::clone(&of.settings.limiter));
     let tally = match (limiter, call.take().and_then(|_| Tally::take_request(&mut call))) {
         (Some(limiter), Ok(cursor)) => limiter.tally(cursor).await,
         _ => None,
@@ -43,14 +44,14 @@ async fn ask(cluster: &Cluster, limiter: &Limiter, peer: Peer, mut heard: Heard)
 /// Keeps one call to each node that is alive under way, while there are rates.
 pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     cluster.reaches_format(2).await;
-    inner.limiter.begin_tallies();
+    inner.settings.limiter.begin_tallies();
     let (mut heard, mut asked) = (BTreeMap::<u32, Heard>::new(), BTreeSet::new());
     let mut calls = FuturesUnordered::new();
     loop {
-        let peers = if inner.limiter.is_on() { cluster.peers() } else { Vec::new() };
+        let peers = if inner.settings.limiter.is_on() { cluster.peers() } else { Vec::new() };
         for peer in peers.into_iter().filter(|peer| asked.insert(peer.node)) {
             let heard = heard.remove(&peer.node).unwrap_or_default();
-            calls.push(ask(&cluster, &inner.limiter, peer, heard));
+            calls.push(ask(&cluster, &inner.settings.limiter, peer, heard));
         }
         tokio::select! {
             biased;

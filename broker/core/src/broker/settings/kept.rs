@@ -1,19 +1,18 @@
 //! Changes of limits that outlast a restart, and where each limit comes from.
 
 use super::limits::patched;
-use super::{Broker, Section, detached, in_time};
+use super::{Settings, lock};
 use crate::api::{AttentionItem, Fault, Setting};
-use crate::audit::Action;
 use crate::boot::Time;
-use crate::catalogue::{Admin, AdminChange, Record};
+use crate::catalogue::Admin;
 use crate::json;
 use crate::task::{Blocking, spawn_blocking};
 use plimsoll::{Limits, Node};
 use serde_json::{Map, Value, json};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(in crate::broker) struct Kept {
     /// The limits that the broker was started with.
     configured: Limits,
     /// A copy of the catalogue's, which may be locked while a disk hangs.
@@ -23,10 +22,6 @@ pub(super) struct Kept {
     /// Held while all these are put in force, so that the last to do so has the latest.
     applying: Mutex<()>,
     started_ms: u64,
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Kept {
@@ -41,11 +36,11 @@ impl Kept {
     }
 
     /// The limits without live changes.
-    pub(super) fn lasting(&self) -> Limits {
+    pub(in crate::broker) fn lasting(&self) -> Limits {
         patched(&self.configured, &self.patch()).unwrap_or_else(|_| self.configured.clone())
     }
 
-    pub(super) fn with_live(&self, live: &Map<String, Value>) -> Result<Limits, Fault> {
+    pub(in crate::broker) fn with_live(&self, live: &Map<String, Value>) -> Result<Limits, Fault> {
         patched(&self.lasting(), &json!(live))
     }
 
@@ -117,34 +112,27 @@ pub(super) fn without_nulls(patch: &Value, configured: &Value) -> Value {
     }
 }
 
-impl Broker {
-    /// Changes limits by a JSON merge patch, now and for later starts. Null forgets a kept value: the configured one counts again.
-    ///
-    /// # Errors
-    /// [`Fault::Invalid`], which names the field, or of storage.
-    pub async fn keep_limits(&self, patch: Value) -> Result<Limits, Fault> {
-        let broker = self.clone();
-        let work = async move {
-            let inner = &broker.inner;
-            let mut keeper = inner.current().await?;
-            let (kept, live) = inner.kept.plan(&broker.limits(), &patch)?;
-            if kept != keeper.catalogue.admin().limits {
-                let record = Record::Admin(AdminChange::Limits(kept.clone()));
-                inner.stuck.write(&inner.time, &mut keeper, &record).await?;
-                *lock(&inner.kept.patch) = kept;
-            }
-            broker.apply_blocking(live).await?;
-            inner.audit.note(Action::Limits, None, &format!("kept: {patch}"));
-            drop(keeper);
-            broker.end_live_changes(Section::Limits, &patch).await?;
-            Ok(broker.limits())
-        };
-        in_time(self.inner.answer_max, detached(work)).await
+impl Settings {
+    /// What is to be persisted after a patch, and what is then applied.
+    pub(in crate::broker) fn plan_limits(
+        &self,
+        patch: &Value,
+    ) -> Result<(Map<String, Value>, Value), Fault> {
+        self.kept.plan(&self.limits(), patch)
+    }
+
+    pub(in crate::broker) async fn keep_limits(
+        self: &Arc<Self>,
+        kept: Map<String, Value>,
+        live: Value,
+    ) -> Result<(), Fault> {
+        *lock(&self.kept.patch) = kept;
+        self.apply_blocking(live).await
     }
 
     /// The broker starts even if they do not fit: only a running one can change them.
-    pub(super) async fn apply_kept_limits(&self) {
-        let patch = self.inner.kept.patch();
+    pub(in crate::broker) async fn apply_kept_limits(self: &Arc<Self>) {
+        let patch = self.kept.patch();
         if patch != json!({})
             && let Err(error) = self.apply_blocking(patch).await
         {
@@ -152,15 +140,15 @@ impl Broker {
         }
     }
 
-    async fn apply_blocking(&self, patch: Value) -> Result<(), Fault> {
-        let broker = self.clone();
-        let applied = spawn_blocking(move || broker.apply_limits(&patch)).await;
+    async fn apply_blocking(self: &Arc<Self>, patch: Value) -> Result<(), Fault> {
+        let settings = Arc::clone(self);
+        let applied = spawn_blocking(move || settings.apply_limits(&patch)).await;
         applied.map_err(|error| Fault::Unknown(error.to_string().into()))?
     }
 
     /// The limits and rates that are kept, or were changed since the start.
-    pub(crate) fn changed_limits(&self) -> Vec<Setting> {
-        let (configured, kept) = (&self.inner.kept.configured, self.inner.kept.patch());
+    pub(in crate::broker) fn changed(&self) -> Vec<Setting> {
+        let (configured, kept) = (&self.kept.configured, self.kept.patch());
         let (lasting, kept) = match patched(configured, &kept) {
             Ok(lasting) => (json!(lasting), kept),
             Err(_) => (json!(configured), json!({})),

@@ -1,35 +1,21 @@
 //! The storage's limits, read and changed while the broker runs.
 
-use super::Broker;
+use super::Settings;
 use crate::api::Fault;
-use crate::audit::Action;
 use crate::json;
 use plimsoll::{Limits, Node};
 use serde_json::Value;
 
-impl Broker {
-    /// The limits in force, which all data directories share.
-    #[must_use]
-    pub fn limits(&self) -> Limits {
-        self.nodes().first().map_or_else(Limits::default, Node::limits)
+impl Settings {
+    pub(in crate::broker) fn limits(&self) -> Limits {
+        self.nodes.first().map_or_else(Limits::default, Node::limits)
     }
 
-    /// Changes them on this node by a JSON merge patch: none if one is refused. The audit log has the change. May wait for locks that are held during
-    /// disk calls, so that it belongs on a thread that may block.
-    ///
-    /// # Errors
-    /// [`Fault::Invalid`], which names the field.
-    pub fn change_limits(&self, patch: &Value) -> Result<Limits, Fault> {
-        self.apply_limits(patch)?;
-        self.inner.audit.note(Action::Limits, None, &patch.to_string());
-        Ok(self.limits())
-    }
-
-    pub(super) fn apply_limits(&self, patch: &Value) -> Result<(), Fault> {
-        for node in self.nodes() {
+    pub(in crate::broker) fn apply_limits(&self, patch: &Value) -> Result<(), Fault> {
+        for node in &self.nodes {
             patched(&node.limits(), patch)?;
         }
-        for node in self.nodes() {
+        for node in &self.nodes {
             let new = patched(&node.limits(), patch)?;
             node.set_limits(new).map_err(|error| invalid(error.to_string()))?;
         }
@@ -50,7 +36,7 @@ pub(super) fn array_in(patch: &Value) -> Option<String> {
     })
 }
 
-pub(super) fn patched(now: &Limits, patch: &Value) -> Result<Limits, Fault> {
+pub(in crate::broker) fn patched(now: &Limits, patch: &Value) -> Result<Limits, Fault> {
     if !patch.is_object() {
         return Err(invalid("the body must be a JSON object of limits"));
     }

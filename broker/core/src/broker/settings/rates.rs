@@ -2,22 +2,19 @@
 
 use super::kept::without_nulls;
 use super::limits::array_in;
-use super::{Broker, Section, detached, in_time};
-use crate::api::{AttentionItem, Fault, NewMessage, Rates, Setting};
-use crate::audit::Action;
-use crate::catalogue::{Admin, AdminChange, Record};
+use super::{Settings, lock};
+use crate::api::{AttentionItem, Fault, Rates, Setting};
+use crate::catalogue::Admin;
 use crate::json;
-use crate::name::QueueName;
-use crate::owner::Command;
 use crate::rates::Limiter;
 use crate::tree::CollectTree;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// Where the rates in force come from.
 #[derive(Debug)]
-pub(super) struct Sources {
+pub(in crate::broker) struct Sources {
     configured: Rates,
     /// A copy of the catalogue's patch. It is locked during each change, so that no change undoes another.
     kept: Mutex<Value>,
@@ -26,10 +23,6 @@ pub(super) struct Sources {
     /// The live changes of its cluster, and the same about them.
     live: Mutex<Map<String, Value>>,
     live_misfit: Mutex<Option<(u64, String)>>,
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Sources {
@@ -66,7 +59,7 @@ impl Sources {
     }
 
     /// The rates without live changes.
-    pub(super) fn lasting(&self) -> Rates {
+    pub(in crate::broker) fn lasting(&self) -> Rates {
         patched(&self.configured, &[&lock(&self.kept)]).unwrap_or_else(|_| self.configured.clone())
     }
 
@@ -94,7 +87,7 @@ impl Sources {
     }
 }
 
-pub(super) fn patched(now: &Rates, patches: &[&Value]) -> Result<Rates, Fault> {
+pub(in crate::broker) fn patched(now: &Rates, patches: &[&Value]) -> Result<Rates, Fault> {
     let invalid = |why: String| Fault::Invalid(why.into());
     let mut value = json!(now);
     for patch in patches {
@@ -117,79 +110,41 @@ pub(super) fn patched(now: &Rates, patches: &[&Value]) -> Result<Rates, Fault> {
     Ok(rates)
 }
 
-impl Broker {
-    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
-        &self.inner.limiter
+impl Settings {
+    pub(in crate::broker) fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
+        let _one_at_a_time = lock(&self.rates.kept);
+        patched(&self.limiter.rates(), &[patch]).inspect(|rates| self.limiter.set(rates.clone()))
     }
 
-    /// For each message, whether it repeats a known idempotency key.
-    pub(crate) async fn repeats(
+    /// What is to be persisted after a patch, and the rates from then on.
+    pub(in crate::broker) fn plan_rates(
         &self,
-        name: &QueueName,
-        messages: &[NewMessage],
-    ) -> Result<Vec<bool>, Fault> {
-        let keys = messages.iter().map(|message| message.key.clone()).collect();
-        self.look(name, |queue, answer| Command::KnowsKeys(queue, keys, answer)).await
+        patch: &Value,
+    ) -> Result<(Map<String, Value>, Rates), Fault> {
+        self.rates.plan(&self.limiter.rates(), patch)
     }
 
-    /// The rates in force.
-    #[must_use]
-    pub fn rates(&self) -> Rates {
-        self.inner.limiter.rates()
-    }
-
-    /// Changes them by a JSON merge patch, on this node and until its next start. The audit log has the change.
-    ///
-    /// # Errors
-    /// [`Fault::Invalid`], which names the field.
-    pub fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
-        let _one_at_a_time = lock(&self.inner.rates.kept);
-        let rates = patched(&self.rates(), &[patch])?;
-        self.inner.limiter.set(rates.clone());
-        self.inner.audit.note(Action::Rates, None, &patch.to_string());
-        Ok(rates)
-    }
-
-    /// The same for later starts too. Null forgets a kept value: the configured one counts again.
-    ///
-    /// # Errors
-    /// [`Fault::Invalid`], which names the field, or of storage.
-    pub async fn keep_rates(&self, patch: Value) -> Result<Rates, Fault> {
-        let broker = self.clone();
-        let work = async move {
-            let (inner, sources) = (&broker.inner, &broker.inner.rates);
-            let mut keeper = inner.current().await?;
-            let before = broker.rates();
-            let (kept, mut rates) = sources.plan(&before, &patch)?;
-            if kept != keeper.catalogue.admin().rates {
-                let record = Record::Admin(AdminChange::Rates(kept.clone()));
-                inner.stuck.write(&inner.time, &mut keeper, &record).await?;
-            }
-            // A live change may have come during the write.
-            if let Ok((_, later)) = sources.plan(&broker.rates(), &patch) {
-                rates = later;
-            }
-            {
-                let mut copy = lock(&sources.kept);
-                (*copy, *lock(&sources.misfit)) = (kept.into(), None);
-                if lock(&sources.live).is_empty() {
-                    inner.limiter.set(rates);
-                } else {
-                    sources.apply(&copy, &inner.limiter, inner.time.wall_ms());
-                }
-            }
-            inner.audit.note(Action::Rates, None, &format!("kept: {patch}"));
-            drop(keeper);
-            broker.end_live_changes(Section::Rates, &patch).await?;
-            Ok(broker.rates())
-        };
-        in_time(self.inner.answer_max, detached(work)).await
+    pub(in crate::broker) fn keep_rates(
+        &self,
+        patch: &Value,
+        kept: Map<String, Value>,
+        planned: Rates,
+    ) {
+        // A live change may have come during the write.
+        let rates = self.plan_rates(patch).map_or(planned, |(_, later)| later);
+        let mut copy = lock(&self.rates.kept);
+        (*copy, *lock(&self.rates.misfit)) = (kept.into(), None);
+        if lock(&self.rates.live).is_empty() {
+            self.limiter.set(rates);
+        } else {
+            self.rates.apply(&copy, &self.limiter, self.time.wall_ms());
+        }
     }
 
     /// The rates that are kept, or were changed since the start. One that was removed is null.
     pub(super) fn changed_rates(&self) -> Vec<Setting> {
-        let sources = &self.inner.rates;
-        let (configured, now) = (json!(sources.configured), json!(self.rates()));
+        let sources = &self.rates;
+        let (configured, now) = (json!(sources.configured), json!(self.limiter.rates()));
         let lasting = json!(sources.lasting());
         let [configured, lasting, mut now] = [&configured, &lasting, &now]
             .map(|of| json::leaves("rates", of).into_iter().collect_tree::<BTreeMap<_, _>>());

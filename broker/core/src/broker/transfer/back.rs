@@ -1,9 +1,9 @@
 //! Redrives: dead messages are ready again, and dead letters go back to where they died, or to another queue.
 
-use super::declare::ask;
-use super::transfer::{Mover, step};
+use super::{Mover, step};
 use crate::api::{Fault, Moved, Redriven, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
+use crate::broker::owners::ask;
 use crate::name::QueueName;
 use crate::owner::{Command, Movable, Registry, Step, Which};
 use crate::tree::CollectTree;
@@ -16,19 +16,19 @@ use tokio::time::Instant;
 const REASONS_MAX: usize = 10;
 
 /// What is asked for.
-pub(super) struct Redrive {
-    pub(super) name: QueueName,
-    pub(super) ids: Option<Vec<Seq>>,
-    pub(super) to: Option<QueueName>,
+pub(in crate::broker) struct Redrive {
+    pub(in crate::broker) name: QueueName,
+    pub(in crate::broker) ids: Option<Vec<Seq>>,
+    pub(in crate::broker) to: Option<QueueName>,
     /// Messages move only to queues whose names begin with it.
-    pub(super) prefix: String,
+    pub(in crate::broker) prefix: String,
     /// After so long no other messages begin to move.
-    pub(super) time: Duration,
+    pub(in crate::broker) time: Duration,
 }
 
 impl Redrive {
     /// Moves what is to move, then makes ready what is dead here.
-    pub(super) async fn run(self, way: Mover, audit: Audit) -> Result<Moved, Fault> {
+    pub(in crate::broker) async fn run(self, way: Mover, audit: Audit) -> Result<Moved, Fault> {
         let Self { name, ids, to, prefix, time } = self;
         // To itself nothing moves.
         let to = to.filter(|to| *to != name);

@@ -5,16 +5,19 @@
 //! it is not there. A transfer that fails is retried, and its error is reported meanwhile. In a cluster a
 //! [`Courier`] asks the owner of another shard.
 
-use super::cluster::{Cluster, Courier};
-use super::declare::ask;
-use crate::api::{Fault, NewMessage, QueueId, Waits};
+mod back;
+
+pub(super) use back::Redrive;
+
+use super::owners::ask;
+use crate::api::{Fault, NewMessage, QueueId, Seq, Waits};
 use crate::boot::Time;
 use crate::event::DeliveryId;
 use crate::name::QueueName;
 use crate::owner::{Command, Ends, Expected, Listed, Movable, Registry, Step, Taken, elsewhere};
 use crate::state::Transfer;
-use crate::task::spawn;
-use std::collections::BTreeMap;
+use crate::task::{Boxed, spawn};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
@@ -28,9 +31,35 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// What became of a copy.
 pub(super) type Stored = Result<(), Fault>;
 
+/// Asks the owners of a cluster's other shards.
+pub(super) trait Courier: std::fmt::Debug + Send + Sync {
+    /// Why a queue takes no publishes.
+    fn refusal(&self, to: QueueId) -> Boxed<'_, Result<Option<String>, Fault>>;
+    /// Gives the number of the arrival.
+    fn open(&self, from: QueueId, to: QueueId) -> Boxed<'_, Result<(u64, Expected), Fault>>;
+    fn publish(
+        &self,
+        to: QueueId,
+        number: u64,
+        copies: Vec<NewMessage>,
+    ) -> Boxed<'_, Result<Vec<Stored>, Fault>>;
+    /// Which messages have arrived. No others will.
+    fn find(&self, expected: Expected) -> Boxed<'_, Result<HashSet<Seq>, Fault>>;
+    /// If this fails, the arrival ends when it is overdue.
+    fn end(&self, to: QueueId, number: u64) -> Boxed<'_, ()>;
+}
+
+/// What all transfers need.
+#[derive(Clone, Debug)]
+struct Context {
+    registry: Arc<Registry>,
+    courier: Option<Arc<dyn Courier>>,
+    time: Time,
+}
+
 /// Ends all transfers when it is dropped, wherever they are.
 #[derive(Debug)]
-pub(super) struct Transfers(JoinHandle<()>);
+pub(super) struct Transfers(JoinHandle<()>, Context);
 
 impl Drop for Transfers {
     fn drop(&mut self) {
@@ -41,10 +70,15 @@ impl Drop for Transfers {
 impl Transfers {
     pub(super) fn start(
         registry: Arc<Registry>,
-        cluster: Option<Arc<Cluster>>,
+        courier: Option<Arc<dyn Courier>>,
         time: Time,
     ) -> Self {
-        Self(spawn(watch(registry, cluster, time)))
+        let context = Context { registry, courier, time };
+        Self(spawn(watch(context.clone())), context)
+    }
+
+    pub(super) fn mover(&self, source: Arc<Listed>) -> Mover {
+        Mover::new(self.1.clone(), source)
     }
 
     pub(super) fn stop(&self) {
@@ -53,15 +87,14 @@ impl Transfers {
 }
 
 /// Each queue has a task of its own: one whose disk hangs holds up no other.
-async fn watch(registry: Arc<Registry>, cluster: Option<Arc<Cluster>>, time: Time) {
+async fn watch(context: Context) {
     let mut tasks = JoinSet::new();
     let mut at_work: BTreeMap<QueueId, AbortHandle> = BTreeMap::new();
     loop {
         at_work.retain(|_, task| !task.is_finished());
         while tasks.try_join_next().is_some() {}
-        for (_, queue) in registry.with_letters() {
-            let way =
-                || Mover::new(Arc::clone(&registry), cluster.clone(), queue.clone(), time.clone());
+        for (_, queue) in context.registry.with_letters() {
+            let way = || Mover::new(context.clone(), queue.clone());
             at_work.entry(queue.id).or_insert_with(|| tasks.spawn(transfer(way())));
         }
         tokio::time::sleep(EVERY).await;
@@ -97,31 +130,19 @@ pub(super) struct Mover {
     target: Option<Arc<Listed>>,
     /// The number of that arrival, if the target is in another shard of a cluster.
     arrival: Option<u64>,
-    courier: Option<Courier>,
+    courier: Option<Arc<dyn Courier>>,
     time: Time,
 }
 
 impl Mover {
-    pub(super) fn new(
-        registry: Arc<Registry>,
-        cluster: Option<Arc<Cluster>>,
-        source: Arc<Listed>,
-        time: Time,
-    ) -> Self {
-        Self {
-            registry,
-            source,
-            target: None,
-            arrival: None,
-            courier: cluster.map(Courier::new),
-            time,
-        }
+    fn new(Context { registry, courier, time }: Context, source: Arc<Listed>) -> Self {
+        Self { registry, source, target: None, arrival: None, courier, time }
     }
 
     /// None if the target's owner starts and ends together with the source's.
-    fn courier(&mut self, target: &Listed) -> Option<&mut Courier> {
+    fn courier(&self, target: &Listed) -> Option<&dyn Courier> {
         let is_near = self.source.owner.commands.same_channel(&target.owner.commands);
-        self.courier.as_mut().filter(|_| !is_near)
+        self.courier.as_deref().filter(|_| !is_near)
     }
 
     /// Tells the target that messages are about to come, and gives the ends of its logs.

@@ -1,5 +1,5 @@
 //! Messages that a redrive moves to another queue: dead letters on their way back, and dead messages. What is done here is one step
-//! of `broker::back`, as in `transfer`.
+//! of `broker::transfer::back`, as in `transfer`.
 
 use super::Sink;
 use super::by_id::{Ranges, ranges, search};

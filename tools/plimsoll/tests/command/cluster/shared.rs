@@ -1,6 +1,6 @@
 //! What nodes share beside queues.
 
-use super::nodes::{Nodes, ask};
+use super::nodes::{Nodes, ask, ask_once};
 use crate::support::served::Running;
 use serde_json::{Value, json};
 use testkit::http::Reply;
@@ -118,4 +118,22 @@ fn results_survive_takeovers_also_those_from_before_the_cluster() {
     nodes.owner("jobs");
     let found = nodes.ask(other, "GET /queue/jobs/messages/4/result", "").has(200);
     assert_eq!(found.json()["how"], "cancelled");
+}
+
+#[test]
+fn nodes_persist_rates_at_the_same_time() {
+    let nodes = Nodes::three();
+    for round in 0..5 {
+        let calls = [1, 2, 3].map(|node| {
+            let patch = json!({ "tiers": { format!("t{round}{node}"): { "per_second": 5 } } });
+            let url = nodes.url(node).to_owned();
+            std::thread::spawn(move || {
+                ask_once(&url, "PATCH /rates?keep=true", &patch.to_string()).has(200)
+            })
+        });
+        calls.into_iter().for_each(|call| drop(call.join().unwrap()));
+    }
+    until("node 1 has all", || {
+        nodes.ask(1, "GET /rates", "").json()["tiers"].as_object().unwrap().len() == 15
+    });
 }

@@ -1,0 +1,120 @@
+//! Changes of queues, tokens, routing and persisted settings: one after the other, each durable before it takes effect.
+
+mod declare;
+mod follow;
+mod journal;
+mod keeper;
+mod routing;
+mod stuck;
+mod tokens;
+
+pub(super) use declare::Declarer;
+pub(super) use journal::{Agreed, Unchanged, WAIT, again, load, no_majority};
+pub(super) use keeper::Keeper;
+pub(crate) use routing::RoutingError;
+
+use super::owners::Owners;
+use super::settings::Settings;
+use crate::access::Keyring;
+use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
+use crate::audit::Audit;
+use crate::boot::Time;
+use crate::catalogue::{Catalogue, Record};
+use crate::name::QueueName;
+use crate::owner::Registry;
+use crate::routing::Topology;
+use crate::task::Boxed;
+use crate::throttle::Grantor;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, RwLock};
+use tokio::sync::{Mutex, MutexGuard, watch};
+
+/// What the catalogue needs of a cluster.
+pub(super) trait Replication: std::fmt::Debug + Send + Sync {
+    /// Returns when this node has all that was agreed before the call.
+    fn barrier(&self) -> Boxed<'_, Result<(), Fault>>;
+    /// Tells the ledger which throttles are shared.
+    fn note_shared<'a>(&'a self, grantor: &'a Grantor) -> Boxed<'a, ()>;
+    fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8;
+    /// Refuses unless this node leads a shard.
+    fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>>;
+    /// Refuses a feature while a node may run that lacks it.
+    fn check_upgraded<'a>(&'a self, what: &'a str) -> Boxed<'a, Result<(), Fault>>;
+    /// The same for a queue's settings.
+    fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>>;
+    /// Claims and checks the new throttles of a queue's settings, before those are written.
+    fn claim<'a>(
+        &'a self,
+        catalogue: &'a Catalogue,
+        queue: (QueueId, &'a QueueName),
+        throttles: &'a [Throttle],
+    ) -> Boxed<'a, Result<(), Unchanged>>;
+}
+
+/// The catalogue of a running broker, and what follows it.
+#[derive(Debug)]
+pub(super) struct Store {
+    keeper: Mutex<Keeper>,
+    pub(super) stuck: stuck::Stuck,
+    pub(super) keyring: Arc<Keyring>,
+    topology: RwLock<Topology>,
+    topology_revision: AtomicU64,
+    /// Has a receiver while unused exchanges may be deleted.
+    pub(super) deleting: watch::Sender<()>,
+    pub(super) queues_max: usize,
+    shards_used: u8,
+    owners: Arc<Owners>,
+    registry: Arc<Registry>,
+    grantor: Arc<Grantor>,
+    settings: Arc<Settings>,
+    cluster: Option<Box<dyn Replication>>,
+    audit: Audit,
+    time: Time,
+}
+
+impl Store {
+    pub(super) fn new(
+        keeper: Keeper,
+        (queues_max, shards_used): (usize, u8),
+        (owners, registry, grantor): (Arc<Owners>, Arc<Registry>, Arc<Grantor>),
+        settings: Arc<Settings>,
+        cluster: Option<Box<dyn Replication>>,
+        audit: Audit,
+        time: Time,
+    ) -> Self {
+        Self {
+            keyring: tokens::keyring(keeper.catalogue.admin(), &time),
+            topology: keeper.catalogue.topology().clone().into(),
+            keeper: keeper.into(),
+            stuck: Default::default(),
+            topology_revision: 0.into(),
+            deleting: Default::default(),
+            queues_max,
+            shards_used,
+            owners,
+            registry,
+            grantor,
+            settings,
+            cluster,
+            audit,
+            time,
+        }
+    }
+
+    fn cluster(&self) -> Option<&dyn Replication> {
+        self.cluster.as_deref()
+    }
+
+    /// Unlike [`Self::current`], it does not ask the cluster.
+    pub(super) async fn lock(&self) -> MutexGuard<'_, Keeper> {
+        self.keeper.lock().await
+    }
+
+    pub(super) async fn write(
+        &self,
+        keeper: &mut Keeper,
+        record: &Record,
+    ) -> Result<(), Unchanged> {
+        self.stuck.write(&self.time, keeper, record).await
+    }
+}

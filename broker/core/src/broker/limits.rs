@@ -1,0 +1,120 @@
+//! Limits and rates, as the broker's callers see them.
+
+use super::catalogue::{Unchanged, again};
+use super::{Broker, Section, detached, in_time};
+use crate::api::{Fault, NewMessage, Rates, Setting};
+use crate::audit::Action;
+use crate::catalogue::{AdminChange, Record};
+use crate::name::QueueName;
+use crate::owner::Command;
+use crate::rates::Limiter;
+use crate::task::{Boxed, boxed};
+use plimsoll::Limits;
+use serde_json::Value;
+use std::sync::Arc;
+
+impl Broker {
+    /// The limits in force, which all data directories share.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.inner.settings.limits()
+    }
+
+    /// Changes them on this node by a JSON merge patch: none if one is refused. The audit log has the change. May wait for locks that are held during
+    /// disk calls, so that it belongs on a thread that may block.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field.
+    pub fn change_limits(&self, patch: &Value) -> Result<Limits, Fault> {
+        self.inner.settings.apply_limits(patch)?;
+        self.inner.audit.note(Action::Limits, None, &patch.to_string());
+        Ok(self.limits())
+    }
+
+    /// Changes limits by a JSON merge patch, now and for later starts. Null forgets a kept value: the configured one counts again.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field, or of storage.
+    pub async fn keep_limits(&self, patch: Value) -> Result<Limits, Fault> {
+        self.keep(Section::Limits, patch).await.map(|()| self.limits())
+    }
+
+    /// The limits and rates that are kept, or were changed since the start.
+    pub(crate) fn changed_limits(&self) -> Vec<Setting> {
+        self.inner.settings.changed()
+    }
+
+    pub(crate) fn limiter(&self) -> &Arc<Limiter> {
+        &self.inner.settings.limiter
+    }
+
+    /// For each message, whether it repeats a known idempotency key.
+    pub(crate) async fn repeats(
+        &self,
+        name: &QueueName,
+        messages: &[NewMessage],
+    ) -> Result<Vec<bool>, Fault> {
+        let keys = messages.iter().map(|message| message.key.clone()).collect();
+        self.look(name, |queue, answer| Command::KnowsKeys(queue, keys, answer)).await
+    }
+
+    /// The rates in force.
+    #[must_use]
+    pub fn rates(&self) -> Rates {
+        self.inner.settings.limiter.rates()
+    }
+
+    /// Changes them by a JSON merge patch, on this node and until its next start. The audit log has the change.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field.
+    pub fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
+        let rates = self.inner.settings.change_rates(patch)?;
+        self.inner.audit.note(Action::Rates, None, &patch.to_string());
+        Ok(rates)
+    }
+
+    /// The same for later starts too. Null forgets a kept value: the configured one counts again.
+    ///
+    /// # Errors
+    /// [`Fault::Invalid`], which names the field, or of storage.
+    pub async fn keep_rates(&self, patch: Value) -> Result<Rates, Fault> {
+        self.keep(Section::Rates, patch).await.map(|()| self.rates())
+    }
+
+    fn keep(&self, section: Section, patch: Value) -> Boxed<'_, Result<(), Fault>> {
+        let broker = self.clone();
+        let work = async move {
+            again(|| broker.persist(section, &patch)).await?;
+            broker.end_live_changes(section, &patch).await
+        };
+        boxed(in_time(self.inner.answer_max, detached(work)))
+    }
+
+    async fn persist(&self, section: Section, patch: &Value) -> Result<(), Unchanged> {
+        let (store, settings) = (&self.inner.catalogue, &self.inner.settings);
+        let mut keeper = store.current().await?;
+        match section {
+            Section::Limits => {
+                let (kept, live) = settings.plan_limits(patch)?;
+                if kept != keeper.catalogue.admin().limits {
+                    store
+                        .write(&mut keeper, &Record::Admin(AdminChange::Limits(kept.clone())))
+                        .await?;
+                }
+                settings.keep_limits(kept, live).await?;
+            }
+            Section::Rates => {
+                let (kept, rates) = settings.plan_rates(patch)?;
+                if kept != keeper.catalogue.admin().rates {
+                    store
+                        .write(&mut keeper, &Record::Admin(AdminChange::Rates(kept.clone())))
+                        .await?;
+                }
+                settings.keep_rates(patch, kept, rates);
+            }
+        }
+        self.inner.audit.note(section.action(), None, &format!("kept: {patch}"));
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Exchanges and bindings, as the broker's callers see them.
+
+use super::{Broker, RoutingError, detached, in_time};
+use crate::name::QueueName;
+use crate::owner::Listed;
+use crate::routing::{Change, Host, Topology};
+use crate::task::{Boxed, boxed, spawn};
+use std::sync::{Arc, RwLockReadGuard};
+
+impl Broker {
+    pub(crate) fn registry(&self) -> &crate::owner::Registry {
+        &self.inner.registry
+    }
+
+    /// Waits a moment, if this node may be about to delete an unused exchange.
+    pub(crate) async fn finish_deletions(&self) {
+        let _ = tokio::time::timeout(
+            std::time::Duration::from_secs(1),
+            self.inner.catalogue.deleting.closed(),
+        )
+        .await;
+    }
+
+    pub(crate) fn topology(&self) -> RwLockReadGuard<'_, Topology> {
+        self.inner.catalogue.topology()
+    }
+
+    /// It grows when exchanges, bindings or flags may have changed.
+    pub(crate) fn topology_revision(&self) -> u64 {
+        self.inner.catalogue.topology_revision()
+    }
+
+    /// On a single broker, a change that is not durable waits for no disk.
+    pub(crate) fn change_routing(&self, change: Change) -> Boxed<'_, Result<(), RoutingError>> {
+        boxed(async move {
+            let store = Arc::clone(&self.inner.catalogue);
+            let work = async move { Ok(store.change_routing(change).await) };
+            in_time(self.inner.answer_max, detached(work)).await?
+        })
+    }
+
+    /// The stored queues that may have a dead-letter exchange in place of a dead-letter queue.
+    pub(super) fn declared_over_amqp(&self) -> Vec<(QueueName, Arc<Listed>)> {
+        let names = Vec::from_iter(self.topology().queues().map(|(name, _)| name.clone()));
+        let found = names
+            .into_iter()
+            .filter_map(|of| Some((of.clone(), self.inner.registry.find(&of).ok()?)));
+        found.filter(|(_, queue)| queue.letters.to().is_none()).collect()
+    }
+
+    pub(crate) fn note_letters_wait(&self, name: &QueueName, why: Option<String>) {
+        if let Ok(queue) = self.inner.registry.find(name) {
+            queue.letters.wait(why, self.inner.time.wall_ms());
+        }
+    }
+
+    /// Forgets a queue in memory, with its bindings.
+    pub(crate) fn forget_queue(&self, name: &QueueName, host: Option<Host>) {
+        let Some(host) = host else { return self.inner.catalogue.forget_routing(name, true) };
+        let (broker, change) = (self.clone(), Change::DeleteQueue(name.clone(), host));
+        if !self.topology().has(&change) {
+            let deleting = self.inner.catalogue.deleting.subscribe();
+            // If that fails, whoever meets the record next removes it.
+            spawn(async move { (broker.change_routing(change).await, deleting) });
+        }
+    }
+}
