@@ -79,6 +79,7 @@ struct Inner {
     refusal: Option<Refusal>,
     /// How long to wait before the next try.
     hint: Option<Duration>,
+    is_payload_too_large: bool,
 }
 
 impl Error {
@@ -91,6 +92,7 @@ impl Error {
             code: None,
             refusal: None,
             hint: None,
+            is_payload_too_large: false,
         }))
     }
 
@@ -109,13 +111,36 @@ impl Error {
     ) -> Self {
         let code = Some(code).filter(|code| !code.is_empty());
         let advice = advice(status, code.as_deref());
-        Self(Arc::new(Inner { advice, message, status: Some(status), code, refusal, hint }))
+        Self(Arc::new(Inner {
+            advice,
+            message,
+            status: Some(status),
+            code,
+            refusal,
+            hint,
+            is_payload_too_large: false,
+        }))
     }
 
     /// An error of the client itself that has a code.
     pub(crate) fn coded(advice: Advice, code: &str, message: impl Into<String>) -> Self {
         let inner = (*Self::new(advice, message).0).clone();
         Self(Arc::new(Inner { code: Some(code.to_owned()), ..inner }))
+    }
+
+    pub(crate) fn payload_too_large(len: usize, max: usize) -> Self {
+        let message = format!("not stored: the payload has {len} bytes, at most {max} are allowed");
+        Self(Arc::new(Inner {
+            is_payload_too_large: true,
+            ..(*Self::new(Advice::Fix, message).0).clone()
+        }))
+    }
+
+    /// Whether the client itself has refused a payload.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_payload_too_large(&self) -> bool {
+        self.0.is_payload_too_large
     }
 
     /// The same error with a context before its message.
@@ -227,7 +252,7 @@ impl fmt::Display for Error {
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { advice, message, status, code, refusal, hint: _ } = &*self.0;
+        let Inner { advice, message, status, code, refusal, .. } = &*self.0;
         f.debug_struct("Error")
             .field("advice", advice)
             .field("message", message)

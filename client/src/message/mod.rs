@@ -134,10 +134,7 @@ impl Message {
     ) -> Result<Line, Error> {
         let wrong = |why: String| Err(Error::new(Advice::Fix, format!("not stored: {why}")));
         if self.payload.len() > payload_max {
-            let len = self.payload.len();
-            return wrong(format!(
-                "the payload has {len} bytes, at most {payload_max} are allowed"
-            ));
+            return Err(Error::payload_too_large(self.payload.len(), payload_max));
         }
         let key = self.key.clone().unwrap_or_else(spare);
         let len_of = |text: &Option<String>| text.as_ref().map_or(0, String::len);

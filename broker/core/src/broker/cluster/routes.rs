@@ -137,7 +137,14 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
         };
         let mut whole_at = Instant::now();
         let mut stalls = stalls::Stalls::default();
-        while let Some((heard, mut concerns, view)) = cluster.running.look(look).await {
+        let mut logged = std::collections::BTreeSet::new();
+        while let Some((heard, (mut concerns, out_of_sync), view)) =
+            cluster.running.look(look).await
+        {
+            for node in out_of_sync.difference(&logged) {
+                tracing::warn!("copies on node {node} are out of sync");
+            }
+            logged = out_of_sync;
             let unreached = unreached(&view, |address| cluster.running.failure(address).is_some());
             let unreached = unreached.filter(|_| !planted!("broken_link_ignored"));
             whole_at = if unreached.is_some() { whole_at } else { Instant::now() };

@@ -291,7 +291,7 @@ impl ClusterView {
         let why = |copy: &CopyStatus| match copy.trouble.as_deref() {
             Some("behind") => Some("behind"),
             Some("incomplete") => Some("incomplete"),
-            _ => (copy.voter && !copy.in_sync && copy.lag.is_some()).then_some("out of sync"),
+            _ => is_out_of_sync(copy).then_some("out of sync"),
         };
         let troubled: BTreeSet<_> =
             copies.filter_map(|of| Some((of.node, why(of)?))).collect_tree();
@@ -300,6 +300,10 @@ impl ClusterView {
         );
         all
     }
+}
+
+const fn is_out_of_sync(copy: &CopyStatus) -> bool {
+    copy.voter && !copy.in_sync && copy.lag.is_some()
 }
 
 /// An item of attention, without its time.
@@ -326,10 +330,16 @@ fn shortage(view: &View, id: NodeId, node: &NodeView) -> Option<AttentionItem> {
     (!shards.is_empty()).then(|| AttentionItem { reason, ..concern(level, detail) })
 }
 
-/// What is wrong in the cluster.
-pub(super) fn concerns(member: &Member<Replica>, view: &View) -> Vec<AttentionItem> {
-    let all =
-        status(member, view).concerns().into_iter().map(|(level, detail)| concern(level, detail));
+/// What is wrong in the cluster, and the nodes with copies that are out of sync.
+pub(super) fn concerns(
+    member: &Member<Replica>,
+    view: &View,
+) -> (Vec<AttentionItem>, BTreeSet<u32>) {
+    let status = status(member, view);
+    let copies = status.shards.iter().flat_map(|shard| &shard.copies);
+    let out_of_sync =
+        copies.filter(|copy| is_out_of_sync(copy)).map(|copy| copy.node).collect_tree();
+    let all = status.concerns().into_iter().map(|(level, detail)| concern(level, detail));
     let others = view.nodes.iter().filter(|(id, _)| **id != member.id());
     let of_meta = view
         .copies
@@ -338,7 +348,8 @@ pub(super) fn concerns(member: &Member<Replica>, view: &View) -> Vec<AttentionIt
         .and_then(|(_, of)| of.trouble.as_ref());
     let of_meta =
         of_meta.map(|why| concern("soft", format!("the meta group on {}: {why}", member.id())));
-    all.chain(others.filter_map(|(id, node)| shortage(view, *id, node))).chain(of_meta).collect()
+    let all = all.chain(others.filter_map(|(id, node)| shortage(view, *id, node)));
+    (all.chain(of_meta).collect(), out_of_sync)
 }
 
 impl Cluster {
@@ -365,7 +376,7 @@ impl Cluster {
         all.fold((0, 0), |sum, of| (sum.0 + of.fetched_bytes, sum.1 + of.unwritten_bytes))
     }
 
-    /// Takes note of what is wrong at present, and logs what is new. What was wrong before keeps its time.
+    /// Takes note of what is wrong at present. What was wrong before keeps its time.
     pub(super) fn note(&self, concerns: Vec<AttentionItem>, cut: Option<String>, now_ms: u64) {
         let own = self.trouble().map(|why| concern("hard", why.to_string()));
         let mut all = Vec::from_iter(
@@ -374,9 +385,6 @@ impl Cluster {
         let mut noted = super::lock(&self.concerns);
         for item in &mut all {
             let old = noted.iter().find(|old| old.detail == item.detail);
-            if old.is_none() && item.detail.ends_with("out of sync") {
-                tracing::warn!("{}", item.detail);
-            }
             item.since_ms = old.map_or(now_ms, |old| old.since_ms);
         }
         *noted = all;

@@ -38,7 +38,7 @@ impl From<Error> for Failure {
             Some("MESSAGE_IN_FLIGHT") => {
                 failure.and("; `plimsoll queue message` says when its lease ends")
             }
-            None if error.to_string().contains("the payload has") => failure.and(LARGER),
+            None if error.is_payload_too_large() => failure.and(LARGER),
             None if error.advice() == Advice::Retry => {
                 failure.and("; `plimsoll serve` runs one, and --url says where it is")
             }
