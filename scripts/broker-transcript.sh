@@ -123,7 +123,7 @@ def files(page, url):
         language, _, file = name.partition(" ")
         if "/" in file:
             with open(os.path.join(os.environ["ROOT"], file), encoding="utf-8") as there:
-                assert there.read().splitlines() == lines, f"the page differs from {file}"
+                assert [line for line in there.read().splitlines() if "#[allow(clippy" not in line] == lines, f"the page differs from {file}"
         elif file:
             assert re.fullmatch(r"[a-z_]+\.[a-z]+", file), file
             with open(file, "w", encoding="utf-8") as out:

@@ -178,7 +178,9 @@ impl Code {
                 FaultKind::NotServed => {
                     "Nothing was done: the queue is not served until the next start, as files of it are missing or a later version has written to it. A retry does not help."
                 }
-                FaultKind::NoThrottle => "No session declares this throttle.",
+                FaultKind::NoThrottle => {
+                    "No worker declares this throttle, and no queue has it as a setting."
+                }
                 FaultKind::ThrottleConflict => {
                     "The throttle is declared with another key. Nothing was done."
                 }

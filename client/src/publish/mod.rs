@@ -22,7 +22,7 @@ pub struct Published {
     /// Its number in its queue.
     pub id: u64,
     /// The message was already stored with the same key and content: by an earlier try whose response was lost, or by another
-    /// publisher with the same key.
+    /// publisher with the same key. Or an unfinished message has its unique key.
     pub duplicate: bool,
 }
 

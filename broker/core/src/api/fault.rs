@@ -82,7 +82,7 @@ pub enum Fault {
         max: u64,
     },
     /// More than all that the queue may hold: there will never be room for it. 413.
-    #[error("the message has {len} bytes, all of queue {:?} at most {max} (max_bytes)", .queue.as_str())]
+    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_bytes)", .queue.as_str())]
     LargerThanQueue {
         /// The queue.
         queue: QueueName,
@@ -115,7 +115,7 @@ pub enum Fault {
     /// Perhaps done. 504.
     #[error("it is not known whether this was done: {0}")]
     Unknown(Arc<str>),
-    /// No session declares this throttle. 404.
+    /// No worker declares this throttle, and no queue has it as a setting. 404.
     #[error("there is no throttle {0:?}")]
     NoThrottle(Arc<str>),
     /// A throttle is declared with another key; nothing was applied. 409.

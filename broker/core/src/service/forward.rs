@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 /// Between two tries to reach a leader.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
-pub(super) const REPLACED: &str = "it owns the queue no more";
+pub(super) const REPLACED: &str = "it is no longer the leader";
 
 /// What decides where a call is done.
 #[derive(Clone, Copy, Debug)]

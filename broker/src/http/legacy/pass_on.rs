@@ -97,7 +97,7 @@ async fn exchange(
         let (head, body) = pool::send(&mut connection, request).await?.into_parts();
         let leader = leader.clone();
         if head.status == StatusCode::MISDIRECTED_REQUEST {
-            return Err(Failed::NotDone("it owns the queue no more".to_owned()));
+            return Err(Failed::NotDone("it is no longer the leader".to_owned()));
         }
         if !head.headers.contains_key(CONTENT_LENGTH) {
             return Ok(Response {

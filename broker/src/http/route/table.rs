@@ -84,7 +84,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         method: RouteMethod::Put,
         path: "/api/v1/queue/{queue}",
         endpoint: Endpoint::Declare,
-        summary: "Declares a queue. Fields that you leave out have their defaults, and so has a missing body.",
+        summary: "Declares a queue. A new queue has the defaults for what you leave out. An existing one keeps the omitted settings that version 0.1.0 lacks.",
         query: NO_QUERY,
         headers: NO_HEADERS,
         body: &[json(schema!(QueueConfig))],

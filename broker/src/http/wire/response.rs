@@ -237,7 +237,7 @@ pub struct StoredResponse {
     pub id: String,
     /// Payload and headers.
     pub bytes: u64,
-    /// It was stored before, with the same key and content.
+    /// It was stored before with this idempotency key, or an unfinished message has its unique key.
     pub duplicate: bool,
 }
 

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// List and show the throttles of a running broker, and hold their buckets
 ///
-/// A throttle limits how fast messages are delivered. It exists while a worker declares it. docs/guides/throttles.md explains how.
+/// A throttle limits how fast messages are delivered. It exists while a worker declares it, or a queue has it as a setting.
+/// docs/guides/throttles.md explains how.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

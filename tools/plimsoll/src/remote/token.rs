@@ -14,7 +14,7 @@ use serde_json::json;
 /// Create, list and revoke the access tokens of a running broker
 ///
 /// A broker without tokens allows everything, on loopback only. Its first token must have the right admin. From then on every
-/// request needs a token, except /, /healthz and /readyz. docs/operating/access.md explains the rights.
+/// request needs a token, except /, /healthz, /readyz and signed webhooks. docs/operating/access.md explains the rights.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:

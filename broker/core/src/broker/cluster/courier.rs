@@ -160,7 +160,7 @@ impl Courier {
         let answer = tokio::select! {
             biased;
             answer = cluster.ask(&peer, queue, question) => answer,
-            () = cluster.replaced(shard, &peer) => Err(Failed::Unanswered("it owns the queue no more".into())),
+            () = cluster.replaced(shard, &peer) => Err(Failed::Unanswered("it is no longer the leader".into())),
             () = sleep(PATIENCE) => Err(Failed::Unanswered("it does not answer".into())),
         };
         let said = |why| format!("node {}: {why}", peer.node).into();

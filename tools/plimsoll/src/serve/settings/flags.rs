@@ -42,7 +42,7 @@ pub(crate) struct BrokerFlags {
     /// Be a node of a cluster, and listen here for the other nodes. Without --join it starts one: see docs/operating/cluster.md
     #[arg(long, value_name = "ADDR", value_parser = address)]
     cluster: Option<SocketAddr>,
-    /// Join the cluster of the node that has this address as its --cluster. Only an empty node can. New nodes that all name each other, and themselves, found one
+    /// Join the cluster of the node that has this address as its --cluster. Only an empty node can. New nodes start a cluster if all have the same list, and are in it
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) join: Vec<String>,
     /// The file with the secret that all nodes of the cluster share
