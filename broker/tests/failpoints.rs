@@ -334,18 +334,20 @@ async fn nobody_waits_for_a_broker_that_hangs_but_who_asked_it() {
 #[test]
 #[ignore = "second tier"]
 fn the_full_disk_test_finds_each_planted_fault_of_the_reserve() {
-    use broker_tests::checks::full_disk::{Scale, check};
+    use broker_tests::checks::full_disk::{Scale, check, growth};
     let _alone = fail::FailScenario::setup();
-    // Error texts are most of this state, so a snapshot with all details does not fit.
-    let texts = Scale { messages: 6_000, schedules: 0, ..Scale::SMALL };
-    check(0, texts).unwrap_or_else(|failure| panic!("without a fault: {failure}"));
-    for (fault, scale) in [
-        ("planted_reserve_does_not_grow", Scale::SMALL),
-        ("planted_new_work_takes_reserve", Scale::SMALL),
-        ("planted_snapshot_ignores_reserve", texts),
+    let (mix, texts) = (
+        || check(0, Scale::SMALL),
+        || growth::error_texts(Scale { messages: 12_000, ..Scale::SMALL }),
+    );
+    mix().and_then(|()| texts()).unwrap_or_else(|failure| panic!("without a fault: {failure}"));
+    for (fault, play) in [
+        ("planted_snapshot_ignores_reserve", texts as fn() -> _),
+        ("planted_reserve_does_not_grow", mix),
+        ("planted_new_work_takes_reserve", mix),
     ] {
         fail::cfg(fault, "return").unwrap();
-        let found = check(0, scale).expect_err(fault);
+        let found = play().expect_err(fault);
         assert!(found.contains("phase full:"), "{fault}: {found}");
         fail::remove(fault);
     }

@@ -48,6 +48,23 @@ pub fn throttle_keys(scale: Scale, throttles: usize, are_late: bool) -> Result<(
     })
 }
 
+/// The error texts of retries are larger than the whole reserve.
+pub fn error_texts(scale: Scale) -> Result<(), String> {
+    check_with(0, scale, |run| {
+        run.declare("jobs", json!({}));
+        publish(run, 0..scale.messages);
+        run.fill_disk();
+        run.phase = "full: retries";
+        for _ in 0..scale.messages.div_ceil(scale.batch) {
+            let error: String = (0..256).map(|_| run.rng.alphabetic()).collect();
+            let messages = run.receive("jobs", scale.batch);
+            run.settle("jobs", "nack", &messages, json!({ "error": error, "delay_ms": HOUR_MS }));
+        }
+        run.end_delays();
+        settle_all(run, "ack");
+    })
+}
+
 /// Every message dies, and is kept. Another queue cannot begin to do so on the full disk.
 pub fn dead_messages(scale: Scale) -> Result<(), String> {
     check_with(0, scale, |run| {
