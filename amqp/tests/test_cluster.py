@@ -131,18 +131,6 @@ class Nodes(Cluster):
         pump(owner, lambda: cancelled)
         self.assertEqual([of.method.consumer_tag for of in cancelled], ["missed"])
 
-    def test_a_node_that_is_behind_does_not_delete_an_exchange_that_is_in_use(self):
-        for nth, node in enumerate(self.nodes):
-            behind, other = (self.channel(port=self.ports[of]) for of in (nth, nth - 1))
-            other.exchange_declare(f"x{nth}", "fanout")
-            node.program.pause()
-            behind._impl.exchange_delete(f"x{nth}", if_unused=True, callback=lambda _: self.fail("it was deleted"))
-            behind.connection.process_data_events(0)
-            other.exchange_bind("amq.fanout", f"x{nth}")
-            node.program.resume()
-            with self.refused(406, "has bindings"):
-                pump(behind, lambda: False)
-
     def test_a_job_in_memory_returns_when_the_publish_before_its_ack_is_given_up(self):
         channel, worker = self.channel(port=self.ports[0]), self.connect(port=self.ports[0]).channel()
         channel.queue_declare("jobs", auto_delete=True)

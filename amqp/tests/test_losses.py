@@ -83,11 +83,11 @@ class Order(Case):
         self.reach_level_hard()
         second = worker.connection.channel()
         second.confirm_delivery()
+        self.addCleanup(self.broker.program.close)
         for _ in range(20):
             tag = take(worker, "jobs")[0].delivery_tag
             second.basic_publish("", "done", bytes(3_000))
             worker.basic_ack(tag)
-        self.addCleanup(self.broker.program.close)
         worker.connection.channel().basic_publish("", "done", bytes(3_000))
         pump(worker, self.is_blocked)
         self.assertEqual(len(drain(worker, "done")), 20)
@@ -106,6 +106,7 @@ class Order(Case):
 
         until(is_full)
         pump(self.forward("jobs", "done"), lambda: is_full() and self.is_blocked())
+        self.addCleanup(self.broker.program.close)
         self.assertIn("publish refused", str(self.broker.ask("GET", "amqp/connections")))
         self.assertEqual(len(drain(channel, "other")), 20)
         self.restart(signal.SIGTERM)
@@ -130,6 +131,15 @@ class Deletion(Case):
             list(pool.map(publish, range(6)))
         until(lambda: [of["name"] for of in self.broker.ask("GET", "queue")["queues"]] == ["work"])
         self.assertEqual(len(drain(channel, "work")), 48)
+
+    def test_an_exchange_that_is_declared_as_it_deletes_itself_exists(self):
+        channel = self.channel()
+        for _ in range(100):
+            channel.exchange_declare("x", "fanout", durable=True, auto_delete=True)
+            channel.queue_declare("mine", exclusive=True)
+            channel.queue_bind("mine", "x")
+            channel.basic_publish("x", "", b"", mandatory=True)
+            channel.queue_delete("mine")
 
     def test_dead_letters_leave_before_their_queue_is_deleted(self):
         channel = self.channel()
