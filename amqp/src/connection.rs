@@ -5,7 +5,7 @@ use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_IMPLEMENTED, PRECONDITION,
     RESOURCE_ERROR, UNEXPECTED_FRAME,
 };
-use crate::link::Link;
+use crate::link::{Link, WAITING_MAX};
 use crate::queues::Queues;
 use crate::server::stopped;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
@@ -33,8 +33,6 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const LINGER: Duration = Duration::from_secs(2);
 /// How long the publishes of a client that has left are still tried.
 const ORPHANED_MAX: Duration = Duration::from_secs(60);
-/// Reading stops while so many bytes of commands wait.
-const WAITING_MAX: u32 = 1 << 20;
 /// What a command counts as beside its bytes.
 const COMMAND_SIZE: usize = 256;
 /// The most bytes of messages that have begun on the channels and are not complete.
@@ -113,7 +111,6 @@ struct Connection {
     input: Input,
     channels: BTreeMap<u16, (mpsc::Sender<Command>, Expected)>,
     tasks: JoinSet<()>,
-    waiting: Arc<Semaphore>,
     incomplete: usize,
 }
 
@@ -164,6 +161,7 @@ pub(crate) async fn serve(
         failed: Default::default(),
         blocks: Default::default(),
         allowance: Default::default(),
+        waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
     });
     lock(&link.queues.links).insert(link.number, Arc::downgrade(&link));
     let (from, to) = tokio::io::split(io);
@@ -173,7 +171,6 @@ pub(crate) async fn serve(
         input,
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),
-        waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
         incomplete: 0,
     };
     {
@@ -406,7 +403,7 @@ impl Connection {
     /// Waits for room for a command. A publish also takes from the memory that all protocols share.
     async fn hold(&mut self, len: usize, is_publish: bool) -> Held {
         let size = u32::try_from(len + COMMAND_SIZE).unwrap_or(u32::MAX).min(WAITING_MAX);
-        let permit = Arc::clone(&self.waiting).acquire_many_owned(size).await.ok();
+        let permit = Arc::clone(&self.link.waiting).acquire_many_owned(size).await.ok();
         // The budget counts whole KiB.
         let share = match is_publish && self.link.tenant.is_some() {
             true => Some(

@@ -14,11 +14,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
 /// After so long the client is told that it is blocked. A confirmed publish to a full queue is nacked then.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Reading stops while so many bytes of commands wait.
+pub(crate) const WAITING_MAX: u32 = 1 << 20;
 
 /// What the handshake has settled.
 #[derive(Debug)]
@@ -51,6 +54,8 @@ pub(crate) struct Link {
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
     pub(crate) allowance: Mutex<Allowance>,
+    /// What is left of [`WAITING_MAX`].
+    pub(crate) waiting: Arc<Semaphore>,
     /// Its exclusive queues. One that has expired may have left its name to another connection.
     pub(crate) owned: Mutex<BTreeSet<QueueName>>,
     /// The broker has closed the connection.
@@ -71,6 +76,11 @@ impl Link {
         } else {
             format!("{}{name}", self.terms.prefix)
         })
+    }
+
+    /// The most bytes that its waiting publishes take when stored. Headers are stored twice, once in Base64.
+    pub(crate) fn unstored_bytes(&self) -> u64 {
+        3 * (u64::from(WAITING_MAX) - self.waiting.available_permits() as u64)
     }
 
     pub(crate) fn shown(&self) -> AmqpConnection {

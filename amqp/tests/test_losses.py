@@ -92,6 +92,19 @@ class Order(Case):
         pump(worker, self.is_blocked)
         self.assertEqual(len(drain(worker, "done")), 20)
 
+    def test_acks_that_pass_a_second_channel_do_not_strand_its_publishes_at_level_hard(self):
+        self.use_small_disk()
+        worker = self.channel("jobs", "done")
+        self.fill(worker, "jobs", 50)
+        self.reach_level_hard()
+        second = worker.connection.channel()
+        self.addCleanup(self.broker.program.close)
+        for tag in [take(worker, "jobs")[0].delivery_tag for _ in range(50)]:
+            # All leave in one write.
+            second._impl.basic_publish("", "done", bytes(3_000))
+            worker._impl.basic_ack(tag)
+        pump(worker, lambda: self.queue("done")["messages"]["ready"] == 50)
+
     def test_at_zero_bytes_a_worker_that_publishes_keeps_its_job_and_others_go_on(self):
         self.use_small_disk()
         channel = self.channel("jobs", "done", "other")

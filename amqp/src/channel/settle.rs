@@ -215,8 +215,9 @@ impl Channel {
         Delivery { claim, consumer, allowance, .. }: Delivery,
         outcome: Outcome,
     ) {
-        self.unacked.allowance.release(allowance, outcome == Outcome::Ack);
-        lock(&self.link.allowance).release(allowance, outcome == Outcome::Ack);
+        let is_acked = outcome == Outcome::Ack;
+        self.unacked.allowance.release(allowance, is_acked, 0);
+        lock(&self.link.allowance).release(allowance, is_acked, self.link.unstored_bytes());
         consumer.into_iter().for_each(|id| self.consumers.release(id));
         let verb = match outcome {
             Outcome::Ack => Verb::Ack,
