@@ -3,6 +3,7 @@
 import contextlib
 import signal
 import socket
+import time
 
 import pika
 import test_losses
@@ -130,6 +131,17 @@ class Nodes(Cluster):
         paused.resume()
         pump(owner, lambda: cancelled)
         self.assertEqual([of.method.consumer_tag for of in cancelled], ["missed"])
+
+    def test_a_channel_that_asks_the_cluster_twice_at_once_does_not_lock_its_node(self):
+        other, channel = self.channel("a", port=self.ports[0]), self.connect(port=self.ports[0]).channel()
+        other.queue_bind("a", "amq.fanout")
+        self.addCleanup(self.kill, 0)
+        for _ in range(500):
+            channel.basic_publish("", "missing", b"")
+            channel.basic_publish("amq.fanout", "", b"")
+            time.sleep(0.001)
+        until(lambda: self.queue("a")["messages"]["ready"] == 500)
+        other.queue_declare("b")
 
     def test_a_job_in_memory_returns_when_the_publish_before_its_ack_is_given_up(self):
         channel, worker = self.channel(port=self.ports[0]), self.connect(port=self.ports[0]).channel()

@@ -6,15 +6,13 @@ mod leases;
 mod lines;
 mod publish;
 mod settle;
+mod work;
 
 use crate::exception::{COMMAND_INVALID, Exception};
 use crate::link::Link;
 use crate::pool::Taken;
 use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Writer};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Hold;
 use std::collections::VecDeque;
@@ -90,7 +88,7 @@ struct Channel {
     link: Arc<Link>,
     number: u16,
     waiting: VecDeque<Command>,
-    work: FuturesUnordered<BoxFuture<'static, Done>>,
+    work: work::Work,
     publishes: publish::Publishes,
     consumers: consume::Consumers,
     unacked: settle::Unacked,
@@ -116,7 +114,7 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         link,
         number,
         waiting: VecDeque::new(),
-        work: FuturesUnordered::new(),
+        work: Default::default(),
         publishes: Default::default(),
         consumers: Default::default(),
         unacked: Default::default(),
@@ -130,10 +128,10 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         is_ending: false,
     };
     let (mut is_open, mut owes_reply) = (true, false);
-    // Most of a channel's life is waiting, so what runs a command is boxed and not a part of its task.
+    let work = channel.work.clone();
     while is_open || !channel.waiting.is_empty() || !channel.is_written() {
         tokio::select! {
-            Some(done) = channel.work.next() => Box::pin(channel.done(done)).await,
+            Some(done) = work.next() => work.beside(channel.done(done)).await,
             first = inbox.recv(), if is_open => {
                 is_open = first.is_some();
                 for command in first.into_iter().chain(std::iter::from_fn(|| inbox.try_recv().ok())) {
@@ -141,12 +139,12 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
                     channel.take(command);
                 }
                 if !is_open {
-                    Box::pin(channel.end()).await;
+                    work.beside(channel.end()).await;
                 }
             }
             else => break,
         }
-        Box::pin(channel.advance()).await;
+        work.beside(channel.advance()).await;
     }
     if owes_reply {
         let id = wire::reply_to(wire::CHANNEL_CLOSE);
