@@ -361,3 +361,13 @@ async fn a_subscription_keeps_to_its_credit_and_gives_back_through_every_node() 
     }
     stop(nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_is_not_polled_keeps_no_other_from_asking_the_cluster() {
+    let nodes = cluster().await;
+    let service = nodes[1].server.service().unwrap();
+    service.catch_up().await.unwrap();
+    let mut suspended = Box::pin(service.catch_up());
+    let _ = futures_util::FutureExt::now_or_never(&mut suspended);
+    service.catch_up().await.unwrap();
+}

@@ -53,6 +53,16 @@ impl Cluster {
     }
 }
 
+/// Runs work that takes the barrier or the catalogue's lock in a task of its own, until its caller leaves. A caller that is not polled,
+/// because its client reads slowly, would keep those from the whole node.
+pub(super) fn in_task<'a>(work: Boxed<'static, Result<(), Fault>>) -> Boxed<'a, Result<(), Fault>> {
+    boxed(async move {
+        let mut task = tokio::task::JoinSet::new();
+        task.spawn(work);
+        task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(crate::owner::stopping()))
+    })
+}
+
 /// Applies what other nodes write.
 pub(super) async fn follow(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let mut revision = cluster.running.revision();

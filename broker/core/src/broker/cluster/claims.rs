@@ -1,6 +1,7 @@
 //! A queue *claims* a throttle before it declares it: the meta group has a value with the numbers of those queues. While they are in one
 //! shard, its leader counts the throttle. With a second shard the throttle is *shared* for good, and the [lender](super::lending) counts.
 
+use super::catalogue::in_task;
 use super::lending::{LENDER, ask};
 use super::{Cluster, lock};
 use crate::api::{Declaration, ExtraSettings, Fault, QueueId, Throttle};
@@ -244,8 +245,13 @@ impl Broker {
         let queue = self.inner.registry.find(name)?.id;
         for throttle in &declaration.throttles {
             let claim = (queue, throttle.name.clone());
+            let owned = || (Arc::clone(cluster), Arc::clone(&self.inner), throttle.clone());
             if !lock(&cluster.claims).contains(&claim) {
-                again(|| cluster.claim(&self.inner, None, queue, &claim.1)).await?;
+                let (own, inner, throttle) = owned();
+                in_task(boxed(async move {
+                    again(|| own.claim(&inner, None, queue, &throttle.name)).await
+                }))
+                .await?;
                 let mut known = lock(&cluster.claims);
                 if known.len() >= KNOWN_MAX {
                     known.clear();
@@ -253,7 +259,9 @@ impl Broker {
                 known.insert(claim);
             }
             if self.inner.grantor.ledger().needs_check(queue, throttle) {
-                cluster.check(&self.inner, (queue, name), throttle).await?;
+                let ((own, inner, throttle), name) = (owned(), name.clone());
+                in_task(boxed(async move { own.check(&inner, (queue, &name), &throttle).await }))
+                    .await?;
             }
         }
         Ok(())

@@ -348,7 +348,8 @@ impl Broker {
 
     /// Applies all that was confirmed on any node.
     pub(crate) fn catch_up(&self) -> Boxed<'_, Result<(), Fault>> {
-        boxed(async move { self.inner.catalogue.current().await.map(drop) })
+        let store = Arc::clone(&self.inner.catalogue);
+        super::catalogue::in_task(boxed(async move { store.current().await.map(drop) }))
     }
 }
 
