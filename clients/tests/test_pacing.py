@@ -8,7 +8,7 @@ from testkit import until
 
 class Pacing(Case):
     def test_responses_are_read_as_by_the_rust_client(self):
-        cases = json.loads((ROOT / "client/src/pacer/cases.json").read_text())
+        cases = json.loads((ROOT / "clients/rust/src/pacer/cases.json").read_text())
         found = self.start("schedule", *([step[:3] for step in steps] for steps in cases.values())).event()["waits"]
         self.assertEqual(dict(zip(cases, found, strict=True)), {name: [step[3:] for step in steps] for name, steps in cases.items()})
 

@@ -4,9 +4,9 @@
 #![no_main]
 #![allow(dead_code, reason = "the client uses the rest of these files")]
 
-#[path = "../../client/src/transport/frames.rs"]
+#[path = "../../clients/rust/src/transport/frames.rs"]
 mod frames;
-#[path = "../../client/src/transport/http1.rs"]
+#[path = "../../clients/rust/src/transport/http1.rs"]
 mod http1;
 #[path = "../../broker/src/http/handlers/binary/layout.rs"]
 mod layout;
