@@ -20,7 +20,7 @@ cd "$ROOT"
 mode=${2:+write}
 
 for tool in curl wrk python3; do
-    command -v "$tool" >/dev/null || fail "$tool is missing: scripts/install-packages.sh installs it"
+    command -v "$tool" >/dev/null || fail "$tool is missing: .ci/checks/install-packages.sh installs it"
 done
 [[ $(curl --version) == *HTTP2* ]] || fail "this curl has no HTTP/2"
 python_tools

@@ -3,7 +3,7 @@
 #
 #   scripts/dashboard-pictures.sh PROGRAM [SECONDS]
 #
-# The traffic runs for 600 seconds by default, which fills the charts. Needs what scripts/check-dashboard.sh needs, but not root.
+# The traffic runs for 600 seconds by default, which fills the charts. Needs what .ci/checks/check-dashboard.sh needs, but not root.
 source "$(dirname "${BASH_SOURCE[0]}")/../tools/testkit/shell/testkit.sh"
 PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [SECONDS]}")
 export PLIMSOLL

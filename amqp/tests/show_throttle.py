@@ -1,6 +1,6 @@
 """Celery workers under 9 per 100 ms call a mock API that allows 100 a second. It depends on timing, so CI does not run it.
 
-After scripts/check-amqp.sh, in this directory:
+After .ci/checks/check-amqp.sh, in this directory:
 
     PLIMSOLL=PROGRAM PYTHONPATH=../../tools/testkit/python ../../target/tools/amqp/bin/python -m unittest show_throttle
 """

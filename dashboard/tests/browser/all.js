@@ -1,4 +1,4 @@
-// All tests, one after the other. scripts/check-dashboard.sh runs this file.
+// All tests, one after the other. .ci/checks/check-dashboard.sh runs this file.
 
 import "./pages.js";
 import "./forms.js";

@@ -1,4 +1,4 @@
-// Uses the dashboard at each URL of the arguments, through a proxy. scripts/check-deployment.sh runs this file.
+// Uses the dashboard at each URL of the arguments, through a proxy. .ci/checks/check-deployment.sh runs this file.
 
 import assert from "node:assert/strict";
 import { closeBrowser, inTab, press, refresh, sees } from "./support.js";

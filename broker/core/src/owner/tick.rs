@@ -12,7 +12,7 @@ const EXPIRE_A_TURN: usize = 1_000;
 const RESTING_EVERY: Duration = Duration::from_millis(250);
 
 impl Owner {
-    /// Looks at what time brings. `scripts/count-instructions.py` leaves it out by its name.
+    /// Looks at what time brings. `benches/features/count-instructions.py` leaves it out by its name.
     #[inline(never)]
     pub(super) fn tick(&mut self) {
         let Self {

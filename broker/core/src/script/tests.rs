@@ -1,4 +1,4 @@
-//! Runners that are missing or wrong. `scripts/check-scripts.py` tests the real one.
+//! Runners that are missing or wrong. `.ci/checks/check-scripts.py` tests the real one.
 
 use super::{Pool, QueueScript};
 use crate::api::{Attributes, Fault, NewMessage};

@@ -132,7 +132,7 @@ async fn every_metric_of_the_alerts_the_grafana_dashboard_and_the_manual_exists(
             .filter(|word| word.starts_with("plimsoll_") || word.starts_with("process_"))
             .collect();
         assert!(names.len() > 10);
-        // Only a node of a cluster has these. `scripts/check-monitoring.sh` looks at one.
+        // Only a node of a cluster has these. `.ci/checks/check-monitoring.sh` looks at one.
         let of_clusters = ["cluster_", "shard_term", "copy_", "catch_up_", "requests_passed_on_"];
         let is_of_clusters =
             |name: &&str| of_clusters.iter().any(|of| name.starts_with(&format!("plimsoll_{of}")));

@@ -1,4 +1,4 @@
-//! The `on_enqueue` scripts of queues, on one broker and in a cluster. `scripts/check-scripts.py` tries hostile ones.
+//! The `on_enqueue` scripts of queues, on one broker and in a cluster. `.ci/checks/check-scripts.py` tries hostile ones.
 
 use crate::cluster::nodes::{Nodes, SECRET, ask};
 use crate::support::Dir;

@@ -1,0 +1,86 @@
+#!/usr/bin/env bash
+# Runs amqp/tests, which use pika, Celery and Dramatiq, and the integration suite of kombu. With PLIMSOLL_FULL=1 it also runs the tests of
+# lapin, and those of clusters, which need an optimised program.
+#
+#   .ci/checks/check-amqp.sh PROGRAM
+#   .ci/checks/check-amqp.sh PROGRAM differential    random programs beside RabbitMQ (micromamba); SEEDS=0:2000 runs more than 50
+#   .ci/checks/check-amqp.sh PROGRAM partitions      bindings that change while nodes are cut off or paused (root)
+#
+# Needs python3 3.11 or later, openssl, and at first the registries of pip and cargo. The tests of full disks need root.
+# shellcheck source=../../tools/testkit/shell/testkit.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
+PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM}")
+readonly VENV=$TOOLS/amqp LIST=$ROOT/amqp/tests/requirements.txt
+export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=$ROOT/tools/testkit/python SKIPPED=$TARGET/skipped.txt
+
+# Only kombu's source package has its tests.
+install_clients() {
+    python3 -m venv "$VENV" && "$VENV/bin/pip" install --requirement "$LIST" &&
+        "$VENV/bin/pip" download --no-deps --no-binary kombu --dest "$VENV" "$(grep '^kombu' "$LIST")" &&
+        mkdir "$VENV/kombu" && tar -xf "$VENV"/kombu-*.tar.gz -C "$VENV/kombu" --strip-components 1 --wildcards '*/t/*'
+}
+install_once "$VENV" "$VENV $(cksum <"$LIST")" install_clients || fail "the packages of $LIST need python3-venv, and pip's registry"
+
+cd "$ROOT/amqp/tests"
+case ${2:-} in
+differential)
+    if conda_tools rabbitmq rabbitmq-server=4.2; then
+        "$VENV/bin/python" -W ignore -m unittest differential
+    else
+        skipped "AMQP beside RabbitMQ: it needs micromamba, and conda-forge"
+    fi
+    exit
+    ;;
+partitions)
+    if unshare --net --mount ip link add hub type bridge; then
+        PYTHONPATH+=:$ROOT/tools/clusterlab/brokers timeout 900 unshare --net --mount "$VENV/bin/python" -W ignore -m unittest partitions
+    else
+        skipped "AMQP through partitions: it needs network namespaces"
+    fi
+    exit
+    ;;
+?*) fail "expected differential or partitions, not $2" ;;
+esac
+
+# The tests in lapin's package, in a crate of their own, with the versions that the benchmark uses.
+readonly LAPIN=$TOOLS/lapin BENCH=$ROOT/benches/brokers
+lapin_tests() {
+    cargo test --quiet --manifest-path "$LAPIN/Cargo.toml" --target-dir "$LAPIN/target" "$@"
+}
+install_lapin() {
+    local manifest
+    manifest=$(cargo metadata --format-version 1 --locked --filter-platform "$(rustc --print host-tuple)" \
+        --manifest-path "$BENCH/Cargo.toml" | grep -o '"manifest_path":"[^"]*/lapin-[^"]*' | cut -d '"' -f 4) &&
+        mkdir -p "$LAPIN/tests" && cp "$BENCH/Cargo.lock" "$LAPIN" && cp "$ROOT/amqp/tests/lapin.toml" "$LAPIN/Cargo.toml" &&
+        cp "${manifest%/*}"/tests/{connection,publisher_confirms,channel_closed_by_broker,tokio}.rs "$LAPIN/tests" && lapin_tests --no-run
+}
+export CARGO_PROFILE_DEV_DEBUG=false
+[[ -z ${PLIMSOLL_FULL:-} ]] ||
+    install_once "$LAPIN" "$(cat "$BENCH/Cargo.lock" "$ROOT/amqp/tests/lapin.toml" | cksum)" install_lapin ||
+    fail "lapin's tests need cargo's registry"
+
+# The tests mostly wait, so their files run side by side.
+declare -A running=()
+for file in test_*.py; do
+    [[ -n ${PLIMSOLL_FULL:-} || $file != test_cluster* ]] || continue
+    timeout 600 "$VENV/bin/python" -W ignore -m unittest "$file" >"$SCRATCH/$file.log" 2>&1 &
+    running[$file]=$!
+done
+
+code=0
+serve "$PLIMSOLL" --data "$SCRATCH/data" --amqp 127.0.0.1:0
+[[ $greeting =~ amqp://127.0.0.1:([0-9]+) ]] || fail "no address for AMQP in $greeting"
+readonly PORT=${BASH_REMATCH[1]}
+[[ -z ${PLIMSOLL_FULL:-} ]] || AMQP_ADDR=amqp://127.0.0.1:$PORT/%2f lapin_tests || code=1
+cd "$VENV/kombu"
+# The tests that are left out connect to a port that is not the broker's.
+RABBITMQ_HOST=127.0.0.1 RABBITMQ_5672_TCP=$PORT timeout 600 "$VENV/bin/python" -m pytest --quiet --tb=short -W ignore \
+    -c /dev/null -o 'python_classes=test_*' --rootdir . -p no:cacheprovider t/integration/test_py_amqp.py \
+    -k 'not test_failed and not Failover' || code=1
+stop TERM
+
+for file in "${!running[@]}"; do
+    wait "${running[$file]}" || code=1
+    sed "s/^/$file: /" "$SCRATCH/$file.log"
+done
+((code == 0)) || fail "see the tests above"

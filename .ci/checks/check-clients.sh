@@ -1,0 +1,243 @@
+#!/usr/bin/env bash
+# Installs the clients for Python and Node by the commands of their READMEs, checks their types, and runs clients/tests with each.
+#
+#   .ci/checks/check-clients.sh PROGRAM [ARGUMENTS OF UNITTEST]     for example: target/release/plimsoll -k restart
+#
+# With PLIMSOLL_FULL=1 it also runs the whole suite inside each web server, and the suites of the releases.
+# Uses the python3 and the node on PATH. Needs git, openssl, uwsgi with its Python plugin, and the registries of pip and npm for the build tools.
+# shellcheck disable=SC2030,SC2031 # Each side has its own this_side.
+# shellcheck source=../../tools/testkit/shell/testkit.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../tools/testkit/shell/testkit.sh"
+PLIMSOLL=$(realpath -e "${1:?usage: $0 PROGRAM [ARGUMENTS OF UNITTEST]}")
+readonly ARGUMENTS=("${@:2}") TESTS=$ROOT/clients/tests CLONE=$SCRATCH/clone
+readonly RELEASES=(2173a34 24d5fc9) FULL=${PLIMSOLL_FULL:-0}
+HOSTS=$TOOLS/hosts-$(python3 --version | tr -d ' ')
+cd "$ROOT"
+export PLIMSOLL PYTHONDONTWRITEBYTECODE=1 SKIPPED=$TARGET/skipped.txt npm_config_prefer_offline=true
+
+# side NAME COMMAND…: runs it beside the others. `join` waits for them all, prints what they said, and fails if one did.
+declare -A sides=()
+this_side=all
+side() {
+    (sides=() && this_side=$1 && "${@:2}") >"$SCRATCH/$1.log" 2>&1 &
+    sides[$1]=$!
+}
+
+join() {
+    local name code=0
+    for name in "${!sides[@]}"; do
+        wait "${sides[$name]}" || {
+            note_failure "$name" $?
+            code=1
+        }
+        sed "s/^/$name: /" "$SCRATCH/$name.log"
+    done
+    sides=()
+    touch "$SCRATCH/$this_side.joined"
+    return "$code"
+}
+
+# note_failure NAME CODE: keeps it for the last lines of the output. A side that has joined others has noted theirs.
+note_failure() {
+    [[ ! -e $SCRATCH/$1.joined ]] || return 0
+    {
+        echo "FAILED: $1, with exit code $2"
+        grep -aE '^(FAIL|ERROR): ' "$SCRATCH/$1.log" || true
+        tail -n 25 "$SCRATCH/$1.log" | cut -c -500 | sed 's/^/    /'
+    } >"$SCRATCH/$1.failure"
+}
+
+# install LANGUAGE BLOCK: runs that `sh` block of the README in a new project, which is then the current directory.
+install() {
+    local commands
+    commands=$(awk -v wanted="$2" '/^```/ { inside = $0 == "```sh" && ++seen == wanted; next } inside' "clients/$1/README.md")
+    mkdir "$SCRATCH/$1-$2"
+    cd "$SCRATCH/$1-$2"
+    if [[ $1 == python ]]; then
+        # The tools' pip installs into the project's environment, which saves making another pip.
+        python3 -m venv --without-pip venv
+        pip() { "$PYTHON_TOOLS/pip" --python "$PWD/venv/bin/python" "$@"; }
+    else
+        echo '{}' >package.json
+    fi
+    commands=${commands//THE-CLONE/$CLONE}
+    eval "${commands//THE-URL/file://$CLONE}"
+}
+
+# suite CLIENT FILES…: those of $tree, with the driver in the current directory.
+tree=$ROOT
+suite() {
+    local project=$PWD python=$SCRATCH/python-2/venv/bin/python driver=driver.py code=0
+    [[ $1 != node ]] || python=python3 driver=driver.mjs
+    cd "$tree/clients/tests"
+    CLIENT=$1 PROJECT=$project DRIVER=$project/$driver PYTHONPATH=$tree/tools/testkit/python:$HOSTS TMPDIR=$data \
+        timeout 900 "$python" -m unittest "${@:2}" "${ARGUMENTS[@]}" || code=$?
+    # 5 says that the arguments have chosen no test of these files.
+    ((code == 0 || (code == 5 && ${#ARGUMENTS[@]} > 0)))
+}
+
+# suites NAME PARTS CLIENT FILES…: the shared suite and these files, in parts side by side, because the tests often wait.
+suites() {
+    local files=("$tree"/clients/tests/test_*.py "${@:4}") part at names
+    for ((part = 0; part < $2; part++)); do
+        names=()
+        for ((at = part; at < ${#files[@]}; at += $2)); do names+=("${files[at]##*/}"); done
+        side "$1-$part" suite "$3" "${names[@]}"
+    done
+}
+
+python_types() {
+    local file
+    for file in "$@"; do
+        "$PYTHON_TOOLS/mypy" --strict --cache-dir "$TOOLS/mypy-clients" --python-executable venv/bin/python "$file"
+    done
+}
+
+# unpack_release COMMIT: puts its suite into $SCRATCH/COMMIT. No assertion is changed.
+unpack_release() {
+    local tests=$SCRATCH/$1/clients/tests commit name reason
+    mkdir "$SCRATCH/$1"
+    git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json | xargs git archive "$1" | tar -x -C "$SCRATCH/$1"
+    # The drivers also use private modules, which may change.
+    sed -i -E 's/\._io import block/._waits import block/; s/(Retry\(job[^,]*), (\{ )?keyed/\1, 0, \2keyed/' "$tests"/driver.*
+    # No client can pass both these tests and those of the same names in the next release.
+    while read -r commit name reason; do
+        [[ $commit == "$1" && $FULL == 1 ]] || continue
+        sed -i "s/def $name(/def replaced_$name(/" "$tests"/*.py
+        skipped "$name of $commit: $reason"
+    done <"$TESTS/released/replaced.txt"
+    # All demo clusters take turns by one lock.
+    sed -i -e '/fcntl.flock/d' -e "/def test_worker_and_publisher_survive/a\\
+        import fcntl; fcntl.flock(self.closing(open('$TESTS/test_addresses.py')), fcntl.LOCK_EX)" "$tests/test_addresses.py"
+}
+
+# copy_programs PATTERN: the drivers and the typed programs, with a folder for those of each release.
+copy_programs() {
+    local commit
+    copy() { find "$1" -maxdepth 1 \( -name "driver.$3" -o -name "typed.$3" \) -exec cp -t "$2" {} +; }
+    copy "$TESTS" . "$1"
+    for commit in "${releases[@]}"; do
+        mkdir "$commit"
+        copy "$SCRATCH/$commit/clients/tests" "$commit" "$1"
+        [[ ! -d node_modules ]] || ln -s ../node_modules "$commit"
+    done
+}
+
+from_python_package() {
+    local typed=(typed.py) commit
+    install python 2
+    copy_programs py
+    # The first release has its types in its driver.
+    for commit in "${releases[@]}"; do
+        if [[ -e $commit/typed.py ]]; then typed+=("$commit/typed.py"); else typed+=("$commit/driver.py"); fi
+    done
+    suites threads 4 threads python_only.py
+    suites asyncio 4 asyncio
+    side python-hosts suite threads python_hosts.py
+    FAKE=1 side python-fake suite threads test_jobs.py test_publish.py test_worker.py
+    side python-types python_types "${typed[@]}"
+    side python-names venv/bin/python "$TESTS/released/names.py" "$TESTS/released/python.txt"
+    join
+}
+
+from_node_package() {
+    local tools=$CLONE/clients/node/node_modules typed
+    install node 2
+    copy_programs 'm?s'
+    mapfile -t typed < <(find . -maxdepth 2 -name '*.mts')
+    suites node 4 node node_only.py
+    FAKE=1 side node-fake suite node test_jobs.py test_publish.py test_worker.py
+    # This also compiles the first release's driver.
+    side node-types "$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 \
+        --typeRoots "$tools/@types" --types node "${typed[@]}"
+    side node-names node "$TESTS/released/names.mjs" "$tools" "$(realpath node_modules/plimsoll-client)" "$TESTS/released/node.txt"
+    join
+}
+
+in_web_servers() {
+    local server
+    cd "$SCRATCH/python-2"
+    for server in "${servers[@]}"; do
+        SERVER=$server suites "$server" 2 threads
+    done
+    SERVER=uvicorn suites uvicorn-asyncio 2 asyncio
+    join
+}
+
+released_suites() {
+    local commit
+    for commit in "${releases[@]}"; do
+        tree=$SCRATCH/$commit
+        cd "$SCRATCH/python-2/$commit"
+        suites "$commit-threads" 3 threads python_only.py
+        if [[ $commit != 2173a34 ]]; then
+            suites "$commit-asyncio" 3 asyncio
+            FAKE=1 side "$commit-python-fake" suite threads test_jobs.py test_publish.py test_worker.py
+        fi
+        cd "$SCRATCH/node-2/$commit"
+        suites "$commit-node" 3 node node_only.py
+        [[ $commit == 2173a34 ]] || FAKE=1 side "$commit-node-fake" suite node test_jobs.py test_publish.py test_worker.py
+    done
+    join
+}
+
+# together FUNCTION…
+together() {
+    local check
+    for check in "$@"; do
+        side "${check#from_}" "$check"
+    done
+    join || { cat "$SCRATCH"/*.failure && exit 1; }
+}
+
+from_python_url() {
+    install python 1
+    venv/bin/python -c 'import plimsoll_client, plimsoll_client.testing; print("installed from a git URL")'
+}
+
+from_node_url() {
+    install node 1
+    node --input-type=module -e 'import "plimsoll-client"; import "plimsoll-client/testing"; console.log("installed from a git URL")'
+}
+
+version=$("$PLIMSOLL" --version | cut -d ' ' -f 2)
+if ! grep -qxF "version = \"$version\"" clients/python/pyproject.toml ||
+    (($(cat package.json clients/node/package.json | grep -cF "\"version\": \"$version\"") != 2)); then
+    fail "both clients, and package.json at the root, must have the broker's version, $version"
+fi
+
+# A copy keeps old build output out of the packages, and new output out of the checkout.
+mkdir "$CLONE"
+git ls-files -z --cached --others --exclude-standard clients 'LICENSE-*' package.json .gitignore | xargs -0 cp --parents -t "$CLONE"
+git -C "$CLONE" init --quiet
+git -C "$CLONE" add .
+git -C "$CLONE" -c user.name=check -c user.email=check@localhost -c commit.gpgsign=false commit --quiet --no-verify --message=copy
+python_tools
+install_once "$HOSTS" "$(cksum <"$TESTS/requirements.txt")" \
+    "$PYTHON_TOOLS/pip" install --no-warn-conflicts --target "$HOSTS" --requirement "$TESTS/requirements.txt"
+
+servers=(gunicorn-sync gunicorn-threads gunicorn-gevent uvicorn) releases=()
+if command -v uwsgi >/dev/null; then servers+=(uwsgi uwsgi-threads); else skipped "the Python client under uWSGI: it is not installed"; fi
+for commit in "${RELEASES[@]}"; do
+    if git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        unpack_release "$commit"
+        releases+=("$commit")
+    else
+        skipped "the clients' suites of $commit: this clone lacks that commit"
+    fi
+done
+
+# The brokers' data is in memory if there is room. Beside a build a sync can take seconds, and some requests get only one.
+data=$SCRATCH
+if [[ -w /dev/shm ]] && (($(df --output=avail -BG /dev/shm | tr -dc 0-9) >= 8)); then
+    data=$(mktemp -d -p /dev/shm)
+    clean_up() { rm -rf "$data"; }
+fi
+
+together from_python_package from_node_package from_python_url from_node_url
+if [[ $FULL == 1 ]]; then
+    together released_suites
+    together in_web_servers
+else
+    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, and the whole suite under ${servers[*]}"
+fi
