@@ -45,14 +45,6 @@ simulated_clusters() {
     lab clusterlab 10 runs --disks engine --runs 250 --seed "$LIVES_SEED"
 }
 
-real_nodes() {
-    local code=0
-    lab clusterlab 15 processes --seconds 15 --partitions || code=$?
-    ((code == STEP_SKIPPED)) || return "$code"
-    echo "SKIPPED partitions between real nodes: no network namespaces" >>"$TARGET_DIR/skipped.txt"
-    lab clusterlab 10 processes --seconds 10
-}
-
 # Whole brokers in network namespaces. The machine may be busy, so it is not judged for how long service stops.
 brokers_in_a_cluster() {
     python3 tools/clusterlab/brokers "$PROGRAM" faults --rounds 4 --untimed

@@ -1,6 +1,6 @@
-//! Benchmarks: what the engine costs beside the bare system calls, measured in the same run.
+//! Benchmarks: what the engine's admission and its change of files cost. `benches/compare` has the rest.
 //!
-//! `cargo bench` runs all; `cargo bench -- commit scan` runs those named. `--json` prints one object a line instead of the
+//! `cargo bench` runs all; `cargo bench -- roll` runs those named. `--json` prints one object a line instead of the
 //! table. Machines differ and are rarely quiet, so that what counts is the ratio to a floor that was measured in turns
 //! with the engine, and how far the rounds lie apart.
 //!
@@ -16,14 +16,8 @@
 #![allow(clippy::cast_possible_truncation, reason = "sizes chosen here")]
 
 mod admission;
-mod commit;
-mod floor;
-mod footprint;
-mod process;
-mod reopen;
 mod report;
 mod roll;
-mod scan;
 mod setup;
 
 use report::Report;
@@ -32,21 +26,10 @@ use setup::Settings;
 /// One group of measurements.
 type Group = (&'static str, fn(&Settings, &mut Report));
 
-const GROUPS: &[Group] = &[
-    ("commit", commit::run),
-    ("scan", scan::run),
-    ("reopen", reopen::run),
-    ("footprint", footprint::run),
-    ("roll", roll::run),
-    ("roll-large", roll::run_large),
-    ("admission", admission::run),
-];
+const GROUPS: &[Group] =
+    &[("roll", roll::run), ("roll-large", roll::run_large), ("admission", admission::run)];
 
 fn main() {
-    if let Some(dir) = std::env::var_os(reopen::CHILD) {
-        let logs = std::env::args().nth(1).unwrap().parse().unwrap();
-        return reopen::child(dir.as_ref(), logs);
-    }
     if let Some(dir) = std::env::var_os(admission::CHILD) {
         return admission::child(dir.as_ref());
     }

@@ -65,39 +65,7 @@ impl Report {
             return;
         }
         println!("in {}, {} rounds each", settings.dir().display(), settings.rounds);
-        println!("spread: distance of the quartiles over the median\n");
-        println!(
-            "{:44} {:>12} {:>12} {:>12} {:>7}  goal",
-            "what", "engine", "floor", "ratio", "spread"
-        );
-    }
-
-    /// A rate beside its floor, a value of each for every round. The ratio is that of the rounds, not of the medians: both
-    /// sides of one round saw the same disk.
-    pub(crate) fn rate(&self, what: &str, unit: &str, pairs: &[(f64, f64)], goal: Goal) {
-        let engine = Rounds::new(pairs.iter().map(|(engine, _)| *engine).collect());
-        let floor = Rounds::new(pairs.iter().map(|(_, floor)| *floor).collect());
-        let ratio = Rounds::new(pairs.iter().map(|(engine, floor)| engine / floor).collect());
-        if self.json {
-            let mut line = self.object(what, unit, &engine, Goal::None);
-            let _ = write!(line, ",\"floor\":{:.4}", floor.median());
-            let _ = write!(line, ",\"ratio\":{:.4}", ratio.median());
-            let _ = write!(line, ",\"ratio_spread\":{:.4}", ratio.spread());
-            if let Some(met) = goal.met(ratio.median()) {
-                let _ = write!(line, ",\"goal_met\":{met}");
-            }
-            println!("{line}}}");
-            return;
-        }
-        println!(
-            "{:44} {:>12} {:>12} {:>12.3} {:>6.1}%  {}",
-            format!("{what} ({unit})"),
-            number(engine.median()),
-            number(floor.median()),
-            ratio.median(),
-            ratio.spread() * 100.0,
-            said(goal, ratio.median()),
-        );
+        println!("spread: distance of the quartiles over the median");
     }
 
     /// A number by itself.
@@ -107,11 +75,9 @@ impl Report {
             return;
         }
         println!(
-            "{:44} {:>12} {:>12} {:>12} {:>6.1}%  {}",
+            "{:44} {:>12} {:>6.1}%  {}",
             format!("{what} ({unit})"),
             number(rounds.median()),
-            "",
-            "",
             rounds.spread() * 100.0,
             said(goal, rounds.median()),
         );
@@ -130,7 +96,7 @@ impl Report {
     }
 
     /// A row of it, of what should be small: the first column is behind another where the ratio is above 1 in three
-    /// quarters of the rounds. The ratio is that of the rounds, as in [`Report::rate`].
+    /// quarters of the rounds. The ratio is that of the rounds, whose two sides saw the same disk.
     pub(crate) fn row(
         &self,
         title: &str,

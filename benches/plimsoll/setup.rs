@@ -1,7 +1,6 @@
 //! Where and how large.
 
-use plimsoll::types::SizeClass;
-use plimsoll::{Log, LogName, LogOptions, NewRecord, Node, NodeOptions, WriteClass};
+use plimsoll::LogName;
 use std::path::{Path, PathBuf};
 
 /// What the environment says.
@@ -58,22 +57,6 @@ impl Drop for Scratch {
 
 pub(crate) fn name(name: &str) -> LogName {
     LogName::new(name).unwrap()
-}
-
-/// A node with default options.
-pub(crate) fn node(dir: &Path) -> Node {
-    Node::open(dir.join("data"), NodeOptions::default()).unwrap()
-}
-
-/// A log that has grown into its first main file, where what is measured is not the taking of files.
-pub(crate) fn grown_log(node: &Node, log: &str) -> Log {
-    let log = node.open_log(&name(log), LogOptions::default()).unwrap();
-    let payload = vec![0x5a; 64 << 10];
-    let batch = [NewRecord::new(&payload); 16];
-    while log.segments().last().is_none_or(|last| last.class != SizeClass::Main) {
-        log.publish(WriteClass::Publish, &batch).unwrap();
-    }
-    log
 }
 
 /// Bytes that do not compress.

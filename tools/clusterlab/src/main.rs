@@ -1,4 +1,4 @@
-//! The command `clusterlab`: 0 where all held, 1 where something did not, 2 for wrong use, 77 where this machine cannot.
+//! The command `clusterlab`: 0 where all held, 1 where something did not, 2 for wrong use.
 //! `README.md` says what it tries.
 #![allow(
     clippy::disallowed_methods,
@@ -11,12 +11,10 @@
 mod chain;
 mod chance;
 mod disks;
-mod namespaces;
 mod oracle;
-mod processes;
 mod random;
 mod scenes;
-mod speed;
+mod stale_name;
 mod users;
 mod world;
 
@@ -61,26 +59,6 @@ enum Command {
         #[arg(long, default_value_t = 20_000)]
         runs: u64,
     },
-    /// Kills and stops three real processes under load. TMPDIR picks the disk.
-    Processes {
-        /// Picks the faults.
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-        /// For how long faults come.
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
-        seconds: u64,
-        /// Give each a network namespace, and cut paths between them too. Needs root and iproute2.
-        #[arg(long)]
-        partitions: bool,
-    },
-    /// Measures three copies beside one log, with entries of 1 KiB. TMPDIR picks the disk.
-    Speed {
-        /// Turns of each, for each number of writers.
-        #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
-        rounds: u64,
-    },
-    #[command(hide = true)]
-    Node(processes::NodeArgs),
 }
 
 /// What `work` gives, or the sentence of its panic.
@@ -187,45 +165,11 @@ fn mutants(runs: u64) -> bool {
     results.filter(|is_caught| !is_caught).count() == 0
 }
 
-/// On this thread, which has the planted fault.
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
-}
-
 fn main() -> ExitCode {
     let command = Command::parse();
-    if !matches!(command, Command::Node(_) | Command::Speed { .. }) {
-        // These tell each panic as a finding.
-        std::panic::set_hook(Box::new(|_| {}));
-    }
-    if matches!(command, Command::Processes { .. } | Command::Speed { .. })
-        && let Err(why) = tempfile::tempdir()
-    {
-        eprintln!("clusterlab: TMPDIR takes no directory: {why}");
-        return ExitCode::from(2);
-    }
+    // Each panic is told as a finding.
+    std::panic::set_hook(Box::new(|_| {}));
     let has_held = match command {
-        Command::Processes { seed, seconds, partitions } => {
-            let network = match partitions.then(namespaces::Namespaces::new).transpose() {
-                Ok(network) => network,
-                Err(why) => {
-                    eprintln!("clusterlab: there are no network namespaces here: {why}");
-                    return ExitCode::from(77);
-                }
-            };
-            let result =
-                attempt(|| processes::run(seed, Duration::from_secs(seconds), network.as_ref()));
-            println!("{}", result.as_ref().unwrap_or_else(|why| why));
-            result.is_ok()
-        }
-        Command::Speed { rounds } => {
-            runtime().block_on(speed::run(rounds));
-            true
-        }
-        Command::Node(args) => {
-            runtime().block_on(processes::node(args));
-            true
-        }
         Command::Runs { seed, runs: count, seconds, disks, verbose } => {
             let time = seconds.or(count.is_none().then_some(60)).map(Duration::from_secs);
             let (begun, seeds) =

@@ -53,7 +53,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("a leader has missed a move", a_leader_has_missed_a_move),
     ("a lone voter keeps crashing", a_lone_voter_keeps_crashing),
     ("copies and leaders spread", spreading),
-    ("a name leads to another node", |_| crate::processes::stale_name()),
+    ("a name leads to another node", |_| crate::stale_name::play()),
 ];
 
 fn cluster(seed: u64, zones: &[&str], shards: u32) -> World {

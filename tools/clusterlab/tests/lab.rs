@@ -1,4 +1,4 @@
-//! Short runs of the lab. CI has longer ones, the planted faults and the real processes.
+//! Short runs of the lab. CI has longer ones, and the planted faults.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a test: what it cannot have ends it")]
 
 use std::process::Command;
