@@ -93,7 +93,7 @@ fn unknown(name: &str, said: &str) -> Option<Failure> {
     // Only the broker can suggest a newer setting.
     let newer =
         hint.map(|(name, _)| name.trim_matches('`')).filter(|name| defaults.get(name).is_none());
-    let meant = newer.or_else(|| near(name, &defaults).map(String::as_str));
+    let meant = newer.or_else(|| near(name, &defaults));
     let meant = meant.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
     Some(Failure::usage(message + &meant).with("field", name))
 }
@@ -187,16 +187,14 @@ fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error)
     }
 }
 
-fn near<'a>(name: &str, all: &'a Value) -> Option<&'a String> {
-    let names = all.as_object()?.keys();
+fn near<'a>(name: &str, all: &'a Value) -> Option<&'a str> {
+    let names = all.as_object()?.keys().map(String::as_str);
     // Most leave out a word or the unit.
     let part = names.clone().filter(|known| name.len() > 2 && known.contains(name));
     if let [whole] = part.collect::<Vec<_>>()[..] {
         return Some(whole);
     }
-    let alike = names.map(|known| (strsim::jaro_winkler(known, name), known));
-    let nearest = alike.max_by(|a, b| a.0.total_cmp(&b.0));
-    nearest.filter(|(alike, _)| *alike > 0.8).map(|(_, name)| name)
+    plimsoll_broker::json::nearest(name, names)
 }
 
 #[cfg(test)]
