@@ -17,6 +17,15 @@ format() {
     cargo fmt --manifest-path fuzz/Cargo.toml --check
 }
 
+# Cargo reads every member of the workspace, also those that the image does not build.
+image_sources() {
+    local copy=$SCRATCH/image patterns
+    mapfile -t patterns < <(sed -n 's/^!/:(glob)/p' .dockerignore)
+    mkdir "$copy"
+    git ls-files -z -- "${patterns[@]}" | xargs -0 cp --parents -t "$copy"
+    cargo tree --locked --manifest-path "$copy/tools/plimsoll/Cargo.toml" --depth 0
+}
+
 # The README's command. A test that hangs must fail here and not at the end of the machine's time.
 first_tier() {
     timeout --kill-after=30 1800 cargo test --workspace --no-fail-fast
