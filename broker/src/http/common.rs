@@ -5,9 +5,9 @@ use super::options::{AccessOptions, HttpOptions, RateHeaders, Timers};
 use super::pages::Pages;
 use crate::api::Setting;
 use crate::service::{self, Connections};
-use plimsoll::clock::{Clock, SystemClock};
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
@@ -23,8 +23,8 @@ pub(super) struct Common {
     pub(super) service: service::Options,
     pub(super) pages: Option<Pages>,
     stopping: watch::Receiver<bool>,
-    /// The process's start, so that numbers of requests differ between two.
-    started: u64,
+    /// Random, because the id of a request names its stream on the queue's leader, and nodes may start at the same moment.
+    id_prefix: u64,
     requests: AtomicU64,
 }
 
@@ -61,7 +61,7 @@ impl Common {
             service,
             pages,
             stopping,
-            started: SystemClock.unix_millis(),
+            id_prefix: RandomState::new().hash_one(()) >> 20,
             requests: AtomicU64::new(0),
         }
     }
@@ -81,7 +81,7 @@ impl Common {
     pub(super) fn request_id(&self) -> String {
         let mut id = String::with_capacity(32);
         let _ =
-            write!(id, "{:x}-{:x}", self.started, self.requests.fetch_add(1, Ordering::Relaxed));
+            write!(id, "{:x}-{:x}", self.id_prefix, self.requests.fetch_add(1, Ordering::Relaxed));
         id
     }
 }

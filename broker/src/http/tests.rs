@@ -80,3 +80,9 @@ async fn messages_do_not_go_to_a_client_that_has_left_unheard() {
         assert_eq!(sent.is_ok(), stays);
     }
 }
+
+#[test]
+fn servers_that_start_together_name_their_requests_differently() {
+    let first_id = |_| entry(watch::channel(false).1).common.request_id();
+    assert_eq!(std::collections::BTreeSet::from_iter((0..100).map(first_id)).len(), 100);
+}
