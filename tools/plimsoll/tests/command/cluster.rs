@@ -337,7 +337,8 @@ fn any_node_takes_any_request() {
     // The largest body that a node takes is not too large for the owner.
     let large =
         format!("{}\n", json!({ "queue": "dead", "payload": "x".repeat(4_160) })).repeat(1_000);
-    assert_eq!(lines(&nodes.ask(other, "POST /messages", &large))[0]["status"], 200);
+    let stored = &lines(&nodes.ask(other, "POST /messages", &large))[0];
+    assert_eq!(stored["status"], 200, "{}", stored["results"][999]);
 
     // A token counts on all nodes at once, and ends on all. Nobody else can say whose a request is.
     nodes.token = nodes.ask(owner, "POST /tokens", r#"{"rights":["admin"]}"#).json()["token"]
