@@ -100,7 +100,7 @@ unpack_release() {
     git ls-tree --name-only "$1" clients tools/testkit client/src/pacer/cases.json | xargs git archive "$1" | tar -x -C "$SCRATCH/$1"
     # The drivers also use private modules, which may change.
     sed -i -E 's/\._io import block/._waits import block/; s/(Retry\(job[^,]*), (\{ )?keyed/\1, 0, \2keyed/' "$tests"/driver.*
-    # No client can pass both these tests and those of the same names in the next release.
+    # The next release changed what these tests expect, and its tests of the same names take their place.
     while read -r commit name reason; do
         [[ $commit == "$1" && $FULL == 1 ]] || continue
         sed -i "s/def $name(/def replaced_$name(/" "$tests"/*.py
