@@ -61,6 +61,10 @@ impl Common {
             service,
             pages,
             stopping,
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "not the engine: there is no file system yet"
+            )]
             id_prefix: RandomState::new().hash_one(()) >> 20,
             requests: AtomicU64::new(0),
         }
