@@ -256,10 +256,13 @@ impl Connection {
         let heartbeat = self.link.terms.heartbeat.unwrap_or(Duration::MAX);
         loop {
             let frame = Frame::take(&mut self.input.bytes, self.link.terms.frame_max);
-            if let Some(frame) = frame.map_err(|why| FRAME_ERROR.because(why.0))? {
+            let frame = frame.map_err(|why| FRAME_ERROR.because(why.0))?;
+            if let Some(frame) = frame.or_else(|| Frame::take_part(&mut self.input.bytes)) {
                 Box::pin(self.take(frame)).await?;
                 continue;
             }
+            // The rest of a message comes in one read, also after a short one.
+            self.input.last_read = self.input.last_read.max(self.incomplete);
             let mut filled = pin!(async {
                 self.link.output.drained(UNREAD_MAX).await;
                 self.input.fill(&mut self.from).await

@@ -3,14 +3,20 @@
 use crate::lock;
 use crate::wire::{self, Kind};
 use std::io;
+use std::mem::take;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+/// Frames begin a new chunk after so many bytes, because one that grows is copied.
+const CHUNK: usize = 64 << 10;
+
 #[derive(Debug, Default)]
 struct Buffer {
+    /// Chunks that come before `bytes`.
+    full: Vec<Vec<u8>>,
     bytes: Vec<u8>,
     /// All bytes that were ever appended.
     total: u64,
@@ -41,6 +47,10 @@ impl Output {
         let mut buffer = lock(&self.buffer);
         if buffer.is_closed {
             return None;
+        }
+        if buffer.bytes.len() >= CHUNK {
+            let chunk = take(&mut buffer.bytes);
+            buffer.full.push(chunk);
         }
         let before = buffer.bytes.len();
         write(&mut buffer.bytes);
@@ -91,11 +101,13 @@ impl Output {
             if timeout(quiet, self.filled.notified()).await.is_err() {
                 self.send(|out| drop(wire::frame(out, Kind::Heartbeat, 0)));
             }
-            let (bytes, end, is_closed) = {
+            let (full, bytes, end, is_closed) = {
                 let mut buffer = lock(&self.buffer);
-                (std::mem::take(&mut buffer.bytes), buffer.total, buffer.is_closed)
+                (take(&mut buffer.full), take(&mut buffer.bytes), buffer.total, buffer.is_closed)
             };
-            to.write_all(&bytes).await?;
+            for chunk in full.into_iter().chain([bytes]) {
+                to.write_all(&chunk).await?;
+            }
             to.flush().await?;
             self.written.send_replace(end);
             if is_closed {

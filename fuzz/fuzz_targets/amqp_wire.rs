@@ -92,7 +92,18 @@ fn same_method(Request { method, no_wait, .. }: Request, theirs: AMQPClass) {
     }
 }
 
+/// What is left after a part of a frame is still an incomplete frame.
+fn in_parts(bytes: &[u8]) {
+    let mut input = [bytes, &[0; 4 << 10]].concat().as_slice().into();
+    if matches!(Frame::take(&mut input, 128 << 10), Ok(None))
+        && Frame::take_part(&mut input).is_some()
+    {
+        assert!(matches!(Frame::take(&mut input, 128 << 10), Ok(None)));
+    }
+}
+
 fn compare(bytes: &[u8]) {
+    in_parts(bytes);
     let Ok(Some(ours)) = Frame::take(&mut bytes.into(), 128 << 10) else { return };
     let theirs = || parse_frame(bytes).ok().map(|(_, frame)| frame);
     if ours.kind == Kind::Method

@@ -16,6 +16,7 @@ pub const PROTOCOL: &[u8; 8] = b"AMQP\0\0\x09\x01";
 /// Type, channel and length in front, and the end marker.
 pub const OVERHEAD: usize = 8;
 const END: u8 = 0xce;
+const PART_MIN: usize = 4 << 10;
 const BASIC: u16 = 60;
 
 /// Bytes that break the protocol.
@@ -60,6 +61,18 @@ impl Frame {
             }
             Some(_) => Err(Malformed("a frame lacks its end marker")),
         }
+    }
+
+    /// After [`Self::take`] has found none: takes what has come of a large body frame, so that it need not move to a larger buffer.
+    /// The rest stays as a shorter frame, with at least one byte: no message is complete before its end marker is checked.
+    pub fn take_part(from: &mut BytesMut) -> Option<Self> {
+        let mut head =
+            from.get(1..7).filter(|_| from[0] == Kind::Body as u8 && from.len() >= PART_MIN)?;
+        let (channel, len, taken) = (head.get_u16(), head.get_u32(), from.len() - OVERHEAD);
+        let rest = len - u32::try_from(taken).ok()?;
+        let all = from.split().freeze();
+        from.extend_from_slice(&[&all[..3], &rest.to_be_bytes(), &all[7 + taken..]].concat());
+        Some(Self { kind: Kind::Body, channel, payload: all.slice(7..7 + taken) })
     }
 }
 
@@ -164,6 +177,7 @@ pub fn method(out: &mut Vec<u8>, channel: u16, (class, method): Id) -> Writer<'_
 /// Appends the frames that follow a method with content.
 pub fn content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], frame_max: usize) {
     frame(out, Kind::Header, channel).u16(BASIC).u16(0).u64(body.len() as u64).raw(properties);
+    out.reserve(body.len() + body.len().div_ceil(frame_max - OVERHEAD) * OVERHEAD);
     for part in body.chunks(frame_max - OVERHEAD) {
         frame(out, Kind::Body, channel).raw(part);
     }

@@ -58,3 +58,22 @@ fn properties_go_out_as_they_came_and_no_part_of_them_passes() {
     assert_eq!((&out[..], properties.get(Property::Priority)), (&bytes[..], Some(&[9][..])));
     assert!((0..bytes.len()).all(|len| Properties::parse(bytes[..len].into()).is_err()));
 }
+
+#[test]
+fn a_body_that_comes_in_pieces_is_whole_only_with_its_end_marker() {
+    let (body, mut sent) = (Vec::from_iter((0..=250).cycle().take(20_000)), Vec::new());
+    frame(&mut sent, Kind::Body, 9).raw(&body);
+    for size in [1, PART_MIN - 1, PART_MIN, 7_000, sent.len() - 2, sent.len() - 1, sent.len()] {
+        let (mut input, mut got) = (BytesMut::new(), Vec::new());
+        for piece in sent.chunks(size) {
+            assert!(got.len() < body.len() && input.len() < PART_MIN, "{size}");
+            input.extend_from_slice(piece);
+            let whole = Frame::take(&mut input, sent.len()).unwrap();
+            if let Some(part) = whole.or_else(|| Frame::take_part(&mut input)) {
+                assert_eq!((part.kind, part.channel), (Kind::Body, 9));
+                got.extend(part.payload);
+            }
+        }
+        assert!(got == body && input.is_empty(), "{size}");
+    }
+}
