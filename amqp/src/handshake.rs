@@ -140,6 +140,10 @@ async fn negotiate(
     service.check_amqp().await.map_err(|error| {
         Refused::With(if is_passing(&error) { FORCED } else { NOT_ALLOWED }.because(error), id)
     })?;
+    service
+        .learn_token(password.as_bytes())
+        .await
+        .map_err(|error| Refused::With(FORCED.because(error), id))?;
     let caller = service.login(Credentials::Token(password.as_bytes()), address);
     let caller = caller.map_err(|why| refuse(&format!("the password must be a token: {why}")))?;
     send(io, |out| {

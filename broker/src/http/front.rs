@@ -218,7 +218,7 @@ impl Entry {
             }
             Found::Nothing => {
                 if let Some(named) = management::named(path).filter(|_| parts.method.is_safe()) {
-                    let caller = self.started().await?.login_basic(link, parts)?;
+                    let caller = self.started().await?.login_basic(link, parts).await?;
                     link.seat.leave();
                     let query = parts.uri.query().unwrap_or_default();
                     return Box::pin(management::queues(&caller, named, query)).await;
@@ -255,7 +255,7 @@ impl Entry {
             return Box::pin(handlers::webhook::take((front, peer, link), queue, parts, body))
                 .await;
         }
-        let caller = &front.login(link, parts)?;
+        let caller = &front.login(link, parts).await?;
         link.seat.leave();
         // Before a body is read.
         caller.check(handlers::operation(route.endpoint), queue.as_ref())?;

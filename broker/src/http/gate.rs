@@ -49,7 +49,7 @@ fn no_token() -> Problem {
 
 impl Front {
     /// Who asks.
-    pub(super) fn login(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
+    pub(super) async fn login(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
         if link.is_legacy_node {
             return legacy::login(&self.service, parts).ok_or_else(no_token);
         }
@@ -58,6 +58,7 @@ impl Front {
         let caller = if address.is_loopback && !self.service.needs_tokens() {
             self.service.login(Credentials::None, address)
         } else if let Some(token) = bearer(parts) {
+            self.service.learn_token(token).await?;
             self.service.login(Credentials::Token(token), address)
         } else {
             self.service.login(Credentials::Sessions(&self.sessions(link, parts)?), address)
@@ -70,7 +71,7 @@ impl Front {
     }
 
     /// The same for tools of RabbitMQ, which send the token as the password of basic authentication (RFC 7617).
-    pub(super) fn login_basic(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
+    pub(super) async fn login_basic(&self, link: &Link, parts: &Parts) -> Result<Caller, Problem> {
         let password = || {
             let (scheme, pair) =
                 parts.headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(6)?;
@@ -78,9 +79,10 @@ impl Front {
                 STANDARD.decode(pair).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
             Some(pair.split_off(pair.iter().position(|byte| *byte == b':')? + 1))
         };
-        let Some(token) = password() else { return self.login(link, parts) };
+        let Some(token) = password() else { return self.login(link, parts).await };
         let address =
             Address { client: self.client(link, parts), is_loopback: link.listen.is_loopback() };
+        self.service.learn_token(&token).await?;
         Ok(self.service.login(Credentials::Token(&token), address)?)
     }
 

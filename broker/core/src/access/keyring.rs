@@ -116,6 +116,10 @@ impl Keyring {
         known.unwrap_or_else(|| Principal::new(grant, digest.as_ref(), &self.time))
     }
 
+    pub(crate) fn is_stored(&self, digest: &Digest) -> bool {
+        self.lock().stored.contains_key(digest)
+    }
+
     pub(crate) fn needs_tokens(&self) -> bool {
         !self.anonymous.is_valid()
     }

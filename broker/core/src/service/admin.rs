@@ -139,7 +139,11 @@ impl Caller {
         self.check_serving(Operation::Administer).await?;
         let is_first = !self.service.needs_tokens();
         let (token, secret) = self.actor().does(self.broker().create_token(grant)).await?;
-        self.let_peers_catch_up().await;
+        if is_first {
+            self.await_peers().await
+        } else {
+            self.let_peers_catch_up().await
+        }
         Ok((token, secret, is_first))
     }
 
@@ -147,11 +151,10 @@ impl Caller {
     pub async fn revoke_token(&self, id: &str) -> Result<Token, Error> {
         self.check_serving(Operation::Administer).await?;
         let revoked = self.actor().does(self.broker().revoke_token(id)).await?;
+        // Also before a 404, which answers the repeat of a revocation whose outcome was unknown.
+        self.await_peers().await;
         // Without the id: it may be the text of a token by mistake.
-        let token =
-            revoked.ok_or_else(|| Error::new(ErrorKind::NoToken, "no token has this id"))?;
-        self.let_peers_catch_up().await;
-        Ok(token)
+        revoked.ok_or_else(|| Error::new(ErrorKind::NoToken, "no token has this id"))
     }
 
     /// The cluster, as this node sees it.

@@ -66,6 +66,9 @@ pub(super) struct Identity<'a> {
     is_own: bool,
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     is_moving: bool,
+    /// The token is one of the catalogue, and not the admin token of that node.
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
+    is_stored: bool,
 }
 
 /// Adds the arguments of a call to its packet.
@@ -97,6 +100,18 @@ impl Forwarded {
 }
 
 impl Service {
+    /// A node whose disk hangs learns of no revocation, and still forwards.
+    pub(super) async fn check_not_revoked(&self, of: &Identity<'_>) -> io::Result<()> {
+        let is_gone = || of.is_stored && of.token.is_some_and(|of| !self.keyring.is_stored(&of));
+        if is_gone() {
+            self.catch_up().await.map_err(|error| io::Error::other(error.to_string()))?;
+            if is_gone() {
+                return Err(io::Error::other("the token is revoked"));
+            }
+        }
+        Ok(())
+    }
+
     /// The caller of a call that another node has forwarded.
     pub(super) fn vouched(self: &Arc<Self>, of: Identity<'_>) -> Caller {
         Caller {
@@ -120,6 +135,7 @@ impl Caller {
             without_suggestions: !self.suggests_names,
             is_own: self.is_own,
             is_moving: self.is_moving,
+            is_stored: self.principal.digest.is_some_and(|of| self.service.keyring.is_stored(&of)),
         }
     }
 

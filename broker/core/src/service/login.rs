@@ -67,6 +67,21 @@ impl Service {
         self.keyring.needs_tokens()
     }
 
+    /// Comes before a [login](Self::login). A node asks its cluster before it refuses a token, which may be new.
+    ///
+    /// # Errors
+    /// It does not know the token, and had no majority for seconds.
+    #[doc(hidden)]
+    pub async fn learn_token(&self, token: &[u8]) -> Result<(), Error> {
+        if self.broker.cluster().is_some()
+            && self.needs_tokens()
+            && self.keyring.find(token).is_none()
+        {
+            self.catch_up().await?;
+        }
+        Ok(())
+    }
+
     /// Finds out who asks. A valid token is never limited: one broken worker must not lock out its neighbours.
     ///
     /// # Errors

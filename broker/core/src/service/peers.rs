@@ -18,10 +18,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long other nodes are waited for. Their own surveys take half of that at most.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// By then a node has given up a change of its own, or has missed its majority.
+const LAGGING_MAX: Duration = Duration::from_secs(5);
 /// A survey is reused for this long for each queue beyond the first hundred.
 const KEPT_FOR_A_QUEUE: Duration = Duration::from_micros(500);
 
@@ -130,6 +132,22 @@ impl Caller {
     /// So a client that goes to another node next finds there what it has just changed.
     pub(super) async fn let_peers_catch_up(&self) {
         self.ask_peers(methods::CatchUp::NAME).await;
+    }
+
+    /// The same for a change that takes rights away: a node that lags finds no reason to ask. So this waits until each has it, or has
+    /// been out of touch for so long that it serves no more.
+    pub(super) async fn await_peers(&self) {
+        let Some(cluster) = self.broker().cluster() else { return };
+        let (mut told, until) = (Vec::new(), Instant::now() + LAGGING_MAX);
+        while Instant::now() < until {
+            told.extend(
+                self.ask_peers(methods::CatchUp::NAME).await.into_iter().map(|(node, _)| node),
+            );
+            if cluster.peers().iter().all(|peer| told.contains(&peer.node)) {
+                return;
+            }
+            sleep(WAIT_MAX / 10).await;
+        }
     }
 
     async fn peers_lists<M: Method<Reply = Lists>>(&self) -> Vec<(u32, Lists)> {

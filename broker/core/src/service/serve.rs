@@ -41,6 +41,7 @@ impl Service {
         }
         let method = call.take()?;
         let (identity, name): (Identity<'_>, Option<QueueName>) = call.take_json()?;
+        self.check_not_revoked(&identity).await?;
         let caller = self.vouched(identity);
         // Boxed, or each call would carry the largest future of all.
         let queue = || name.as_ref().ok_or_else(|| io::Error::other("the call names no queue"));

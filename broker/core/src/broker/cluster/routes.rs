@@ -27,6 +27,9 @@ const LAST_WORDS: Duration = Duration::from_millis(500);
 /// A connection counts as broken after so long. By then the meta group's leader would miss a node that is down.
 const BROKEN_AFTER: Duration = Duration::from_secs(4);
 
+/// A node that has stood still for so long catches up before it serves: the others soon stop waiting for it.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
+
 /// Where a request goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
@@ -61,6 +64,8 @@ pub(super) struct Routes {
     silent: BTreeMap<u32, Instant>,
     /// It has had a majority since it last caught up with the catalogue.
     is_current: bool,
+    /// When the routes were last compared with the cluster.
+    checked: Option<Instant>,
     /// Why it will never serve again.
     pub(super) broken: Option<Fault>,
     /// Why it is cut off from a node that runs.
@@ -76,6 +81,10 @@ impl Routes {
         self.is_current && self.broken.is_none()
     }
 
+    fn has_paused(&self) -> bool {
+        self.checked.is_some_and(|at| at.elapsed() > PAUSED_AFTER)
+    }
+
     fn of(&self, shard: Option<u8>) -> Option<Route> {
         let route = match shard.map(usize::from) {
             Some(shard) if !self.served[shard] => {
@@ -83,7 +92,7 @@ impl Routes {
             }
             _ => Some(Route::Here),
         };
-        route.filter(|_| self.serves())
+        route.filter(|_| self.serves() && !self.has_paused())
     }
 }
 
@@ -158,10 +167,12 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             let is_alive = |node| view.nodes.get(&node).is_some_and(|of| of.label.is_some());
             let stalled = stalls.update(&view.groups, is_alive, inner.time.elapsed());
             concerns.extend(stalls::attention(&stalled));
-            // No route depends on it, so nobody is woken.
             cluster.routes.send_if_modified(|routes| {
-                routes.stalled = stalled;
-                false
+                let has_paused = routes.has_paused();
+                routes.is_current &= !has_paused;
+                // These two change no route, so they wake nobody.
+                (routes.stalled, routes.checked) = (stalled, Some(Instant::now()));
+                has_paused
             });
             cluster.note(concerns, cut.clone(), inner.time.wall_ms());
             if cluster.routes.borrow().heard != heard {
