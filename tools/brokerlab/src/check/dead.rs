@@ -29,6 +29,7 @@ impl Checker {
         let rules = self.rules(known.queue);
         let seen = u32::from(known.attempts - known.before);
         let over_ms = u64::from(known.sent_ms) + known.ttl_ms();
+        let is_early = got.at_ms + ROUND_MS < over_ms && !self.excused.contains(&Breach::Expired);
         let wrong = match letter.reason {
             _ if letter.queue != Some(known.queue) => Some("it was in another queue"),
             _ if known.is(FINISHED) => Some("it was acknowledged"),
@@ -36,7 +37,7 @@ impl Checker {
             Died::Rejected if !known.is(REJECTING) => Some("nobody rejected it"),
             Died::Attempts if letter.attempts != rules.max_attempts => Some("it may have others"),
             Died::Dropped if !rules.drops => Some("its queue drops nothing"),
-            Died::Expired if known.ttl == 0 || got.at_ms + ROUND_MS < over_ms => Some("it lives"),
+            Died::Expired if known.ttl == 0 || is_early => Some("it lives"),
             Died::Unreadable => Some("nothing was damaged"),
             _ => None,
         };
