@@ -16,7 +16,11 @@ const FILLER: &str = "/filler";
 pub(crate) struct Device {
     /// Syncs wait while this is not 0.
     pub(crate) hangs: AtomicU32,
+    /// What each sync takes on top of its usual time.
+    pub(crate) slow_ms: AtomicU64,
     pub(crate) syncs: AtomicU64,
+    /// How often another program has taken space.
+    pub(crate) fills: AtomicU64,
     empty: Snapshot,
     sync_max_us: u64,
     chance: Mutex<fastrand::Rng>,
@@ -27,7 +31,7 @@ impl Device {
     fn wait(&self) {
         self.syncs.fetch_add(1, Relaxed);
         let micros = self.chance.lock().unwrap().u64(self.sync_max_us / 10..self.sync_max_us);
-        std::thread::sleep(Duration::from_micros(micros));
+        std::thread::sleep(Duration::from_micros(micros + 1_000 * self.slow_ms.load(Relaxed)));
         while self.hangs.load(Relaxed) > 0 {
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -46,10 +50,24 @@ impl Disk {
         files.set_capacity(Some(CAPACITY));
         files.set_charges(Charges { create: chance.u32(..2), ..Charges::default() });
         files.set_direct(chance.bool());
-        let (sync_max_us, (hangs, syncs)) = ([500, 5_000][chance.usize(..2)], Default::default());
-        let device =
-            Device { hangs, syncs, empty: files.snapshot(), sync_max_us, chance: chance.into() };
+        let (sync_max_us, (hangs, slow_ms, syncs, fills)) =
+            ([500, 5_000][chance.usize(..2)], Default::default());
+        let device = Device {
+            hangs,
+            slow_ms,
+            syncs,
+            fills,
+            empty: files.snapshot(),
+            sync_max_us,
+            chance: chance.into(),
+        };
         Self { files, device: Arc::new(device) }
+    }
+
+    pub(crate) fn is_well(&self) -> bool {
+        let is_prompt =
+            self.device.hangs.load(Relaxed) == 0 && self.device.slow_ms.load(Relaxed) == 0;
+        is_prompt && self.files.metadata(Path::new(FILLER)).is_err()
     }
 
     pub(crate) fn erase(&self) {
@@ -58,6 +76,7 @@ impl Disk {
 
     /// Another program takes all but so many bytes.
     pub(crate) fn fill(&self, left: u64) {
+        self.device.fills.fetch_add(1, Relaxed);
         let (path, more) = (Path::new(FILLER), CAPACITY.saturating_sub(self.files.used() + left));
         if more > 0
             && let Ok(file) = self.files.open_write(path).or_else(|_| self.files.create(path))

@@ -21,6 +21,7 @@ mod disk;
 mod mutants;
 mod node;
 mod os;
+mod plan;
 mod run;
 mod scenes;
 mod search;
@@ -45,9 +46,8 @@ enum Command {
         /// Begin no run after so many seconds
         #[arg(long, value_parser = value_parser!(u64).range(1..))]
         seconds: Option<u64>,
-        /// Play only this scene
-        #[arg(long, value_enum)]
-        scene: Option<scenes::Scene>,
+        #[command(flatten)]
+        plan: plan::Plan,
         /// Runs at a time; each takes one processor
         #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
         jobs: u16,
@@ -85,9 +85,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
         Command::Run(args) => run::run(&args),
-        Command::Runs { seed, runs, seconds, scene, jobs } => {
+        Command::Runs { seed, runs, seconds, plan, jobs } => {
             let time = seconds.map_or(Duration::MAX, Duration::from_secs);
-            search::runs(seed..seed.saturating_add(runs), time, scene, jobs)
+            search::runs(seed..seed.saturating_add(runs), time, &plan.flags(), jobs)
         }
         Command::Mutants { only, seed, runs, jobs } => {
             search::mutants(&only, &(seed..seed.saturating_add(runs)), jobs)

@@ -1,7 +1,6 @@
 //! Known mistakes of the product, which a run must find when they are switched on.
 
 use self::Finder::*;
-use crate::scenes::Scene::{self, *};
 use plimsoll_broker::failpoints::fail;
 use plimsoll_cluster::planted::{self, Fault};
 use std::sync::OnceLock;
@@ -17,41 +16,41 @@ pub(crate) enum Finder {
     Unknown,
 }
 
-/// Each with the scene that suits it best. A name is a [`Fault`] of the cluster, or a `planted!` of the broker.
-pub(crate) const ALL: &[(&str, Scene, Finder)] = &[
-    ("ShortLogTakenForWhole", LostEntries, Seed(3)),
-    ("NewFileNotNoted", LostEntries, Seed(3)),
-    ("KeptEntriesFreed", FullDisks, Seed(16)),
-    ("FullCopyWaitsForData", FullDisks, Seed(2)),
-    ("SnapshotFreesKeptEntries", FullDisks, Seed(7)),
-    ("DamageNotLookedFor", BitRot, Seed(7)),
-    ("ReachedNodeNotChecked", StaleNames, Seed(1)),
-    ("EmptyFounderFoundsAgain", LostDisk, Seed(2)),
-    ("failover_restarts_windows", Handovers, Seed(1)),
-    ("failover_forgets_windows", Handovers, Seed(1)),
-    ("returning_shard_counts_twice", Handovers, Seed(5)),
-    ("no_gather", Handovers, Seed(1)),
-    ("handover_goes_on", Handovers, Seed(1)),
-    ("mode_without_barrier", Handovers, Seed(1)),
-    ("not_found_writes", StaleNames, Seed(1)),
-    ("schedule_mark_ignored", Schedules, Seed(1)),
-    ("unique_keys_not_read", Storm, Seed(1)),
-    ("skips_unfinished", Storm, Seed(1)),
-    ("UnwrittenDataBlocksSnapshots", FullDisks, Check("clusterlab mutants")),
-    ("DamageIsFinal", BitRot, Unknown),
-    ("RemovedFileNotNoticed", BitRot, Unknown),
-    ("FailureOutlivesDamage", DamagedFiles, Unknown),
-    ("broken_link_ignored", BrokenLink, Unknown),
-    ("OldDirectoryWelcome", LostDisk, Unknown),
+/// Each with the scene and the flags that suit it best. A name is a [`Fault`] of the cluster, or a `planted!` of the broker.
+pub(crate) const ALL: &[(&str, &str, Finder)] = &[
+    ("ShortLogTakenForWhole", "lost-entries", Seed(3)),
+    ("NewFileNotNoted", "lost-entries", Seed(3)),
+    ("KeptEntriesFreed", "full-disks", Seed(16)),
+    ("FullCopyWaitsForData", "full-disks", Seed(2)),
+    ("SnapshotFreesKeptEntries", "full-disks", Seed(13)),
+    ("DamageNotLookedFor", "bit-rot", Seed(7)),
+    ("ReachedNodeNotChecked", "stale-names", Seed(1)),
+    ("EmptyFounderFoundsAgain", "lost-disk", Seed(2)),
+    ("failover_restarts_windows", "handovers", Seed(1)),
+    ("failover_forgets_windows", "handovers", Seed(1)),
+    ("returning_shard_counts_twice", "handovers", Seed(5)),
+    ("no_gather", "handovers", Seed(1)),
+    ("handover_goes_on", "storm,handovers --faults crash,drain", Seed(2)),
+    ("mode_without_barrier", "handovers", Seed(2)),
+    ("not_found_writes", "stale-names", Seed(1)),
+    ("schedule_mark_ignored", "due-times", Seed(1)),
+    ("unique_keys_not_read", "storm --features unique --faults crash", Seed(1)),
+    ("skips_unfinished", "storm --features load --faults crash", Seed(3)),
+    ("UnwrittenDataBlocksSnapshots", "full-disks", Check("clusterlab mutants")),
+    ("DamageIsFinal", "bit-rot", Unknown),
+    ("RemovedFileNotNoticed", "bit-rot", Unknown),
+    ("FailureOutlivesDamage", "damaged-files", Unknown),
+    ("broken_link_ignored", "broken-link", Unknown),
+    ("OldDirectoryWelcome", "lost-disk", Unknown),
     (
         "longest_window_counts",
-        Handovers,
+        "handovers",
         Check("the_shortest_window_decides_when_a_history_is_stale"),
     ),
-    ("RepairedCopyVotesAtOnce", LostEntries, Check("clusterlab mutants")),
-    ("deletion_not_fenced", Storm, Unknown),
-    ("gather_skips_silent", Storm, Unknown),
-    ("no_leader_check", Storm, Unknown),
+    ("RepairedCopyVotesAtOnce", "lost-entries", Check("clusterlab mutants")),
+    ("deletion_not_fenced", "storm", Unknown),
+    ("gather_skips_silent", "storm", Unknown),
+    ("no_leader_check", "storm", Unknown),
 ];
 
 static OF_CLUSTER: OnceLock<Fault> = OnceLock::new();

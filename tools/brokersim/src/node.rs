@@ -2,6 +2,7 @@
 
 use crate::disk::Disk;
 use crate::os;
+use brokerlab::client::TOKEN;
 use fastrand::Rng;
 use plimsoll::fs::sim::Seeded;
 use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions};
@@ -12,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 pub(crate) const HTTP_PORT: u16 = 7272;
+pub(crate) const AMQP_PORT: u16 = 5672;
 const CLUSTER_PORT: u16 = 7273;
 
 /// What all nodes of a run have in common.
@@ -77,6 +79,15 @@ impl Node {
         self.state.lock().unwrap()
     }
 
+    /// No fault is on its process, its disk or its network interface.
+    pub(crate) fn is_well(&self) -> bool {
+        let is_up = {
+            let state = self.state();
+            state.is_running && !state.is_claimed && !state.may_fail
+        };
+        is_up && self.disk.is_well() && os::with(|os| os.machines[self.machine].is_well())
+    }
+
     /// Takes the process for one fault, unless another has it.
     pub(crate) fn claim(&self) -> bool {
         !std::mem::replace(&mut self.state().is_claimed, true)
@@ -118,6 +129,7 @@ impl Node {
     async fn serve(self, event_loop: EventLoop, stop: Arc<Notify>) -> anyhow::Result<()> {
         let Self { machine, settings, .. } = self;
         let listener = Listener::bind(HttpOptions::new(os::address(machine, HTTP_PORT).into()))?;
+        let for_amqp = plimsoll_amqp::Listener::bind(os::address(machine, AMQP_PORT).into(), None)?;
         let for_nodes = tokio::net::TcpListener::bind(os::address(machine, CLUSTER_PORT)).await?;
         let cluster = ClusterOptions::new(for_nodes, settings.address(machine), &[b's'; 32]);
         let mut cluster = cluster.map_err(anyhow::Error::msg)?;
@@ -137,14 +149,18 @@ impl Node {
             () = stop.notified() => return Ok(()),
         };
         self.state().number = broker.node_number();
+        if let Some(token) = TOKEN.get() {
+            broker.set_admin_token(&token.parse().unwrap());
+        }
         let server = starting.serve(broker.clone());
+        let amqp = plimsoll_amqp::Server::start(vec![for_amqp], server.service().unwrap());
         event_loop.commit_for(broker.nodes());
         let has_left = tokio::select! {
             () = stop.notified() => false,
             () = broker.left() => true,
         };
         broker.hand_over().await;
-        server.stop().await;
+        tokio::join!(server.stop(), amqp.stop());
         broker.stop().await;
         anyhow::ensure!(!has_left, broker.refusal().unwrap_or("it has left its cluster".into()));
         Ok(())

@@ -1,18 +1,21 @@
 //! One run, in a process of its own: a cluster starts, faults strike under load, and then all must be delivered.
 
 use crate::clients::{
-    ordered::Ordered, queues::Queues, throttled::Throttled, transfers::Transfers, unique::Unique,
+    Feature, progress,
+    queues::{Queues, TOTALS},
+    tokens,
 };
 use crate::cluster::Cluster;
 use crate::mutants;
 use crate::node::Settings;
 use crate::os;
-use crate::scenes::{self, Scene, storm::storm};
-use brokerlab::check::Seen;
+use crate::plan::Plan;
+use crate::scenes::{self, Scene, storm::Fault};
 use fastrand::Rng;
 use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tracing::Level;
 use tracing_subscriber::fmt::{format::Writer, time::FormatTime};
 
@@ -26,15 +29,11 @@ const PROCESSOR_SECONDS: u64 = 120;
 pub(crate) struct Args {
     /// It decides everything that happens
     pub(crate) seed: u64,
-    /// Play this scene, and not the one that the seed picks
-    #[arg(long, value_enum)]
-    pub(crate) scene: Option<Scene>,
+    #[command(flatten)]
+    plan: Plan,
     /// Switch this known mistake on
     #[arg(long, value_parser = mutants::names())]
     pub(crate) mutant: Option<String>,
-    /// Three nodes, no storm before the scene, and only the clients that it needs
-    #[arg(long, requires = "scene")]
-    pub(crate) small: bool,
     /// Print the nodes' logs up to this level
     #[arg(long, value_name = "LEVEL")]
     pub(crate) log: Option<Level>,
@@ -74,7 +73,9 @@ pub(crate) fn run(args: &Args) -> ! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, async {
             let play = tokio::time::timeout(Duration::from_secs(900), play(&args, chance));
-            let (confirmed, delivered) = play.await.expect("the run ends");
+            play.await.expect("the run ends");
+            let (confirmed, delivered) = TOTALS.get();
+            assert!(confirmed > 0, "the run has tested nothing");
             let (seconds, digest) = (os::when_and_where().0.as_secs(), os::with(|os| os.digest()));
             println!("{HELD}{seconds} seconds, {confirmed} confirmed, {delivered} delivered, digest {digest:016x}");
             exit(0)
@@ -83,15 +84,16 @@ pub(crate) fn run(args: &Args) -> ! {
     clients.join().unwrap()
 }
 
-/// Gives the numbers of confirmed and delivered messages.
-async fn play(args: &Args, mut chance: Rng) -> (u64, u64) {
+async fn play(args: &Args, mut chance: Rng) {
     let chance = &mut chance;
-    let (scene, mut settings) = (args.scene.unwrap_or(Scene::pick(chance)), Settings::new(chance));
-    settings.names |= scene == Scene::StaleNames;
-    let is_large = !args.small;
-    settings.nodes = if is_large { settings.nodes } else { 3 };
-    say!("{scene:?}, {settings:?}");
-    let is_skewed = chance.u8(..3) == 0 || scene == Scene::ClockSteps;
+    let (plan, mut settings) = (args.plan.clone().complete(chance), Settings::new(chance));
+    settings.names |= plan.scenes.contains(&Scene::StaleNames);
+    settings.nodes = if plan.small { 3 } else { settings.nodes };
+    say!("{} {settings:?}", plan.flags());
+    if plan.features.contains(&Feature::Tokens) {
+        tokens::require();
+    }
+    let is_skewed = plan.faults.contains(&Fault::Clock) || plan.scenes.contains(&Scene::ClockSteps);
     let cluster = Rc::new(Cluster::start(settings, is_skewed, chance).await);
     if settings.nodes > 3 {
         // The first three have all replicas.
@@ -101,53 +103,26 @@ async fn play(args: &Args, mut chance: Rng) -> (u64, u64) {
         cluster.healthy().await;
     }
     let backlog = Queues::backlog(chance).await;
-    let throttled =
-        if is_large && chance.bool() { Some(Throttled::start(chance).await) } else { None };
-    let transfers =
-        if is_large && chance.bool() { Some(Transfers::start(chance).await) } else { None };
-    let is_ordered = is_large && chance.bool() && scene.keeps_keys();
-    let ordered = if is_ordered { Some(Ordered::start(chance).await) } else { None };
-    let unique = if scene == Scene::Storm { Some(Unique::start(chance).await) } else { None };
-    let busy = match is_large || scene.needs_load() {
-        true => Some(Queues::busy(scene.keeps_keys(), cluster.is_skewed, chance).await),
-        false => None,
-    };
-    // Leaders still move for a while after a storm.
-    if is_large && !matches!(scene, Scene::Storm | Scene::ClockSteps) && chance.u8(..3) == 0 {
-        storm(&cluster, 2, chance).await;
+    let mut ends = Vec::new();
+    for feature in &plan.features {
+        ends.push(feature.start(&cluster, plan.keeps_keys(), chance).await);
+    }
+    let progress = progress::start(&cluster).await;
+    // So a seed picks the same faults, whatever the clients have drawn.
+    chance.seed(args.seed);
+    for scene in &plan.scenes {
+        say!("{scene:?}");
+        scene.play(&cluster, &backlog, &plan.faults, chance).await;
         cluster.healthy().await;
     }
-    if args.small {
-        // So a stored seed picks the same faults, whatever the clients have drawn.
-        chance.seed(args.seed);
-    }
-    scene.play(&cluster, &backlog, chance).await;
+    drop(progress);
 
-    cluster.healthy().await;
     backlog.consume(0, false, chance);
-    let others = async {
-        if let Some(transfers) = transfers {
-            transfers.finish().await;
-        }
-        if let Some(ordered) = ordered {
-            ordered.finish().await;
-        }
-        if let Some(unique) = unique {
-            unique.finish().await;
-        }
-        if let Some(throttled) = throttled {
-            throttled.finish().await;
-        }
-    };
-    let busy = async {
-        let Some(busy) = busy else { return Seen::default() };
-        busy.finish().await
-    };
-    let (busy, backlog, ()) = tokio::join!(busy, backlog.finish(), others);
-    assert!(backlog.confirmed > 0, "the run has tested nothing");
+    let mut ending = JoinSet::new();
+    ends.into_iter().for_each(|end| _ = ending.spawn_local(end));
+    tokio::join!(backlog.finish(), ending.join_all());
     cluster.healthy().await;
     scenes::missing_queues(&cluster).await;
-    (busy.confirmed + backlog.confirmed, busy.delivered + backlog.delivered)
 }
 
 fn prepare_process() {

@@ -2,8 +2,6 @@
 
 use crate::mutants::{self, Finder};
 use crate::run::{BROKEN, HELD};
-use crate::scenes::Scene;
-use clap::ValueEnum;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::process::Command;
@@ -11,13 +9,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 /// Gives the last line of a run that has held, or else all that it printed and the command to see more.
-fn run(seed: u64, scene: Option<Scene>, flags: &[&str]) -> Result<String, String> {
-    let mut arguments = vec!["run".to_owned(), seed.to_string()];
-    let scene = scene.and_then(|scene| scene.to_possible_value());
-    arguments.extend(scene.map(|scene| format!("--scene={}", scene.get_name())));
-    arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
+fn run(seed: u64, flags: &str) -> Result<String, String> {
+    let arguments = format!("run {seed} {flags}");
     let program = std::env::current_exe().unwrap();
-    let output = Command::new(&program).args(&arguments).output().unwrap();
+    let output = Command::new(&program).args(arguments.split_whitespace()).output().unwrap();
     let mut said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if let Some((_, figures)) = said.split_once(HELD).filter(|_| output.status.success()) {
         return Ok(figures.to_owned());
@@ -25,7 +20,7 @@ fn run(seed: u64, scene: Option<Scene>, flags: &[&str]) -> Result<String, String
     if !said.contains(BROKEN) {
         said += &format!("{BROKEN}: the run has ended with {}\n", output.status);
     }
-    Err(format!("{said}To see it again: {} {} --log info", program.display(), arguments.join(" ")))
+    Err(format!("{said}To see it again: {} {} --log info", program.display(), arguments.trim_end()))
 }
 
 /// Calls `work` for each item, on `jobs` threads.
@@ -39,12 +34,12 @@ fn in_parallel<T>(jobs: u16, items: impl Iterator<Item = T> + Send, work: impl F
 }
 
 /// Says whether all held.
-pub(crate) fn runs(seeds: Range<u64>, time: Duration, scene: Option<Scene>, jobs: u16) -> bool {
+pub(crate) fn runs(seeds: Range<u64>, time: Duration, flags: &str, jobs: u16) -> bool {
     const NAMES: [&str; 5] =
         ["runs", "violations", "simulated seconds", "confirmed messages", "deliveries"];
     let (sums, begun) = (Mutex::new([0; NAMES.len()]), Instant::now());
     in_parallel(jobs, seeds.take_while(|_| begun.elapsed() < time), |seed| {
-        let result = run(seed, scene, &[]).inspect_err(|said| println!("seed {seed}:\n{said}\n"));
+        let result = run(seed, flags).inspect_err(|said| println!("seed {seed}:\n{said}\n"));
         let figures = result.iter().flat_map(|said| said.split(' ')).flat_map(str::parse::<u64>);
         let figures = [1, u64::from(result.is_err())].into_iter().chain(figures);
         sums.lock().unwrap().iter_mut().zip(figures).for_each(|(sum, figure)| *sum += figure);
@@ -56,31 +51,25 @@ pub(crate) fn runs(seeds: Range<u64>, time: Duration, scene: Option<Scene>, jobs
 }
 
 /// Says whether each that was tried is found: the named ones, or else those with a stored seed. That seed comes first. It keeps its
-/// faults when the product changes, but not its timing, so `seeds` follow, each as a small run and as a large one.
+/// faults when the product changes, but not its timing, so `seeds` follow.
 pub(crate) fn mutants(only: &[String], seeds: &Range<u64>, jobs: u16) -> bool {
     let chosen = mutants::ALL.iter().filter(|of| only.is_empty() || only.contains(&of.0.into()));
-    let (tried, left): (Vec<(&str, Scene, Finder)>, _) =
+    let (tried, left): (Vec<(&str, &str, Finder)>, _) =
         chosen.copied().partition(|of| !only.is_empty() || matches!(of.2, Finder::Seed(_)));
     // Many mistakes share a seed, and so the run without them.
     let plain_runs = Mutex::new(HashMap::<_, Arc<OnceLock<_>>>::new());
     let found_count = Mutex::new(0);
-    in_parallel(jobs, tried.iter().copied(), |(name, scene, finder)| {
-        const SMALL: &[&str] = &["--small"];
-        const LARGE: &[&str] = &[];
-        let stored = if let Finder::Seed(seed) = finder { Some((seed, SMALL)) } else { None };
-        let others = seeds.clone().flat_map(|seed| [(seed, SMALL), (seed, LARGE)]);
-        let mut runs = stored.into_iter().chain(others.filter(|of| Some(*of) != stored));
-        let found = runs.find_map(|(seed, size)| {
-            let said = run(seed, Some(scene), &[size, &["--mutant", name]].concat()).err()?;
+    in_parallel(jobs, tried.iter().copied(), |(name, plan, finder)| {
+        let flags = format!("--small --scene {plan}");
+        let stored = if let Finder::Seed(seed) = finder { Some(seed) } else { None };
+        let mut runs = stored.into_iter().chain(seeds.clone().filter(|of| Some(*of) != stored));
+        let found = runs.find_map(|seed| {
+            let said = run(seed, &format!("{flags} --mutant {name}")).err()?;
             let why = said.lines().find(|line| line.starts_with(BROKEN))?;
             // Otherwise it is not this mistake that was found.
-            let plain = plain_runs.lock().unwrap().entry((seed, scene, size)).or_default().clone();
-            let plain = plain.get_or_init(|| run(seed, Some(scene), size)).clone();
-            let which = match size {
-                _ if Some((seed, size)) == stored => "stored seed",
-                [] => "SEARCHED, large run",
-                _ => "SEARCHED, small run",
-            };
+            let plain = plain_runs.lock().unwrap().entry((seed, plan)).or_default().clone();
+            let plain = plain.get_or_init(|| run(seed, &flags)).clone();
+            let which = if Some(seed) == stored { "stored seed" } else { "SEARCHED, seed" };
             Some(plain.map(|_| format!("{which} {seed}: {why:.200}")))
         });
         match &found {

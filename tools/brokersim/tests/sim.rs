@@ -42,3 +42,17 @@ fn case_k1_steps_of_a_wall_clock_change_no_leader_and_end_no_lease() {
     let Some((code, said)) = brokersim("case_k1", &arguments) else { return };
     assert_eq!(code, Some(0), "{said}");
 }
+
+#[test]
+fn a_node_that_is_behind_refuses_no_new_token_and_takes_no_revoked_one() {
+    for fault in ["slow-disk", "hanging-disk", "partition", "pause"] {
+        let line =
+            format!("runs --runs 4 --small --scene outage --features tokens --faults {fault}");
+        let Some((code, said)) =
+            brokersim("a_node_that_is_behind", &Vec::from_iter(line.split(' ')))
+        else {
+            return;
+        };
+        assert_eq!(code, Some(0), "{said}");
+    }
+}

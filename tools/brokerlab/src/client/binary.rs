@@ -1,6 +1,6 @@
 //! A binary connection, from its description in the HTTP reference.
 
-use super::conn::Fail;
+use super::conn::{Fail, TOKEN};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
@@ -49,7 +49,10 @@ impl Binary {
         tcp.set_nodelay(true)?;
         let (read, mut write) = tcp.into_split();
         let upgrade = "connection: upgrade\r\nupgrade: plimsoll";
-        let ask = format!("GET /api/v1/connection HTTP/1.1\r\nhost: {addr}\r\n{upgrade}\r\n\r\n");
+        let token =
+            TOKEN.get().map(|of| format!("authorization: Bearer {of}\r\n")).unwrap_or_default();
+        let ask =
+            format!("GET /api/v1/connection HTTP/1.1\r\nhost: {addr}\r\n{token}{upgrade}\r\n\r\n");
         write.write_all(ask.as_bytes()).await?;
         let (mut read, mut head) = (BufReader::new(read), String::new());
         while read.read_line(&mut head).await? > 2 {}

@@ -9,7 +9,7 @@ use hyper::{Method, Request, Response, body::Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,6 +17,9 @@ use tokio::time::timeout;
 /// No answer is longer than a receive of 32 of the largest messages, as base64.
 const ANSWER_MAX: usize = 32 << 20;
 const CONNECT: Duration = Duration::from_secs(5);
+
+/// The token of all requests of this process that name none.
+pub static TOKEN: OnceLock<&str> = OnceLock::new();
 
 /// Which protocol a connection speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -287,6 +290,11 @@ impl Conn {
         };
         for (name, value) in &ask.headers {
             request = request.header(*name, value);
+        }
+        if let Some(token) =
+            TOKEN.get().filter(|_| ask.headers.iter().all(|of| of.0 != "authorization"))
+        {
+            request = request.header("authorization", format!("Bearer {token}"));
         }
         let request = request.body(Full::new(ask.body.clone()));
         let request = request.map_err(|error| Fail::NotSent(error.to_string()))?;

@@ -11,7 +11,7 @@ mod stream;
 mod wire;
 
 pub use api::{Answer, Client, Publish, Receive};
-pub use conn::{Ask, Conn, Fail, Reply, Wire};
+pub use conn::{Ask, Conn, Fail, Reply, TOKEN, Wire};
 pub use encoding::Encoding;
 pub use gathered::Gathered;
 pub use stream::{Stream, Streamed, Subscribe};

@@ -1,17 +1,86 @@
-//! What the clients of a run do, and their checks. They know only the HTTP API.
+//! What the clients of a run do, and their checks.
 
-pub(crate) mod ordered;
+mod amqp;
+mod backups;
+mod ordered;
+pub(crate) mod progress;
 pub(crate) mod queues;
+mod results;
+pub(crate) mod schedules;
 pub(crate) mod throttled;
-pub(crate) mod transfers;
-pub(crate) mod unique;
+pub(crate) mod tokens;
+mod transfers;
+mod unique;
 
-use crate::cluster::client;
+use crate::cluster::{Cluster, client};
 use crate::os::BALANCER;
 use crate::wait::{self, done, until};
 use brokerlab::client::{Answer, Client, Message, Publish, Receive};
+use fastrand::Rng;
 use serde_json::Value;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub(crate) enum Feature {
+    Throttles,
+    Transfers,
+    Ordered,
+    Unique,
+    Schedules,
+    Results,
+    Tokens,
+    Amqp,
+    Load,
+    Backups,
+}
+
+impl Feature {
+    /// Its check counts on idempotency keys.
+    pub(crate) fn needs_keys(self) -> bool {
+        matches!(self, Self::Ordered | Self::Backups)
+    }
+
+    /// Starts its clients. Gives their last check, for when the faults are over.
+    pub(crate) async fn start(
+        self,
+        cluster: &Rc<Cluster>,
+        has_keys: bool,
+        chance: &mut Rng,
+    ) -> Pin<Box<dyn Future<Output = ()>>> {
+        match self {
+            Self::Throttles => Box::pin(throttled::Throttled::start(chance).await.finish()),
+            Self::Transfers => Box::pin(transfers::Transfers::start(chance).await.finish()),
+            Self::Ordered => Box::pin(ordered::Ordered::start(chance).await.finish()),
+            Self::Unique => Box::pin(unique::Unique::start(chance).await.finish()),
+            Self::Schedules => Box::pin(schedules::start().await),
+            Self::Results => Box::pin(results::start(cluster.clone(), chance.fork()).await),
+            Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
+            Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
+            Self::Load => {
+                Box::pin(queues::Queues::busy(has_keys, cluster.is_skewed, chance).await.finish())
+            }
+            Self::Backups => Box::pin(backups::start(chance.fork()).await),
+        }
+    }
+}
+
+/// Publishes a number once, however long that takes.
+async fn publish(client: &mut Client, queue: &str, number: usize) {
+    let message = numbered(number);
+    while done(client.publish(queue, &message).await).is_err() {
+        wait::millis(250).await;
+    }
+}
+
+fn numbered(number: usize) -> Publish {
+    Publish {
+        payload: number.to_string().into(),
+        key: Some(number.to_string()),
+        ..Publish::default()
+    }
+}
 
 /// Declares a queue with no limits but these settings.
 pub(crate) async fn declare(queue: &str, settings: Value) {
@@ -23,11 +92,7 @@ pub(crate) async fn declare(queue: &str, settings: Value) {
 
 /// Publishes the numbers below `count`, each once.
 pub(crate) async fn fill(queue: &str, count: usize) {
-    let message = |number: usize| {
-        let key = Some(number.to_string());
-        Publish { payload: number.to_string().into(), key, ..Publish::default() }
-    };
-    let messages = Vec::from_iter((0..count).map(message));
+    let messages = Vec::from_iter((0..count).map(numbered));
     until("a queue is filled", 30, async || {
         let lines = done(client(BALANCER).publish_many(queue, &messages).await)?;
         lines.into_iter().try_for_each(|line| done(line).map(drop))

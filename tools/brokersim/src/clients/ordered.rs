@@ -95,7 +95,7 @@ impl Ordered {
         assert!(!is_passed, "ordered message {number} comes again after the next one");
     }
 
-    pub(crate) async fn finish(&self) {
+    pub(crate) async fn finish(self: Rc<Self>) {
         self.is_ending.set(true);
         until("all ordered messages are delivered", 120, async || {
             let keys = self.keys.borrow();

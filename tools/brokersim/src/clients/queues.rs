@@ -4,7 +4,7 @@ use crate::cluster::client;
 use crate::node::HTTP_PORT;
 use crate::os::{self, BALANCER};
 use crate::wait::{self, done, until};
-use brokerlab::check::{Breach, Seen};
+use brokerlab::check::Breach;
 use brokerlab::client::Wire;
 use brokerlab::report::Report;
 use brokerlab::scenario::{consumer, load::Load, operator::operator, profile::Profile, publisher};
@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use fastrand::Rng;
 use http::Method;
 use serde_json::json;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinSet, spawn_local};
@@ -22,6 +22,11 @@ const DEPTH: u64 = 20;
 const PUBLISHERS: u64 = 3;
 const MESSAGES_EACH: u64 = 2_000;
 pub(crate) const BACKLOG: &str = "backlog";
+
+thread_local! {
+    /// The confirmed and the delivered messages of the queues that are finished.
+    pub(crate) static TOTALS: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
+}
 
 /// Queues with their clients.
 #[derive(Debug)]
@@ -104,10 +109,11 @@ impl Queues {
         queues
     }
 
-    /// Begins to publish more than a file holds to a backlog, and gives those messages. To be called once.
-    pub(crate) fn grow(&self, chance: &mut Rng) -> std::ops::Range<u64> {
-        let (first, count) = (self.load.check().slot(1, 0), 100);
-        let plan = publisher::Plan { sizes: 3_000..=4_000, ..publisher_plan(1, count, chance) };
+    /// Begins to publish more than a file holds to a backlog, and gives those messages. Each call needs another `publisher`.
+    pub(crate) fn grow(&self, publisher: u64, chance: &mut Rng) -> std::ops::Range<u64> {
+        let (first, count) = (self.load.check().slot(publisher, 0), 100);
+        let plan =
+            publisher::Plan { sizes: 3_000..=4_000, ..publisher_plan(publisher, count, chance) };
         self.publishers.borrow_mut().spawn(publisher::publisher(self.load.clone(), plan));
         first..first + count
     }
@@ -130,7 +136,7 @@ impl Queues {
     }
 
     /// Ends the publishers. All that they stored must be delivered and finished.
-    pub(crate) async fn finish(self) -> Seen {
+    pub(crate) async fn finish(self) {
         let Self { load, publishers, others } = self;
         load.publishers_end();
         publishers.into_inner().join_all().await;
@@ -144,7 +150,8 @@ impl Queues {
         others.into_inner().join_all().await;
         load.check().finish();
         judge(&load);
-        load.standing().0
+        let (seen, (confirmed, delivered)) = (load.standing().0, TOTALS.get());
+        TOTALS.set((confirmed + seen.confirmed, delivered + seen.delivered));
     }
 }
 

@@ -120,7 +120,7 @@ impl Throttled {
         }
     }
 
-    pub(crate) async fn finish(&self) {
+    pub(crate) async fn finish(self: Rc<Self>) {
         let before = *self.counts.borrow();
         until("each throttled queue delivers again", 60, async || {
             let now = *self.counts.borrow();

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 
 /// Two queues that are declared one after the other get different shards.
-const QUEUES: [&str; 2] = ["there", "back"];
-const MESSAGES: usize = 12;
+pub(super) const QUEUES: [&str; 2] = ["there", "back"];
+pub(super) const MESSAGES: usize = 12;
 
 #[derive(Debug)]
 pub(crate) struct Transfers(JoinSet<()>);

@@ -93,7 +93,7 @@ impl Unique {
         }
     }
 
-    pub(crate) async fn finish(&self) {
+    pub(crate) async fn finish(self: Rc<Self>) {
         self.is_ending.set(true);
         until("all messages with unique keys are done", 120, async || {
             let is_done = self.publishers.get() == 0 && is_empty(QUEUE).await;

@@ -40,12 +40,22 @@ pub(crate) struct Machine {
     pub(crate) wall_ahead_ms: i64,
     /// The machine that its name leads to, if that is another one.
     pub(crate) name_leads_to: Option<usize>,
+    /// The longest that one of its threads waits for a processor.
+    pub(crate) busy_ms: u64,
+    /// What its packets to and from other nodes take on top of their usual time.
+    pub(crate) latency_ms: u64,
     is_off: bool,
     boot_id: u128,
     booted_at: u64,
     uptime_at_boot: u64,
     /// By how many millionths its monotonic clock is slow.
     slow_ppm: u64,
+}
+
+impl Machine {
+    pub(crate) fn is_well(&self) -> bool {
+        !self.is_paused && self.busy_ms + self.latency_ms == 0 && self.name_leads_to.is_none()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]

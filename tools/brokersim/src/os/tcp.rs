@@ -291,7 +291,12 @@ impl Os {
     }
 
     fn queue(&mut self, socket: usize, segment: Segment) {
-        let at = self.now + self.chance.u64(self.net.latency_max / 10..self.net.latency_max);
+        let mut at = self.now + self.chance.u64(self.net.latency_max / 10..self.net.latency_max);
+        let ends = [socket, self.net.sockets[socket].peer.unwrap()]
+            .map(|end| self.net.sockets[end].machine);
+        if !ends.contains(&CLIENTS) {
+            at += ends.iter().map(|end| self.machines[*end].latency_ms * MILLISECOND).sum::<u64>();
+        }
         self.net.sockets[socket].sending.push_back((at, segment));
         if self.net.sockets[socket].timer.is_none() {
             self.transmit_at(socket, at);

@@ -142,8 +142,12 @@ impl Os {
                 continue;
             };
             let id = runnable.swap_remove(at);
-            if all[id].machine != CLIENTS && self.chance.u32(..*late_one_in) == 0 {
-                let at = self.now + self.chance.u64(..20 * MILLISECOND);
+            let (one_in, most_ms) = match self.machines[all[id].machine].busy_ms {
+                0 => (*late_one_in, 20),
+                busy_ms => (2, busy_ms),
+            };
+            if all[id].machine != CLIENTS && self.chance.u32(..one_in) == 0 {
+                let at = self.now + self.chance.u64(..most_ms * MILLISECOND);
                 self.threads.all[id].timer = Some(self.set_timer(at, Timer::Thread(id)));
                 continue;
             }

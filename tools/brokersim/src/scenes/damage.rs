@@ -90,7 +90,7 @@ pub(super) async fn while_down(
     if is_quiet {
         wait::millis(2_500).await;
     } else if of_raft {
-        backlog.grow(chance);
+        backlog.grow(1, chance);
         begins_a_file(victim).await;
     }
     victim.crash(chance);
@@ -126,7 +126,7 @@ pub(super) async fn while_running(cluster: &Cluster, backlog: &Queues, chance: &
         if chance.bool() { &shard["owner"] } else { &chance.choice(copies).unwrap()["node"] };
     let victim = cluster.numbered(number).unwrap();
     // One that the leader has not read ahead.
-    let slots = backlog.grow(chance);
+    let slots = backlog.grow(2, chance);
     let slot = chance.u64(slots.end - 20..slots.end);
     wait::millis(3_000).await;
     // A failover may have kept it from being stored.

@@ -3,20 +3,21 @@
 mod damage;
 mod full_disks;
 mod identity;
-mod schedules;
 mod service;
 pub(crate) mod storm;
 mod witness;
 
-use crate::clients::queues::Queues;
+use crate::clients::{Feature, queues::Queues};
 use crate::cluster::Cluster;
 use fastrand::Rng;
 use std::rc::Rc;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub(crate) enum Scene {
-    /// Crashes, pauses, partitions, full and hanging disks, and moves of shards, several at a time
+    /// The run's faults, several at a time
     Storm,
+    /// One of the run's faults, on one node and for long
+    Outage,
     /// A node comes back with damaged Raft logs, while a second lags and a third is down
     LostEntries,
     /// The same with other files
@@ -33,34 +34,37 @@ pub(crate) enum Scene {
     StaleNames,
     /// A node comes back with an empty disk, or with an old copy of its directory
     LostDisk,
-    /// Schedules publish while their leader is killed, and through a storm
-    Schedules,
+    /// The leader of the schedules is killed just after a due time
+    DueTimes,
     /// The wall clock of one node after the other is set an hour ahead, and an hour behind
     ClockSteps,
 }
 
 impl Scene {
-    /// Storms have the most variety, so they get half of the runs.
-    pub(crate) fn pick(chance: &mut Rng) -> Self {
-        let all = <Self as clap::ValueEnum>::value_variants();
-        // The last two are played only by name.
-        let any = *chance.choice(&all[..all.len() - 2]).unwrap();
-        if chance.u8(..16) < 7 { Self::Storm } else { any }
-    }
-
     /// The manual allows a replica with a damaged queue, or with a clock far ahead, to store a retried publish twice.
     pub(crate) fn keeps_keys(self) -> bool {
         !matches!(self, Self::DamagedFiles | Self::ClockSteps)
     }
 
-    /// The others bring their own requests, or check only that the cluster heals.
-    pub(crate) fn needs_load(self) -> bool {
-        matches!(self, Self::Storm | Self::LostEntries | Self::DamagedFiles | Self::ClockSteps)
+    /// What it makes no sense without. The others bring their own requests, or check only that the cluster heals.
+    pub(crate) fn needs(self) -> Option<Feature> {
+        match self {
+            Self::LostEntries | Self::DamagedFiles => Some(Feature::Load),
+            Self::DueTimes => Some(Feature::Schedules),
+            _ => None,
+        }
     }
 
-    pub(crate) async fn play(self, cluster: &Rc<Cluster>, backlog: &Queues, chance: &mut Rng) {
+    pub(crate) async fn play(
+        self,
+        cluster: &Rc<Cluster>,
+        backlog: &Queues,
+        faults: &[storm::Fault],
+        chance: &mut Rng,
+    ) {
         match self {
-            Self::Storm => storm::storm(cluster, chance.usize(3..10), chance).await,
+            Self::Storm => storm::storm(cluster, faults, chance).await,
+            Self::Outage => storm::outage(cluster, faults, chance).await,
             Self::LostEntries => damage::while_down(cluster, backlog, true, chance).await,
             Self::DamagedFiles => damage::while_down(cluster, backlog, false, chance).await,
             Self::BitRot => damage::while_running(cluster, backlog, chance).await,
@@ -69,7 +73,11 @@ impl Scene {
             Self::BrokenLink => service::broken_link(cluster, chance).await,
             Self::Handovers => service::handovers(cluster, chance).await,
             Self::StaleNames => identity::stale_names(cluster, chance).await,
-            Self::Schedules => schedules::play(cluster, chance).await,
+            Self::DueTimes => {
+                for _ in 0..4 {
+                    service::due_time(cluster, chance).await;
+                }
+            }
             Self::ClockSteps => service::clock_steps(cluster).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }

@@ -2,7 +2,7 @@
 
 use super::storm::drain;
 use crate::clients::throttled::{share, take, take_all, throttle};
-use crate::clients::{declare, fill, receipts, receive};
+use crate::clients::{declare, fill, receipts, receive, schedules};
 use crate::cluster::{Cluster, Partition, both_ways, client, items};
 use crate::os::{self, BALANCER};
 use crate::wait::{self, done, until};
@@ -157,4 +157,20 @@ pub(crate) async fn missing_queues(cluster: &Cluster) {
         if count < REQUESTS { Ok(()) } else { Err(format!("{count} syncs")) }
     })
     .await;
+}
+
+/// Kills the schedules' leader a few milliseconds after a due time, while it publishes.
+pub(super) async fn due_time(cluster: &Cluster, chance: &mut Rng) {
+    let view = cluster.healthy().await;
+    let shard = shard_of(schedules::QUEUE).await;
+    let Some(node) = cluster.numbered(&view["shards"][shard]["owner"]) else { return };
+    if chance.u8(..4) == 0 {
+        return drain(cluster, node, wait::millis(chance.u64(..2_000))).await;
+    }
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let now = now + os::with(|os| os.machines[node.machine].wall_ahead_ms);
+    wait::millis(1_000 - now as u64 % 1_000 + chance.u64(..30)).await;
+    node.crash(chance);
+    wait::millis(chance.u64(..4_000)).await;
+    node.start();
 }

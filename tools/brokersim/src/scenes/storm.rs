@@ -1,5 +1,6 @@
 //! Random faults that overlap. None destroys what was synced, so any number of nodes may be struck.
 
+use crate::clients::progress::WAIT_MAX_MS;
 use crate::cluster::{Cluster, Partition, both_ways};
 use crate::node::Node;
 use crate::os::{self, Cut};
@@ -10,13 +11,40 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::task::JoinSet;
 
-pub(crate) async fn storm(cluster: &Rc<Cluster>, faults: usize, chance: &mut Rng) {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Fault {
+    Crash,
+    Stop,
+    Pause,
+    Partition,
+    BrokenLink,
+    OneWay,
+    HangingDisk,
+    FullDisk,
+    Drain,
+    Move,
+    Reset,
+    Clock,
+    SlowNode,
+    SlowDisk,
+    SlowLink,
+}
+
+pub(super) async fn storm(cluster: &Rc<Cluster>, faults: &[Fault], chance: &mut Rng) {
     let mut running = JoinSet::new();
-    for _ in 0..faults {
+    for _ in 0..chance.u8(3..10) {
         wait::millis(span(chance) / 2).await;
-        running.spawn_local(fault(cluster.clone(), chance.fork()));
+        let (fault, count) =
+            (*chance.choice(faults).unwrap(), [1, 1, 2, cluster.nodes.len()][chance.usize(..4)]);
+        running.spawn_local(strike(cluster.clone(), fault, count, span(chance), chance.fork()));
     }
     running.join_all().await;
+}
+
+/// One fault on one node, for longer than the workers of the others may wait.
+pub(super) async fn outage(cluster: &Rc<Cluster>, faults: &[Fault], chance: &mut Rng) {
+    let fault = *chance.choice(faults).unwrap();
+    strike(cluster.clone(), fault, 1, WAIT_MAX_MS + 3_000, chance.fork()).await;
 }
 
 /// Milliseconds: less than an election takes, about as long, or longer than requests wait.
@@ -25,13 +53,15 @@ fn span(chance: &mut Rng) -> u64 {
     chance.u64(..most)
 }
 
-async fn fault(cluster: Rc<Cluster>, mut chance: Rng) {
-    let (nodes, span) = (cluster.shuffled(&mut chance), span(&mut chance));
+/// It strikes up to `count` nodes for `span` milliseconds.
+async fn strike(cluster: Rc<Cluster>, fault: Fault, count: usize, span: u64, mut chance: Rng) {
+    let nodes = cluster.shuffled(&mut chance);
     let (node, one, other) = (nodes[0], nodes[0].machine, nodes[1].machine);
-    let some = &nodes[..[1, 1, 2, nodes.len()][chance.usize(..4)]];
+    let some = &nodes[..count];
     let for_span = async |_: Partition| wait::millis(span).await;
-    match chance.u8(..18) {
-        0..4 => {
+    match fault {
+        Fault::Stop | Fault::Pause if !node.claim() => {}
+        Fault::Crash => {
             let some = Vec::from_iter(some.iter().filter(|node| node.claim()));
             some.iter().for_each(|node| node.crash(&mut chance));
             wait::millis(span).await;
@@ -41,22 +71,22 @@ async fn fault(cluster: Rc<Cluster>, mut chance: Rng) {
                 wait::millis(chance.u64(..500)).await;
             }
         }
-        4 if node.claim() => {
+        Fault::Stop => {
             node.stop().await;
             wait::millis(span).await;
             node.start();
             node.release();
         }
-        5 | 6 if node.claim() => {
+        Fault::Pause => {
             say!("machine {one} is paused for {span} ms");
             os::with(|os| os.machines[one].is_paused = true);
             wait::millis(span).await;
             os::with(|os| os.machines[one].is_paused = false);
             node.release();
         }
-        7 | 8 => for_span(cluster.isolate(&nodes[..chance.usize(1..=nodes.len() / 2)])).await,
-        9 => for_span(Partition::new(both_ways(one, other))).await,
-        10 | 11 => {
+        Fault::Partition => for_span(cluster.isolate(&nodes[..count.min(nodes.len() / 2)])).await,
+        Fault::BrokenLink => for_span(Partition::new(both_ways(one, other))).await,
+        Fault::OneWay => {
             let cut = [Cut::Packets, Cut::Connections][chance.usize(..2)];
             let (is_outward, others) = (chance.bool(), &nodes[1..=chance.usize(1..nodes.len())]);
             let one_way = |of: &&Node| match is_outward {
@@ -65,21 +95,42 @@ async fn fault(cluster: Rc<Cluster>, mut chance: Rng) {
             };
             for_span(Partition::new(others.iter().map(one_way))).await;
         }
-        12 => {
+        Fault::HangingDisk => {
             say!("the disk of machine {one} hangs for {span} ms");
             node.disk.device.hangs.fetch_add(1, Relaxed);
             wait::millis(span).await;
             node.disk.device.hangs.fetch_sub(1, Relaxed);
         }
-        13 | 14 => {
+        Fault::FullDisk => {
             // Nothing, or a little less than the levels hard and soft begin at.
             let left = [0, 0, 8 << 20, 20 << 20][chance.usize(..4)];
             hold_full(some, left, wait::millis(2 * span)).await;
         }
-        15 => drain(&cluster, node, wait::millis(span)).await,
-        16 if nodes.len() > 3 => cluster.move_replica(chance.usize(..8), &mut chance).await,
-        _ => {
-            cluster.set_clock(node, &mut chance);
+        Fault::Drain => drain(&cluster, node, wait::millis(span)).await,
+        Fault::Move => cluster.move_replica(chance.usize(..8), &mut chance).await,
+        Fault::Clock => cluster.set_clock(node, &mut chance),
+        Fault::SlowNode => {
+            let busy_ms = chance.u64(5..100);
+            say!("the threads of machine {one} wait up to {busy_ms} ms, for {span} ms");
+            os::with(|os| os.machines[one].busy_ms += busy_ms);
+            wait::millis(span).await;
+            os::with(|os| os.machines[one].busy_ms -= busy_ms);
+        }
+        Fault::SlowDisk => {
+            let slow_ms = chance.u64(20..700);
+            say!("the syncs of machine {one} take {slow_ms} ms, for {span} ms");
+            node.disk.device.slow_ms.fetch_add(slow_ms, Relaxed);
+            wait::millis(span).await;
+            node.disk.device.slow_ms.fetch_sub(slow_ms, Relaxed);
+        }
+        Fault::SlowLink => {
+            let latency_ms = chance.u64(20..700);
+            say!("the packets of machine {one} take {latency_ms} ms, for {span} ms");
+            os::with(|os| os.machines[one].latency_ms += latency_ms);
+            wait::millis(span).await;
+            os::with(|os| os.machines[one].latency_ms -= latency_ms);
+        }
+        Fault::Reset => {
             say!("the connections of machine {one} are reset");
             os::with(|os| os.reset_connections(one));
         }

@@ -1,19 +1,16 @@
 //! Schedules under faults. Each due time must give one message, no more and no less.
 
-use super::service::shard_of;
-use super::storm::{drain, storm};
-use crate::clients::{declare, is_empty, receipts, receive};
-use crate::cluster::{Cluster, client};
+use super::{declare, is_empty, receipts, receive};
+use crate::cluster::client;
 use crate::os::BALANCER;
-use crate::wait::{self, done, until};
-use fastrand::Rng;
+use crate::wait::{done, until};
 use http::Method;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-const QUEUE: &str = "scheduled";
+pub(crate) const QUEUE: &str = "scheduled";
 /// The intervals are in milliseconds. Together they are due at many different moments.
 const SCHEDULES: [(&str, u64); 4] = [("cron", 2_000), ("a", 1_000), ("b", 1_013), ("c", 1_171)];
 
@@ -21,12 +18,12 @@ const SCHEDULES: [(&str, u64); 4] = [("cron", 2_000), ("a", 1_000), ("b", 1_013)
 type Seen = RefCell<BTreeMap<(String, u64), u64>>;
 
 async fn ask(method: Method, below: &str, body: &Value) -> Value {
-    let path = format!("/api/v1/queues/{QUEUE}/schedules/{below}");
+    let path = format!("/api/v1/queue/{QUEUE}/schedules/{below}");
     let call = async || done(client(BALANCER).call(method.clone(), &path, body).await);
     until("a schedule answers", 60, call).await
 }
 
-async fn consume(seen: &Seen) -> ! {
+async fn consume(seen: Rc<Seen>) {
     let mut client = client(BALANCER);
     loop {
         let messages = receive(&mut client, QUEUE, 32, 2_000).await;
@@ -42,23 +39,7 @@ async fn consume(seen: &Seen) -> ! {
     }
 }
 
-/// Kills the queue's leader a few milliseconds after a due time, while it publishes.
-async fn strike(cluster: &Cluster, chance: &mut Rng) {
-    let view = cluster.healthy().await;
-    let shard = shard_of(QUEUE).await;
-    let Some(node) = cluster.numbered(&view["shards"][shard]["owner"]) else { return };
-    if chance.u8(..4) == 0 {
-        return drain(cluster, node, wait::millis(chance.u64(..2_000))).await;
-    }
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
-    let now = now + crate::os::with(|os| os.machines[node.machine].wall_ahead_ms);
-    wait::millis(1_000 - now as u64 % 1_000 + chance.u64(..30)).await;
-    node.crash(chance);
-    wait::millis(chance.u64(..4_000)).await;
-    node.start();
-}
-
-pub(super) async fn play(cluster: &Rc<Cluster>, chance: &mut Rng) {
+pub(super) async fn start() -> impl Future<Output = ()> {
     declare(QUEUE, json!({})).await;
     let mut firsts = Vec::new();
     for (name, every_ms) in SCHEDULES {
@@ -69,13 +50,9 @@ pub(super) async fn play(cluster: &Rc<Cluster>, chance: &mut Rng) {
         }
         firsts.push(ask(Method::PUT, name, &definition).await["next_ms"][0].as_u64().unwrap());
     }
-    let seen = Seen::default();
-    let faults = async {
-        for _ in 0..4 {
-            strike(cluster, chance).await;
-        }
-        storm(cluster, chance.usize(1..6), chance).await;
-        cluster.healthy().await;
+    let seen = Rc::<Seen>::default();
+    tokio::task::spawn_local(consume(seen.clone()));
+    async move {
         // Whatever the clocks did, all times up to now must come.
         let end = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
         for ((name, every_ms), first) in SCHEDULES.into_iter().zip(firsts) {
@@ -92,10 +69,5 @@ pub(super) async fn play(cluster: &Rc<Cluster>, chance: &mut Rng) {
         }
         let drained = async || is_empty(QUEUE).await.then_some(()).ok_or_else(String::new);
         until("the scheduled messages are consumed", 60, drained).await;
-    };
-    tokio::select! {
-        biased;
-        () = faults => {}
-        never = consume(&seen) => never,
     }
 }

@@ -1,0 +1,83 @@
+//! What a run plays: a random subset of the features, the faults and the scenes. With all of them at once, one would hide the other.
+
+use crate::clients::Feature;
+use crate::scenes::{Scene, storm::Fault};
+use clap::ValueEnum;
+use fastrand::Rng;
+
+/// What is left empty is drawn.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Plan {
+    /// Play these scenes, in this order
+    #[arg(long = "scene", value_enum, value_delimiter = ',')]
+    pub(crate) scenes: Vec<Scene>,
+    /// Use these features, and those that the scenes need
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) features: Vec<Feature>,
+    /// Storms and outages have these faults
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) faults: Vec<Fault>,
+    /// Three nodes, and no features are drawn
+    #[arg(long, requires = "scenes")]
+    pub(crate) small: bool,
+}
+
+/// At least one, in any order. Each has a chance of one in `odds`.
+fn subset<T: ValueEnum + Copy>(chance: &mut Rng, odds: impl Fn(T) -> u8) -> Vec<T> {
+    let mut drawn = Vec::new();
+    while drawn.is_empty() {
+        drawn.extend(T::value_variants().iter().filter(|of| chance.u8(..odds(**of)) == 0));
+    }
+    chance.shuffle(&mut drawn);
+    drawn
+}
+
+fn flag<T: ValueEnum>(name: &str, values: &[T]) -> Option<String> {
+    let names = values.iter().map(|of| of.to_possible_value().unwrap().get_name().to_owned());
+    (!values.is_empty()).then(|| format!("--{name}={}", Vec::from_iter(names).join(",")))
+}
+
+impl Plan {
+    /// All is drawn in any case, so a run stays the same when its plan is given.
+    pub(crate) fn complete(mut self, chance: &mut Rng) -> Self {
+        let scenes = subset(chance, |scene| match scene {
+            Scene::Storm => 2,
+            Scene::Outage => 6,
+            _ => 20,
+        });
+        let features = subset(chance, |of| if of == Feature::Load { 2 } else { 3 });
+        let faults = subset(chance, |of| if of == Fault::Crash { 2 } else { 3 });
+        if self.scenes.is_empty() {
+            self.scenes = scenes;
+            // It wants leaders that stay, and they still move for a while after other faults.
+            self.scenes.sort_by_key(|of| *of != Scene::ClockSteps);
+        }
+        if self.faults.is_empty() {
+            self.faults = faults;
+        }
+        if self.features.is_empty() && !self.small {
+            self.features = features;
+        }
+        self.features.extend(self.scenes.iter().filter_map(|scene| scene.needs()));
+        let keeps_keys = self.keeps_keys();
+        self.features.retain(|feature| keeps_keys || !feature.needs_keys());
+        self.features.sort();
+        self.features.dedup();
+        self
+    }
+
+    pub(crate) fn keeps_keys(&self) -> bool {
+        self.scenes.iter().all(|scene| scene.keeps_keys())
+    }
+
+    /// As a command line.
+    pub(crate) fn flags(&self) -> String {
+        let lists = [
+            flag("scene", &self.scenes),
+            flag("features", &self.features),
+            flag("faults", &self.faults),
+        ];
+        Vec::from_iter(lists.into_iter().flatten().chain(self.small.then(|| "--small".into())))
+            .join(" ")
+    }
+}
