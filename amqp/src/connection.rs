@@ -257,7 +257,12 @@ impl Connection {
         loop {
             let frame = Frame::take(&mut self.input.bytes, self.link.terms.frame_max);
             let frame = frame.map_err(|why| FRAME_ERROR.because(why.0))?;
-            if let Some(frame) = frame.or_else(|| Frame::take_part(&mut self.input.bytes)) {
+            let missing = |channel| match self.channels.get(&channel) {
+                Some((_, Expected::Body(_, body, size))) => size.body - body.len(),
+                _ => 0,
+            };
+            if let Some(frame) = frame.or_else(|| Frame::take_part(&mut self.input.bytes, missing))
+            {
                 Box::pin(self.take(frame)).await?;
                 continue;
             }

@@ -96,7 +96,7 @@ fn same_method(Request { method, no_wait, .. }: Request, theirs: AMQPClass) {
 fn in_parts(bytes: &[u8]) {
     let mut input = [bytes, &[0; 4 << 10]].concat().as_slice().into();
     if matches!(Frame::take(&mut input, 128 << 10), Ok(None))
-        && Frame::take_part(&mut input).is_some()
+        && Frame::take_part(&mut input, |_| usize::MAX).is_some()
     {
         assert!(matches!(Frame::take(&mut input, 128 << 10), Ok(None)));
     }

@@ -301,6 +301,11 @@ impl Channel {
             } else {
                 format!("{}{first}", flags.prefix)
             };
+            if first.is_empty() && !covered.starts_with(&link.caller.grant().prefix) {
+                return Err(ACCESS_REFUSED.because(
+                    "dead letters need an x-dead-letter-routing-key within the token's prefix",
+                ));
+            }
             link.caller.check(Operation::Declare, Some(&QueueName::new(&covered)?))?;
             if !link.caller.grant().prefix.is_empty() {
                 let mut table = declare.arguments.clone();

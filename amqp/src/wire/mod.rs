@@ -65,10 +65,14 @@ impl Frame {
 
     /// After [`Self::take`] has found none: takes what has come of a large body frame, so that it need not move to a larger buffer.
     /// The rest stays as a shorter frame, with at least one byte: no message is complete before its end marker is checked.
-    pub fn take_part(from: &mut BytesMut) -> Option<Self> {
+    /// `missing` gives the bytes that the message of a channel lacks. A longer frame stays whole, to be refused.
+    pub fn take_part(from: &mut BytesMut, missing: impl FnOnce(u16) -> usize) -> Option<Self> {
         let mut head =
             from.get(1..7).filter(|_| from[0] == Kind::Body as u8 && from.len() >= PART_MIN)?;
         let (channel, len, taken) = (head.get_u16(), head.get_u32(), from.len() - OVERHEAD);
+        if len as usize > missing(channel) {
+            return None;
+        }
         let rest = len - u32::try_from(taken).ok()?;
         let all = from.split().freeze();
         from.extend_from_slice(&[&all[..3], &rest.to_be_bytes(), &all[7 + taken..]].concat());

@@ -63,13 +63,19 @@ fn properties_go_out_as_they_came_and_no_part_of_them_passes() {
 fn a_body_that_comes_in_pieces_is_whole_only_with_its_end_marker() {
     let (body, mut sent) = (Vec::from_iter((0..=250).cycle().take(20_000)), Vec::new());
     frame(&mut sent, Kind::Body, 9).raw(&body);
+    assert!(
+        Frame::take_part(&mut sent[..5_000 + OVERHEAD].into(), |_| 5_000).is_none(),
+        "it is too long"
+    );
     for size in [1, PART_MIN - 1, PART_MIN, 7_000, sent.len() - 2, sent.len() - 1, sent.len()] {
         let (mut input, mut got) = (BytesMut::new(), Vec::new());
         for piece in sent.chunks(size) {
             assert!(got.len() < body.len() && input.len() < PART_MIN, "{size}");
             input.extend_from_slice(piece);
             let whole = Frame::take(&mut input, sent.len()).unwrap();
-            if let Some(part) = whole.or_else(|| Frame::take_part(&mut input)) {
+            if let Some(part) =
+                whole.or_else(|| Frame::take_part(&mut input, |_| body.len() - got.len()))
+            {
                 assert_eq!((part.kind, part.channel), (Kind::Body, 9));
                 got.extend(part.payload);
             }
