@@ -20,7 +20,8 @@ pub(crate) fn utc(ms: u64) -> String {
 pub(crate) fn parse(text: &str) -> Option<u64> {
     let format = if text.len() == 16 { "%F %R" } else { "%F %T" };
     let time = DateTime::strptime(format, text.replace('T', " ")).ok()?;
-    Offset::UTC.to_timestamp(time).ok()?.as_millisecond().try_into().ok()
+    // A `Timestamp` ends before 9999-12-31, which people write for "never".
+    time.duration_since(Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH)).as_millis().try_into().ok()
 }
 
 pub(crate) fn moment(ms: u64) -> Markup {
@@ -32,4 +33,12 @@ pub(crate) fn moment(ms: u64) -> Markup {
 pub(crate) fn relative(ms: u64, now_ms: u64) -> String {
     let time = crate::format::duration(ms.abs_diff(now_ms));
     if ms > now_ms { format!("in {time}") } else { format!("{time} ago") }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_last_day_that_a_browser_offers_is_read() {
+        assert_eq!(super::parse("9999-12-31T23:59"), Some(253_402_300_740_000));
+    }
 }
