@@ -98,6 +98,8 @@ pub(crate) struct Memory {
     settings: Box<QueueSettings>,
     /// The bytes of all queues in memory.
     shared: Arc<Pool>,
+    /// For messages that may exceed those.
+    reserve: Arc<Pool>,
     tenant: Tenant,
     state: Mutex<State>,
     changed: Notify,
@@ -109,11 +111,20 @@ impl Memory {
     pub(crate) fn new(
         service: Arc<Service>,
         settings: QueueSettings,
-        shared: Arc<Pool>,
+        [shared, reserve]: [Arc<Pool>; 2],
         tenant: Tenant,
     ) -> Self {
         let (state, changed, turn) = Default::default();
-        Self { service, settings: Box::new(settings), shared, tenant, state, changed, turn }
+        Self {
+            service,
+            settings: Box::new(settings),
+            shared,
+            reserve,
+            tenant,
+            state,
+            changed,
+            turn,
+        }
     }
 
     /// Without what has expired.
@@ -124,7 +135,7 @@ impl Memory {
     }
 
     /// False if the queue refuses the message, as its arguments ask. None if there is no memory for it now.
-    pub(crate) fn push(&self, message: NewMessage) -> Option<bool> {
+    pub(crate) fn push(&self, message: NewMessage, may_exceed: bool) -> Option<bool> {
         let (mut state, size) = (self.current(), message.size());
         let QueueSettings { max_messages, max_bytes, overflow, message_ttl_ms, .. } =
             *self.settings;
@@ -138,10 +149,14 @@ impl Memory {
         }
         // One queue that is not read leaves room for the others.
         let used = state.bytes + state.ready.len() as u64 * ITEM_SIZE;
-        if used > 0 && pool::room(used, self.shared.room(&self.tenant)) < size + ITEM_SIZE {
+        if !may_exceed
+            && used > 0
+            && pool::room(used, self.shared.room(&self.tenant)) < size + ITEM_SIZE
+        {
             return None;
         }
-        let memory = self.shared.try_take(&self.tenant, size + ITEM_SIZE)?;
+        let mut pools = [&self.shared].into_iter().chain(may_exceed.then_some(&self.reserve));
+        let memory = pools.find_map(|pool| pool.try_take(&self.tenant, size + ITEM_SIZE))?;
         let ttl_ms =
             message.ttl_ms.into_iter().chain((message_ttl_ms > 0).then_some(message_ttl_ms)).min();
         let expires = ttl_ms.map(|ttl| Instant::now() + Duration::from_millis(ttl));
@@ -153,12 +168,16 @@ impl Memory {
     }
 
     /// No message passes one that has to wait.
-    pub(crate) fn push_all(&self, messages: Vec<NewMessage>) -> Vec<Option<bool>> {
+    pub(crate) fn push_all(
+        &self,
+        messages: Vec<NewMessage>,
+        may_exceed: bool,
+    ) -> Vec<Option<bool>> {
         let mut last = Some(true);
         messages
             .into_iter()
             .map(|message| {
-                last = last.and_then(|_| self.push(message));
+                last = last.and_then(|_| self.push(message, may_exceed));
                 last
             })
             .collect()

@@ -49,6 +49,8 @@ pub(crate) enum Question {
     PassOn,
     /// See [`Mark::WaitsFor`].
     WaitsFor,
+    /// A publish that may exceed the queue's share of the memory.
+    Exceed(Vec<NewMessage>),
 }
 
 /// How a queue is used on one node, or on several together.
@@ -115,7 +117,10 @@ impl Queues {
             (Question::WaitsFor, _) => serde_json::to_vec(&self.marks.awaited_by(&name)),
             (_, None) => serde_json::to_vec(&()),
             (Question::Publish(messages), Some(memory)) => {
-                serde_json::to_vec(&memory.push_all(messages))
+                serde_json::to_vec(&memory.push_all(messages, false))
+            }
+            (Question::Exceed(messages), Some(memory)) => {
+                serde_json::to_vec(&memory.push_all(messages, true))
             }
             (Question::Receive { max, wait }, Some(memory)) => {
                 serde_json::to_vec(&self.lend(&name, &memory, max, wait).await)

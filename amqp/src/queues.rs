@@ -125,7 +125,8 @@ pub(crate) struct Queues {
     started: Instant,
     ids: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
-    memory_bytes: Arc<Pool>,
+    /// Of the queues in memory, and their reserve.
+    memory_bytes: [Arc<Pool>; 2],
     memory_queues: Arc<Pool>,
 }
 
@@ -169,7 +170,7 @@ impl Queues {
             links: Default::default(),
             logins: Default::default(),
             entries: Default::default(),
-            memory_bytes: Pool::new(bytes / 2),
+            memory_bytes: [bytes / 2, bytes / 32].map(Pool::new),
             publishes: Pool::new(bytes),
             copies: Pool::new(bytes / 2),
             marks: Default::default(),
@@ -258,8 +259,12 @@ impl Queues {
             site = self.site(name);
         }
         let taken = match site {
-            Site::Here(memory) => Ok(memory.push_all(messages)),
-            Site::There(node) => self.store_there(node, name, messages).await,
+            Site::Here(memory) => Ok(memory.push_all(messages, caller.may_exceed())),
+            Site::There(node) => {
+                let question =
+                    if caller.may_exceed() { Question::Exceed } else { Question::Publish };
+                self.store_there(node, name, question(messages)).await
+            }
             Site::Stored => {
                 match caller.publish(&caller.bill(), name, messages, Hold::default()).await {
                     Ok(results) => return results.into_iter().map(|of| of.map(|_| true)).collect(),
@@ -285,10 +290,10 @@ impl Queues {
         self: &Arc<Self>,
         node: u32,
         name: &QueueName,
-        messages: Vec<NewMessage>,
+        publish: Question,
     ) -> Result<Vec<Option<bool>>, Error> {
         let host = self.host(name).filter(|host| host.node == node);
-        if let Some(taken) = self.ask(node, name, Question::Publish(messages)).await? {
+        if let Some(taken) = self.ask(node, name, publish).await? {
             return Ok(taken);
         } else if let Some(host) = host {
             // Or a node that has only paused would go on with a queue that lacks confirmed messages.
@@ -341,7 +346,7 @@ impl Queues {
         let memory = Memory::new(
             Arc::clone(&self.service),
             asked.settings(),
-            Arc::clone(&self.memory_bytes),
+            self.memory_bytes.clone(),
             tenant.clone(),
         );
         let mut entry = Entry::default();

@@ -13,6 +13,7 @@ class Held(Cluster):
     test_declarations_beside_expiry = test_losses.Deletion.test_a_queue_that_is_declared_as_it_expires_exists
     test_dead_letters_before_deletion = test_losses.Deletion.test_dead_letters_leave_before_their_queue_is_deleted
     test_a_cycle_of_full_queues = test_losses.Order.test_workers_that_feed_each_others_full_queues_go_on
+    test_a_worker_of_a_full_queue = test_losses.Order.test_a_job_is_finished_only_when_its_successors_are_in_its_full_queue
 
     def stall(self, seconds):
         for node in self.nodes:

@@ -1,5 +1,6 @@
 """Ordinary patterns in which a confirmed message could get lost."""
 
+import itertools
 import os
 import signal
 import socket
@@ -51,6 +52,46 @@ class Order(Case):
             worker.basic_ack(tag)
         self.addCleanup(self.broker.program.close)
         self.assertEqual([take(channel, queue)[2] for queue in "ab"], [b"b", b"a"])
+
+    def test_a_job_is_finished_only_when_its_successors_are_in_its_full_queue(self):
+        channel = self.channel()
+        self.addCleanup(self.broker.program.close)
+        for queue, arguments, kept in [
+            ("count", FULL, [b"a", b"b"]),
+            ("bytes", {"x-max-length-bytes": 1_500, "x-overflow": "reject-publish"}, [b"a", b"b"]),
+            ("drops", {"x-max-length": 1}, [b"b"]),
+        ]:
+            channel.queue_declare(queue, arguments=arguments)
+            channel.basic_publish("", queue, bytes(1_000))
+            worker = self.connect().channel()
+            tag = take(worker, queue)[0].delivery_tag
+            for body in (b"a", b"b"):
+                worker.basic_publish("", queue, body * 1_000)
+            worker.basic_ack(tag)
+            until(lambda of=queue: self.queue(of)["totals"]["acked"] == 1)
+            self.assertEqual(self.queue(queue)["totals"]["published"], 3, queue)
+            self.assertEqual([body[:1] for body in drain(channel, queue)], kept)
+
+    def test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share(self):
+        channel, body = self.channel(), bytes(250_000)
+        channel.queue_declare("own", auto_delete=True)
+        self.addCleanup(self.broker.program.close)
+        worker = self.connect().channel()
+
+        def ready():
+            return channel.queue_declare("own", passive=True).method.message_count
+
+        for sent in itertools.count(1):
+            worker.basic_publish("", "own", body)
+            until(lambda count=sent: ready() == count or self.is_blocked())
+            if ready() < sent:
+                break
+        worker = self.connect().channel()
+        tag = take(worker, "own")[0].delivery_tag
+        for _ in range(3):
+            worker.basic_publish("", "own", body)
+        worker.basic_ack(tag)
+        until(lambda: ready() > sent)
 
     def test_an_ack_after_a_failed_publish_gives_the_job_back(self):
         self.broker.ask("PUT", "queue/ordered", ordering_key=[{"header": "needed"}])

@@ -36,6 +36,8 @@ struct Queued {
     message: Arc<NewMessage>,
     /// It replaces a delivery, so it passes at level hard.
     is_move: bool,
+    /// Its queue is full, and the ack that makes room there waits for it.
+    may_exceed: bool,
 }
 
 /// The copies for one queue.
@@ -45,7 +47,7 @@ struct Line {
     /// Before the next try.
     pause: Duration,
     under_way: u64,
-    /// It waits for the queue's consumers.
+    /// It waits for the queue's consumers, and cannot be nacked.
     is_full: bool,
     /// Then these say which queues' acks wait for it, and for which full queues its own acks wait.
     waiting: Vec<Marked>,
@@ -72,26 +74,19 @@ impl Lines {
             self.startable.push_back(queue.clone());
             Line::default()
         });
-        line.copies.push_back(Queued { number, target, message, is_move: false });
+        line.copies.push_back(Queued {
+            number,
+            target,
+            message,
+            is_move: false,
+            may_exceed: false,
+        });
     }
 
     pub(super) fn note_awaited(&mut self, queue: &QueueName, others: Vec<QueueName>) {
         if let Some(line) = self.all.get_mut(queue) {
             line.awaits = others;
         }
-    }
-
-    /// The full queue for which a publish has waited longest, with those that it waits for in turn. Also the first publish of any other line.
-    pub(super) fn first_if_full(&self) -> Option<(Vec<QueueName>, u64)> {
-        let first = |line: &Line| line.copies.front().map_or(u64::MAX, |copy| copy.number);
-        let (full, line) =
-            self.all.iter().filter(|(_, line)| line.is_full).min_by_key(|(_, line)| first(line))?;
-        let others =
-            self.all.iter().filter(|(queue, _)| *queue != full).map(|(_, line)| first(line));
-        Some((
-            line.awaits.iter().chain([full]).cloned().collect(),
-            others.min().unwrap_or(u64::MAX),
-        ))
     }
 }
 
@@ -133,7 +128,7 @@ async fn store(
     link: &Link,
     queue: &QueueName,
     messages: Vec<NewMessage>,
-    is_move: bool,
+    (is_move, may_exceed): (bool, bool),
 ) -> Vec<PublishResult> {
     if link.is_reserved && link.queues.service.connections().are_many() {
         let why = "too many connections are open, and the last ones are kept for consumers";
@@ -144,7 +139,9 @@ async fn store(
         ];
     }
     let moving = is_move.then(|| link.caller.moving());
-    link.queues.store(moving.as_ref().unwrap_or(&link.caller), queue, messages).await
+    let caller = moving.as_ref().unwrap_or(&link.caller);
+    let exceeding = may_exceed.then(|| caller.exceeding());
+    link.queues.store(exceeding.as_ref().unwrap_or(caller), queue, messages).await
 }
 
 impl Channel {
@@ -153,7 +150,7 @@ impl Channel {
         while let Some(queue) = lines.startable.pop_front_if(|_| lines.under_way < UNDER_WAY_MAX) {
             let Some(line) = lines.all.get_mut(&queue) else { continue };
             let (link, pause) = (Arc::clone(&self.link), line.pause);
-            if line.is_full && !self.publishes.has_confirms() {
+            if line.is_full {
                 let sources = BTreeSet::from_iter(self.unacked.deferred_queues()).into_iter();
                 line.waiting = sources
                     .map(|of| link.queues.marks.set(of, Mark::WaitsFor(queue.clone())))
@@ -165,9 +162,10 @@ impl Channel {
                     Done::Awaits(queue.clone(), queues.awaited_by(queue).await)
                 }));
             }
-            let is_move = line.copies.front().is_some_and(|copy| copy.is_move);
+            let exemptions_of = |copy: &Queued| (copy.is_move, copy.may_exceed);
+            let exemptions = line.copies.front().map(exemptions_of).unwrap_or_default();
             let batch = line.copies.iter().take(link.queues.service.bounds().publish_max);
-            let count = batch.take_while(|copy| copy.is_move == is_move).count();
+            let count = batch.take_while(|copy| exemptions_of(copy) == exemptions).count();
             let messages = Vec::from_iter(
                 line.copies.range(..count).map(|copy| copy.target.copy(&copy.message)),
             );
@@ -177,7 +175,7 @@ impl Channel {
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                let results = store(&link, &queue, messages, is_move).await;
+                let results = store(&link, &queue, messages, exemptions).await;
                 Done::Published(queue, results)
             }));
         }
@@ -191,6 +189,8 @@ impl Channel {
         let Some(mut line) = self.lines.all.remove(queue) else { return Ok(()) };
         let (mut again, mut failure, now) = (Vec::<Queued>::new(), None, Instant::now());
         self.lines.under_way -= line.under_way;
+        // Up to this one, publishes and acks would wait for each other at a full queue.
+        let deadlocked = self.unacked.last_awaited(|of| of == queue || line.awaits.contains(of));
         for (result, mut copy) in
             results.into_iter().zip(std::iter::from_fn(|| line.copies.pop_front()))
         {
@@ -209,14 +209,24 @@ impl Channel {
                     .allowance
                     .spend(&mut lock(&self.link.allowance), copy.message.size());
             copy.is_move |= becomes_move;
+            let is_full = !has_confirm
+                && error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
+            let exceeds_now = is_full && !copy.may_exceed && copy.number <= deadlocked;
+            copy.may_exceed |= exceeds_now;
             if again.is_empty() {
-                line.pause = if becomes_move { Duration::ZERO } else { *pause };
-                line.is_full =
-                    error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
+                line.is_full = is_full;
+                line.pause = if becomes_move || exceeds_now {
+                    Duration::ZERO
+                } else if is_full && self.unacked.deliveries().next().is_some() {
+                    // A worker's ack usually follows at once.
+                    (line.pause * 2).clamp(Duration::from_millis(1), *pause)
+                } else {
+                    *pause
+                };
                 line.awaited
                     .get_or_insert_with(|| self.link.queues.marks.set(queue, Mark::Awaited));
                 // It may never be stored, and the jobs that it follows must go back while they still can.
-                if !becomes_move && *self.link.queues.stopping.borrow() {
+                if !line.pause.is_zero() && *self.link.queues.stopping.borrow() {
                     self.publishes.lose(copy.number);
                 }
             }

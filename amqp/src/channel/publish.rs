@@ -41,7 +41,7 @@ pub(super) struct Publishes {
     /// How many have come, how many of them were accepted, and how many have their copies in line. They are numbered from 1.
     pub(super) arrived: u64,
     count: u64,
-    pub(super) distributed: u64,
+    distributed: u64,
     /// The first one that is not stored, while its client cannot act on that.
     first_lost: Option<u64>,
     /// The last number in confirms, once the client has asked for them.
@@ -223,7 +223,7 @@ impl Channel {
         for target in targets {
             let memory =
                 self.link.queues.memory(&target.queue).filter(|_| !self.lines.has(&target.queue));
-            match memory.and_then(|of| of.push(target.copy(&message))) {
+            match memory.and_then(|of| of.push(target.copy(&message), false)) {
                 Some(true) => self.decide(number, &Verdict::Stored),
                 Some(false) => self.decide(number, &Verdict::Dropped),
                 None => self.lines.push(number, target, Arc::clone(&message)),

@@ -83,6 +83,11 @@ impl Unacked {
         self.deferred.iter().map(|(_, delivery, _)| delivery.queue())
     }
 
+    /// The last publish that an ack of such a queue waits for, or 0.
+    pub(super) fn last_awaited(&self, is_of: impl Fn(&QueueName) -> bool) -> u64 {
+        self.deferred.iter().rfind(|(_, of, _)| is_of(of.queue())).map_or(0, |(after, ..)| *after)
+    }
+
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
         self.by_tag.values().chain(self.deferred.iter().map(|(_, delivery, _)| delivery))
     }
@@ -162,25 +167,14 @@ impl Channel {
         if self.unacked.deferred.is_empty() {
             return;
         }
-        // Without confirms, a publish would wait for ever at a full queue for the acks that wait for it.
-        let full = self.lines.first_if_full().filter(|_| !self.publishes.has_confirms());
-        let (open, mut at) = (self.publishes.first_open(), 0);
-        while let Some((after, delivery, _)) = self.unacked.deferred.get(at) {
-            let makes_room = full.as_ref().is_some_and(|(queues, next)| {
-                queues.contains(delivery.queue())
-                    && *after < *next
-                    && *after <= self.publishes.distributed
-            });
-            let is_lost = self.publishes.has_lost(*after);
-            if (*after < open || makes_room || is_lost)
-                && let Some((_, delivery, outcome)) = self.unacked.deferred.remove(at)
-            {
-                self.end_delivery(delivery, if is_lost { Outcome::Requeue } else { outcome });
-            } else if full.is_some() {
-                at += 1;
-            } else {
-                break;
-            }
+        let open = self.publishes.first_open();
+        while let Some((after, delivery, outcome)) = self
+            .unacked
+            .deferred
+            .pop_front_if(|(after, ..)| *after < open || self.publishes.has_lost(*after))
+        {
+            let is_lost = self.publishes.has_lost(after);
+            self.end_delivery(delivery, if is_lost { Outcome::Requeue } else { outcome });
         }
     }
 

@@ -28,7 +28,7 @@ mod transfer;
 mod webhook;
 
 pub(crate) use crate::audit::Actor;
-pub(crate) use crate::owner::{Credit, Shown};
+pub(crate) use crate::owner::{Credit, Exemptions, Shown};
 pub use crate::owner::{Handoff, Received, ShardLog};
 #[doc(hidden)]
 pub use cluster::parse_question;
@@ -411,7 +411,7 @@ impl Broker {
         name: &QueueName,
         messages: Vec<NewMessage>,
     ) -> Result<Vec<PublishAnswer>, Fault> {
-        self.publish_held(name, messages, None, plimsoll::WriteClass::Publish).await
+        self.publish_held(name, messages, None, Exemptions::default()).await
     }
 
     /// The same; `held` is dropped when the messages leave memory, which may be after the answer: a publish whose caller has
@@ -421,7 +421,7 @@ impl Broker {
         name: &QueueName,
         mut messages: Vec<NewMessage>,
         held: Held,
-        class: plimsoll::WriteClass,
+        exemptions: Exemptions,
     ) -> Result<Vec<PublishAnswer>, Fault> {
         let Bounds { payload_max, publish_max, .. } = self.bounds();
         if messages.is_empty() || messages.len() > publish_max {
@@ -443,7 +443,7 @@ impl Broker {
         // A queue that has taken the name meanwhile may have another script.
         let answers = self
             .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {
-                Command::Publish(queue, (messages, hashes, class), held, answer)
+                Command::Publish(queue, (messages, hashes, exemptions), held, answer)
             })
             .await?;
         if answers.iter().any(Result::is_ok) {

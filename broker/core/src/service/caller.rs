@@ -7,6 +7,7 @@ use crate::api::{Explained, Fault, FaultKind, QueueSummary};
 use crate::broker::{Actor, Broker};
 use crate::json;
 use crate::name::QueueName;
+use crate::owner::Exemptions;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,8 +33,7 @@ pub struct Caller {
     pub(super) is_own: bool,
     /// It is a connection of AMQP, whose server checks the properties of its messages.
     pub(super) is_amqp: bool,
-    /// See [`Caller::moving`].
-    pub(super) is_moving: bool,
+    pub(super) exemptions: Exemptions,
     /// Another node has logged it in. Its calls go no further.
     pub(super) is_remote: bool,
     /// The node that its last forwarded call went to, or 0.
@@ -76,7 +76,7 @@ impl Caller {
             suggests_names: true,
             is_own: false,
             is_amqp: false,
-            is_moving: false,
+            exemptions: Exemptions::default(),
             is_remote: false,
             leader: 0.into(),
         }

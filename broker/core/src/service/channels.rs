@@ -4,6 +4,7 @@ use super::{Caller, Error, Service};
 use crate::access::Right;
 use crate::api::{ENVELOPE_HEADER, PREFIX_HEADER};
 use crate::name::ConsumerName;
+use crate::owner::Exemptions;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::sync::Arc;
@@ -64,7 +65,19 @@ impl Caller {
     #[doc(hidden)]
     #[must_use]
     pub fn moving(&self) -> Self {
-        Self { is_moving: true, ..self.clone() }
+        Self { exemptions: Exemptions { level_hard: true, ..self.exemptions }, ..self.clone() }
+    }
+
+    /// Its publishes may exceed a queue's length limits by a margin, because the acks that make room wait for them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exceeding(&self) -> Self {
+        Self { exemptions: Exemptions { queue_length: true, ..self.exemptions }, ..self.clone() }
+    }
+
+    #[doc(hidden)]
+    pub const fn may_exceed(&self) -> bool {
+        self.exemptions.queue_length
     }
 
     /// Whether its token proves this name. An administrator could make a token for any.

@@ -5,6 +5,7 @@ use crate::access::{Digest, Grant, network_of};
 use crate::api::Fault;
 use crate::broker::{Cluster, Route};
 use crate::name::QueueName;
+use crate::owner::Exemptions;
 use crate::rpc::{self, Failed, Lane, PACKET_MAX, Packet, Peer, Reply};
 use crate::task::{Boxed, boxed};
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,8 @@ pub(super) struct Identity<'a> {
     is_own: bool,
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     is_moving: bool,
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
+    may_exceed: bool,
     /// The token is one of the catalogue, and not the admin token of that node.
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     is_stored: bool,
@@ -117,7 +120,7 @@ impl Service {
         Caller {
             is_remote: true,
             is_own: of.is_own,
-            is_moving: of.is_moving,
+            exemptions: Exemptions { level_hard: of.is_moving, queue_length: of.may_exceed },
             is_dashboard: of.is_page,
             suggests_names: !of.without_suggestions,
             ..Caller::new(self, self.keyring.vouched(of.grant.into_owned(), of.token), of.network)
@@ -134,7 +137,8 @@ impl Caller {
             is_page: self.is_dashboard,
             without_suggestions: !self.suggests_names,
             is_own: self.is_own,
-            is_moving: self.is_moving,
+            is_moving: self.exemptions.level_hard,
+            may_exceed: self.exemptions.queue_length,
             is_stored: self.principal.digest.is_some_and(|of| self.service.keyring.is_stored(&of)),
         }
     }

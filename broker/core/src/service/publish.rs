@@ -12,7 +12,6 @@ use crate::rates::{Payer, Reserved, Surface, Usage, Who};
 use crate::rpc::{Method, Packet};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use plimsoll::WriteClass;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -228,7 +227,6 @@ impl Caller {
         hold: Hold,
     ) -> Result<Vec<PublishAnswer>, Fault> {
         let (broker, hold) = (self.broker(), Box::new(hold));
-        let class = if self.is_moving { WriteClass::Replicate } else { WriteClass::Publish };
         // A dead letter stays its publisher's.
         if !self.is_own {
             messages
@@ -236,7 +234,7 @@ impl Caller {
                 .for_each(|message| message.tenant.clone_from(&self.principal.tenant));
         }
         let Some(payer) = payer else {
-            return broker.publish_held(queue, messages, Some(hold), class).await;
+            return broker.publish_held(queue, messages, Some(hold), self.exemptions).await;
         };
         let mut wanted: Vec<_> = messages.iter().map(|of| Usage::message(of.size())).collect();
         // A quota's hint outlasts a key. Who sends a stored message again must hear that it is stored.
@@ -250,7 +248,7 @@ impl Caller {
         messages.truncate(admitted.len());
         let answers = match admitted {
             [] => Ok(Vec::new()),
-            _ => broker.publish_held(queue, messages, Some(hold), class).await,
+            _ => broker.publish_held(queue, messages, Some(hold), self.exemptions).await,
         };
         payer.settle(&taken, admitted, &answers);
         let mut answers = answers?;

@@ -349,12 +349,7 @@ impl Mover {
         }
         target.classify(&mut copies, &self.time).await?;
         let all = ask(&target.owner, |answer| {
-            Command::Publish(
-                target.id,
-                (copies, Vec::new(), plimsoll::WriteClass::Publish),
-                None,
-                answer,
-            )
+            Command::Publish(target.id, (copies, Vec::new(), Default::default()), None, answer)
         });
         Ok(all.await?.into_iter().map(|one| one.map(drop)).collect())
     }

@@ -42,17 +42,19 @@ pub(crate) type ReplyTo<T> = oneshot::Sender<Result<T, Fault>>;
 /// What is given back when a publish's messages leave memory.
 pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
 
+/// The limits that a publish may pass, because it replaces messages that are deleted next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Exemptions {
+    pub(crate) level_hard: bool,
+    pub(crate) queue_length: bool,
+}
+
 /// One command to a shard's owner. Those about a queue name it by its number: a queue that was deleted and declared again is
 /// another one.
 #[derive(Debug)]
 pub(crate) enum Command {
     /// With the hashes of their contents, or none if the owner is to compute them.
-    Publish(
-        QueueId,
-        (Vec<NewMessage>, Vec<u64>, plimsoll::WriteClass),
-        Held,
-        ReplyTo<Vec<PublishAnswer>>,
-    ),
+    Publish(QueueId, (Vec<NewMessage>, Vec<u64>, Exemptions), Held, ReplyTo<Vec<PublishAnswer>>),
     /// For each idempotency key, whether a publish with it would store nothing new.
     KnowsKeys(QueueId, Vec<Option<String>>, ReplyTo<Vec<bool>>),
     Receive(QueueId, Receive, Option<Arc<Credit>>, Option<Arc<Declaration>>, ReplyTo<Received>),

@@ -133,7 +133,7 @@ impl DeadLetters {
         (arrival.is_open, arrival.storing) = (false, Arc::downgrade(&storing));
         Some(Command::Publish(
             queue,
-            (copies, Vec::new(), plimsoll::WriteClass::Publish),
+            (copies, Vec::new(), Default::default()),
             Some(Box::new(storing)),
             answer,
         ))

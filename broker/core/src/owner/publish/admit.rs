@@ -13,7 +13,7 @@ use crate::dedup::Look;
 use crate::feed::Kind;
 use crate::logs::Log;
 use crate::message::{self, MessageHead};
-use crate::owner::command::{Held, ReplyTo};
+use crate::owner::command::{Exemptions, Held, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{After, Amount, Lane, LaneState, Mode, Runtime, Shard, append_fault};
 use crate::throttle::check_order;
@@ -61,7 +61,7 @@ impl Publishes {
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         queue: QueueId,
-        (mut messages, hashes, class): (Vec<NewMessage>, Vec<u64>, WriteClass),
+        (mut messages, hashes, exemptions): (Vec<NewMessage>, Vec<u64>, Exemptions),
         held: Held,
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
@@ -81,11 +81,13 @@ impl Publishes {
         }
         let check =
             |of: &Runtime| messages.iter().try_for_each(|one| check_order(&of.meta.settings, one));
+        let class = if exemptions.level_hard { WriteClass::Replicate } else { WriteClass::Publish };
+        let may_exceed = exemptions.queue_length;
         match runtime.map_or(Ok(()), check) {
             Ok(()) => self.publish(
                 shard,
                 deliveries,
-                Job { hashes, class, ..Job::new(queue, messages, held, answer) },
+                Job { hashes, class, may_exceed, ..Job::new(queue, messages, held, answer) },
             ),
             Err(fault) => drop(answer.send(Err(fault))),
         }
@@ -240,9 +242,11 @@ impl Publishes {
         picks: &mut Vec<(usize, u64)>,
     ) -> Option<Stop> {
         let within_share = self.within_share(shard, job, picks).unwrap_or(0);
-        let Some(capacity) =
-            self.capacity(shard, job.queue).map(|capacity| Capacity { within_share, ..capacity })
-        else {
+        let Some(capacity) = self.capacity(shard, job.queue).map(|capacity| Capacity {
+            within_share,
+            may_exceed: job.may_exceed,
+            ..capacity
+        }) else {
             picks.clear();
             return None;
         };

@@ -3,6 +3,9 @@
 use crate::api::{Counts, Overflow, QueueSettings, Turn};
 use crate::owner::shard::Amount;
 
+/// How far a publish that may exceed the limits can do so. It covers all that can wait in one connection of AMQP.
+const MARGIN: Amount = Amount { messages: 4_096, bytes: 4 << 20 };
+
 /// Why the next message has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
@@ -31,6 +34,8 @@ pub(crate) struct Capacity<'a> {
     pub(super) freeing: Amount,
     /// So many of the next messages are within their tenant's share, and `max_queue_depth` does not stop them.
     pub(super) within_share: u64,
+    /// The next messages may use [`MARGIN`].
+    pub(super) may_exceed: bool,
 }
 
 impl Capacity<'_> {
@@ -75,23 +80,27 @@ impl Capacity<'_> {
         let held = self.held.plus(self.delaying);
         let there = if drops { held.plus(later) } else { stored.plus(more) };
         let stuck = self.stuck && drops;
-        if max_messages > 0 && (there.messages >= max_messages || stuck) {
+        let margin = if self.may_exceed { MARGIN } else { Amount::default() };
+        let reaches = |count: u64, max: u64| count >= max.saturating_add(margin.messages);
+        if max_messages > 0 && (reaches(there.messages, max_messages) || stuck) {
             let (limit, there) = ("max_messages", there.messages);
             return Some(Stop::Full { limit, there, max: max_messages });
         }
-        if max_bytes > 0 && (there.bytes.saturating_add(size) > max_bytes || stuck) {
+        if max_bytes > 0
+            && (there.bytes.saturating_add(size) > max_bytes.saturating_add(margin.bytes) || stuck)
+        {
             return Some(Stop::Full { limit: "max_bytes", there: there.bytes, max: max_bytes });
         }
         if delayed {
             let there = self.counts.delayed + self.delaying.messages + later.messages;
             let (limit, max) = ("max_delayed", max_delayed);
-            return (max > 0 && there >= max).then_some(Stop::Full { limit, there, max });
+            return (max > 0 && reaches(there, max)).then_some(Stop::Full { limit, there, max });
         }
         let depth = self.counts.depth() + self.staged.messages + more.less(later).messages;
         // A queue that drops at a lower count never gets deeper.
         let bounded = drops && (1..=max_queue_depth).contains(&max_messages);
         let is_exempt = bounded || more.messages < self.within_share;
-        if max_queue_depth > 0 && depth >= max_queue_depth && !is_exempt {
+        if max_queue_depth > 0 && reaches(depth, max_queue_depth) && !is_exempt {
             let limit = "max_queue_depth";
             return Some(Stop::Full { limit, there: depth, max: max_queue_depth });
         }
@@ -163,6 +172,7 @@ mod tests {
             stuck: false,
             freeing: Amount::default(),
             within_share: 0,
+            may_exceed: false,
         }
     }
 
@@ -235,6 +245,18 @@ mod tests {
         let held = Amount { messages: 2, bytes: 20 };
         let capacity = Capacity { settings: &drops, held, ..capacity };
         assert_eq!(capacity.fits(Turn::Due, [1; 9]), (1, full("max_messages", 4, 4)));
+    }
+
+    #[test]
+    fn each_limit_is_exceeded_by_the_margin_at_most() {
+        for (settings, ready, size, fit) in [
+            (settings(10, 0, Overflow::Reject), 9, 1, 4_096),
+            (settings(0, 1 << 20, Overflow::Reject), 0, 1 << 20, 4),
+            (settings(0, 0, Overflow::Reject), 9_999, 1, 4_096),
+        ] {
+            let capacity = Capacity { may_exceed: true, ..capacity(&settings, ready, 1, 0) };
+            assert_eq!(capacity.fits(Turn::Arrival, vec![size; 5_000]).0, fit);
+        }
     }
 
     /// The soft limit has a default: with it a queue of 10,000 that drops its oldest would have refused instead.

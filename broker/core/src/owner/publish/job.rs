@@ -18,6 +18,8 @@ pub(crate) struct Job {
     pub(super) hashes: Vec<u64>,
     /// `Replicate` for messages that replace others: they pass at level hard.
     pub(super) class: WriteClass,
+    /// The acks that make room for it wait until it is stored.
+    pub(super) may_exceed: bool,
     /// Of each message, once it is known.
     pub(super) answers: Vec<Option<PublishAnswer>>,
     /// Whose log it waits for, or waited for last.
@@ -48,6 +50,7 @@ impl Job {
             messages,
             hashes: Vec::new(),
             class: WriteClass::Publish,
+            may_exceed: false,
             permits: BTreeMap::new(),
             events: 0,
             owes: false,

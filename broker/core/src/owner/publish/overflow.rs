@@ -44,6 +44,7 @@ impl Publishes {
             stuck: publishing.stuck,
             freeing: runtime.freed.pending(shard.journal.durable()),
             within_share: 0,
+            may_exceed: false,
         })
     }
 
@@ -137,10 +138,14 @@ impl Publishes {
             // What was delivered since it was let in cannot give way: to drop all else, and it too, would help nobody. It is
             // confirmed when something comes back or is finished.
             let stays = |chunk: &Chunk| !capacity.can_hold(chunk.stays()) && !chunk.is_left();
-            let stuck = runtime.drops() && first.is_some_and(stays);
+            let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
+            let stuck = runtime.drops() && !may_exceed && first.is_some_and(stays);
             let (over, ready) = (capacity.over(coming), capacity.counts.ready);
+            let left = publishing.excess.at_most(capacity.over(Amount::default()));
+            let excess = if may_exceed { over } else { left }.at_most(capacity.held);
+            let over = over.less(excess);
             if let Some(publishing) = self.queues.get_mut(&queue) {
-                publishing.stuck = stuck;
+                (publishing.stuck, publishing.excess) = (stuck, excess);
             }
             if stuck {
                 return true;

@@ -27,6 +27,8 @@ pub(super) struct Publishing {
     owed: Vec<Job>,
     /// The first of `landed` has no room, whatever is dropped: until there is, others are refused and do not wait behind it.
     pub(super) stuck: bool,
+    /// So much above the limits is not dropped, because acks are about to make room for it.
+    pub(super) excess: Amount,
     /// Until then it counts as a queue with large publishes, which gain nothing by the shard's log.
     pub(super) bulk_until: std::time::Duration,
     /// The limit that refused a publish, until there is room again.

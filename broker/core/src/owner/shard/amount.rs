@@ -32,6 +32,10 @@ impl Amount {
         }
     }
 
+    pub(crate) const fn at_most(self, other: Self) -> Self {
+        self.less(self.less(other))
+    }
+
     pub(crate) const fn less(self, other: Self) -> Self {
         Self {
             messages: self.messages.saturating_sub(other.messages),

@@ -282,7 +282,7 @@ impl Timetables {
                     shard,
                     deliveries,
                     queue,
-                    (messages, Vec::new(), plimsoll::WriteClass::Publish),
+                    (messages, Vec::new(), Default::default()),
                     None,
                     tell,
                 );
