@@ -54,7 +54,7 @@ class Order(Case):
         self.assertEqual([take(channel, queue)[2] for queue in "ab"], [b"b", b"a"])
 
     def test_a_job_is_finished_only_when_its_successors_are_in_its_full_queue(self):
-        channel = self.channel()
+        channel, worker = self.channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
         for queue, arguments, kept in [
             ("count", FULL, [b"a", b"b"]),
@@ -63,7 +63,6 @@ class Order(Case):
         ]:
             channel.queue_declare(queue, arguments=arguments)
             channel.basic_publish("", queue, bytes(1_000))
-            worker = self.connect().channel()
             tag = take(worker, queue)[0].delivery_tag
             for body in (b"a", b"b"):
                 worker.basic_publish("", queue, body * 1_000)
@@ -75,18 +74,17 @@ class Order(Case):
     def test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share(self):
         channel, body = self.channel(), bytes(250_000)
         channel.queue_declare("own", auto_delete=True)
+        publisher, worker = self.connect().channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
-        worker = self.connect().channel()
 
         def ready():
             return channel.queue_declare("own", passive=True).method.message_count
 
         for sent in itertools.count(1):
-            worker.basic_publish("", "own", body)
+            publisher.basic_publish("", "own", body)
             until(lambda count=sent: ready() == count or self.is_blocked())
             if ready() < sent:
                 break
-        worker = self.connect().channel()
         tag = take(worker, "own")[0].delivery_tag
         for _ in range(3):
             worker.basic_publish("", "own", body)
