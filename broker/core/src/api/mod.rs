@@ -236,6 +236,13 @@ impl NewMessage {
 /// What became of one message of a publish: its number, or why it was not stored.
 pub type PublishAnswer = Result<Published, Fault>;
 
+/// The limits that a publish may pass, because it replaces messages that are deleted next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Exemptions {
+    pub(crate) level_hard: bool,
+    pub(crate) queue_length: bool,
+}
+
 /// A stored message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Published {

@@ -28,7 +28,7 @@ mod transfer;
 mod webhook;
 
 pub(crate) use crate::audit::Actor;
-pub(crate) use crate::owner::{Credit, Exemptions, Shown};
+pub(crate) use crate::owner::{Credit, Shown};
 pub use crate::owner::{Handoff, Received, ShardLog};
 #[doc(hidden)]
 pub use cluster::parse_question;
@@ -50,10 +50,10 @@ pub use survey::QueueHistory;
 use crate::activity::Histogram;
 use crate::api::bounds::Bounds;
 use crate::api::{
-    Attributes, Consumer, Declaration, Declared, Deleted, Explained, ExtraSettings, Fault,
-    FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings, QueueSummary,
-    QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb,
-    bounds,
+    Attributes, Consumer, Declaration, Declared, Deleted, Exemptions, Explained, ExtraSettings,
+    Fault, FullQueue, NewMessage, Paused, PublishAnswer, Purged, QueueId, QueueSettings,
+    QueueSummary, QueueTotals, QueueView, RETRY_DELAY_MAX, Receive, SETTLE_MAX, Settled,
+    StoredMessage, Verb, bounds,
 };
 use crate::audit::{Action, Audit};
 use crate::boot::Time;

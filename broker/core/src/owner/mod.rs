@@ -25,9 +25,9 @@ mod timetable;
 
 pub(crate) use backup::{lost, salvage};
 pub(crate) use command::{
-    BackupStep, Batch, Change, Command, Credit, Cut, Deed, Ends, Exemptions, Expected, Handle,
-    Held, Inbox, Movable, Pin, ReplyTo, Select, ShardCommand, Step, Taken, ThrottleCommand,
-    Waiting, Which, Wish, elsewhere, stopping,
+    BackupStep, Batch, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held, Inbox,
+    Movable, Pin, ReplyTo, Select, ShardCommand, Step, Taken, ThrottleCommand, Waiting, Which,
+    Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
 pub(crate) use command::{ScheduleCommand, Shown};

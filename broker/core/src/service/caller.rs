@@ -3,11 +3,10 @@
 use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
 use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
-use crate::api::{Explained, Fault, FaultKind, QueueSummary};
+use crate::api::{Exemptions, Explained, Fault, FaultKind, QueueSummary};
 use crate::broker::{Actor, Broker};
 use crate::json;
 use crate::name::QueueName;
-use crate::owner::Exemptions;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -2,9 +2,8 @@
 
 use super::{Caller, Error, Service};
 use crate::access::Right;
-use crate::api::{ENVELOPE_HEADER, PREFIX_HEADER};
+use crate::api::{ENVELOPE_HEADER, Exemptions, PREFIX_HEADER};
 use crate::name::ConsumerName;
-use crate::owner::Exemptions;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::sync::Arc;

@@ -2,10 +2,9 @@
 
 use super::{Caller, Error, ErrorKind, Operation, Service};
 use crate::access::{Digest, Grant, network_of};
-use crate::api::Fault;
+use crate::api::{Exemptions, Fault};
 use crate::broker::{Cluster, Route};
 use crate::name::QueueName;
-use crate::owner::Exemptions;
 use crate::rpc::{self, Failed, Lane, PACKET_MAX, Packet, Peer, Reply};
 use crate::task::{Boxed, boxed};
 use serde::{Deserialize, Serialize};

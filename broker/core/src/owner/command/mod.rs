@@ -25,9 +25,9 @@ pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 
 use crate::api::{
-    Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Explained,
-    ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer, Purged,
-    QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage, Verb,
+    Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
+    Explained, ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer,
+    Purged, QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage, Verb,
 };
 use crate::catalogue::QueueEntry;
 use crate::event::{DeliveryId, Place};
@@ -41,13 +41,6 @@ use tokio::sync::oneshot;
 pub(crate) type ReplyTo<T> = oneshot::Sender<Result<T, Fault>>;
 /// What is given back when a publish's messages leave memory.
 pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
-
-/// The limits that a publish may pass, because it replaces messages that are deleted next.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Exemptions {
-    pub(crate) level_hard: bool,
-    pub(crate) queue_length: bool,
-}
 
 /// One command to a shard's owner. Those about a queue name it by its number: a queue that was deleted and declared again is
 /// another one.

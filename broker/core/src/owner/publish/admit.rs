@@ -8,12 +8,14 @@ use super::stored::Append;
 use super::unique::{Unique, Verdict};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
-use crate::api::{Band, Fault, Full, NewMessage, PublishAnswer, Published, QueueId, Seq};
+use crate::api::{
+    Band, Exemptions, Fault, Full, NewMessage, PublishAnswer, Published, QueueId, Seq,
+};
 use crate::dedup::Look;
 use crate::feed::Kind;
 use crate::logs::Log;
 use crate::message::{self, MessageHead};
-use crate::owner::command::{Exemptions, Held, ReplyTo};
+use crate::owner::command::{Held, ReplyTo};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{After, Amount, Lane, LaneState, Mode, Runtime, Shard, append_fault};
 use crate::throttle::check_order;
