@@ -83,6 +83,10 @@ impl Link {
         3 * (u64::from(WAITING_MAX) - self.waiting.available_permits() as u64)
     }
 
+    pub(crate) fn has_stopped_reading(&self) -> bool {
+        self.waiting.available_permits() == 0
+    }
+
     pub(crate) fn shown(&self) -> AmqpConnection {
         let blocks = lock(&self.blocks);
         AmqpConnection {

@@ -71,6 +71,17 @@ class Order(Case):
             self.assertEqual(self.queue(queue)["totals"]["published"], 3, queue)
             self.assertEqual([body[:1] for body in drain(channel, queue)], kept)
 
+    def test_a_worker_of_a_full_queue_may_publish_more_than_is_read_before_its_ack(self):
+        channel, worker = self.channel(), self.connect().channel()
+        self.addCleanup(self.broker.program.close)
+        channel.queue_declare("own", arguments=FULL | {"x-max-length": 12})
+        self.fill(channel, "own", 12)
+        for _ in [take(worker, "own") for _ in range(12)]:
+            worker.basic_publish("", "own", bytes(100_000))
+        worker.basic_ack(0, multiple=True)
+        until(lambda: self.queue("own")["totals"]["acked"] == 12)
+        self.assertEqual(len(drain(channel, "own")), 12)
+
     def test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share(self):
         channel, body = self.channel(), bytes(250_000)
         channel.queue_declare("own", auto_delete=True)

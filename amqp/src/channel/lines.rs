@@ -151,7 +151,8 @@ impl Channel {
             let Some(line) = lines.all.get_mut(&queue) else { continue };
             let (link, pause) = (Arc::clone(&self.link), line.pause);
             if line.is_full {
-                let sources = BTreeSet::from_iter(self.unacked.deferred_queues()).into_iter();
+                let acks = self.unacked.waiting_acks(link.has_stopped_reading());
+                let sources = BTreeSet::from_iter(acks.map(|(of, _)| of)).into_iter();
                 line.waiting = sources
                     .map(|of| link.queues.marks.set(of, Mark::WaitsFor(queue.clone())))
                     .collect();
@@ -190,7 +191,11 @@ impl Channel {
         let (mut again, mut failure, now) = (Vec::<Queued>::new(), None, Instant::now());
         self.lines.under_way -= line.under_way;
         // Up to this one, publishes and acks would wait for each other at a full queue.
-        let deadlocked = self.unacked.last_awaited(|of| of == queue || line.awaits.contains(of));
+        let deadlocked = results.iter().any(Result::is_err).then(|| {
+            let acks = self.unacked.waiting_acks(line.is_full && self.link.has_stopped_reading());
+            let making_room = acks.filter(|(of, _)| *of == queue || line.awaits.contains(of));
+            making_room.map(|(_, after)| after).max().unwrap_or(0)
+        });
         for (result, mut copy) in
             results.into_iter().zip(std::iter::from_fn(|| line.copies.pop_front()))
         {
@@ -211,7 +216,7 @@ impl Channel {
             copy.is_move |= becomes_move;
             let is_full = !has_confirm
                 && error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
-            let exceeds_now = is_full && !copy.may_exceed && copy.number <= deadlocked;
+            let exceeds_now = is_full && !copy.may_exceed && Some(copy.number) <= deadlocked;
             copy.may_exceed |= exceeds_now;
             if again.is_empty() {
                 line.is_full = is_full;

@@ -44,6 +44,7 @@ pub(super) struct Publishes {
     distributed: u64,
     /// The first one that is not stored, while its client cannot act on that.
     first_lost: Option<u64>,
+    has_logged_drop: bool,
     /// The last number in confirms, once the client has asked for them.
     last_tag: Option<u64>,
     pending: BTreeMap<u64, Pending>,
@@ -241,6 +242,9 @@ impl Channel {
         if *verdict == Verdict::Dropped && pending.tag.is_none() {
             self.link.queues.service.note_lost(1);
             self.link.queues.service.note_dropped(Dropped::Overflow, 1);
+            if !std::mem::replace(&mut self.publishes.has_logged_drop, true) {
+                tracing::warn!(client = %self.link.client, channel = self.number, "a full queue in memory drops unconfirmed publishes, as its reject-publish asks");
+            }
         }
         // A client that has left reads no nack.
         let is_lost = *verdict == Verdict::Fail

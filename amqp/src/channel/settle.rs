@@ -78,14 +78,12 @@ impl Unacked {
             .map(|(tag, _)| *tag)
     }
 
-    /// The queue of each ack that waits for a publish.
-    pub(super) fn deferred_queues(&self) -> impl Iterator<Item = &QueueName> {
-        self.deferred.iter().map(|(_, delivery, _)| delivery.queue())
-    }
-
-    /// The last publish that an ack of such a queue waits for, or 0.
-    pub(super) fn last_awaited(&self, is_of: impl Fn(&QueueName) -> bool) -> u64 {
-        self.deferred.iter().rfind(|(_, of, _)| is_of(of.queue())).map_or(0, |(after, ..)| *after)
+    /// The queue of each ack that waits for a publish, and the last publish before it. If the connection is not read, the ack of any
+    /// delivery may be waiting there.
+    pub(super) fn waiting_acks(&self, is_unread: bool) -> impl Iterator<Item = (&QueueName, u64)> {
+        let unread = self.by_tag.values().take_while(move |_| is_unread).filter(|of| !of.no_ack);
+        let deferred = self.deferred.iter().map(|(after, of, _)| (of.queue(), *after));
+        deferred.chain(unread.map(|of| (of.queue(), u64::MAX)))
     }
 
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
