@@ -18,6 +18,22 @@ class Node(Case):
         self.assertHas(self.ask("GET"), depth=20_000)
         self.assertLess(len(proxy.peers), 5)
 
+    def test_the_wait_for_a_connection_to_a_silent_broker_ends_at_the_timeout(self):
+        source = """
+            import { once } from 'node:events'
+            import { createServer } from 'node:net'
+            const inner = (name) => import(`./node_modules/plimsoll-client/dist/${name}.js`)
+            const [{ Transport }, { Retry }, { now }] = await Promise.all(['transport', 'retry', 'time'].map(inner))
+            const door = createServer().listen(0, '127.0.0.1')
+            await once(door, 'listening')
+            const transport = new Transport([new URL(`http://127.0.0.1:${door.address().port}`)], () => {}, undefined, () => {})
+            const fail = (ms) => transport.attempt({ path: '/', lane: 'other' }, new Retry(ms, now())).catch((error) => [ms, error.code])
+            await fail(0)
+            const first = await Promise.race([...Array(8).fill(60_000), 0].map(fail))
+            process.exit(first.join() === '0,CONNECTION_FAILED' ? 0 : 1)
+        """
+        self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
+
     def test_a_map_of_headers_is_taken_and_a_log_that_throws_does_no_harm(self):
         self.proxy(messages=[(503, {}, b"")])
         source = f"""

@@ -14,6 +14,10 @@ from contextlib import closing
 from case import Case
 from plimsoll_client import AsyncClient, Client, Message, PlimsollError
 from plimsoll_client._leases import Arrivals
+from plimsoll_client._process import now_ms
+from plimsoll_client._retry import Retry
+from plimsoll_client._transport import LANES, Request
+from plimsoll_client._waits import block
 from testkit import DEADLINE_SECONDS, until
 
 
@@ -23,6 +27,22 @@ class Python(Case):
 
     def open_async(self):
         return AsyncClient(self.environment["PLIMSOLL_URL"], token="").queue(self.queue)
+
+    def test_the_wait_for_a_connection_to_a_silent_broker_ends_at_the_timeout(self):
+        door = self.closing(socket.create_server(("127.0.0.1", 0)))
+        queue = self.closing(Client(f"http://127.0.0.1:{door.getsockname()[1]}", token="", timeout_ms=0)).queue("a")
+        self.assertRaises(PlimsollError, queue.status)
+        door.accept()[0].close()
+
+        def with_more_time():
+            block(queue._operations.transport.attempt(Request("/", b"", ""), Retry(60_000, now_ms())))
+
+        with ThreadPoolExecutor(LANES["other"]) as pool:
+            others = [(pool.submit(with_more_time), self.closing(door.accept()[0])) for _ in range(LANES["other"])]
+            self.assertRaises(PlimsollError, queue.status)
+            self.assertFalse(any(call.done() for call, _ in others))
+            for _, connection in others:
+                connection.close()
 
     def test_a_forked_child_opens_its_own_connection(self):
         proxy = self.proxy()

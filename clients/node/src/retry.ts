@@ -33,6 +33,10 @@ export class Retry {
     return nowMs > this.#endMs + 1_000
   }
 
+  leftMs(nowMs: number): number {
+    return this.#endMs - nowMs
+  }
+
   /** How long a try may take, if the broker is asked to wait `waitMs`. A dead connection must leave time for other tries. */
   responseMs(nowMs: number, waitMs = 0): number {
     return Math.min(Math.max((this.#endMs - nowMs) / 3, 1_000) + waitMs, TRY_MAX_MS)
@@ -42,7 +46,7 @@ export class Retry {
   pauseMs(error: PlimsollError, sentMs: number, nowMs: number, jitter: number): number | null {
     this.#outcomeUnknown ||= error.outcomeUnknown
     if (error.outcomeUnknown && this.#keyed) this.#endMs = Math.min(this.#endMs, sentMs + KEY_LASTS_MS)
-    const leftMs = this.#endMs - nowMs
+    const leftMs = this.leftMs(nowMs)
     // Only a rate's hint is exact. Space may come back earlier than the broker expects.
     if (!isTemporary(error) || leftMs <= rateHintMs(error) || (this.#outcomeUnknown && !this.#repeatable)) return null
     const pauseMs = Math.min(error.retryAfterMs || this.#backoffMs, this.#pauseMaxMs)

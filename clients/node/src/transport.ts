@@ -13,6 +13,8 @@ import { Turns } from './turns.js'
 
 // The broker writes this header with extra spaces, which an HTTP proxy does not keep.
 const DIRECT = 'plimsoll-direct:   yes'
+// The last try is due at the timeout. It is still made after so short a wait for a connection.
+const BRIEF_MS = 250
 
 export type Log = (text: string, cause?: unknown) => void
 
@@ -94,17 +96,23 @@ export class Transport {
   attempt<Result>(request: Request, retry: Retry, poll?: Poll): Promise<Reply<Result>> {
     if (!request.lane) return this.#tryAddresses(request, retry, poll)
     const askedMs = now()
-    return this.#lanes[request.lane].run(() => {
-      // The wait for a connection counts against the timeout only while the broker is silent.
-      retry.postpone(Math.max((this.#silentSinceMs ?? now()) - askedMs, 0))
-      if (this.#silentSinceMs !== undefined && now() - askedMs > 1_000 && retry.isOverdue(now())) {
+    // The wait for a connection counts against the timeout only while the broker is silent.
+    const excusedMs = (): number => Math.max((this.#silentSinceMs ?? now()) - askedMs, 0)
+    const check = (extraMs = excusedMs()): number => {
+      const leftMs = retry.leftMs(now()) + extraMs
+      if (this.#silentSinceMs !== undefined && now() - askedMs > BRIEF_MS && leftMs < 0) {
         throw new PlimsollError(
           'CONNECTION_FAILED',
           `no response from ${this.#pools.map(({ url }) => url).join(' or ')} to earlier requests`,
         )
       }
+      return Math.max(leftMs / 2, 500)
+    }
+    return this.#lanes[request.lane].run(() => {
+      retry.postpone(excusedMs())
+      check(0)
       return this.#tryAddresses(request, retry, poll)
-    })
+    }, check)
   }
 
   async #tryAddresses<Result>(request: Request, retry: Retry, poll?: Poll): Promise<Reply<Result>> {

@@ -1,24 +1,47 @@
 // Limits how many tasks run at once.
 
 import { Fifo } from './fifo.js'
+import { after } from './time.js'
 
 export class Turns {
   #free: number
-  readonly #waiting = new Fifo<() => void>()
+  readonly #waiting = new Fifo<() => boolean>()
 
   constructor(limit: number) {
     this.#free = limit
   }
 
-  async run<Result>(task: () => Promise<Result>): Promise<Result> {
+  /** While the task waits, `check` says after how many milliseconds to call it again, or throws to give up. */
+  async run<Result>(task: () => Promise<Result>, check?: () => number): Promise<Result> {
     if (this.#free > 0) this.#free--
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    else await this.#wait(check)
     try {
       return await task()
     } finally {
-      const next = this.#waiting.shift()
-      if (next) next()
-      else this.#free++
+      let next = this.#waiting.shift()
+      while (next && !next()) next = this.#waiting.shift()
+      if (!next) this.#free++
     }
+  }
+
+  #wait(check?: () => number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      let timer: NodeJS.Timeout | undefined
+      let isWaiting = true
+      const look = (): void => {
+        try {
+          if (check) timer = after(check(), look)
+        } catch (error) {
+          isWaiting = false
+          reject(error as Error)
+        }
+      }
+      look()
+      this.#waiting.push(() => {
+        clearTimeout(timer)
+        resolve()
+        return isWaiting
+      })
+    })
   }
 }

@@ -24,6 +24,8 @@ Lane = Literal["publish", "settle", "other"]
 # The most connections for each kind of request, so that one kind never holds up another.
 LANES: dict[Lane, int] = {"publish": 16, "settle": 8, "other": 8}
 CONNECT_MAX_MS = 10_000
+# The last try is due at the timeout. It is still made after so short a wait for a connection.
+BRIEF_MS = 250
 # The broker writes this header with extra spaces, which an HTTP proxy does not keep.
 DIRECT = "plimsoll-direct:   yes"
 CERTIFICATE_ALERT = re.compile("ALERT_(.*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
@@ -96,12 +98,18 @@ class Transport:
         if not request.lane:
             return await self._try_addresses(request, retry, poll)
         asked_ms, lane, place = now_ms(), self._lanes[request.lane], Place()
+
+        def excused_ms() -> float:
+            """The wait for a connection counts against the timeout only while the broker is silent."""
+            return max((self._silent_since_ms or now_ms()) - asked_ms, 0)
+
+        def is_late(extra_ms: float = 0) -> bool:
+            return bool(self._silent_since_ms) and now_ms() - asked_ms > BRIEF_MS and retry.left_ms(now_ms()) + extra_ms < 0
+
         with lane.joined(place):
-            await lane.wait(place)
-            # The wait for a connection counts against the timeout only while the broker is silent.
-            silent_since_ms = self._silent_since_ms
-            retry.postpone(max((silent_since_ms or now_ms()) - asked_ms, 0))
-            if silent_since_ms and now_ms() - asked_ms > 1_000 and retry.is_overdue(now_ms()):
+            has_turn = await lane.wait(place, lambda: is_late(excused_ms()))
+            retry.postpone(excused_ms())
+            if not has_turn or is_late():
                 urls = " or ".join(pool.url.geturl() for pool in self._pools)
                 raise PlimsollError("CONNECTION_FAILED", f"no response from {urls} to earlier requests")
             return await self._try_addresses(request, retry, poll)

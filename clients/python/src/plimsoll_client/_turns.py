@@ -3,7 +3,7 @@
 There is no lock, which a signal handler could find taken, or an exception leave taken: each change of the list is atomic.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from ._process import now_ms
@@ -37,10 +37,12 @@ class Turns:
             if caller:
                 caller.places -= 1
 
-    async def wait(self, place: Place) -> None:
-        """Returns at its turn, or when it is dismissed."""
+    async def wait(self, place: Place, gives_up: Callable[[], bool] = lambda: False) -> bool:
+        """Returns True at its turn, or when it is dismissed, and False if it gives up before."""
         place.is_waiting = True
         while place.is_queued and place not in self.places[: self._limit]:
+            if gives_up():
+                return False
             # A thread may be held up for any time, for example by a signal handler that waits for this thread.
             now, first = now_ms(), self.places[: self._limit]
             late = [(one, one.caller, one.caller.due_ms) for one in first if one.caller and one.caller.due_ms + CHECK_MS < now]
@@ -50,6 +52,7 @@ class Turns:
                     if caller.due_ms == due_ms:
                         self.dismiss(one)
         place.is_waiting = False
+        return True
 
     def dismiss(self, place: Place) -> None:
         """It waits no longer, and nobody waits for it."""
