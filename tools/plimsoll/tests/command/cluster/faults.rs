@@ -192,8 +192,13 @@ fn new_nodes_with_one_command_line_found_one_cluster_and_no_copy_of_a_node_runs(
 #[ignore = "second tier"]
 fn a_404_writes_nothing() {
     let nodes = Nodes::three();
-    let commands =
-        |node| run("read {}/data cluster/meta --raw", &nodes.home(node)).exits(0).stdout.len();
+    // Without the flag, the last record would show only some seconds after it was written.
+    let commands = |node| {
+        run("read {}/data cluster/meta --raw --unconfirmed", &nodes.home(node))
+            .exits(0)
+            .stdout
+            .len()
+    };
     let terms = |node| {
         let view = nodes.view(node);
         let groups = view["shards"].as_array().unwrap().iter().chain([&view["meta"]]);
