@@ -63,7 +63,7 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
         /// The most such seeds for one mistake
-        #[arg(long, default_value_t = 40)]
+        #[arg(long, default_value_t = 200)]
         runs: u64,
         /// Searches at a time
         #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
