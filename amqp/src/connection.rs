@@ -161,6 +161,7 @@ pub(crate) async fn serve(
         failed: Default::default(),
         blocks: Default::default(),
         allowance: Default::default(),
+        owed: Default::default(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
     });
     lock(&link.queues.links).insert(link.number, Arc::downgrade(&link));

@@ -9,7 +9,7 @@ use crate::wire::{self, Id};
 use crate::{closes, lock};
 use plimsoll_broker_core::name::{BadName, QueueName};
 use plimsoll_broker_core::service::{AmqpConnection, Caller};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -54,6 +54,8 @@ pub(crate) struct Link {
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
     pub(crate) allowance: Mutex<Allowance>,
+    /// How many acks the client owes to each queue, on all channels.
+    pub(crate) owed: Mutex<BTreeMap<QueueName, u64>>,
     /// What is left of [`WAITING_MAX`].
     pub(crate) waiting: Arc<Semaphore>,
     /// Its exclusive queues. One that has expired may have left its name to another connection.
@@ -83,8 +85,10 @@ impl Link {
         3 * (u64::from(WAITING_MAX) - self.waiting.available_permits() as u64)
     }
 
-    pub(crate) fn has_stopped_reading(&self) -> bool {
-        self.waiting.available_permits() == 0
+    /// The queues whose acks may wait in the socket, because it is no longer read.
+    pub(crate) fn unread_acks(&self) -> Vec<QueueName> {
+        let has_stopped = self.waiting.available_permits() == 0;
+        lock(&self.owed).keys().take_while(|_| has_stopped).cloned().collect()
     }
 
     pub(crate) fn shown(&self) -> AmqpConnection {

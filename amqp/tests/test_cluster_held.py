@@ -14,6 +14,8 @@ class Held(Cluster):
     test_dead_letters_before_deletion = test_losses.Deletion.test_dead_letters_leave_before_their_queue_is_deleted
     test_a_cycle_of_full_queues = test_losses.Order.test_workers_that_feed_each_others_full_queues_go_on
     test_a_worker_of_a_full_queue = test_losses.Order.test_a_job_is_finished_only_when_its_successors_are_in_its_full_queue
+    test_a_worker_whose_acks_are_not_read = test_losses.Order.test_a_worker_of_a_full_queue_may_publish_more_than_is_read_before_its_ack
+    test_a_worker_of_a_queue_in_memory = test_losses.Order.test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share
 
     def stall(self, seconds):
         for node in self.nodes:

@@ -74,13 +74,13 @@ class Order(Case):
     def test_a_worker_of_a_full_queue_may_publish_more_than_is_read_before_its_ack(self):
         channel, worker = self.channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
-        channel.queue_declare("own", arguments=FULL | {"x-max-length": 12})
-        self.fill(channel, "own", 12)
-        for _ in [take(worker, "own") for _ in range(12)]:
-            worker.basic_publish("", "own", bytes(100_000))
-        worker.basic_ack(0, multiple=True)
-        until(lambda: self.queue("own")["totals"]["acked"] == 12)
-        self.assertEqual(len(drain(channel, "own")), 12)
+        for queue, publisher in [("same", worker), ("second", worker.connection.channel())]:
+            channel.queue_declare(queue, arguments=FULL | {"x-max-length": 12})
+            self.fill(channel, queue, 12)
+            for _ in [take(worker, queue) for _ in range(12)]:
+                publisher.basic_publish("", queue, bytes(100_000))
+            worker.basic_ack(0, multiple=True)
+            until(lambda of=queue: self.queue(of)["totals"]["acked"] == self.queue(of)["messages"]["ready"] == 12)
 
     def test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share(self):
         channel, body = self.channel(), bytes(250_000)
@@ -125,6 +125,16 @@ class Order(Case):
         self.addCleanup(self.broker.program.close)
         pump(self.forward("jobs", "next"), lambda: self.queue("done")["messages"]["ready"] == 20 and self.is_blocked())
         self.assertEqual(drain(channel, "done"), [b"%d" % nth for nth in range(20)])
+
+    def test_a_worker_feeds_its_own_full_queue_at_level_hard(self):
+        self.use_small_disk()
+        channel = self.channel("done")
+        channel.queue_declare("own", arguments=FULL)
+        self.fill(channel, "own", 1)
+        self.reach_level_hard()
+        worker = self.forward("own", "own")
+        self.addCleanup(self.broker.program.close)
+        pump(worker, lambda: self.queue("own")["totals"]["acked"] >= 20)
 
     def test_a_worker_may_publish_on_a_second_channel_at_level_hard(self):
         self.use_small_disk()

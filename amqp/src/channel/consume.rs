@@ -330,7 +330,7 @@ impl Channel {
         self.consumers
             .parting
             .iter()
-            .position(|(queue, _)| self.unacked.waiting_acks(false).all(|(of, _)| of != queue))
+            .position(|(queue, _)| self.unacked.waiting_acks(&[]).all(|(of, _)| of != queue))
     }
 
     pub(super) fn are_leaving(&self) -> bool {

@@ -151,7 +151,8 @@ impl Channel {
             let Some(line) = lines.all.get_mut(&queue) else { continue };
             let (link, pause) = (Arc::clone(&self.link), line.pause);
             if line.is_full {
-                let acks = self.unacked.waiting_acks(link.has_stopped_reading());
+                let unread = link.unread_acks();
+                let acks = self.unacked.waiting_acks(&unread);
                 let sources = BTreeSet::from_iter(acks.map(|(of, _)| of)).into_iter();
                 line.waiting = sources
                     .map(|of| link.queues.marks.set(of, Mark::WaitsFor(queue.clone())))
@@ -192,7 +193,8 @@ impl Channel {
         self.lines.under_way -= line.under_way;
         // Up to this one, publishes and acks would wait for each other at a full queue.
         let deadlocked = results.iter().any(Result::is_err).then(|| {
-            let acks = self.unacked.waiting_acks(line.is_full && self.link.has_stopped_reading());
+            let unread = if line.is_full { self.link.unread_acks() } else { Vec::new() };
+            let acks = self.unacked.waiting_acks(&unread);
             let making_room = acks.filter(|(of, _)| *of == queue || line.awaits.contains(of));
             making_room.map(|(_, after)| after).max().unwrap_or(0)
         });
@@ -222,7 +224,7 @@ impl Channel {
                 line.is_full = is_full;
                 line.pause = if becomes_move || exceeds_now {
                     Duration::ZERO
-                } else if is_full && self.unacked.deliveries().next().is_some() {
+                } else if is_full && !lock(&self.link.owed).is_empty() {
                     // A worker's ack usually follows at once.
                     (line.pause * 2).clamp(Duration::from_millis(1), *pause)
                 } else {

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Verb};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Dropped;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
@@ -78,12 +78,13 @@ impl Unacked {
             .map(|(tag, _)| *tag)
     }
 
-    /// The queue of each ack that waits for a publish, and the last publish before it. If the connection is not read, the ack of any
-    /// delivery may be waiting there.
-    pub(super) fn waiting_acks(&self, is_unread: bool) -> impl Iterator<Item = (&QueueName, u64)> {
-        let unread = self.by_tag.values().take_while(move |_| is_unread).filter(|of| !of.no_ack);
+    /// The queue of each ack that waits for a publish, and the last publish before it. An ack that is not yet read waits for all.
+    pub(super) fn waiting_acks<'a>(
+        &'a self,
+        unread: &'a [QueueName],
+    ) -> impl Iterator<Item = (&'a QueueName, u64)> {
         let deferred = self.deferred.iter().map(|(after, of, _)| (of.queue(), *after));
-        deferred.chain(unread.map(|of| (of.queue(), u64::MAX)))
+        deferred.chain(unread.iter().map(|of| (of, u64::MAX)))
     }
 
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
@@ -110,6 +111,9 @@ impl Channel {
         self.unacked.count += 1;
         self.unacked.allowance.hold(delivery.allowance);
         lock(&self.link.allowance).hold(delivery.allowance);
+        if !delivery.no_ack {
+            *lock(&self.link.owed).entry(delivery.queue().clone()).or_default() += 1;
+        }
         self.unacked.by_tag.insert(self.unacked.count, delivery);
         self.tick_later();
     }
@@ -202,11 +206,16 @@ impl Channel {
         }
     }
 
-    fn end_delivery(
-        &mut self,
-        Delivery { claim, consumer, allowance, .. }: Delivery,
-        outcome: Outcome,
-    ) {
+    fn end_delivery(&mut self, delivery: Delivery, outcome: Outcome) {
+        if !delivery.no_ack
+            && let Entry::Occupied(mut owed) = lock(&self.link.owed).entry(delivery.queue().clone())
+        {
+            *owed.get_mut() -= 1;
+            if *owed.get() == 0 {
+                owed.remove();
+            }
+        }
+        let Delivery { claim, consumer, allowance, .. } = delivery;
         let is_acked = outcome == Outcome::Ack;
         self.unacked.allowance.release(allowance, is_acked, 0);
         lock(&self.link.allowance).release(allowance, is_acked, self.link.unstored_bytes());
