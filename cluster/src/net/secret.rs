@@ -4,7 +4,7 @@
 use ring::hkdf::{HKDF_SHA256, Salt};
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -71,10 +71,7 @@ impl Secret {
             deprecated,
             reason = "ring has no post-quantum key exchange, but is small and quick to build"
         )]
-        let mut provider = rustls::crypto::ring::default_provider();
-        // It is as strong as the key that signs, and much cheaper than P-384, which would be first.
-        provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
-        let provider = Arc::new(provider);
+        let provider: Arc<CryptoProvider> = rustls::crypto::ring::default_provider().into();
         let key = provider.key_provider.load_private_key(key)?;
         let public = key.public_key().ok_or(Error::NoCertificatesPresented)?.to_vec();
         let own = Arc::new(CertifiedKey::new(vec![public.clone().into()], key));
