@@ -73,6 +73,7 @@ impl Handoff {
         lease_ms: u64,
         leased_ms: u64,
         tokens: Tokens,
+        deadline: Option<Box<Deadline>>,
     ) -> Self {
         Self(Some(InTransit {
             owner,
@@ -82,15 +83,8 @@ impl Handoff {
             lease_ms,
             leased_ms,
             tokens,
-            deadline: None,
+            deadline,
         }))
-    }
-
-    pub(in crate::owner) fn until(mut self, deadline: Option<Box<Deadline>>) -> Self {
-        if let Some(transit) = &mut self.0 {
-            transit.deadline = deadline;
-        }
-        self
     }
 
     /// Whether they may be given to their receiver now. In a cluster, deliveries that count in a throttle may only while this node

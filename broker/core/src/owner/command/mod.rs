@@ -83,6 +83,10 @@ pub(crate) enum Command {
     Consumers(QueueId, ReplyTo<Vec<Consumer>>),
 }
 
+fn no<T>(answer: ReplyTo<T>, fault: &Fault) {
+    let _ = answer.send(Err(fault.clone()));
+}
+
 impl Command {
     /// The queue, if this does more than to look at what is known of it.
     pub(super) const fn works_on(&self) -> Option<QueueId> {
@@ -117,9 +121,6 @@ impl Command {
 
     /// Answers that it was not done.
     pub(crate) fn refuse(self, fault: &Fault) {
-        fn no<T>(answer: ReplyTo<T>, fault: &Fault) {
-            let _ = answer.send(Err(fault.clone()));
-        }
         match self {
             Self::Publish(_, _, _, answer) => no(answer, fault),
             Self::KnowsKeys(.., answer) => no(answer, fault),
@@ -190,9 +191,9 @@ pub(crate) enum Deed {
 impl Deed {
     pub(super) fn refuse(self, fault: &Fault) {
         match self {
-            Self::Look(answer) => drop(answer.send(Err(fault.clone()))),
-            Self::RunNow(answer) => drop(answer.send(Err(fault.clone()))),
-            Self::Cancel(answer) => drop(answer.send(Err(fault.clone()))),
+            Self::Look(answer) => no(answer, fault),
+            Self::RunNow(answer) => no(answer, fault),
+            Self::Cancel(answer) => no(answer, fault),
         }
     }
 }

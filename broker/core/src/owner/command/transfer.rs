@@ -1,6 +1,6 @@
 //! The steps by which messages move from one queue to another.
 
-use super::ReplyTo;
+use super::{ReplyTo, no};
 use crate::api::{Band, Fault, NewMessage, PublishAnswer, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Place};
 use crate::name::QueueName;
@@ -55,9 +55,6 @@ pub(crate) enum Taken {
 
 impl Step {
     pub(in crate::owner) fn refuse(self, fault: &Fault) {
-        fn no<T>(answer: ReplyTo<T>, fault: &Fault) {
-            let _ = answer.send(Err(fault.clone()));
-        }
         match self {
             Self::Take(answer) => no(answer, fault),
             Self::Expect(_, answer) => no(answer, fault),

@@ -6,15 +6,14 @@
 use super::{Done, Sink};
 use crate::api::{Band, Cancelled, Fault, MessageState, MessageView, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
-use crate::message::{self, Life};
+use crate::message;
 use crate::owner::command::{Deed, ReplyTo};
 use crate::owner::deliver::{self, Deliveries, FollowUp};
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{
-    LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, read_places, wanted,
+    LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_places, wanted,
 };
 use crate::state::{Queue, Stays};
-use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 
@@ -182,9 +181,7 @@ fn cancel(
                 Stays::InTransfer => in_flight("it is moving to another queue"),
             };
             // What it says may not be durable yet.
-            shard.journal.when_durable(Box::new(move |durable| {
-                let _ = answer.send(durable.and(Err(fault)));
-            }));
+            shard.answer_when_durable(answer, Err(fault));
             return FollowUp::Nothing;
         }
     };
@@ -192,10 +189,7 @@ fn cancel(
     let was = stands.map_or(MessageState::Ready, |stands| stands.state);
     let next_seq = shard.next_seq(queue);
     let event = Event::Withdrawn { queue, next_seq, to: None, items: vec![item] };
-    let then = move |durable: Result<_, Fault>| {
-        let _ = answer.send(durable.map(|_| Cancelled { seq, was }));
-    };
-    shard.event(event, Some(Box::new(then)));
+    shard.event_with_answer(event, answer, Cancelled { seq, was });
     deliveries.forget_read(shard, queue, &[item]);
     shard.touch(queue);
     FollowUp::Dispatch(queue)
@@ -282,10 +276,5 @@ fn first_from(
 }
 
 fn message_at(log: &LaneLog, band: Band, offset: Offset) -> Result<Option<Loaded>, ReadError> {
-    let Some(record) = log.read_from(offset)?.next()? else { return Ok(None) };
-    let place = Place { band, offset: record.offset };
-    let payload = Bytes::from(record.payload);
-    let read = message::decode(&record.headers, payload, record.millis)
-        .and_then(|(_, message)| Ok((Life::of(&record.headers, &message)?, message)));
-    Ok(read.ok().map(|(life, message)| Loaded { place, message, life }))
+    Ok(log.read_from(offset)?.next()?.and_then(|record| message_of(band, record).ok()))
 }

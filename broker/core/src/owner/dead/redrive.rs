@@ -151,11 +151,8 @@ pub(super) fn depart(
     let ids = items.iter().map(|item| item.id).collect();
     deliveries.forget_read(shard, queue, &items);
     let next_seq = shard.next_seq(queue);
-    let then = move |durable: Result<_, Fault>| {
-        let _ = answer.send(durable.map(|_| ids));
-    };
     let event = Event::Withdrawn { queue, next_seq, to: Some((to, ends)), items };
-    shard.event(event, Some(Box::new(then)));
+    shard.event_with_answer(event, answer, ids);
     shard.touch(queue);
 }
 
@@ -201,14 +198,12 @@ fn movable(queue: QueueId, loaded: Loaded, departure: Departure, now: &Stamp) ->
     if departure.expires && loaded.is_over(now) {
         return None;
     }
-    let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
+    let item = loaded.item();
     let (seq, mut copy) = (loaded.message.seq, loaded.message.content);
     let letter = copy.dead_letter.take();
     let died_in = if departure.is_dead { None } else { Some(letter?.name) };
     // It starts anew: its key was for its first publisher, and its times are over.
     (copy.key, copy.ttl_ms, copy.delay_ms) = (None, None, 0);
     copy.moved_from = Some((queue, seq));
-    let id = DeliveryId { seq, place: loaded.place, attempt: 0 };
-    let item = DeliveredItem { id, bytes };
     Some(Movable { item, copy, died_in, in_flight: departure.is_in_flight })
 }

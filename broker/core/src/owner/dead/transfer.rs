@@ -72,9 +72,7 @@ impl DeadLetters {
             Step::Current(answer) => {
                 let transfer = shard.state.queue(queue).and_then(|state| state.transfer().cloned());
                 // After a crash it could be another.
-                shard.journal.when_durable(Box::new(move |durable| {
-                    let _ = answer.send(durable.map(|()| transfer));
-                }));
+                shard.answer_when_durable(answer, Ok(transfer));
             }
             Step::Movable(which, answer) => look_for_movable(shard, queue, which, answer),
             Step::Depart(to, ends, items, answer) => {
@@ -180,8 +178,7 @@ impl DeadLetters {
             return;
         }
         let Some(runtime) = shard.queues.get(&queue) else { return };
-        let stopped =
-            runtime.lanes.iter().find_map(|(band, lane)| Some((*band, lane.own()?.stopped()?)));
+        let stopped = runtime.own_logs().find_map(|(band, log)| Some((band, log.stopped()?)));
         // A log that has failed may hold more than it shows, until it is open again.
         let in_doubt = shard.unmoved.is_used() && !shard.journal.log().is_healthy();
         if runtime.ends().is_err() || in_doubt || stopped.is_some() {
@@ -210,10 +207,7 @@ impl DeadLetters {
 
 fn transferred(shard: &mut Shard<impl Sink>, event: Event, answer: ReplyTo<()>) {
     let queue = event.queue();
-    let then = move |durable: Result<_, Fault>| {
-        let _ = answer.send(durable.map(|_| ()));
-    };
-    shard.event(event, Some(Box::new(then)));
+    shard.event_with_answer(event, answer, ());
     shard.touch(queue);
 }
 

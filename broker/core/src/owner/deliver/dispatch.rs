@@ -170,7 +170,7 @@ impl Deliveries {
             let result = durable.map(|_| {
                 // From here on the guard answers for them, also if nobody is there to take it.
                 let hand_off =
-                    Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens).until(deadline);
+                    Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens, deadline);
                 Received { messages: delivered, why: None, ends_in: None, hand_off }
             });
             let _ = answer.send(result);

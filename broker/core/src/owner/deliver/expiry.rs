@@ -5,10 +5,9 @@ use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeadReason, Event, Place};
-use crate::message::{self, Life};
 use crate::owner::shard::{
-    Excerpts, LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
-    until_ms, wanted,
+    Excerpts, LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
+    read_places, until_ms, wanted,
 };
 use crate::state::NEVER;
 use plimsoll::Offset;
@@ -202,13 +201,11 @@ fn look_from(log: &LaneLog, first: Place, time: &Time, swept: &mut Swept) -> Res
             swept.alive.push((place, NEVER));
             return Ok(());
         }
-        let payload = bytes::Bytes::from(record.payload);
-        let read = message::decode(&record.headers, payload, record.millis)
-            .and_then(|(_, message)| Ok((Life::of(&record.headers, &message)?, message)));
+        let read = message_of(place.band, record);
         // What is no message does not expire: it is passed over, or dies, when it is to be delivered.
-        let until = read.as_ref().map_or(NEVER, |(life, _)| until_ms(life.as_ref(), time));
+        let until = read.as_ref().map_or(NEVER, |loaded| until_ms(loaded.life.as_ref(), time));
         match read {
-            Ok((_, message)) if until <= time.boot_ms() => {
+            Ok(Loaded { message, .. }) if until <= time.boot_ms() => {
                 let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
                 swept.over.push((message.seq, place, bytes));
             }

@@ -4,7 +4,7 @@ use super::lease::leased_until;
 use super::prefetch::adapts;
 use super::retry::given_back;
 use super::{Deliveries, FollowUp, Sink};
-use crate::api::{Fault, QueueId, Settled, Verb};
+use crate::api::{QueueId, Settled, Verb};
 use crate::event::{DeliveryId, End, Event, Note};
 use crate::owner::command::ReplyTo;
 use crate::owner::shard::Shard;
@@ -71,20 +71,14 @@ impl Deliveries {
         });
         let Some(last) = events.pop() else {
             // Nothing to write: but what the answers go by may not be durable yet.
-            let then = |durable: Result<(), Fault>| {
-                let _ = answer.send(durable.map(|()| results));
-            };
-            shard.journal.when_durable(Box::new(then));
+            shard.answer_when_durable(answer, Ok(results));
             return FollowUp::Nothing;
         };
         for event in events {
             shard.event(event, None);
         }
         // Durable in order: with the last one all are.
-        let then = Box::new(move |durable: Result<_, Fault>| {
-            let _ = answer.send(durable.map(|_| results));
-        });
-        shard.event(last, Some(then));
+        shard.event_with_answer(last, answer, results);
         leased_until(shard, queue, &renewed.0, renewed.1);
         shard.touch(queue);
         FollowUp::Dispatch(queue)

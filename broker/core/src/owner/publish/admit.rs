@@ -113,7 +113,7 @@ impl Publishes {
         };
         if owes {
             let queue = job.queue;
-            publishing.owe(job);
+            publishing.owed.push(job);
             return self.await_room(shard, deliveries, queue);
         }
         if let Some(fault) = job.stop.take() {
@@ -139,17 +139,17 @@ impl Publishes {
         while shard.mode == Mode::Running {
             let Some(publishing) = self.queues.get_mut(&queue) else { return };
             // The first one waits again.
-            if std::mem::replace(&mut before, publishing.waiting()) <= before {
+            if std::mem::replace(&mut before, publishing.waiting.len()) <= before {
                 return;
             }
-            let Some(band) = publishing.waits_for() else { return };
+            let Some(band) = publishing.waiting.front().map(|job| job.band) else { return };
             let lane = shard.lane(queue, band);
             let stands =
                 lane.is_some_and(|lane| lane.busy || matches!(lane.log, LaneState::Opening));
             if stands || deliveries.is_sweeping(queue) {
                 return;
             }
-            let Some(job) = publishing.next_waiting() else { return };
+            let Some(job) = publishing.waiting.pop_front() else { return };
             self.advance(shard, deliveries, job);
         }
     }
@@ -226,7 +226,7 @@ impl Publishes {
     /// Lets a publish wait before all others of its queue.
     pub(super) fn wait_first(&mut self, job: Job) {
         if let Some(publishing) = self.queues.get_mut(&job.queue) {
-            publishing.wait(job);
+            publishing.waiting.push_front(job);
         }
     }
 
@@ -494,7 +494,7 @@ fn log_for(
             None => Some(Ok(log.own.clone())),
         },
         Some(Lane { log: LaneState::Opening, .. }) => None,
-        None if runtime.unreadable.as_ref().is_some_and(|(_, until)| *until == Duration::MAX) => {
+        None if runtime.is_refused() => {
             let why = runtime.unreadable.as_ref().map_or("", |(why, _)| why.as_str());
             Some(Err(runtime.refusal(why)))
         }

@@ -232,23 +232,15 @@ impl Chunk {
 
     /// Its first messages, as many as are over; those that wait for their time after all others.
     pub(super) fn first(&self, mut over: Amount) -> Vec<DeliveredItem> {
-        let of = |part: &Part| {
-            let (band, first) = (part.band, part.first);
-            let place = move |at: usize| Place { band, offset: first.plus(at as u64) };
-            part.picks
-                .iter()
-                .enumerate()
-                .map(move |(at, pick)| (place(at), pick.seq, pick.index))
-                .collect::<Vec<_>>()
-        };
-        let mut all: Vec<_> = self.parts.iter().flat_map(of).collect();
+        let mut all: Vec<_> =
+            self.parts.iter().flat_map(|part| part.placed(&self.job.messages)).collect();
         all.sort_unstable_by_key(|(place, seq, _)| (place.band.turn() == Turn::Due, *seq));
         let mut items = Vec::new();
-        for (place, seq, index) in all {
+        for (place, seq, message) in all {
             if over.is_nothing() {
                 break;
             }
-            let size = self.job.messages[index].size();
+            let size = message.size();
             over = over.less(Amount { messages: 1, bytes: size });
             let id = DeliveryId { seq, place, attempt: 0 };
             items.push(DeliveredItem { id, bytes: u32::try_from(size).unwrap_or(u32::MAX) });

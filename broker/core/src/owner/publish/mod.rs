@@ -93,10 +93,10 @@ impl Publishes {
         for job in self.key_waiters.take_all(Some(queue)) {
             job.refuse(&fault);
         }
-        let Some(rest) = self.queues.remove(&queue).map(Publishing::into_rest) else { return };
+        let Some(rest) = self.queues.remove(&queue) else { return };
         self.count_landed(shard, deliveries, rest.landed);
-        rest.back
-            .into_iter()
+        rest.flights
+            .into_back()
             .for_each(|(results, chunk)| self.settled(shard, deliveries, results, chunk));
         rest.owed.into_iter().for_each(|job| self.go_on(shard, deliveries, job));
         deliveries.refuse_receivers(queue, &fault);
@@ -170,7 +170,7 @@ impl Publishes {
     /// Refuses the publishes that wait for a log of a queue.
     pub(super) fn refuse_waiting(&mut self, queue: QueueId, fault: &Fault) {
         if let Some(publishing) = self.queues.get_mut(&queue) {
-            publishing.take_waiting().into_iter().for_each(|job| job.refuse(fault));
+            std::mem::take(&mut publishing.waiting).into_iter().for_each(|job| job.refuse(fault));
         }
     }
 
@@ -182,8 +182,10 @@ impl Publishes {
         }
         for (queue, publishing) in &mut self.queues {
             deliveries.refuse_receivers(*queue, fault);
-            publishing.take_owed().into_iter().for_each(|job| job.owe().refuse(fault));
-            publishing.take_waiting().into_iter().for_each(|job| job.refuse(fault));
+            std::mem::take(&mut publishing.owed)
+                .into_iter()
+                .for_each(|job| job.owe().refuse(fault));
+            std::mem::take(&mut publishing.waiting).into_iter().for_each(|job| job.refuse(fault));
         }
     }
 

@@ -6,12 +6,11 @@
 
 use super::capacity::Capacity;
 use super::job::{Chunk, Job};
-use super::publishing::Publishing;
 use super::{Done, Publishes, Sink};
 use crate::api::{Band, Fault, QueueId, Turn};
-use crate::event::{DeadReason, DeliveredItem, DeliveryId, Event};
+use crate::event::{DeadReason, DeliveredItem, Event};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Amount, Mode, Runtime, Shard};
+use crate::owner::shard::{Amount, Loaded, Mode, Runtime, Shard};
 use std::collections::VecDeque;
 
 /// The most messages that one event drops.
@@ -59,7 +58,7 @@ impl Publishes {
         let drops = shard.queues.get(&queue).is_some_and(Runtime::drops);
         let publishing = self.queues.get_mut(&queue).filter(|_| shard.mode == Mode::Running);
         match publishing.filter(|of| drops || of.has_landed()) {
-            Some(publishing) => publishing.land(chunk),
+            Some(publishing) => publishing.landed.push_back(chunk),
             None => {
                 self.count_landed(shard, deliveries, [chunk]);
                 // Receivers get the messages of one commit together.
@@ -103,7 +102,7 @@ impl Publishes {
         deliveries: &mut Deliveries,
     ) {
         for queue in shard.queues.keys().copied().collect::<Vec<_>>() {
-            let landed = self.queues.get_mut(&queue).map(Publishing::take_landed);
+            let landed = self.queues.get_mut(&queue).map(|of| std::mem::take(&mut of.landed));
             self.count_landed(shard, deliveries, landed.unwrap_or_default());
         }
     }
@@ -132,7 +131,7 @@ impl Publishes {
             if !runtime.drops() && !publishing.has_landed() && !owes {
                 return true;
             }
-            let first = publishing.first_landed().filter(|_| !owes);
+            let first = publishing.landed.front().filter(|_| !owes);
             let coming = first.map_or(Amount::default(), Chunk::amount);
             let Some(capacity) = self.capacity(shard, queue) else { return true };
             // What was delivered since it was let in cannot give way: to drop all else, and it too, would help nobody. It is
@@ -161,12 +160,12 @@ impl Publishes {
             }
             let Some(publishing) = self.queues.get_mut(&queue) else { return true };
             if owes {
-                for job in publishing.take_owed() {
+                for job in std::mem::take(&mut publishing.owed) {
                     self.confirm(shard, deliveries, queue, job);
                 }
                 continue;
             }
-            let Some(chunk) = publishing.next_landed() else { return true };
+            let Some(chunk) = publishing.landed.pop_front() else { return true };
             // All others are in flight by now: the first of the new ones are the oldest that can go.
             let own = if ready == 0 { chunk.first(over) } else { Vec::new() };
             let job = self.stored(shard, deliveries, chunk);
@@ -277,11 +276,7 @@ fn oldest_known(shard: &mut Shard<impl Sink>, queue: QueueId) -> Vec<Oldest> {
         let in_order = band.turn() == Turn::Arrival && (is_mixed || last.is_none());
         if let Some(lane) = runtime.lanes.get_mut(&band).filter(|_| in_order) {
             lane.ahead.skip_to(range.cursor());
-            let fresh = lane.ahead.messages.iter().map(|loaded| {
-                let id = DeliveryId { seq: loaded.message.seq, place: loaded.place, attempt: 0 };
-                let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
-                DeliveredItem { id, bytes }
-            });
+            let fresh = lane.ahead.messages.iter().map(Loaded::item);
             let fresh = fresh.filter(|item| !is_mixed || !state.was_taken(item.id.place));
             known.extend(fresh.take_while(|item| item.id.place.offset < range.end()));
             more &= lane.ahead.next.is_none_or(|next| next < range.end());

@@ -56,7 +56,7 @@ impl Publishes {
         let queue = chunk.queue();
         self.note_departure(shard, &chunk);
         let Some(publishing) = self.queues.get_mut(&queue) else { return };
-        let number = publishing.depart(&chunk);
+        let number = publishing.flights.begin(chunk.parts.iter().map(|part| part.band));
         let waits = appends.iter().any(|append| matches!(append, Append::Waits(..)));
         let mut at = shard.journal.next();
         let events = (waits && chunk.is_shared).then(|| shard.journal.log().clone());
@@ -116,11 +116,11 @@ impl Publishes {
                 let Some(publishing) = self.queues.get_mut(&queue) else {
                     return self.settled(shard, deliveries, results, chunk);
                 };
-                publishing.arrive(number, results, chunk);
+                publishing.flights.end(number, (results, chunk));
                 // The next may have waited for this, to take the other way.
-                let is_awaited = publishing.in_flight() == 0 && publishing.waiting() > 0;
+                let is_awaited = publishing.in_flight() == 0 && !publishing.waiting.is_empty();
                 while let Some((results, chunk)) =
-                    self.queues.get_mut(&queue).and_then(|of| of.next_arrived())
+                    self.queues.get_mut(&queue).and_then(|of| of.flights.take())
                 {
                     self.settled(shard, deliveries, results, chunk);
                 }

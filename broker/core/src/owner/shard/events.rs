@@ -79,6 +79,16 @@ impl<D: Sink> Shard<D> {
         self.journal.when_durable(Box::new(|durable| drop(answer.send(durable.and(result)))));
     }
 
+    /// Writes an event as [`Self::event`] does, and answers with `value` when it is durable.
+    pub(crate) fn event_with_answer<T: Send + 'static>(
+        &mut self,
+        event: Event,
+        answer: ReplyTo<T>,
+        value: T,
+    ) {
+        self.event(event, Some(Box::new(|durable| drop(answer.send(durable.map(|_| value))))));
+    }
+
     /// Writes what events are staged, unless there was no space a moment ago.
     pub(crate) fn drive_journal(&mut self) {
         let waits = self.trouble.retry_at.is_some_and(|at| self.time.elapsed() < at);

@@ -40,14 +40,7 @@ pub(crate) struct Pending {
     is_copy: bool,
 }
 
-impl fmt::Debug for Pending {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pending").field("index", &self.index).finish_non_exhaustive()
-    }
-}
-
 /// What became of a batch of entries.
-#[derive(Debug)]
 pub(crate) enum JournalDone {
     /// An append that had to wait is staged, or not.
     Staged(Result<Ticket, AppendError>, Vec<Pending>),
@@ -89,12 +82,6 @@ pub(crate) struct Journal {
     waits: Option<Arc<str>>,
     /// Answers that wait until so many entries are durable.
     answers: VecDeque<(u64, WhenDurable)>,
-}
-
-impl fmt::Debug for Journal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Journal").field("log", &self.log.name()).finish_non_exhaustive()
-    }
 }
 
 pub(crate) fn not_written(why: &dyn fmt::Display) -> Fault {
@@ -279,9 +266,9 @@ impl Journal {
                         }
                     }
                 }
-                while self.answers.front().is_some_and(|(at, _)| *at <= self.durable) {
-                    let answer = self.answers.pop_front();
-                    answer.into_iter().for_each(|(_, then)| then(Ok(())));
+                while let Some((_, then)) = self.answers.pop_front_if(|(at, _)| *at <= self.durable)
+                {
+                    then(Ok(()));
                 }
                 After::Nothing
             }

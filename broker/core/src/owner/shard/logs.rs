@@ -61,25 +61,20 @@ pub(crate) fn append_fault(error: AppendError) -> Fault {
         AppendError::Limited(limited) => limited.into(),
         // The engine holds the device at hard from now on.
         AppendError::Disk(error) if error.is_no_space() => no_space(&error.to_string()),
-        AppendError::Memory(bytes) => Fault::Limited(Limited::new(
-            LimitReason::Memory,
-            WriteClass::Publish,
-            plimsoll::Level::Hard,
-            Duration::from_secs(1),
-            format!("there is no memory for {bytes} bytes"),
-        )),
+        AppendError::Memory(bytes) => {
+            lacking(LimitReason::Memory, &format!("there is no memory for {bytes} bytes"))
+        }
         error => Fault::Unavailable(error.to_string().into()),
     }
 }
 
 pub(crate) fn no_space(why: &str) -> Fault {
-    Fault::Limited(Limited::new(
-        LimitReason::Disk,
-        WriteClass::Publish,
-        plimsoll::Level::Hard,
-        Duration::from_secs(1),
-        why,
-    ))
+    lacking(LimitReason::Disk, why)
+}
+
+fn lacking(reason: LimitReason, why: &str) -> Fault {
+    let wait = Duration::from_secs(1);
+    Fault::Limited(Limited::new(reason, WriteClass::Publish, plimsoll::Level::Hard, wait, why))
 }
 
 /// All bytes that were ever published to a band and confirmed.

@@ -6,7 +6,7 @@ use crate::api::{
     Band, Fault, NewMessage, Overflow, QueueId, QueueTotals, RESTORING, Seq, StoredMessage,
 };
 use crate::catalogue::QueueEntry;
-use crate::event::{Place, Stamp};
+use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::logs::Log;
 use crate::message::Life;
 use crate::owner::command::{Ends, Pin};
@@ -51,6 +51,12 @@ impl Loaded {
 
     pub(crate) fn bytes(&self) -> usize {
         usize::try_from(self.message.content.size()).unwrap_or(usize::MAX)
+    }
+
+    /// Its item for an event other than a delivery: with attempt 0.
+    pub(crate) fn item(&self) -> DeliveredItem {
+        let id = DeliveryId { seq: self.message.seq, place: self.place, attempt: 0 };
+        DeliveredItem { id, bytes: u32::try_from(self.bytes()).unwrap_or(u32::MAX) }
     }
 }
 

@@ -101,14 +101,11 @@ impl<D: Sink> Shard<D> {
 }
 
 /// A record as a message.
-pub(crate) fn message_of(
-    band: Band,
-    record: Record,
-) -> Result<Loaded, (Place, message::BadMessage)> {
+pub(crate) fn message_of(band: Band, record: Record) -> Result<Loaded, message::BadMessage> {
     let place = Place { band, offset: record.offset };
-    let (_, message) = message::decode(&record.headers, Bytes::from(record.payload), record.millis)
-        .map_err(|error| (place, error))?;
-    let life = Life::of(&record.headers, &message).map_err(|error| (place, error))?;
+    let (_, message) =
+        message::decode(&record.headers, Bytes::from(record.payload), record.millis)?;
+    let life = Life::of(&record.headers, &message)?;
     Ok(Loaded { place, message, life })
 }
 
@@ -134,15 +131,16 @@ pub(crate) fn read_range(
         next = reader.position();
         while done.found.len() < most && bytes < AHEAD_BYTES {
             let Some(record) = reader.next()? else { break };
-            next = record.offset.plus(1);
+            let offset = record.offset;
+            next = offset.plus(1);
             match message_of(band, record) {
                 Ok(loaded) => {
                     bytes += loaded.bytes();
                     done.found.push(loaded);
                 }
-                Err((_, message::BadMessage::Stub)) => {}
-                Err((place, error)) => {
-                    tracing::error!(log = %log.name(), offset = place.offset.0, %error, "a record is not a message; skipped");
+                Err(message::BadMessage::Stub) => {}
+                Err(error) => {
+                    tracing::error!(log = %log.name(), offset = offset.0, %error, "a record is not a message; skipped");
                 }
             }
         }
@@ -166,9 +164,9 @@ pub(crate) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
     let mut last: Option<(Band, LaneReader<'_>)> = None;
     for &one in &places {
         let Wanted { place, relocated, .. } = one;
-        let at = relocated.unwrap_or(place.offset);
+        let at = place.offset;
         let record = match (relocated, sources.log(place.band)) {
-            (Some(_), _) => sources.side.read_from(at).and_then(|mut reader| reader.next()),
+            (Some(copy), _) => sources.read_relocated(place, copy),
             (None, Some(log)) => {
                 let there =
                     last.take().filter(|(band, of)| *band == place.band && of.position() == at);
@@ -183,16 +181,10 @@ pub(crate) fn read_places(sources: &Sources, places: Vec<Wanted>) -> ReadDone {
             (None, None) => continue,
         };
         match record {
-            Ok(Some(record)) if record.offset == at => {
-                let record = match relocated {
-                    Some(_) => unwrap_relocated(sources.queue, place, record),
-                    None => Some(record),
-                };
-                match record.map(|record| message_of(place.band, record)) {
-                    Some(Ok(loaded)) => found.push(loaded),
-                    Some(Err(_)) | None => lost.push(one),
-                }
-            }
+            Ok(Some(record)) if record.offset == at => match message_of(place.band, record) {
+                Ok(loaded) => found.push(loaded),
+                Err(_) => lost.push(one),
+            },
             Ok(_)
             | Err(ReadError::Gone { .. } | ReadError::Damaged(_) | ReadError::Beyond { .. }) => {
                 lost.push(one);

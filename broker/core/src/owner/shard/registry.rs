@@ -174,7 +174,9 @@ impl Listed {
     }
 
     /// A script that stays the same keeps its failures.
-    fn set_script(&self, pool: &Arc<Pool>, settings: &QueueSettings) {
+    fn configure(&self, pool: &Arc<Pool>, settings: &QueueSettings) {
+        self.letters.set(settings);
+        self.webhook().0 = settings.webhook.clone().map(Arc::from);
         let mut script = hold(&self.script);
         if script.as_deref().map(QueueScript::source) != settings.on_enqueue.as_deref() {
             let new = |source| Arc::new(QueueScript::new(Arc::clone(pool), source));
@@ -242,15 +244,11 @@ impl Registry {
         let mut queues = self.write();
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
             listed.revision.store(meta.revision, Ordering::Relaxed);
-            listed.letters.set(&meta.settings);
-            listed.webhook().0 = meta.settings.webhook.clone().map(Arc::from);
-            listed.set_script(&self.scripts, &meta.settings);
+            listed.configure(&self.scripts, &meta.settings);
             return;
         }
         let listed = Listed::new(meta.id, owner, meta.revision);
-        listed.letters.set(&meta.settings);
-        listed.webhook().0 = meta.settings.webhook.clone().map(Arc::from);
-        listed.set_script(&self.scripts, &meta.settings);
+        listed.configure(&self.scripts, &meta.settings);
         queues.insert(&meta.name, listed);
     }
 
@@ -379,14 +377,14 @@ impl Registry {
     /// An owner tells that a queue refuses publishes, by which limit and since when; or that it has room again.
     pub(crate) fn report_full(&self, id: QueueId, full: Option<(u64, &'static str, u64)>) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            *listed.full.lock().unwrap_or_else(PoisonError::into_inner) = full;
+            *hold(&listed.full) = full;
         }
     }
 
     pub(crate) fn full(&self) -> Vec<FullQueue> {
         let queues = self.read();
         let full = queues.by_name.iter().filter_map(|(name, listed)| {
-            let full = *listed.full.lock().unwrap_or_else(PoisonError::into_inner);
+            let full = *hold(&listed.full);
             let (since_ms, limit, max) = full?;
             Some(FullQueue { name: name.clone(), since_ms, limit, max })
         });

@@ -8,7 +8,7 @@ mod manage;
 mod round;
 
 use super::command::ReplyTo;
-use super::publish;
+use super::publish::Sink;
 use super::shard::Shard;
 use crate::api::{Fault, QueueId, Seq, Waits};
 use crate::audit::counted;
@@ -21,11 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) use round::Done;
-
-/// The loop's completion type, as this part needs it.
-pub(super) trait Sink: publish::Sink {}
-
-impl<D: publish::Sink> Sink for D {}
 
 /// A run on request.
 type Asked = (QueueName, ReplyTo<Option<Seq>>);
