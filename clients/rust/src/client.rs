@@ -5,8 +5,8 @@ use crate::gather::Gather;
 use crate::message::{Line, PAYLOAD_MAX};
 use crate::queue::{Audit, Queue, QueueSummary, behind};
 use crate::receive::Receipt;
-use crate::transport::{Ask, Lane, Reply, TlsFiles, Transport, Wire, bases, segment};
-use http::{HeaderValue, Method};
+use crate::transport::{Ask, Reply, TlsFiles, Transport, Wire, bases, segment};
+use http::HeaderValue;
 use std::fmt::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -213,8 +213,7 @@ impl Client {
         let mut after = String::new();
         loop {
             let path = format!("/api/v1/queue?limit=1000{after}");
-            let reply = self.ask(Ask::new(Lane::Other, Method::GET, path, "")).await?;
-            let page: crate::queue::Page = reply.read()?;
+            let page: crate::queue::Page = self.get(&path).await?.read()?;
             queues.extend(page.queues);
             match page.next {
                 Some(next) => after = format!("&after={}", segment(&next)),
@@ -229,7 +228,7 @@ impl Client {
     /// The broker does not answer, or has no audit log.
     pub async fn audit(&self, after: Option<u64>, limit: usize) -> Result<Audit, Error> {
         let path = format!("/api/v1/audit?limit={limit}{}", behind(after));
-        self.ask(Ask::new(Lane::Other, Method::GET, path, "")).await?.read()
+        self.get(&path).await?.read()
     }
 
     pub(crate) async fn ask(&self, ask: Ask) -> Result<Reply, Error> {

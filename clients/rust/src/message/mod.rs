@@ -207,7 +207,7 @@ impl<T: Into<Bytes>> From<T> for Message {
     }
 }
 
-/// Whole milliseconds, rounded up.
+/// Whole milliseconds, rounded up. Rounding down would make a window or a hold looser than it was asked for.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -9,33 +9,44 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
 /// A message that the broker holds. As JSON it is written as the broker writes it, without what is not set.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "Raw")]
 #[non_exhaustive]
 pub struct Stored {
     /// Its number in its queue.
+    #[serde(serialize_with = "as_text")]
     pub id: u64,
     /// Its payload.
+    #[serde(flatten, serialize_with = "as_payload")]
     pub payload: Bytes,
     /// Its media type, as it was published.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// As it was published.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub correlation_id: Option<String>,
     /// As they were published, in their order.
+    #[serde(serialize_with = "as_pairs")]
     pub headers: Vec<(String, String)>,
     /// When it was published, Unix milliseconds.
     pub published_ms: u64,
     /// 0 to 9, where one was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Messages with different keys take turns.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub fairness_key: Option<String>,
     /// When its time to live ends, Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
     /// Where it comes from, if another queue gave it up.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<Origin>,
     /// What an `on_enqueue` script computed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
     /// Whether the script failed on it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unclassified: bool,
 }
 
@@ -48,50 +59,12 @@ impl Stored {
     }
 }
 
-impl Serialize for Stored {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Written<'a> {
-            #[serde(serialize_with = "as_text")]
-            id: &'a u64,
-            #[serde(flatten)]
-            payload: Payload<'a>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            content_type: &'a Option<String>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            correlation_id: &'a Option<String>,
-            headers: Pairs<'a>,
-            published_ms: u64,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            priority: Option<u8>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            fairness_key: &'a Option<String>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            expires_ms: Option<u64>,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            dead_letter: &'a Option<Origin>,
-            #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-            attributes: &'a BTreeMap<String, String>,
-            #[serde(skip_serializing_if = "std::ops::Not::not")]
-            unclassified: bool,
-        }
-        let Self { id, payload, content_type, correlation_id, headers, published_ms, .. } = self;
-        Written {
-            id,
-            payload: Payload::new(payload),
-            content_type,
-            correlation_id,
-            headers: Pairs(headers),
-            published_ms: *published_ms,
-            priority: self.priority,
-            fairness_key: &self.fairness_key,
-            expires_ms: self.expires_ms,
-            dead_letter: &self.dead_letter,
-            attributes: &self.attributes,
-            unclassified: self.unclassified,
-        }
-        .serialize(to)
-    }
+fn as_payload<S: Serializer>(payload: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    Payload::new(payload).serialize(to)
+}
+
+fn as_pairs<S: Serializer>(headers: &[(String, String)], to: S) -> Result<S::Ok, S::Error> {
+    Pairs(headers).serialize(to)
 }
 
 /// Where a dead letter comes from.

@@ -124,9 +124,7 @@ impl Queue {
 
     /// The settings as the broker has them, including those that are newer than this client.
     async fn settings(&self) -> Result<Map<String, Value>, Error> {
-        let path = queue_path(&self.name)?;
-        let reply = self.client.ask(Ask::new(Lane::Other, Method::GET, path, "")).await?;
-        all_settings(&reply)
+        all_settings(&self.ask(Method::GET, "", None).await?)
     }
 }
 

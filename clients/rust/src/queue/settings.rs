@@ -134,12 +134,9 @@ pub(super) trait Settings: Serialize + Default {
     /// The settings that differ from the defaults. A broker refuses settings that it does not know, so an older broker takes
     /// these as long as they do not use anything newer.
     fn asked(&self) -> serde_json::Result<serde_json::Value> {
-        let (mut asked, defaults) =
-            (serde_json::to_value(self)?, serde_json::to_value(Self::default())?);
-        if let Some(fields) = asked.as_object_mut() {
-            fields.retain(|name, value| defaults.get(name) != Some(value));
-        }
-        Ok(asked)
+        let (mut asked, defaults) = (fields(self)?, fields(&Self::default())?);
+        asked.retain(|name, value| defaults.get(name) != Some(value));
+        Ok(asked.into())
     }
 
     /// The settings that differ from those that the queue has now. A setting that its broker does not know counts as the

@@ -5,7 +5,6 @@ use super::keeper::{Held, Keeper};
 use super::settle::{Settled, ack, settle};
 use crate::error::Error;
 use crate::message::{Raw, Stored, millis};
-use crate::throttle::millis_up;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 use std::ops::Deref;
@@ -170,7 +169,7 @@ impl Nack {
     #[must_use = "nothing is said before it is awaited"]
     pub fn hold(mut self, time: Duration) -> Self {
         // The time comes from a third party, and must not make the nack fail.
-        self.body["hold_ms"] = millis_up(time).clamp(1, 86_400_000).into();
+        self.body["hold_ms"] = millis(time).clamp(1, 86_400_000).into();
         self
     }
 

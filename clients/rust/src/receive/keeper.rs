@@ -1,12 +1,10 @@
 //! Extends the leases of deliveries for as long as they are held.
 
-use super::settle::RECEIPTS_MAX;
+use super::settle::{RECEIPTS_MAX, request};
 use crate::error::Error;
 use crate::lock;
 use crate::message::millis;
 use crate::queue::Queue;
-use crate::transport::{Ask, Lane, queue_path};
-use http::Method;
 use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -162,9 +160,8 @@ async fn keep(queue: Queue, leases: Arc<Leases>) {
 }
 
 async fn extend(queue: &Queue, receipts: &[String], length: Duration) -> Result<(), Error> {
-    let path = queue_path(queue.name())? + "/extend";
     let body = json!({ "receipts": receipts, "lease_ms": millis(length) });
-    let ask = Ask::new(Lane::Settle, Method::POST, path, body.to_string());
+    let ask = request(queue.name(), "extend", &body)?;
     // A connection that hangs must leave time for another try.
     let reply = queue.client.ask_within(ask, length / 4).await?;
     if reply.status == 200 { Ok(()) } else { Err(reply.error()) }

@@ -111,7 +111,7 @@ impl Item for Receipt {
     }
 }
 
-fn request(queue: &str, verb: &str, body: &Value) -> Result<Ask, Error> {
+pub(super) fn request(queue: &str, verb: &str, body: &Value) -> Result<Ask, Error> {
     let path = format!("{}/{verb}", queue_path(queue)?);
     Ok(Ask::new(Lane::Settle, Method::POST, path, body.to_string()))
 }

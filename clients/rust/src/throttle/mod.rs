@@ -6,6 +6,7 @@ mod stats;
 pub(crate) use session::Session;
 pub use stats::{ActiveThrottle, Bucket, Counted, ThrottleStats, TopBuckets};
 
+use crate::message::millis;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ impl Throttle {
     /// four limits.
     #[must_use]
     pub fn limit(mut self, count: u64, per: Duration) -> Self {
-        self.limits.push(Limit { count, per_ms: millis_up(per) });
+        self.limits.push(Limit { count, per_ms: millis(per) });
         self
     }
 
@@ -71,11 +72,6 @@ impl Throttle {
         self.when_key_missing = policy;
         self
     }
-}
-
-/// Rounding down would make a window or a hold looser than it was asked for.
-pub(crate) fn millis_up(time: Duration) -> u64 {
-    time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }
 
 /// At most `count` deliveries in any window of `per_ms`.

@@ -1,8 +1,9 @@
 //! The state of throttles and their buckets, and holds by hand.
 
-use super::{Limit, Throttle, millis_up};
+use super::{Limit, Throttle};
 use crate::client::Client;
 use crate::error::Error;
+use crate::message::millis;
 use crate::transport::{Ask, Lane, check_name, segment};
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -133,7 +134,7 @@ impl Client {
         key: impl IntoIterator<Item = &'a str>,
         time: Duration,
     ) -> Result<Bucket, Error> {
-        let body = json!({ "key": Vec::from_iter(key), "for_ms": millis_up(time) }).to_string();
+        let body = json!({ "key": Vec::from_iter(key), "for_ms": millis(time) }).to_string();
         self.ask(Ask::new(Lane::Other, Method::POST, path(name)? + "/hold", body)).await?.read()
     }
 }
