@@ -1,10 +1,10 @@
-//! Futures and tasks whose types are erased, so that their code is compiled once.
+//! Futures and tasks whose types are erased, so that their code is compiled once, and how tasks take a lock.
 
 use futures_util::future::BoxFuture;
 use std::any::Any;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::task::{JoinError, JoinHandle};
 
@@ -32,6 +32,11 @@ pub(crate) fn spawn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
     tokio::spawn(boxed(work))
+}
+
+/// Takes a lock, even if its last holder has panicked.
+pub(crate) fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 type Erased = Box<dyn Any + Send>;

@@ -1,6 +1,7 @@
 //! The certificate of a listener, which can be replaced while connections go on. Its owner reads the files.
 
 use crate::api::AttentionItem;
+use crate::task::lock;
 use plimsoll::clock::{Clock, SystemClock};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -9,7 +10,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio_rustls::{TlsAcceptor, rustls};
 
@@ -245,31 +246,27 @@ impl Certificate {
         Ok(Arc::new(Self { name, state: state.into() }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Loaded> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes what the files hold now, or why they cannot be read. After one that clients would refuse the old one stays, and attention
     /// says so.
     pub fn replace(&self, read: Result<Pem, String>) {
-        if read.as_ref().is_ok_and(|pem| *pem == self.lock().pem) {
-            self.lock().refused = None;
+        if read.as_ref().is_ok_and(|pem| *pem == lock(&self.state).pem) {
+            lock(&self.state).refused = None;
             return;
         }
         let now_ms = SystemClock.unix_millis();
-        let checked = |new: Loaded| match new.objection(&self.lock(), now_ms) {
+        let checked = |new: Loaded| match new.objection(&lock(&self.state), now_ms) {
             Some(why) => Err(why.to_owned()),
             None => Ok(new),
         };
         let why = match read.and_then(load).and_then(checked) {
             Ok(new) => {
-                *self.lock() = new;
+                *lock(&self.state) = new;
                 tracing::info!(cert = self.name, "a new certificate is in use");
                 return;
             }
             Err(why) => why,
         };
-        let refused = &mut self.lock().refused;
+        let refused = &mut lock(&self.state).refused;
         if refused.as_ref().is_none_or(|(_, before)| *before != why) {
             tracing::warn!(cert = self.name, why, "the new certificate is not used");
             *refused = Some((now_ms, why));
@@ -282,17 +279,17 @@ impl Certificate {
     }
 
     pub(crate) fn expires_ms(&self) -> u64 {
-        self.lock().expires_ms
+        lock(&self.state).expires_ms
     }
 
     /// Does the handshakes of a listener.
     pub fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.lock().config).into()
+        Arc::clone(&lock(&self.state).config).into()
     }
 
     /// The same for a protocol other than HTTP.
     pub fn acceptor_without_alpn(&self) -> TlsAcceptor {
-        let mut config = (*self.lock().config).clone();
+        let mut config = (*lock(&self.state).config).clone();
         config.alpn_protocols.clear();
         Arc::new(config).into()
     }
@@ -300,26 +297,19 @@ impl Certificate {
     /// Whether it is valid for this name or address.
     pub fn is_for(&self, host: &str) -> bool {
         let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };
-        let state = self.lock();
+        let state = lock(&self.state);
         let leaf = ParsedCertificate::try_from(&state.chain[0]);
         leaf.and_then(|leaf| rustls::client::verify_server_name(&leaf, &name)).is_ok()
     }
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
-        let state = self.lock();
+        let state = lock(&self.state);
         let refused = state.refused.as_ref().map(|(since_ms, why)| {
             ("soft", *since_ms, format!("has changed, but the old one stays in use: {why}"))
         });
         let item = |(level, since_ms, what)| {
             let detail = format!("the certificate {} {what}", self.name);
-            AttentionItem {
-                reason: "certificate",
-                level,
-                device: None,
-                queue: None,
-                since_ms,
-                detail,
-            }
+            AttentionItem::new("certificate", level, since_ms, detail)
         };
         let now_ms = SystemClock.unix_millis();
         let early = (now_ms < state.begins_ms)

@@ -3,9 +3,10 @@
 use super::{Digest, Grant, Right, Token};
 use crate::api::AttentionItem;
 use crate::boot::Time;
+use crate::task::lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -91,10 +92,6 @@ impl Keyring {
         Self { principals: Mutex::default(), anonymous, time }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Principals> {
-        self.principals.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The principal of a request without a token, unless tokens are needed.
     pub(crate) fn anonymous(&self) -> Option<Arc<Principal>> {
         self.anonymous.is_valid().then(|| Arc::clone(&self.anonymous))
@@ -108,16 +105,17 @@ impl Keyring {
     /// The principal of a request that another node has admitted. If this node knows its token too, a revocation ends it here.
     pub(crate) fn vouched(&self, grant: Grant, digest: Option<Digest>) -> Arc<Principal> {
         let known = match &digest {
-            Some(digest) => {
-                self.lock().stored.get(digest).map(|(_, principal)| Arc::clone(principal))
-            }
+            Some(digest) => lock(&self.principals)
+                .stored
+                .get(digest)
+                .map(|(_, principal)| Arc::clone(principal)),
             None => self.anonymous(),
         };
         known.unwrap_or_else(|| Principal::new(grant, digest.as_ref(), &self.time))
     }
 
     pub(crate) fn is_stored(&self, digest: &Digest) -> bool {
-        self.lock().stored.contains_key(digest)
+        lock(&self.principals).stored.contains_key(digest)
     }
 
     pub(crate) fn needs_tokens(&self) -> bool {
@@ -131,7 +129,7 @@ impl Keyring {
     /// The principal of a valid token.
     pub(crate) fn find(&self, secret: &[u8]) -> Option<Arc<Principal>> {
         let digest = Digest::of(secret);
-        let principals = self.lock();
+        let principals = lock(&self.principals);
         let principal = match &principals.configured {
             Some((configured, principal)) if *configured == digest => principal,
             _ => &principals.stored.get(&digest)?.1,
@@ -141,24 +139,24 @@ impl Keyring {
 
     pub(crate) fn add(&self, token: Token) {
         let principal = Principal::new(token.grant.clone(), Some(&token.sha256), &self.time);
-        self.lock().stored.insert(token.sha256, (token, principal));
+        lock(&self.principals).stored.insert(token.sha256, (token, principal));
         self.require_tokens();
     }
 
     /// Ends a token at once. It stays in the list until it is removed.
     pub(crate) fn revoke(&self, id: &str) {
-        if let Some((_, principal)) = Digest::find(&self.lock().stored, id) {
+        if let Some((_, principal)) = Digest::find(&lock(&self.principals).stored, id) {
             principal.revoke();
         }
     }
 
     pub(crate) fn remove(&self, digest: &Digest) {
-        self.lock().stored.remove(digest);
+        lock(&self.principals).stored.remove(digest);
     }
 
     /// Sets the admin token of the settings, and ends the one before it.
     pub(crate) fn configure(&self, digest: Digest) {
-        let Principals { configured, refused, .. } = &mut *self.lock();
+        let Principals { configured, refused, .. } = &mut *lock(&self.principals);
         *refused = None;
         if let Some((_, old)) = configured.take_if(|(old, _)| *old != digest) {
             old.revoke();
@@ -170,7 +168,7 @@ impl Keyring {
 
     /// Notes why the admin token of the settings stays the old one. Returns whether that is news.
     pub(crate) fn keep_configured(&self, why: &str) -> bool {
-        let refused = &mut self.lock().refused;
+        let refused = &mut lock(&self.principals).refused;
         let is_news = refused.as_ref().is_none_or(|(_, before)| before != why);
         if is_news {
             *refused = Some((self.time.wall_ms(), why.to_owned()));
@@ -179,15 +177,15 @@ impl Keyring {
     }
 
     pub(crate) fn attention(&self) -> Option<AttentionItem> {
-        let (since_ms, why) = self.lock().refused.clone()?;
+        let (since_ms, why) = lock(&self.principals).refused.clone()?;
         let detail = format!("the old admin token is still valid: {why}");
-        let (reason, level) = ("admin_token", "soft");
-        Some(AttentionItem { reason, level, device: None, queue: None, since_ms, detail })
+        Some(AttentionItem::new("admin_token", "soft", since_ms, detail))
     }
 
     /// The stored tokens, the oldest first.
     pub(crate) fn tokens(&self) -> Vec<Token> {
-        let mut tokens: Vec<_> = self.lock().stored.values().map(|(of, _)| of.clone()).collect();
+        let mut tokens: Vec<_> =
+            lock(&self.principals).stored.values().map(|(of, _)| of.clone()).collect();
         tokens.sort_by_key(|token| token.created_ms);
         tokens
     }

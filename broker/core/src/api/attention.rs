@@ -1,5 +1,6 @@
 //! What an operator should know now.
 
+use super::Label;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,12 +12,12 @@ pub struct AttentionItem {
     /// `disk`, `memory`, `storage`, `dead_trimmed`, `script`, `throttle`, `certificate`, `admin_token`, `settings`, `demoted`,
     /// `cluster`, or a reason that `explain` gives for a queue.
     #[serde(deserialize_with = "super::label")]
-    pub reason: super::Label,
+    pub reason: Label,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for whatever else refuses publishes, a catalogue that cannot be
     /// written, and an expired certificate. `soft` for what holds messages up, and for other trouble with a certificate, the admin token
     /// or settings. `ok` for everything else.
     #[serde(deserialize_with = "super::label")]
-    pub level: super::Label,
+    pub level: Label,
     /// The data directory on that disk, or that of the catalogue. Null for memory, queues and the disks of other nodes.
     pub device: Option<String>,
     /// The queue, or null.
@@ -28,7 +29,12 @@ pub struct AttentionItem {
 }
 
 impl AttentionItem {
+    /// One that concerns no device and no queue.
+    pub(crate) const fn new(reason: Label, level: Label, since_ms: u64, detail: String) -> Self {
+        Self { reason, level, device: None, queue: None, since_ms, detail }
+    }
+
     pub(crate) const fn of_settings(since_ms: u64, detail: String) -> Self {
-        Self { reason: "settings", level: "soft", device: None, queue: None, since_ms, detail }
+        Self::new("settings", "soft", since_ms, detail)
     }
 }

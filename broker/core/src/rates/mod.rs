@@ -24,11 +24,12 @@ pub use tenants::{Tenant, Tenants};
 use crate::api::{AttentionItem, Fault, PublishAnswer, RateLimit, Rates};
 use crate::audit::{Action, Audit};
 use crate::boot::Time;
+use crate::task::lock;
 use ledger::Ledger;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -75,7 +76,7 @@ impl Limiter {
 
     /// The time is read under the lock, so that the ledger never sees it go back.
     fn ledger(&self) -> (MutexGuard<'_, Ledger>, u64) {
-        let ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let ledger = lock(&self.ledger);
         (ledger, self.start.0 + self.time.boot_us().saturating_sub(self.start.1))
     }
 
@@ -84,17 +85,17 @@ impl Limiter {
     }
 
     pub(crate) fn rates(&self) -> Rates {
-        self.whole.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        lock(&self.whole).0.clone()
     }
 
     /// The rates must be checked.
     pub(crate) fn set(&self, rates: Rates) {
-        let mut whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut whole = lock(&self.whole);
         let (mut ledger, _) = self.ledger();
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
         ledger.change(rates.share(whole.1));
         if whole.0 != rates {
-            let mut changed = self.changed();
+            let mut changed = lock(&self.changed);
             let contradictions = rates.contradictions();
             contradictions.iter().for_each(|sentence| tracing::warn!("{sentence}"));
             let items = contradictions.into_iter();
@@ -104,18 +105,14 @@ impl Limiter {
         whole.0 = rates;
     }
 
-    fn changed(&self) -> MutexGuard<'_, (u64, Vec<AttentionItem>)> {
-        self.changed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Rises with each change of the rates.
     pub(crate) fn revision(&self) -> u64 {
-        self.changed().0
+        lock(&self.changed).0
     }
 
     /// This node is one of so many that are alive, and of so many in all. That matters only until there are tallies.
     pub(crate) fn share_among(&self, alive: u64, all: u64) {
-        let mut whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut whole = lock(&self.whole);
         let (mut ledger, _) = self.ledger();
         if !ledger.has_tallies() && std::mem::replace(&mut whole.1, (alive, all)) != (alive, all) {
             ledger.change(whole.0.share(whole.1));
@@ -124,7 +121,7 @@ impl Limiter {
 
     /// All nodes of the cluster read tallies, so this one has the whole rates from now on.
     pub(crate) fn begin_tallies(&self) {
-        let mut whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut whole = lock(&self.whole);
         let (mut ledger, _) = self.ledger();
         whole.1 = (1, 1);
         ledger.change(whole.0.clone());
@@ -165,7 +162,7 @@ impl Limiter {
 
     pub(crate) fn attention(&self) -> Vec<AttentionItem> {
         let (ledger, now) = self.ledger();
-        [ledger.attention(now, self.time.wall_ms()), self.changed().1.clone()].concat()
+        [ledger.attention(now, self.time.wall_ms()), lock(&self.changed).1.clone()].concat()
     }
 }
 
@@ -245,10 +242,6 @@ impl Payer {
         &self.who.account
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn left(&self, ledger: &mut Ledger, now: u64) -> Budget {
         let (tier, allowances) = ledger.allowances(now, &self.who);
         Budget { tier, allowances, refused: None, wall_ms: self.limiter.time.wall_ms() }
@@ -262,7 +255,7 @@ impl Payer {
         let (mut ledger, now) = self.limiter.ledger();
         let taken = ledger.take(now, &self.who, surface, wanted)?;
         let time = ledger.rates.demote_for;
-        self.seen().left = (surface == Surface::Publish).then(|| self.left(&mut ledger, now));
+        lock(&self.seen).left = (surface == Surface::Publish).then(|| self.left(&mut ledger, now));
         if taken.is_urgent {
             self.limiter.urgent.send_replace(ledger.changes.version);
         }
@@ -274,7 +267,7 @@ impl Payer {
             self.limiter.audit.note(Action::Demote, None, &detail);
         }
         if let Some(Fault::RateLimited(last)) = taken.refused.last() {
-            let refused = &mut self.seen().refused;
+            let refused = &mut lock(&self.seen).refused;
             if refused.is_none_or(|(_, hint)| hint < last.retry_after) {
                 *refused = Some((last.by, last.retry_after));
             }
@@ -322,18 +315,18 @@ impl Payer {
         }
         if back != Usage::default() {
             self.limiter.ledger().0.settle(&self.who, taken, back);
-            self.seen().left = None;
+            lock(&self.seen).left = None;
         }
     }
 
     /// Something else has refused the request first, so the limits of this payer are not the reason.
     pub(crate) fn forget_refusal(&self) {
-        self.seen().refused = None;
+        lock(&self.seen).refused = None;
     }
 
     /// For the end of a request.
     pub(crate) fn budget(&self) -> Budget {
-        let Seen { refused, left, .. } = std::mem::take(&mut *self.seen());
+        let Seen { refused, left, .. } = std::mem::take(&mut *lock(&self.seen));
         let left = left.unwrap_or_else(|| {
             let (mut ledger, now) = self.limiter.ledger();
             self.left(&mut ledger, now)

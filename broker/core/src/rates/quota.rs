@@ -23,12 +23,8 @@ pub(super) struct Count {
     pub(super) slot: u64,
     pub(super) by: Source,
     pub(super) taken: Amounts,
-    #[serde(default, skip_serializing_if = "is_nothing")]
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
     pub(super) back: Amounts,
-}
-
-fn is_nothing(amounts: &Amounts) -> bool {
-    *amounts == [0; 2]
 }
 
 impl Count {

@@ -109,13 +109,9 @@ impl Ledger {
     }
 
     pub(super) fn attention(&self, now: u64, wall_ms: u64) -> Vec<AttentionItem> {
-        let item = |reason, since: u64, detail| AttentionItem {
-            reason,
-            level: "soft",
-            device: None,
-            queue: None,
-            since_ms: wall_ms.saturating_sub(now.saturating_sub(since) / 1_000),
-            detail,
+        let item = |reason, since: u64, detail| {
+            let since_ms = wall_ms.saturating_sub(now.saturating_sub(since) / 1_000);
+            AttentionItem::new(reason, "soft", since_ms, detail)
         };
         let demoted = self.demoted.iter().filter_map(|(name, since)| {
             let until = self.accounts.get(name)?.bucket.slow_until;

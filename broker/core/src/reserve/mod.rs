@@ -10,9 +10,10 @@ pub(crate) use class::{Class, growth, reduced};
 
 use crate::api::Fault;
 use crate::boot::Time;
+use crate::task::lock;
 use plimsoll::Node;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// The reserve shrinks only after so long, so that a backlog which comes and goes does not make and delete files all the time.
@@ -54,12 +55,8 @@ impl Account {
         Self { node, time, shards: shards.into(), is_replicated, state: state.into() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn balance(&self) -> Balance {
-        self.balance_of(&self.state())
+        self.balance_of(&lock(&self.state))
     }
 
     fn balance_of(&self, state: &State) -> Balance {
@@ -72,26 +69,26 @@ impl Account {
     }
 
     pub(crate) fn claims(&self) -> BTreeMap<u8, Claim> {
-        self.state().claims.clone()
+        lock(&self.state).claims.clone()
     }
 
     pub(crate) fn is_peer_low(&self) -> bool {
-        self.state().peers.is_some_and(|of| of.is_low)
+        lock(&self.state).peers.is_some_and(|of| of.is_low)
     }
 
     pub(crate) fn set_peers(&self, shares: Option<Shares>) {
-        self.state().peers = shares;
+        lock(&self.state).peers = shares;
     }
 
     /// Refuses a write that the reserve of a full follower cannot pay for. If this disk is full too, its own balance decides.
     pub(crate) fn admit_for_follower(&self, class: Class, bytes: u64) -> Result<(), Fault> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let has_room = !self.balance_of(&state).is_disk_full();
         state.peers.as_mut().filter(|_| has_room).map_or(Ok(()), |of| of.take(class, bytes))
     }
 
     pub(crate) fn set_catalogue(&self, records: usize) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.catalogue = records as u64 * DELETION_BYTES;
         let before = state.catalogue_before.unwrap_or(state.catalogue);
         state.catalogue_before = self.is_any_full(&state).then_some(before);
@@ -103,13 +100,13 @@ impl Account {
 
     /// Refuses settings that let the state grow by more than the reserve can pay for. With room, the reserve follows them.
     pub(crate) fn admit_growth(&self, bytes: u64) -> Result<(), Fault> {
-        let is_unpaid = bytes > 0 && self.is_any_full(&self.state());
+        let is_unpaid = bytes > 0 && self.is_any_full(&lock(&self.state));
         if is_unpaid { self.admit_record(Class::NewWork, bytes, 0) } else { Ok(()) }
     }
 
     /// Refuses a write to the catalogue that the reserve cannot pay for.
     pub(crate) fn admit_record(&self, class: Class, bytes: u64, room: u64) -> Result<(), Fault> {
-        let state = self.state();
+        let state = lock(&self.state);
         let balance = self.balance_of(&state);
         let most = state.catalogue_before.unwrap_or(0) + OWN_RECORDS * DELETION_BYTES;
         let is_own = self.is_replicated && bytes <= SMALL_RECORD && state.catalogue < most;
@@ -125,7 +122,7 @@ impl Account {
 
     /// Replaces a shard's claim, and lets the reserve follow.
     pub(crate) fn set_claim(&self, shard: u8, claim: Claim) -> Balance {
-        let (mut state, now) = (self.state(), self.time.elapsed());
+        let (mut state, now) = (lock(&self.state), self.time.elapsed());
         if state.claims.len() < self.shards {
             // Loading a shard may have returned files to the reserve.
             state.target.0 = state.target.0.max(self.node.reserve(0).target);
