@@ -97,19 +97,17 @@ impl Broker {
         match section {
             Section::Limits => {
                 let (kept, live) = settings.plan_limits(patch)?;
-                if kept != keeper.catalogue.admin().limits {
-                    store
-                        .write(&mut keeper, &Record::Admin(AdminChange::Limits(kept.clone())))
-                        .await?;
+                let change = AdminChange::Limits(kept.clone());
+                if !keeper.catalogue.admin().has(&change) {
+                    store.write(&mut keeper, &Record::Admin(change)).await?;
                 }
                 settings.keep_limits(kept, live).await?;
             }
             Section::Rates => {
                 let (kept, rates) = settings.plan_rates(patch)?;
-                if kept != keeper.catalogue.admin().rates {
-                    store
-                        .write(&mut keeper, &Record::Admin(AdminChange::Rates(kept.clone())))
-                        .await?;
+                let change = AdminChange::Rates(kept.clone());
+                if !keeper.catalogue.admin().has(&change) {
+                    store.write(&mut keeper, &Record::Admin(change)).await?;
                 }
                 settings.keep_rates(patch, kept, rates);
             }

@@ -7,12 +7,14 @@ use crate::api::bounds::Bounds;
 use crate::api::{AttentionItem, Fault};
 use crate::audit::Action;
 use crate::broker::catalogue::{Unchanged, again};
+use crate::broker::settings::layers::Layers;
 use crate::broker::settings::{limits, rates};
 use crate::broker::{Broker, BrokerOptions, Inner, detached, in_time};
 use crate::json;
 use crate::tree::CollectTree;
 use plimsoll_cluster::meta::{Command, Role};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
 use siphasher::sip::SipHasher13;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -169,36 +171,16 @@ impl Cluster {
     }
 }
 
-impl Inner {
-    /// Adds a patch to the live changes. With them, the settings must be valid on this node.
-    fn add_live(
-        &self,
-        settings: &mut Settings,
-        section: Section,
-        patch: &Value,
-    ) -> Result<(), Fault> {
-        match section {
-            Section::Limits => {
-                let old = self
-                    .settings
-                    .kept
-                    .with_live(&settings.limits)
-                    .unwrap_or_else(|_| self.settings.kept.lasting());
-                let new = limits::patched(&old, patch)?;
-                value::add(&mut settings.limits, &json!(old), &json!(new), patch);
-                json::subtract(&mut settings.limits, &json!({ "memory": { "limit": null } }));
-                self.settings.kept.with_live(&settings.limits).map(drop)
-            }
-            Section::Rates => {
-                let lasting = self.settings.rates.lasting();
-                let with = |live: &Settings| rates::patched(&lasting, &[&json!(live.rates)]);
-                let old = with(settings).unwrap_or_else(|_| lasting.clone());
-                let new = rates::patched(&old, &[patch])?;
-                value::add(&mut settings.rates, &json!(old), &json!(new), patch);
-                with(settings).map(drop)
-            }
-        }
-    }
+/// Adds a patch to the live changes of a section.
+fn add_live<T: Clone + Serialize>(
+    layers: &Layers<T>,
+    live: &mut Map<String, Value>,
+    patch: &Value,
+) -> Result<(), Fault> {
+    let old = layers.with_live(live).unwrap_or_else(|_| layers.lasting());
+    let new = (layers.patched)(&old, patch)?;
+    value::add(live, &json!(old), &json!(new), patch);
+    Ok(())
 }
 
 impl Broker {
@@ -222,7 +204,19 @@ impl Broker {
             drop(inner.catalogue.current().await?);
             let change = |settings: &mut Settings, members| {
                 settings.holders = members;
-                inner.add_live(settings, section, &patch)
+                let Settings { limits, rates, .. } = settings;
+                // With the live changes, the settings must be valid on this node.
+                match section {
+                    Section::Limits => {
+                        add_live(&inner.settings.limits, limits, &patch)?;
+                        json::subtract(limits, &json!({ "memory": { "limit": null } }));
+                        inner.settings.limits.with_live(limits).map(drop)
+                    }
+                    Section::Rates => {
+                        add_live(&inner.settings.rates, rates, &patch)?;
+                        inner.settings.rates.with_live(rates).map(drop)
+                    }
+                }
             };
             cluster.change_settings(&inner, change).await?;
             inner.audit.note(section.action(), None, &patch.to_string());

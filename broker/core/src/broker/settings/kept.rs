@@ -1,105 +1,12 @@
 //! Changes of limits that outlast a restart, and where each limit comes from.
 
+use super::Settings;
 use super::limits::patched;
-use super::{Settings, lock};
-use crate::api::{AttentionItem, Fault, Setting};
-use crate::boot::Time;
-use crate::catalogue::Admin;
+use crate::api::{Fault, Setting};
 use crate::json;
-use crate::task::{Blocking, spawn_blocking};
-use plimsoll::{Limits, Node};
+use crate::task::{Blocking, lock, spawn_blocking};
 use serde_json::{Map, Value, json};
-use std::sync::{Arc, Mutex};
-
-#[derive(Debug)]
-pub(in crate::broker) struct Kept {
-    /// The limits that the broker was started with.
-    configured: Limits,
-    /// A copy of the catalogue's, which may be locked while a disk hangs.
-    patch: Mutex<Map<String, Value>>,
-    /// The live changes of its cluster.
-    live: Mutex<Map<String, Value>>,
-    /// Held while all these are put in force, so that the last to do so has the latest.
-    applying: Mutex<()>,
-    started_ms: u64,
-}
-
-impl Kept {
-    pub(super) fn new(configured: &Limits, admin: &Admin, time: &Time) -> Self {
-        let patch = admin.limits.clone().into();
-        let (live, applying) = Default::default();
-        Self { configured: configured.clone(), patch, live, applying, started_ms: time.wall_ms() }
-    }
-
-    fn patch(&self) -> Value {
-        lock(&self.patch).clone().into()
-    }
-
-    /// The limits without live changes.
-    pub(in crate::broker) fn lasting(&self) -> Limits {
-        patched(&self.configured, &self.patch()).unwrap_or_else(|_| self.configured.clone())
-    }
-
-    pub(in crate::broker) fn with_live(&self, live: &Map<String, Value>) -> Result<Limits, Fault> {
-        patched(&self.lasting(), &json!(live))
-    }
-
-    pub(super) fn attention(&self) -> impl Iterator<Item = AttentionItem> {
-        let live = lock(&self.live).clone();
-        let layers =
-            [("kept", patched(&self.configured, &self.patch())), ("live", self.with_live(&live))];
-        layers.into_iter().filter_map(|(layer, limits)| {
-            let why = limits.err()?;
-            let detail =
-                format!("the {layer} limits do not fit the settings, and are not used: {why}");
-            Some(AttentionItem::of_settings(self.started_ms, detail))
-        })
-    }
-
-    /// Another node has changed what is kept. That replaces the live changes that only this node has.
-    pub(super) fn follow(self: &Arc<Self>, kept: &Map<String, Value>, nodes: &[Node]) {
-        lock(&self.patch).clone_from(kept);
-        drop(self.apply(nodes));
-    }
-
-    pub(super) async fn follow_live(self: &Arc<Self>, live: Map<String, Value>, nodes: &[Node]) {
-        if std::mem::replace(&mut *lock(&self.live), live.clone()) != live {
-            let _ = self.apply(nodes).await;
-        }
-    }
-
-    /// On another thread: it may wait for locks that are held during disk calls.
-    fn apply(self: &Arc<Self>, nodes: &[Node]) -> Blocking<()> {
-        let (kept, nodes) = (Arc::clone(self), nodes.to_vec());
-        spawn_blocking(move || {
-            let (_alone, live) = (lock(&kept.applying), lock(&kept.live).clone());
-            let mut limits = kept.with_live(&live).unwrap_or_else(|_| kept.lasting());
-            for node in nodes {
-                limits.memory.limit = node.limits().memory.limit;
-                if let Err(error) = node.set_limits(limits.clone()) {
-                    tracing::warn!(%error, "the cluster's limits are not used");
-                }
-            }
-        })
-    }
-
-    /// What is kept after this patch, and what is to be applied now. Both must give valid limits.
-    fn plan(&self, now: &Limits, patch: &Value) -> Result<(Map<String, Value>, Value), Fault> {
-        if patch.pointer("/memory/limit").is_some() {
-            return Err(Fault::Invalid("limits.memory.limit can only be set at the start".into()));
-        }
-        let mut kept = self.patch();
-        let were_unused = patched(&self.configured, &kept).is_err();
-        json::merge(&mut kept, patch);
-        patched(&self.configured, &kept)?;
-        let mut live = if were_unused { kept.clone() } else { json!({}) };
-        json::merge(&mut live, &without_nulls(patch, &json!(self.configured)));
-        patched(now, &live)?;
-        let mut kept = kept.as_object().cloned().unwrap_or_default();
-        kept.retain(|name, section| !json::leaves(name, section).is_empty());
-        Ok((kept, live))
-    }
-}
+use std::sync::Arc;
 
 /// The patch with the configured value in place of each null.
 pub(super) fn without_nulls(patch: &Value, configured: &Value) -> Value {
@@ -113,12 +20,39 @@ pub(super) fn without_nulls(patch: &Value, configured: &Value) -> Value {
 }
 
 impl Settings {
-    /// What is to be persisted after a patch, and what is then applied.
+    /// Puts all layers in force. On another thread: it may wait for locks that are held during disk calls.
+    pub(super) fn set_limits(self: &Arc<Self>) -> Blocking<()> {
+        let settings = Arc::clone(self);
+        spawn_blocking(move || {
+            let (_alone, kept) = (lock(&settings.applying), settings.limits.kept());
+            let (mut limits, _) = settings.limits.merged(&kept, settings.started_ms);
+            for node in &settings.nodes {
+                limits.memory.limit = node.limits().memory.limit;
+                if let Err(error) = node.set_limits(limits.clone()) {
+                    tracing::warn!(%error, "the cluster's limits are not used");
+                }
+            }
+        })
+    }
+
+    /// What is to be persisted after a patch, and what is then applied. Both must give valid limits.
     pub(in crate::broker) fn plan_limits(
         &self,
         patch: &Value,
     ) -> Result<(Map<String, Value>, Value), Fault> {
-        self.kept.plan(&self.limits(), patch)
+        if patch.pointer("/memory/limit").is_some() {
+            return Err(Fault::Invalid("limits.memory.limit can only be set at the start".into()));
+        }
+        let mut kept = self.limits.kept();
+        let were_unused = patched(&self.limits.configured, &kept).is_err();
+        json::merge(&mut kept, patch);
+        patched(&self.limits.configured, &kept)?;
+        let mut live = if were_unused { kept.clone() } else { json!({}) };
+        json::merge(&mut live, &without_nulls(patch, &json!(self.limits.configured)));
+        patched(&self.limits(), &live)?;
+        let mut kept = kept.as_object().cloned().unwrap_or_default();
+        kept.retain(|name, section| !json::leaves(name, section).is_empty());
+        Ok((kept, live))
     }
 
     pub(in crate::broker) async fn keep_limits(
@@ -126,13 +60,13 @@ impl Settings {
         kept: Map<String, Value>,
         live: Value,
     ) -> Result<(), Fault> {
-        *lock(&self.kept.patch) = kept;
+        *lock(&self.limits.kept) = kept.into();
         self.apply_blocking(live).await
     }
 
     /// The broker starts even if they do not fit: only a running one can change them.
     pub(in crate::broker) async fn apply_kept_limits(self: &Arc<Self>) {
-        let patch = self.kept.patch();
+        let patch = self.limits.kept();
         if patch != json!({})
             && let Err(error) = self.apply_blocking(patch).await
         {
@@ -148,7 +82,7 @@ impl Settings {
 
     /// The limits and rates that are kept, or were changed since the start.
     pub(in crate::broker) fn changed(&self) -> Vec<Setting> {
-        let (configured, kept) = (&self.kept.configured, self.kept.patch());
+        let (configured, kept) = (&self.limits.configured, self.limits.kept());
         let (lasting, kept) = match patched(configured, &kept) {
             Ok(lasting) => (json!(lasting), kept),
             Err(_) => (json!(configured), json!({})),

@@ -1,6 +1,7 @@
 //! The limits and rates in force. They have three layers: configured, persisted and live.
 
 mod kept;
+pub(super) mod layers;
 pub(super) mod limits;
 pub(super) mod rates;
 
@@ -8,24 +9,28 @@ use crate::api::{AttentionItem, Rates};
 use crate::boot::Time;
 use crate::catalogue::Admin;
 use crate::rates::Limiter;
+use crate::task::lock;
+use layers::{Layers, Misfits};
 use plimsoll::{Limits, Node};
-use serde_json::{Map, Value};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use serde_json::{Map, Value, json};
+use std::sync::{Arc, Mutex};
 
 #[derive(Debug)]
 pub(super) struct Settings {
-    pub(super) kept: Arc<kept::Kept>,
-    pub(super) rates: rates::Sources,
+    pub(super) limits: Layers<Limits>,
+    /// Held while the layers of limits are put in force, so that the last to do so has the latest.
+    applying: Mutex<()>,
+    /// Their kept patch is locked during each change, so that no change undoes another.
+    pub(super) rates: Layers<Rates>,
+    rates_misfits: Mutex<Misfits>,
     pub(super) limiter: Arc<Limiter>,
     nodes: Vec<Node>,
     time: Time,
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+    started_ms: u64,
 }
 
 impl Settings {
+    /// Sets the first rates. The broker starts even if the kept ones do not fit: only a running one can change them.
     pub(super) fn new(
         (limits, rates): (&Limits, &Rates),
         admin: &Admin,
@@ -33,27 +38,48 @@ impl Settings {
         nodes: Vec<Node>,
         time: Time,
     ) -> Self {
-        let rates = rates::Sources::new(rates.clone(), admin, &limiter, time.wall_ms());
-        Self { kept: kept::Kept::new(limits, admin, &time).into(), rates, limiter, nodes, time }
+        let patched_rates = |now: &Rates, patch: &Value| rates::patched(now, &[patch]);
+        let limits = Layers::new("limits", limits::patched, limits.clone(), json!(admin.limits));
+        let rates = Layers::new("rates", patched_rates, rates.clone(), json!(admin.rates));
+        let ((applying, rates_misfits), started_ms) = (Default::default(), time.wall_ms());
+        let new = Self { limits, applying, rates, rates_misfits, limiter, nodes, time, started_ms };
+        new.set_rates(&new.rates.kept());
+        new
     }
 
-    /// Another node or a restore has changed what is persisted.
-    pub(super) fn follow(&self, old: &Admin, new: &Admin) {
+    /// Another node or a restore has changed what is persisted. That replaces the live changes that only this node has.
+    pub(super) fn follow(self: &Arc<Self>, old: &Admin, new: &Admin) {
         if old.limits != new.limits {
-            self.kept.follow(&new.limits, &self.nodes);
+            *lock(&self.limits.kept) = json!(new.limits);
+            drop(self.set_limits());
         }
         if old.rates != new.rates {
-            self.rates.follow(new, &self.limiter, self.time.wall_ms());
+            let mut kept = lock(&self.rates.kept);
+            *kept = json!(new.rates);
+            self.set_rates(&kept);
         }
     }
 
     /// Takes the live changes of a cluster.
-    pub(super) async fn follow_live(&self, limits: Map<String, Value>, rates: Map<String, Value>) {
-        self.rates.follow_live(rates, &self.limiter, self.time.wall_ms());
-        self.kept.follow_live(limits, &self.nodes).await;
+    pub(super) async fn follow_live(
+        self: &Arc<Self>,
+        limits: Map<String, Value>,
+        rates: Map<String, Value>,
+    ) {
+        {
+            let kept = lock(&self.rates.kept);
+            if self.rates.set_live(&rates) {
+                self.set_rates(&kept);
+            }
+        }
+        if self.limits.set_live(&limits) {
+            let _ = self.set_limits().await;
+        }
     }
 
     pub(super) fn attention(&self) -> impl Iterator<Item = AttentionItem> {
-        self.kept.attention().chain(self.rates.attention()).chain(self.limiter.attention())
+        let (_, limits) = self.limits.merged(&self.limits.kept(), self.started_ms);
+        let rates = lock(&self.rates_misfits).clone();
+        limits.into_iter().chain(rates).flatten().chain(self.limiter.attention())
     }
 }
