@@ -1,5 +1,6 @@
 //! The names of the broker's logs. They are made of numbers only, so that no name that a user gives reaches a path.
 
+pub(crate) mod background;
 mod directory;
 pub mod ends;
 mod log;
@@ -8,7 +9,7 @@ mod reader;
 
 pub use directory::Directory;
 pub(crate) use log::{Log, Ticket};
-pub(crate) use open::{NotWhole, Store, open_if_there, open_whole};
+pub(crate) use open::{NotWhole, Store, open_whole};
 pub(crate) use reader::Reader;
 
 use crate::api::{Band, QueueId};

@@ -179,6 +179,7 @@ impl Audit {
         let entries = match read {
             Ok(Ok(entries)) => entries,
             Ok(Err(why)) => {
+                let why = why.to_string();
                 tracing::error!(why, "the audit log cannot be read; older entries are not shown");
                 Vec::new()
             }

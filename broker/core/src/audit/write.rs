@@ -3,7 +3,8 @@
 use super::{ENTRIES_MAX, Shared, record};
 use crate::api::Audited;
 use crate::boot::Time;
-use crate::logs::{AUDIT, open_if_there, open_whole};
+use crate::logs::AUDIT;
+use crate::logs::background::{Failed, new_failure, read_back, reopen};
 use crate::task::spawn_blocking;
 use plimsoll::{Log, NewRecord, Node, Offset, WriteClass};
 use std::sync::Arc;
@@ -17,20 +18,15 @@ const BATCH: usize = 100;
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// What the log holds; nothing if there is none yet. Blocks.
-pub(super) fn read(node: &Node) -> Result<Vec<Audited>, String> {
-    let said = |error: &dyn std::fmt::Display| error.to_string();
-    let Some(log) = open_if_there(node, AUDIT).map_err(|error| said(&error))? else {
-        return Ok(Vec::new());
-    };
-    let mut reader = log.read_from(first(&log)).map_err(|error| said(&error))?;
+pub(super) fn read(node: &Node) -> Result<Vec<Audited>, Failed> {
     let mut entries: Vec<Audited> = Vec::new();
-    while let Some(found) = reader.next().map_err(|error| said(&error))? {
-        let Some(entry) = record::decode(&found.payload) else { continue };
+    read_back(node, AUDIT, first, |found| {
+        let Some(entry) = record::decode(&found.payload) else { return };
         // One whose outcome was not known was written again.
         if entries.last().is_none_or(|last| last.id < entry.id) {
             entries.push(entry);
         }
-    }
+    })?;
     Ok(entries)
 }
 
@@ -56,20 +52,15 @@ pub(super) async fn run(
         if let Some(last) = batch.last().map(|entry| entry.id) {
             let (node, had) = (node.clone(), log.take());
             let work = spawn_blocking(move || append(&node, had, &batch));
-            match work.await.unwrap_or_else(|error| Err(error.to_string())) {
-                Ok(open) => {
-                    log = Some(open);
-                    failed = false;
-                    shared.hold().written = last;
-                    continue;
-                }
-                Err(why) => {
-                    // Once, and not with each try. No warning: what refuses has given its own.
-                    if !failed {
-                        tracing::info!(why, "audit entries cannot be written; they wait in memory");
-                    }
-                    failed = true;
-                }
+            let result = work.await.unwrap_or_else(|error| Err(error.into()));
+            // No warning: what refuses has given its own.
+            if let Some(why) = new_failure(&mut failed, &result).map(ToString::to_string) {
+                tracing::info!(why, "audit entries cannot be written; they wait in memory");
+            }
+            log = result.ok();
+            if !failed {
+                shared.hold().written = last;
+                continue;
             }
         }
         if stops {
@@ -98,14 +89,11 @@ fn unwritten(shared: &Shared) -> Vec<Audited> {
 }
 
 /// Appends entries, and frees what is too old. A log that failed is opened again with the next try. Blocks.
-fn append(node: &Node, log: Option<Log>, entries: &[Audited]) -> Result<Log, String> {
-    let log = match log {
-        Some(log) => log,
-        None => open_whole(node, AUDIT, true).map_err(|error| error.to_string())?,
-    };
+fn append(node: &Node, log: Option<Log>, entries: &[Audited]) -> Result<Log, Failed> {
+    let log = reopen(node, AUDIT, log)?;
     let lines: Vec<_> = entries.iter().map(record::encode).collect();
     let records: Vec<_> = lines.iter().map(|line| NewRecord::new(line)).collect();
-    log.publish(WriteClass::Publish, &records).map_err(|error| error.to_string())?;
+    log.publish(WriteClass::Publish, &records)?;
     if log.segments().len() > 1
         && let Err(error) = log.truncate_before(first(&log))
     {

@@ -24,15 +24,7 @@ pub(crate) fn open_whole(node: &Node, name: &str, small: bool) -> Result<Log, No
     open(node, name, small, true)
 }
 
-/// The same for a small log that is not made, because a broker must start on a disk without a byte free.
-pub(crate) fn open_if_there(node: &Node, name: &str) -> Result<Option<Log>, NotWhole> {
-    match open(node, name, true, false) {
-        Err(NotWhole::Open(OpenError::Missing(_))) => Ok(None),
-        opened => opened.map(Some),
-    }
-}
-
-fn open(node: &Node, name: &str, small: bool, create: bool) -> Result<Log, NotWhole> {
+pub(super) fn open(node: &Node, name: &str, small: bool, create: bool) -> Result<Log, NotWhole> {
     let name = LogName::new(name).map_err(|error| NotWhole::Name(error.to_string()))?;
     let mut options = LogOptions::default();
     (options.small, options.create) = (small, create);

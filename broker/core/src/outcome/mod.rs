@@ -16,10 +16,10 @@ pub(crate) use replicated::{Replicated, read_all};
 use crate::api::{Fault, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::Stamp;
+use crate::logs::background::Task;
 use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
-use crate::task::spawn;
 use crate::tree::CollectTree;
 use kept::Kept;
 use plimsoll::{Log, Node};
@@ -28,7 +28,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
 
 /// How many finished messages are listed.
 const RECENT_MAX: usize = 10_000;
@@ -349,20 +348,16 @@ impl Drop for Waiter<'_> {
 
 /// The task that writes kept outcomes. It ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Writing(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
+pub(crate) struct Writing(Task);
 
 impl Writing {
     pub(crate) fn start(outcomes: Arc<Outcomes>, node: Node, log: Option<Log>) -> Self {
-        let (stop, stopped) = oneshot::channel();
-        Self(Mutex::new(Some((stop, spawn(write::run(outcomes, node, log, stopped))))))
+        Self(Task::start(|stop| write::run(outcomes, node, log, stop)))
     }
 
     /// Ends the task when it has written what it can, or after a moment.
     pub(crate) async fn stop(&self) {
-        let running = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some((stop, mut task)) = running else { return };
-        let _ = stop.send(());
-        if tokio::time::timeout(STOP_MAX, &mut task).await.is_err() {
+        if let Some(task) = self.0.stop(STOP_MAX).await {
             tracing::warn!("the disk hangs: the last results are lost");
             task.abort();
         }

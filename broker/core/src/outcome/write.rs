@@ -4,10 +4,9 @@ use super::kept::Kept;
 use super::{Entry, Outcomes, record};
 use crate::api::QueueId;
 use crate::boot::Time;
-use crate::logs::{open_if_there, open_whole};
+use crate::logs::background::{Failed, new_failure, read_back, reopen};
 use crate::task::spawn_blocking;
 use plimsoll::{Log, Node, Offset, SegmentView, WriteClass};
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -20,8 +19,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a round that failed.
 const AGAIN: Duration = Duration::from_secs(2);
 
-type Failed = Box<dyn Error + Send + Sync>;
-
 /// Reads the entries of the queues that exist. Gives the log, if there is one. Blocks.
 pub(super) fn read(
     name: &str,
@@ -30,19 +27,16 @@ pub(super) fn read(
     exists: impl Fn(QueueId) -> bool,
     kept: &mut Kept,
 ) -> Result<Option<Log>, Failed> {
-    let Some(log) = open_if_there(node, name)? else { return Ok(None) };
     let now = time.stamp();
-    let mut reader = log.read_from(log.head())?;
-    while let Some(found) = reader.next()? {
+    let log = read_back(node, name, Log::head, |found| {
         let entry = record::decode(&found.headers, &found.payload);
         if let Some(entry) = entry.filter(|entry| exists(entry.outcome.queue)) {
             kept.push(entry, Some(found.offset), &now);
         }
-    }
-    drop(reader);
+    })?;
     // They were counted when they left.
     kept.evicted = 0;
-    Ok(Some(log))
+    Ok(log)
 }
 
 /// Writes and frees, until `stop` is sent or dropped.
@@ -66,7 +60,7 @@ pub(super) async fn run(
         let stops = tokio::select! { () = due => false, _ = &mut stop => true };
         let round = spawn_blocking(move || (writer.round(), writer));
         let Ok((result, back)) = round.await else { return };
-        if let (Err(why), false) = (&result, has_failed) {
+        if let Some(why) = new_failure(&mut has_failed, &result) {
             tracing::info!(%why, log = outcomes.subject.log, "results cannot be written; they wait in memory");
         }
         if stops {
@@ -75,7 +69,7 @@ pub(super) async fn run(
             }
             return;
         }
-        (writer, has_failed) = (back, result.is_err());
+        writer = back;
         has_work = !matches!(result, Ok(Left::Nothing));
     }
 }
@@ -115,11 +109,8 @@ impl Writer {
             if entries.is_empty() {
                 return Ok(if is_empty { Left::Nothing } else { Left::Entries });
             }
-            let log = match self.log.take().filter(|log| log.stopped().is_none()) {
-                Some(log) => log,
-                None => open_whole(&self.node, self.outcomes.subject.log, true)?,
-            };
-            let log = self.log.insert(log);
+            let had = self.log.take().filter(|log| log.stopped().is_none());
+            let log = self.log.insert(reopen(&self.node, self.outcomes.subject.log, had)?);
             let done =
                 record::encode(&entries, |records| log.publish(WriteClass::Publish, records))?;
             self.outcomes.hold().kept.written(from, done.count, done.first);

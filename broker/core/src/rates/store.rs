@@ -3,17 +3,16 @@
 use super::Limiter;
 use super::ledger::Ledger;
 use super::quota::{BYTES, Count, MESSAGES, SLOT};
-use crate::logs::{QUOTAS, open_if_there, open_whole};
-use crate::task::{spawn, spawn_blocking};
+use crate::logs::QUOTAS;
+use crate::logs::background::{Failed, Task, new_failure, read_back, reopen};
+use crate::task::spawn_blocking;
 use plimsoll::{Log, NewRecord, Node, WriteClass};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 const EVERY: Duration = Duration::from_secs(60);
 /// How long the end of a broker waits for the last write.
@@ -26,8 +25,6 @@ const COUNTS: usize = 32;
 const RECORDS_AN_ACCOUNT: usize = 128;
 /// A slot beyond the year 10,000 is no time, and would overflow.
 const SLOT_MAX: u64 = 253_402_300_800_000_000 / SLOT;
-
-type Failed = Box<dyn Error + Send + Sync>;
 
 /// A part of one account.
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,19 +60,10 @@ impl Stored {
     /// A log that cannot be read keeps no broker from starting. Blocks.
     pub(crate) fn read(node: &Node) -> Self {
         let mut stored = Self::default();
-        if let Err(error) = stored.read_from(node) {
+        if let Err(error) = read_back(node, QUOTAS, Log::head, |of| stored.take(&of.payload)) {
             tracing::error!(%error, "daily quotas cannot be read; what was used may be forgotten");
         }
         stored
-    }
-
-    fn read_from(&mut self, node: &Node) -> Result<(), Failed> {
-        let Some(log) = open_if_there(node, QUOTAS)? else { return Ok(()) };
-        let mut reader = log.read_from(log.head())?;
-        while let Some(found) = reader.next()? {
-            self.take(&found.payload);
-        }
-        Ok(())
     }
 
     /// What is not a record is skipped.
@@ -133,20 +121,16 @@ impl Ledger {
 
 /// The task that tidies the ledger and writes the quotas. It ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Keeping(Mutex<Option<(oneshot::Sender<()>, JoinHandle<()>)>>);
+pub(crate) struct Keeping(Task);
 
 impl Keeping {
     pub(crate) fn start(limiter: Arc<Limiter>, node: Node, stored: &Stored) -> Self {
-        let (stop, stopped) = oneshot::channel();
-        Self(Mutex::new(Some((stop, spawn(run(limiter, node, stored.records, stopped))))))
+        Self(Task::start(|stop| run(limiter, node, stored.records, stop)))
     }
 
     /// Writes what is not written yet, if the disk lets it.
     pub(crate) async fn stop(&self) {
-        let running = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some((stop, task)) = running else { return };
-        drop(stop);
-        if timeout(STOP_MAX, task).await.is_err() {
+        if self.0.stop(STOP_MAX).await.is_some() {
             tracing::warn!("the disk hangs: the last minute of the daily quotas is lost");
         }
     }
@@ -167,10 +151,9 @@ async fn run(limiter: Arc<Limiter>, node: Node, mut count: usize, mut stop: ones
             let (node, had) = (node.clone(), log.take());
             let write = move || append(&node, had, &records, is_all);
             let Ok(result) = spawn_blocking(write).await else { return };
-            if let (Err(why), false) = (&result, has_failed) {
+            if let Some(why) = new_failure(&mut has_failed, &result) {
                 tracing::info!(%why, "daily quotas cannot be written; they wait in memory");
             }
-            has_failed = result.is_err();
             log = result.ok();
         }
         if stops {
@@ -181,10 +164,7 @@ async fn run(limiter: Arc<Limiter>, node: Node, mut count: usize, mut stop: ones
 
 /// If the records are of all accounts, those before them are freed. Blocks.
 fn append(node: &Node, log: Option<Log>, records: &[Vec<u8>], is_all: bool) -> Result<Log, Failed> {
-    let log = match log {
-        Some(log) => log,
-        None => open_whole(node, QUOTAS, true)?,
-    };
+    let log = reopen(node, QUOTAS, log)?;
     let before = log.durable();
     for some in records.chunks(BATCH) {
         let some: Vec<_> = some.iter().map(|record| NewRecord::new(record)).collect();
