@@ -72,7 +72,6 @@ pub struct QueueMeta {
     #[serde(with = "queue_id")]
     pub id: QueueId,
     /// Its name.
-    #[serde(with = "queue_name")]
     pub name: QueueName,
     /// Its settings. One that is not written has its default.
     pub settings: QueueSettings,
@@ -234,45 +233,44 @@ fn read_settings(all: Map<String, Value>) -> Result<(QueueConfig, Option<Newer>)
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 enum Line {
     Format {
-        v: Version,
+        v: u64,
         format: Format,
     },
     Declare {
-        v: Version,
+        v: u64,
         #[serde(with = "queue_id")]
         id: QueueId,
-        #[serde(with = "queue_name")]
         name: QueueName,
         settings: Map<String, Value>,
         revision: u64,
         at_ms: u64,
     },
     Delete {
-        v: Version,
+        v: u64,
         #[serde(with = "queue_id")]
         id: QueueId,
         at_ms: u64,
     },
     Begin {
-        v: Version,
+        v: u64,
         format: Format,
         #[serde(with = "queue_id")]
         next_id: QueueId,
     },
     Queue {
-        v: Version,
+        v: u64,
         queue: QueueLine,
     },
     End {
-        v: Version,
+        v: u64,
         queues: u64,
     },
     Admin {
-        v: Version,
+        v: u64,
         change: AdminChange,
     },
     Carried {
-        v: Version,
+        v: u64,
         change: AdminChange,
     },
 }
@@ -283,7 +281,6 @@ enum Line {
 struct QueueLine {
     #[serde(with = "queue_id")]
     id: QueueId,
-    #[serde(with = "queue_name")]
     name: QueueName,
     settings: Map<String, Value>,
     revision: u64,
@@ -297,25 +294,6 @@ struct Versioned {
     v: u64,
 }
 
-/// [`VERSION`], and no other.
-#[derive(Clone, Copy)]
-struct Version;
-
-impl Serialize for Version {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_u64(VERSION)
-    }
-}
-
-impl<'de> Deserialize<'de> for Version {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match u64::deserialize(from)? {
-            VERSION => Ok(Self),
-            other => Err(de::Error::custom(format_args!("unknown version {other}"))),
-        }
-    }
-}
-
 impl Record {
     /// The record's bytes: one line of JSON, without its end.
     #[must_use]
@@ -325,7 +303,7 @@ impl Record {
     }
 
     fn line(&self) -> Line {
-        let v = Version;
+        let v = VERSION;
         match self.clone() {
             Self::Format(format) => Line::Format { v, format },
             Self::Declare { id, name, settings, revision, at_ms } => {
@@ -474,18 +452,5 @@ mod queue_id {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<QueueId, D::Error> {
         let id = hex(from, 16)?;
         u64::try_from(id).map(QueueId).map_err(de::Error::custom)
-    }
-}
-
-mod queue_name {
-    use super::*;
-
-    pub(super) fn serialize<S: Serializer>(name: &QueueName, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(name.as_str())
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<QueueName, D::Error> {
-        let text = std::borrow::Cow::<'de, str>::deserialize(from)?;
-        QueueName::new(&text).map_err(de::Error::custom)
     }
 }
