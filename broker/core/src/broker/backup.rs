@@ -3,6 +3,7 @@
 //! All queues of all nodes are pinned before any is cut. So the file has every message that was unfinished at one moment in between.
 //! Transfers between queues wait from the first pin until after the last cut, so that no dead letter is saved twice.
 
+use super::catalogue::Replication;
 use super::{Broker, in_time};
 use crate::api::{Fault, QueueId};
 use crate::audit::{Action, counted};
@@ -11,14 +12,14 @@ use crate::catalogue::Catalogue;
 use crate::logs;
 use crate::name::QueueName;
 use crate::owner::{BackupStep, Command, Cut, Listed, Pin};
-use crate::task::{Boxed, boxed, spawn, spawn_blocking};
+use crate::task::{Boxed, boxed, lock, spawn, spawn_blocking};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use plimsoll::Level;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -165,8 +166,7 @@ impl Broker {
         boxed(async move {
             let (answer, answered) = oneshot::channel();
             {
-                let current = &self.inner.backups.current;
-                let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut current = lock(&self.inner.backups.current);
                 current.take_if(|(_, task)| task.is_closed());
                 match (&*current, &question) {
                     (Some(_), Question::Begin) => return Err(failed("another backup is running")),

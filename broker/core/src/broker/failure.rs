@@ -62,12 +62,7 @@ impl Tally {
 impl Broker {
     /// No node is left that does not know the logs of traces.
     pub(crate) async fn keeps_traces(&self) -> bool {
-        match self.cluster() {
-            Some(cluster) => {
-                self.inner.results.traces.is_replicated() || cluster.format().await >= 2
-            }
-            None => true,
-        }
+        self.inner.results.traces.is_replicated() || self.is_upgraded().await
     }
 
     /// A nack or a rejection, with a stack trace.

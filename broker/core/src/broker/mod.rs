@@ -306,10 +306,7 @@ impl Broker {
         name: &QueueName,
         command: impl FnOnce(QueueId, crate::owner::ReplyTo<T>) -> Command,
     ) -> Result<T, Fault> {
-        self.ask(name, command).await.map_err(|fault| match fault {
-            Fault::Unknown(why) => Fault::Unavailable(why),
-            other => other,
-        })
+        self.ask(name, command).await.map_err(transfer::not_done)
     }
 
     /// What was not done for a queue that was deleted meanwhile was not done for that.

@@ -1,5 +1,6 @@
 //! Schedules: each is asked of its queue's shard.
 
+use super::catalogue::Replication;
 use super::{Broker, detached};
 use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, Seq};
 use crate::audit::Action;
@@ -17,6 +18,14 @@ pub fn check_schedule(name: &QueueName, definition: &ScheduleDefinition) -> Resu
 }
 
 impl Broker {
+    /// No node of an earlier version may run.
+    pub(crate) async fn is_upgraded(&self) -> bool {
+        match self.cluster() {
+            Some(cluster) => cluster.is_upgraded().await,
+            None => true,
+        }
+    }
+
     /// Refuses what a node of an earlier version would get wrong, while one may run.
     pub(crate) async fn check_upgraded(&self, what: &str) -> Result<(), Fault> {
         match self.cluster() {
@@ -54,7 +63,7 @@ impl Broker {
         tenant: Option<Arc<str>>,
     ) -> Result<(Shown, bool), Fault> {
         self.check_upgraded("schedules work").await?;
-        let (max, now_ms, copy) = (self.bounds().payload_max, self.wall_ms(), name.clone());
+        let (max, now_ms, copy) = (self.bounds().payload_max, self.time().wall_ms(), name.clone());
         // To find that no date matches takes milliseconds: not on a thread that carries publishes.
         let check =
             move || crate::timetable::check(&copy, &definition, max, now_ms).map(|()| definition);

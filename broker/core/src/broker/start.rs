@@ -46,7 +46,7 @@ const MOVERS: usize = 2;
 /// get a limit of that size.
 const YOUNG_MAX: u64 = 64 << 20;
 
-fn data(error: impl std::fmt::Display) -> StartError {
+pub(super) fn data(error: impl std::fmt::Display) -> StartError {
     StartError::Data(error.to_string().into())
 }
 
@@ -304,19 +304,13 @@ fn first_start(
     fs: &Arc<dyn FileSystem>,
 ) -> Result<(Vec<Node>, Keeper), StartError> {
     check_unused(&marked)?;
-    let mut broker = None;
-    for (_, _, directory) in &marked {
-        if let Some(directory) = directory {
-            match &broker {
-                None => broker = Some(directory.broker.clone()),
-                Some(known) if *known == directory.broker => {}
-                Some(_) => return Err(data("the data directories belong to different brokers")),
-            }
+    let mut brokers = marked.iter().filter_map(|(_, _, of)| Some(&of.as_ref()?.broker));
+    let broker = match brokers.next() {
+        Some(first) if brokers.any(|other| other != first) => {
+            return Err(data("the data directories belong to different brokers"));
         }
-    }
-    let broker = match broker {
         Some(text) => {
-            Id::parse(&text).ok_or_else(|| data(format!("{text:?} is not a broker id")))?
+            Id::parse(text).ok_or_else(|| data(format!("{text:?} is not a broker id")))?
         }
         None => Id(random(fs)?),
     };
@@ -537,10 +531,7 @@ pub(super) async fn start(
         }
     }
     // All have ended before the first error is told: who starts again then finds the directories free.
-    let mut ended = Vec::with_capacity(loading.len());
-    for shard in loading {
-        ended.push(shard.await);
-    }
+    let ended = futures_util::future::join_all(loading).await;
     let mut shards = Vec::with_capacity(ended.len());
     for shard in ended {
         let (shared, layout, listed, loaded) = shard.map_err(data)?;
@@ -564,11 +555,11 @@ pub(super) async fn start(
         (options.queues_max.min(queues_max), options.shards_used),
         (Arc::clone(&owners), Arc::clone(&registry), Arc::clone(&grantor)),
         Arc::clone(&settings),
-        cluster.clone().map(|of| Box::new(cluster::Replicator(of)) as _),
+        cluster.clone().map(|of| of as _),
         audit.clone(),
         time.clone(),
     );
-    let courier = cluster.clone().map(|of| Arc::new(cluster::Courier::new(of)) as _);
+    let courier = cluster.clone().map(|of| of as _);
     Ok(Inner {
         catalogue: catalogue.into(),
         transfers: Transfers::start(Arc::clone(&registry), courier, time.clone()),

@@ -1,7 +1,7 @@
 //! The counters of all shards, added up.
 
 use super::Broker;
-use std::sync::PoisonError;
+use crate::task::lock;
 use std::sync::atomic::Ordering;
 
 /// What the broker did since its start, in numbers.
@@ -67,7 +67,7 @@ impl Broker {
             ..BrokerStats::default()
         };
         for owner in &self.inner.owners.all {
-            let tally = *owner.tally.lock().unwrap_or_else(PoisonError::into_inner);
+            let tally = *lock(&owner.tally);
             sum.published += tally.all.published;
             sum.shard_log_published += tally.shared;
             sum.shard_log_moved += tally.moved;

@@ -19,9 +19,4 @@ impl Broker {
         let now = self.inner.time.boot_ms() * 1_000;
         hook.as_ref().map_or(Ok(()), |of| of.take_turn(paid, now).map_err(Duration::from_micros))
     }
-
-    /// What signed timestamps are compared with.
-    pub(crate) fn wall_ms(&self) -> u64 {
-        self.inner.time.wall_ms()
-    }
 }

@@ -57,7 +57,7 @@ impl Unverified<'_> {
         hold: Hold,
     ) -> Result<String, Error> {
         let Self { caller, queue, hook } = self;
-        let signed = verify(hook, headers, &body, caller.broker().wall_ms());
+        let signed = verify(hook, headers, &body, caller.service.wall_ms());
         let id = match signed.map_err(Error::forbidden)? {
             Signed::Challenge(text) => return Ok(text),
             Signed::Event(id) => id,

@@ -49,7 +49,7 @@ impl Store {
         let all = Vec::from_iter(settings.throttles.iter().map(QueueThrottle::throttle));
         self.grantor.ledger().check_settings(id, name, &all)?;
         match &self.cluster {
-            Some(cluster) => cluster.claim(catalogue, (id, name), &all).await,
+            Some(cluster) => Arc::clone(cluster).claim_all(catalogue, (id, name), &all).await,
             None => Ok(()),
         }
     }
@@ -128,7 +128,7 @@ impl Store {
         let said = format!("revision {}: {settings}", meta.revision);
         self.audit.note(Action::Declare, Some(name.as_str()), &said);
         drop(keeper);
-        self.stuck.take(&self.time, &name, answered(told?)).await?;
+        self.until_taken(&name, answered(told?)).await?;
         Ok(declared)
     }
 

@@ -19,7 +19,7 @@ use crate::access::Keyring;
 use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
 use crate::audit::Audit;
 use crate::boot::Time;
-use crate::catalogue::{Catalogue, Record};
+use crate::catalogue::Catalogue;
 use crate::name::QueueName;
 use crate::owner::Registry;
 use crate::routing::Topology;
@@ -43,8 +43,8 @@ pub(super) trait Replication: std::fmt::Debug + Send + Sync {
     /// The same for a queue's settings.
     fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>>;
     /// Claims and checks the new throttles of a queue's settings, before those are written.
-    fn claim<'a>(
-        &'a self,
+    fn claim_all<'a>(
+        self: Arc<Self>,
         catalogue: &'a Catalogue,
         queue: (QueueId, &'a QueueName),
         throttles: &'a [Throttle],
@@ -67,7 +67,7 @@ pub(super) struct Store {
     registry: Arc<Registry>,
     grantor: Arc<Grantor>,
     settings: Arc<Settings>,
-    cluster: Option<Box<dyn Replication>>,
+    cluster: Option<Arc<dyn Replication>>,
     audit: Audit,
     time: Time,
 }
@@ -78,7 +78,7 @@ impl Store {
         (queues_max, shards_used): (usize, u8),
         (owners, registry, grantor): (Arc<Owners>, Arc<Registry>, Arc<Grantor>),
         settings: Arc<Settings>,
-        cluster: Option<Box<dyn Replication>>,
+        cluster: Option<Arc<dyn Replication>>,
         audit: Audit,
         time: Time,
     ) -> Self {
@@ -108,13 +108,5 @@ impl Store {
     /// Unlike [`Self::current`], it does not ask the cluster.
     pub(super) async fn lock(&self) -> MutexGuard<'_, Keeper> {
         self.keeper.lock().await
-    }
-
-    pub(super) async fn write(
-        &self,
-        keeper: &mut Keeper,
-        record: &Record,
-    ) -> Result<(), Unchanged> {
-        self.stuck.write(&self.time, keeper, record).await
     }
 }

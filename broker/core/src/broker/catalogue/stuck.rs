@@ -1,13 +1,14 @@
 //! What keeps queues from being declared and deleted, for who looks at what needs attention now: the catalogue's log takes nothing, or a
 //! shard has not taken a queue that is declared already. A queue that is there tells its own trouble.
 
-use super::{Keeper, Unchanged};
+use super::{Keeper, Store, Unchanged};
 use crate::boot::Time;
 use crate::catalogue::Record;
 use crate::name::QueueName;
 use crate::reserve::Class;
+use crate::task::lock;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// From when on something that does not end is told.
@@ -56,47 +57,9 @@ struct Progress {
 pub(in crate::broker) struct Stuck(Mutex<Progress>);
 
 impl Stuck {
-    fn hold(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Writes into the catalogue, and remembers how that ended.
-    pub(super) async fn write(
-        &self,
-        time: &Time,
-        keeper: &mut Keeper,
-        record: &Record,
-    ) -> Result<(), Unchanged> {
-        keeper.admit(Class::of_record(record), record.encode().len())?;
-        self.hold().writing = Some(Begun::now(time));
-        let written = keeper.write(record).await;
-        let mut state = self.hold();
-        state.writing = None;
-        let failed = if let Err(Unchanged::Failed(why)) = &written { Some(why) } else { None };
-        state.failed = failed.map(|why| Failed {
-            since_ms: state.failed.as_ref().map_or_else(|| time.wall_ms(), |had| had.since_ms),
-            why: why.to_string(),
-            until: if keeper.is_behind { Duration::MAX } else { time.elapsed() + FAILED_KEPT },
-        });
-        written
-    }
-
-    /// Waits until the shard of a declared queue has taken it.
-    pub(super) async fn take<T>(
-        &self,
-        time: &Time,
-        queue: &QueueName,
-        taken: impl Future<Output = T>,
-    ) -> T {
-        self.hold().declared.insert(queue.clone(), Begun::now(time));
-        let taken = taken.await;
-        self.hold().declared.remove(queue);
-        taken
-    }
-
     /// Why the catalogue takes nothing.
     pub(in crate::broker) fn catalogue(&self, now: Duration) -> Option<(u64, String)> {
-        let state = self.hold();
+        let state = lock(&self.0);
         let failed = state.failed.as_ref().filter(|failed| now < failed.until);
         let slow = state.writing.filter(|begun| begun.is_slow(now));
         let slow = slow.map(|begun| (begun.at_ms, "the disk does not respond".to_owned()));
@@ -105,8 +68,42 @@ impl Stuck {
 
     /// Declared queues that their shard does not take.
     pub(in crate::broker) fn declared(&self, now: Duration) -> Vec<(QueueName, u64)> {
-        let state = self.hold();
+        let state = lock(&self.0);
         let slow = state.declared.iter().filter(|(_, begun)| begun.is_slow(now));
         slow.map(|(queue, begun)| (queue.clone(), begun.at_ms)).collect()
+    }
+}
+
+impl Store {
+    /// Writes into the catalogue, and remembers how that ended.
+    pub(in crate::broker) async fn write(
+        &self,
+        keeper: &mut Keeper,
+        record: &Record,
+    ) -> Result<(), Unchanged> {
+        keeper.admit(Class::of_record(record), record.encode().len())?;
+        lock(&self.stuck.0).writing = Some(Begun::now(&self.time));
+        let written = keeper.write(record).await;
+        let mut state = lock(&self.stuck.0);
+        state.writing = None;
+        let failed = if let Err(Unchanged::Failed(why)) = &written { Some(why) } else { None };
+        state.failed = failed.map(|why| Failed {
+            since_ms: state.failed.as_ref().map_or_else(|| self.time.wall_ms(), |had| had.since_ms),
+            why: why.to_string(),
+            until: if keeper.is_behind { Duration::MAX } else { self.time.elapsed() + FAILED_KEPT },
+        });
+        written
+    }
+
+    /// Waits until the shard of a declared queue has taken it.
+    pub(super) async fn until_taken<T>(
+        &self,
+        queue: &QueueName,
+        taken: impl Future<Output = T>,
+    ) -> T {
+        lock(&self.stuck.0).declared.insert(queue.clone(), Begun::now(&self.time));
+        let taken = taken.await;
+        lock(&self.stuck.0).declared.remove(queue);
+        taken
     }
 }

@@ -1,5 +1,6 @@
 //! What a cluster does for the [catalogue](crate::broker::catalogue).
 
+use super::claims::needs_upgrade;
 use super::{Cluster, place};
 use crate::api::{Fault, QueueConfig, QueueId, QueueSettings, Throttle};
 use crate::broker::Inner;
@@ -116,28 +117,32 @@ pub(super) async fn taken_over(store: &Store, shard: u8) -> Result<MutexGuard<'_
     }
 }
 
-#[derive(Debug)]
-pub(in crate::broker) struct Replicator(pub(in crate::broker) Arc<Cluster>);
-
-impl Replication for Replicator {
+impl Replication for Cluster {
     fn barrier(&self) -> Boxed<'_, Result<(), Fault>> {
-        self.0.barrier()
+        Self::barrier(self)
     }
 
     fn note_shared<'a>(&'a self, grantor: &'a Grantor) -> Boxed<'a, ()> {
-        boxed(self.0.note_shared(grantor))
+        boxed(Self::note_shared(self, grantor))
     }
 
     fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8 {
-        place::shard_for(catalogue, name, settings, &self.0.choices())
+        place::shard_for(catalogue, name, settings, &self.choices())
     }
 
     fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>> {
-        boxed(self.0.check_owned(shard))
+        boxed(async move {
+            match self.mirrors.present_lead(ShardId(shard.into())) {
+                Some(lead) if lead.holds().await => Ok(()),
+                _ => Err(crate::owner::elsewhere()),
+            }
+        })
     }
 
     fn check_upgraded<'a>(&'a self, what: &'a str) -> Boxed<'a, Result<(), Fault>> {
-        self.0.check_upgraded(what)
+        boxed(
+            async move { if self.is_upgraded().await { Ok(()) } else { Err(needs_upgrade(what)) } },
+        )
     }
 
     fn check_settings<'a>(&'a self, settings: &'a QueueConfig) -> Boxed<'a, Result<(), Fault>> {
@@ -145,27 +150,27 @@ impl Replication for Replicator {
             let (all, mut newer) =
                 (settings.all_fields(), QueueSettings::omitted_defaults().into_iter());
             if let Some((name, _)) = newer.find(|(name, default)| all[*name] != *default) {
-                self.0.check_upgraded(&format!("a queue can have the setting {name}")).await?;
+                self.check_upgraded(&format!("a queue can have the setting {name}")).await?;
             }
             if settings.max_attempts == 0 {
-                self.0.check_upgraded("max_attempts can be 0").await?;
+                self.check_upgraded("max_attempts can be 0").await?;
             }
-            self.0.check_extra(&settings.extra).await
+            self.check_extra(&settings.extra).await
         })
     }
 
-    fn claim<'a>(
-        &'a self,
+    fn claim_all<'a>(
+        self: Arc<Self>,
         catalogue: &'a Catalogue,
         queue: (QueueId, &'a QueueName),
         throttles: &'a [Throttle],
     ) -> Boxed<'a, Result<(), Unchanged>> {
         boxed(async move {
             self.check_upgraded("a queue can have the setting throttles").await?;
-            let inner = self.0.inner()?;
+            let inner = self.inner()?;
             for throttle in throttles {
-                self.0.claim(&inner, Some(catalogue), queue.0, &throttle.name).await?;
-                self.0.check(&inner, queue, throttle).await?;
+                self.claim(&inner, Some(catalogue), queue.0, &throttle.name).await?;
+                self.check(&inner, queue, throttle).await?;
             }
             Ok(())
         })

@@ -10,7 +10,7 @@ use crate::broker::{Broker, Inner};
 use crate::catalogue::Catalogue;
 use crate::logs::{SHARDS, shard};
 use crate::name::QueueName;
-use crate::task::{Boxed, boxed};
+use crate::task::boxed;
 use crate::throttle::Grantor;
 
 use plimsoll_cluster::Member;
@@ -74,7 +74,7 @@ fn joined(
     all
 }
 
-fn needs_upgrade(what: &str) -> Fault {
+pub(super) fn needs_upgrade(what: &str) -> Fault {
     Fault::Invalid(format!("{what} only when all nodes of the cluster are upgraded").into())
 }
 
@@ -140,7 +140,7 @@ impl Cluster {
                 if catalogue.is_none() { Some(inner.catalogue.current().await?) } else { None };
             let catalogue = catalogue.or(keeper.as_ref().map(|keeper| &keeper.catalogue));
             let lives = |queue| catalogue.is_none_or(|catalogue| lives(catalogue, queue));
-            let may_share = self.format().await >= SHARING;
+            let may_share = self.is_upgraded().await;
             all = joined(&all, queue, lives, may_share);
             if !may_share && shards(all.iter().copied()).len() > 1 {
                 return Err(needs_upgrade(&format!(
@@ -213,14 +213,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses a setting while a node may run that would not serve a queue with it.
-    pub(in crate::broker) fn check_upgraded<'a>(
-        &'a self,
-        what: &'a str,
-    ) -> Boxed<'a, Result<(), Fault>> {
-        boxed(async move {
-            if self.format().await < SHARING { Err(needs_upgrade(what)) } else { Ok(()) }
-        })
+    /// No node may run that lacks what came with the format [`SHARING`].
+    pub(crate) async fn is_upgraded(&self) -> bool {
+        self.format().await >= SHARING
     }
 
     /// Refuses settings that some node cannot read, as that node would stop following the catalogue.

@@ -141,26 +141,17 @@ impl Question {
     }
 }
 
-/// Asks the owners of other shards.
-#[derive(Debug)]
-pub(in crate::broker) struct Courier {
-    cluster: Arc<Cluster>,
-}
-
-impl Courier {
-    pub(in crate::broker) const fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster }
-    }
-
-    async fn ask(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
-        let (cluster, shard) = (&self.cluster, logs::shard(queue, SHARDS));
-        let Route::There(peer) = cluster.route(Some(shard), Cluster::deadline()).await? else {
-            return cluster.answer(queue, question).await;
+impl Cluster {
+    /// Asks the owner of another shard.
+    async fn ask_owner(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
+        let shard = logs::shard(queue, SHARDS);
+        let Route::There(peer) = self.route(Some(shard), Self::deadline()).await? else {
+            return self.answer(queue, question).await;
         };
         let answer = tokio::select! {
             biased;
-            answer = cluster.ask(&peer, queue, question) => answer,
-            () = cluster.replaced(shard, &peer) => Err(Failed::Unanswered("it is no longer the leader".into())),
+            answer = self.ask(&peer, queue, question) => answer,
+            () = self.replaced(shard, &peer) => Err(Failed::Unanswered("it is no longer the leader".into())),
             () = sleep(PATIENCE) => Err(Failed::Unanswered("it does not answer".into())),
         };
         let said = |why| format!("node {}: {why}", peer.node).into();
@@ -173,11 +164,11 @@ impl Courier {
 
     /// The same for a question that moves no message, so that its failure leaves nothing in doubt.
     async fn inquire(&self, queue: QueueId, question: Question) -> Result<Answer, Fault> {
-        self.ask(queue, question).await.map_err(not_done)
+        self.ask_owner(queue, question).await.map_err(not_done)
     }
 }
 
-impl transfer::Courier for Courier {
+impl transfer::Courier for Cluster {
     fn refusal(&self, to: QueueId) -> Boxed<'_, Result<Option<String>, Fault>> {
         boxed(async move {
             match self.inquire(to, Question::Refusal).await? {
@@ -204,7 +195,7 @@ impl transfer::Courier for Courier {
     ) -> Boxed<'_, Result<Vec<Stored>, Fault>> {
         boxed(async move {
             match self
-                .ask(to, Question::Arrive(number, copies.into_iter().map(pack).collect()))
+                .ask_owner(to, Question::Arrive(number, copies.into_iter().map(pack).collect()))
                 .await?
             {
                 Answer::Stored(all) => Ok(all.into_iter().map(|one| Ok(one?)).collect()),
@@ -224,7 +215,7 @@ impl transfer::Courier for Courier {
 
     fn end(&self, to: QueueId, number: u64) -> Boxed<'_, ()> {
         boxed(async move {
-            let _ = self.ask(to, Question::End(number)).await;
+            let _ = self.ask_owner(to, Question::End(number)).await;
         })
     }
 }
@@ -362,7 +353,6 @@ pub fn parse_question(bytes: &[u8]) {
 
 /// Ends the arrivals of a shard that their senders have forgotten. Each would keep a queue's files for ever.
 pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, owner: Handle) {
-    let courier = Courier::new(Arc::clone(&cluster));
     loop {
         sleep(TIDY_EVERY).await;
         if !cluster.serves(shard) {
@@ -375,7 +365,7 @@ pub(super) async fn tidy(cluster: Arc<Cluster>, inner: Arc<Inner>, shard: u8, ow
                 continue;
             }
             let current = match inner.listed(from).await {
-                Ok(Some(_)) => courier.ask(from, Question::Current).await,
+                Ok(Some(_)) => cluster.ask_owner(from, Question::Current).await,
                 deleted => deleted.map(|_| Answer::Current(None)),
             };
             match current {

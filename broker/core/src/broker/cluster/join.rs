@@ -6,6 +6,7 @@ use super::{Cluster, ClusterOptions, lock};
 use crate::api::QueueId;
 use crate::boot::Time;
 use crate::broker::catalogue::{Agreed, Keeper, load};
+use crate::broker::start::data;
 use crate::broker::{BrokerOptions, StartError};
 use crate::catalogue::{Admin, Catalogue, Record};
 use crate::logs::{self, ends};
@@ -36,19 +37,15 @@ const SAY_EVERY: Duration = Duration::from_secs(10);
 /// The queues that declare each throttle.
 type Claims = BTreeMap<String, BTreeSet<QueueId>>;
 
-fn said(why: impl std::fmt::Display) -> StartError {
-    StartError::Data(why.to_string().into())
-}
-
 /// Why a directory of a cluster does not start by itself.
 pub(in crate::broker) fn not_alone() -> StartError {
-    said("this data directory belongs to a cluster: start it with --cluster, as before")
+    data("this data directory belongs to a cluster: start it with --cluster, as before")
 }
 
 /// Refuses a broker whose queues would not work in a cluster as they did.
 fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
     if catalogue.format().shards != logs::SHARDS || catalogue.len() > super::QUEUES_MAX {
-        return Err(said(format!(
+        return Err(data(format!(
             "a cluster has {} shards, and at most {} queues",
             logs::SHARDS,
             super::QUEUES_MAX
@@ -57,7 +54,7 @@ fn check_founder(catalogue: &Catalogue) -> Result<(), StartError> {
     for queue in catalogue.iter() {
         let name = queue.name.as_str();
         if let Some(newer) = catalogue.newer(queue.id) {
-            return Err(said(format!("queue {name:?}: {}", newer.why())));
+            return Err(data(format!("queue {name:?}: {}", newer.why())));
         }
     }
     Ok(())
@@ -79,7 +76,7 @@ fn load_alone(
     let layout =
         owner::Layout { dir: 0, shard, key: catalogue.format().receipt_key, key_window_ms: 1_000 };
     owner::load(&Time::new(Arc::new(SystemClock)), layout, listed, &present, files)
-        .map_err(|why| said(format!("shard {layout}: {why}")))
+        .map_err(|why| data(format!("shard {layout}: {why}")))
 }
 
 /// Refuses a broker with one of these. Blocks.
@@ -95,14 +92,14 @@ fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<C
         let state = loaded.state();
         for queue in catalogue.iter().filter(|queue| catalogue.shard(queue.id) == shard) {
             if let Some(why) = loaded.why_not_served(queue.id) {
-                return Err(said(format!(
+                return Err(data(format!(
                     "a cluster cannot copy queue {:?}: {why}",
                     queue.name.as_str()
                 )));
             }
             let to = state.queue(queue.id).and_then(|of| Some(of.transfer()?.to));
             if to.is_some_and(|to| catalogue.shard(to) != shard) {
-                return Err(said(format!(
+                return Err(data(format!(
                     "messages of queue {:?} were moving to another queue: run once more without --cluster, for a few seconds",
                     queue.name.as_str()
                 )));
@@ -121,7 +118,7 @@ fn check_shards(catalogue: &Catalogue, engine: &Node, files: &Files) -> Result<C
 fn empty_out(catalogue: &Catalogue, engine: &Node) -> Result<(), StartError> {
     let has_exchanges = catalogue.topology().records() > 0;
     if !catalogue.is_empty() || has_exchanges || *catalogue.admin() != Admin::default() {
-        return Err(said(
+        return Err(data(
             "only an empty node can join a cluster, and this one has queues, exchanges, tokens or kept settings",
         ));
     }
@@ -139,7 +136,7 @@ fn check_disk(total: u64, payload_max: usize) -> Result<(), StartError> {
     let least = 512 * (payload_max as u64 + (20 << 10)).next_power_of_two();
     if total < least {
         let (has, needs) = (total >> 20, least >> 20);
-        return Err(said(format!(
+        return Err(data(format!(
             "this file system has {has} MiB, and a node of a cluster needs {needs} MiB with this broker.payload_max"
         )));
     }
@@ -173,7 +170,7 @@ pub(in crate::broker) async fn join(
     let layout = layout(engine_options.record_max);
     let (founds, of) = (join.is_empty(), engine.clone());
     let mirrors = spawn_blocking(move || {
-        let is_new = !Identity::is_seated(&of).map_err(said)?;
+        let is_new = !Identity::is_seated(&of).map_err(data)?;
         let mut claims = Claims::new();
         if is_new && founds {
             check_founder(&own)?;
@@ -181,15 +178,15 @@ pub(in crate::broker) async fn join(
         } else if is_new {
             empty_out(&own, &of)?;
         }
-        let mirrors = Mirrors::open(&of, layout).map_err(said)?;
+        let mirrors = Mirrors::open(&of, layout).map_err(data)?;
         if is_new {
             let hint =
                 "a cluster cannot copy that: let workers empty its queue, or delete the queue";
-            mirrors.check_whole().map_err(|why| said(format!("{why}; {hint}")))?;
+            mirrors.check_whole().map_err(|why| data(format!("{why}; {hint}")))?;
         }
         Ok::<_, StartError>((mirrors, claims))
     });
-    let (mirrors, claims) = mirrors.await.map_err(said)??;
+    let (mirrors, claims) = mirrors.await.map_err(data)??;
     // Its groups run first, and the start may still fail or wait.
     mirrors.set_trouble(Some("its broker is starting"));
     let usual = Tuning::default();
@@ -201,7 +198,7 @@ pub(in crate::broker) async fn join(
     let machines = mirrors.clone();
     let make = move |shard, copy| machines.machine(shard, copy);
     let (running, visits) =
-        Running::start_with(engine, listener, options, make).await.map_err(said)?;
+        Running::start_with(engine, listener, options, make).await.map_err(data)?;
     let ((requests, legacy_connections), versions) = (mpsc::channel(64), Versions::default());
     let cluster = Arc::new(Cluster {
         running: running.clone(),
@@ -238,7 +235,7 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper, claims: &Claims) -> Resu
         let log = keeper.log.clone();
         let marked =
             spawn_blocking(move || log.publish(WriteClass::Coordination, &[NewRecord::new(MARK)]));
-        marked.await.map_err(said)?.map_err(said)?;
+        marked.await.map_err(data)?.map_err(data)?;
     }
     let (running, mut say_at) = (&cluster.running, Instant::now() + SAY_EVERY);
     loop {
@@ -246,16 +243,16 @@ async fn settle(cluster: &Cluster, keeper: &mut Keeper, claims: &Claims) -> Resu
             member.meta().check_format(FORMAT).map(|()| member.meta().journal.clone())
         });
         let left = || {
-            said(
+            data(
                 running
                     .refusal()
                     .as_deref()
                     .unwrap_or("this node has left its cluster; only an empty one can join"),
             )
         };
-        let journal = agreed.await.ok_or_else(left)?.map_err(said)?;
+        let journal = agreed.await.ok_or_else(left)?.map_err(data)?;
         if journal.end() > 0 {
-            keeper.catalogue = load(&journal).map_err(said)?;
+            keeper.catalogue = load(&journal).map_err(data)?;
             keeper.since = journal.records.len() as u64;
             keeper.agreed = Some(Agreed { running: running.clone(), next: journal.end() });
             return Ok(());

@@ -17,8 +17,6 @@ mod tallies;
 
 #[cfg(test)]
 pub(crate) use calls::NodeMethod;
-pub(super) use catalogue::Replicator;
-pub(super) use courier::Courier;
 pub use courier::parse_question;
 pub(super) use join::{MARK, join, layout, not_alone};
 pub(crate) use routes::Route;
@@ -31,13 +29,13 @@ use super::{Broker, Inner};
 use crate::api::{AttentionItem, Fault};
 use crate::owner::{Files, Inbox, Layout, Shared};
 use crate::rpc;
-use crate::task::{Boxed, boxed};
+use crate::task::{Boxed, boxed, lock};
 use futures_util::FutureExt;
 use plimsoll_cluster::mirror::{Mirrors, Replica};
 use plimsoll_cluster::net::{Guest, Running, Secret};
 use routes::Routes;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -117,10 +115,6 @@ pub(super) struct Vacant {
     pub(super) layout: Layout,
     pub(super) files: Files,
     pub(super) inbox: Inbox,
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cluster {

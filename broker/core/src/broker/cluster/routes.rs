@@ -357,6 +357,10 @@ impl Broker {
         Ok(self.known_shard(name))
     }
 
+    pub(crate) fn leads(&self, name: &QueueName) -> bool {
+        self.cluster().is_none_or(|of| self.known_shard(name).is_some_and(|shard| of.serves(shard)))
+    }
+
     /// Applies all that was confirmed on any node.
     pub(crate) fn catch_up(&self) -> Boxed<'_, Result<(), Fault>> {
         let store = Arc::clone(&self.inner.catalogue);

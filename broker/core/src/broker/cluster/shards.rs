@@ -2,6 +2,7 @@
 
 use super::{Cluster, Vacant, lending};
 use crate::api::{Band, Fault, QueueId, Settled};
+use crate::broker::catalogue::Replication;
 use crate::broker::{Broker, Inner};
 use crate::catalogue::QueueEntry;
 use crate::logs::{self, Store};
@@ -123,15 +124,6 @@ fn load(
         .map_err(|why| why.to_string())?;
     owner::expect_again([&mut loaded].into_iter());
     Ok((loaded, arrivals))
-}
-
-impl Cluster {
-    pub(in crate::broker) async fn check_owned(&self, shard: u8) -> Result<(), Fault> {
-        match self.mirrors.present_lead(ShardId(shard.into())) {
-            Some(lead) if lead.holds().await => Ok(()),
-            _ => Err(owner::elsewhere()),
-        }
-    }
 }
 
 impl Broker {

@@ -194,14 +194,7 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
             .get(&node)
             .is_none_or(|node| node.label.is_none())
             .then_some("silent".into());
-        CopyStatus {
-            node: node.0,
-            voter: true,
-            in_sync: false,
-            trouble,
-            lag: None,
-            catching_up: None,
-        }
+        CopyStatus { node: node.0, voter: true, trouble, ..CopyStatus::default() }
     };
     let is_unfit =
         |node| view.nodes.get(&node).is_some_and(|of| of.unfit.contains(&GroupId::Shard(shard)));

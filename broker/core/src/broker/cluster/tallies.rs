@@ -8,7 +8,7 @@ use crate::rpc::{Lane, Method, Packet, Peer, Responder};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -18,10 +18,9 @@ const PAUSE: Duration = Duration::from_millis(1);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn serve(cluster: Arc<Cluster>, mut call: Packet, responder: Responder) {
-    let limiter =
-        cluster.inner.get().and_then(Weak::upgrade).map(|of| Arc::clone(&of.settings.limiter));
+    let limiter = cluster.inner().map(|of| Arc::clone(&of.settings.limiter));
     let tally = match (limiter, call.take().and_then(|_| Tally::take_request(&mut call))) {
-        (Some(limiter), Ok(cursor)) => limiter.tally(cursor).await,
+        (Ok(limiter), Ok(cursor)) => limiter.tally(cursor).await,
         _ => None,
     };
     match tally {

@@ -5,7 +5,7 @@ use crate::api::{Fault, Moved, Redriven, Seq, Stay};
 use crate::audit::{Action, Audit, counted};
 use crate::broker::owners::ask;
 use crate::name::QueueName;
-use crate::owner::{Command, Movable, Registry, Step, Which};
+use crate::owner::{Command, Movable, Step, Which};
 use crate::tree::CollectTree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Redrive {
         let Self { name, ids, to, prefix, time } = self;
         // To itself nothing moves.
         let to = to.filter(|to| *to != name);
-        let named = to.is_some() || is_named(&way.registry, &name);
+        let named = to.is_some() || way.registry.takes_letters(&name);
         let which = match (&ids, &to) {
             (Some(ids), _) => vec![Which::These(ids.clone(), to.is_some())],
             (None, None) => vec![Which::Letters(None)],
@@ -85,15 +85,6 @@ impl Redrive {
 fn reason(fault: &Fault, prefix: &str) -> String {
     let concealed = fault.kind().concealed().filter(|_| !prefix.is_empty());
     concealed.map_or_else(|| fault.to_string(), str::to_owned)
-}
-
-/// Some queue sends its dead letters here.
-fn is_named(registry: &Registry, name: &QueueName) -> bool {
-    let mut queues = registry.list(None, usize::MAX).into_iter();
-    queues.any(|queue| {
-        let to = registry.find(&queue.name).ok().and_then(|queue| queue.letters.to());
-        to.is_some_and(|to| to == *name)
-    })
 }
 
 /// Messages on their way back.
@@ -151,17 +142,15 @@ impl Back {
                 self.stays(count, &why);
                 continue;
             }
-            let target = match self.way.willing(&name).await {
-                Ok(target) => target,
-                Err(fault) => {
-                    self.stays(count, &reason(&fault, &self.prefix));
-                    self.refuse.insert(name, fault);
-                    continue;
-                }
+            let given = match self.way.willing(&name).await {
+                Ok(target) => match self.way.give(target, messages).await {
+                    Err(fault @ Fault::Unknown(_)) => return Err(fault),
+                    given => given,
+                },
+                Err(fault) => Err(fault),
             };
-            let given = match self.way.give(target, messages).await {
+            let given = match given {
                 Ok(given) => given,
-                Err(fault @ Fault::Unknown(_)) => return Err(fault),
                 Err(fault) => {
                     self.stays(count, &reason(&fault, &self.prefix));
                     self.refuse.insert(name, fault);
