@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 /// Why a call has no reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub(crate) enum Failed {
     /// It was not sent, or was refused. So it may be sent again.
     NotDone(String),

@@ -12,10 +12,11 @@ pub(crate) use frame::{PACKET_MAX, Packet, parse_frames};
 pub(crate) use method::{Method, methods};
 pub(crate) use server::{Guard, Responder, serve};
 
+use crate::task::lock;
 use futures_util::future::BoxFuture;
 use std::fmt::Debug;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Another node.
@@ -49,8 +50,4 @@ pub(crate) trait Network: Debug + Send + Sync {
 pub(crate) trait Handler: Send + Sync {
     /// The future is dropped if the caller leaves.
     fn handle(self: Arc<Self>, call: Packet, responder: Responder) -> BoxFuture<'static, ()>;
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,7 +2,6 @@
 
 use super::Service;
 use super::lately::Refusing;
-use super::peers::leads;
 use crate::activity::{Concern, Figures};
 use crate::api::AttentionItem;
 use crate::task::{Boxed, boxed, spawn_blocking};
@@ -26,7 +25,7 @@ impl Service {
                 items.iter().filter_map(|of| Some((of.reason, of.queue.clone()?))).collect_tree();
             // Many queues take milliseconds: not on a thread that carries publishes.
             let more = spawn_blocking(move || {
-                let is_own = |of: &&Figures| broker.cluster().is_none() || leads(&broker, of);
+                let is_own = |of: &&Figures| broker.leads(&of.summary.name);
                 of_queues(all.iter().filter(is_own), known, broker.time().wall_ms())
             });
             items.extend(more.await.unwrap_or_default());

@@ -59,12 +59,7 @@ async fn ask(
     methods::Backup::put_request(&mut packet, &(id.to_owned(), question));
     let lost = |why: &dyn std::fmt::Display| failed(format_args!("node {}: {why}", peer.node));
     let called = timeout(ANSWER_MAX, cluster.rpc.call(peer, Lane::Other, packet)).await;
-    let mut packet = match called.map_err(|_| lost(&"it does not answer"))? {
-        Ok(packet) => packet,
-        Err(crate::rpc::Failed::NotDone(why) | crate::rpc::Failed::Unanswered(why)) => {
-            return Err(lost(&why));
-        }
-    };
+    let mut packet = called.map_err(|_| lost(&"it does not answer"))?.map_err(|why| lost(&why))?;
     let reply = methods::Backup::take_reply(&mut packet).map_err(|why| lost(&why))?;
     Ok(Reply { records: packet.take().map_err(|why| lost(&why))?, ..reply? })
 }
@@ -175,12 +170,10 @@ fn unavailable(failed: Failed) -> Error {
 impl Caller {
     async fn check_backup(&self) -> Result<(), Error> {
         self.check_serving(Operation::Administer).await?;
-        match self.broker().cluster() {
-            Some(cluster) if cluster.format().await < 2 => {
-                Err(Error::invalid("backups and restores need all nodes upgraded"))
-            }
-            _ => Ok(()),
+        if !self.broker().is_upgraded().await {
+            return Err(Error::invalid("backups and restores need all nodes upgraded"));
         }
+        Ok(())
     }
 
     /// Begins a backup of the queues whose names have this prefix. One runs at a time.

@@ -43,7 +43,8 @@ pub struct Refusal {
 }
 
 /// Why something was not done, or perhaps not. It has nothing that its caller may not see.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
 pub struct Error {
     /// For programs.
     pub kind: ErrorKind,
@@ -210,11 +211,3 @@ impl From<Fault> for Error {
         Self::from(&fault)
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Error {}

@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 pub(super) const STEP: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub struct HistoryResponse {
 
 impl History {
     pub(super) fn add(&self, sample: Sample) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = super::lock(&self.0);
         // The wall clock was set back, and charts need times that rise.
         while samples.pop_back_if(|last| last.at_ms >= sample.at_ms).is_some() {}
         if samples.len() > POINTS {
@@ -57,7 +57,7 @@ impl History {
     }
 
     pub(super) fn after(&self, after: Option<u64>) -> HistoryResponse {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = super::lock(&self.0);
         let mut all = HistoryResponse { step_ms: STEP.as_secs() * 1_000, ..Default::default() };
         let pairs = samples.iter().zip(samples.iter().skip(1));
         for (before, now) in pairs.filter(|(_, now)| Some(now.at_ms) > after) {

@@ -2,9 +2,10 @@
 //!
 //! A limit for each address would also refuse the workers that share an address with a broken one, behind a NAT or a proxy.
 
+use super::lock;
 use crate::access::{StrangerId, Strangers};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, Once};
 use tokio::sync::oneshot;
 
 /// So many stay in any case, so that new workers have time for their first request.
@@ -31,27 +32,23 @@ impl Lobby {
         Arc::new(Self { strangers: Strangers::new().into(), spared })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Strangers<oneshot::Sender<()>>> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a connection. It must close if the receiver gets a value.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> (Seat, oneshot::Receiver<()>) {
         let (evict, evicted) = oneshot::channel();
-        let id = self.lock().add(address, evict);
+        let id = lock(&self.strangers).add(address, evict);
         (Seat { lobby: Arc::clone(self), id, left: Once::new() }, evicted)
     }
 
     /// Tells a connection to close, and returns whether there was one.
     pub(super) fn make_room(&self) -> bool {
-        self.lock().evict(self.spared).is_some_and(|evict| evict.send(()).is_ok())
+        lock(&self.strangers).evict(self.spared).is_some_and(|evict| evict.send(()).is_ok())
     }
 }
 
 impl Seat {
     /// The connection has logged in. Only the first call takes a lock.
     pub fn leave(&self) {
-        self.left.call_once(|| drop(self.lobby.lock().remove(self.id)));
+        self.left.call_once(|| drop(lock(&self.lobby.strangers).remove(self.id)));
     }
 }
 

@@ -85,10 +85,10 @@ use crate::access::Keyring;
 use crate::api::Setting;
 use crate::broker::Broker;
 use crate::machine::{Meter, Usage};
-use crate::task::spawn_blocking;
+use crate::task::{lock, spawn_blocking};
 use crate::tls::Certificate;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -140,10 +140,6 @@ pub struct Service {
     forwarded: AtomicU64,
     /// Each call from another node has a receiver, so that a stop can wait for them.
     remote_calls: watch::Sender<()>,
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Service {

@@ -37,9 +37,7 @@ impl Service {
     /// Whether this node leads a stored queue. A single broker leads all.
     #[must_use]
     pub fn leads(&self, queue: &QueueName) -> bool {
-        self.broker.cluster().is_none_or(|cluster| {
-            self.broker.known_shard(queue).is_some_and(|shard| cluster.serves(shard))
-        })
+        self.broker.leads(queue)
     }
 
     /// The shards that this node leads in its cluster.

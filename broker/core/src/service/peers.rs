@@ -6,7 +6,7 @@ use super::methods::{self, StatusMethod};
 use super::{Caller, Service};
 use crate::activity::Figures;
 use crate::api::{AttentionItem, ThrottleView};
-use crate::broker::{Broker, ClusterView};
+use crate::broker::ClusterView;
 use crate::rpc::{Lane, Method, Packet, Peer};
 use crate::task::{Boxed, boxed, spawn_blocking};
 use crate::tree::CollectTree;
@@ -72,7 +72,7 @@ impl Service {
                 StatusMethod::Figures => {
                     let (all, service) = (self.broker.survey().await, Arc::clone(self));
                     let own = move || {
-                        let own = all.iter().filter(|of| leads(&service.broker, of));
+                        let own = all.iter().filter(|of| service.leads(&of.summary.name));
                         methods::Figures::reply(&own.cloned().collect())
                     };
                     spawn_blocking(own).await?
@@ -98,11 +98,6 @@ impl Service {
             })
         })
     }
-}
-
-pub(super) fn leads(broker: &Broker, queue: &Figures) -> bool {
-    let found = broker.cluster().zip(broker.known_shard(&queue.summary.name));
-    found.is_some_and(|(cluster, shard)| cluster.serves(shard))
 }
 
 impl Caller {
@@ -204,7 +199,7 @@ impl Caller {
                 let mut told: BTreeMap<_, _> =
                     told.map(|of| (of.summary.name.clone(), of)).collect_tree();
                 let best = |own: &Figures| match told.remove(&own.summary.name) {
-                    _ if leads(&service.broker, own) => own.clone(),
+                    _ if service.leads(&own.summary.name) => own.clone(),
                     Some(told) => told,
                     None => own.clone().in_trouble("its owner does not answer"),
                 };

@@ -45,7 +45,7 @@ impl Caller {
         let after = after.map(|text| cursor(text).ok_or_else(wrong)).transpose()?;
         let (own, limit) = (&self.grant().prefix, limit.clamp(1, PAGE_MAX));
         let prefix = if own.starts_with(prefix) { own } else { prefix }.to_owned();
-        if !prefix.starts_with(own) || self.broker().check_upgraded("").await.is_err() {
+        if !prefix.starts_with(own) || !self.broker().is_upgraded().await {
             return Ok(SchedulePage::default());
         }
         // One more says whether there is another page.

@@ -8,7 +8,7 @@ use super::{Caller, Error, Operation};
 use crate::api::{CREDIT_MAX, Declaration, Fault, RECEIVE_MAX, Receive};
 use crate::broker::{Credit, Received};
 use crate::name::{ConsumerName, QueueName};
-use crate::rpc::{self, Failed, Method, Packet, Reply, Responder};
+use crate::rpc::{self, Method, Packet, Reply, Responder};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -177,9 +177,7 @@ async fn pass_on(
                 let end = reply.result(methods::Subscribe::take_reply)?;
                 return end.ok_or_else(|| cut_off(reply.leader.node, "it has lost its connection"));
             }
-            Err(Failed::NotDone(why) | Failed::Unanswered(why)) => {
-                return Err(cut_off(reply.leader.node, &why));
-            }
+            Err(why) => return Err(cut_off(reply.leader.node, &why.to_string())),
         }
         sink.send(reply.deliveries()?).await?;
     }

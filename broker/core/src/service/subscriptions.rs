@@ -1,8 +1,9 @@
 //! The open subscriptions by name, so that their clients can end them.
 
+use super::lock;
 use crate::name::QueueName;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::sync::oneshot;
 
 type Key = (QueueName, String);
@@ -23,24 +24,20 @@ pub(super) struct Listed {
 }
 
 impl Subscriptions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, oneshot::Sender<Keep>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn list(&self, queue: QueueName, name: String) -> Listed {
         let (key, (ends, end)) = ((queue, name), oneshot::channel());
-        self.lock().insert(key.clone(), ends);
+        lock(&self.0).insert(key.clone(), ends);
         Listed { all: self.clone(), key, end }
     }
 
     /// Asks a subscription to end. `false` if there is no such subscription.
     pub(super) fn end(&self, queue: QueueName, name: String, keep: Keep) -> bool {
-        self.lock().remove(&(queue, name)).is_some_and(|end| end.send(keep).is_ok())
+        lock(&self.0).remove(&(queue, name)).is_some_and(|end| end.send(keep).is_ok())
     }
 }
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        self.all.lock().remove(&self.key);
+        lock(&self.all.0).remove(&self.key);
     }
 }

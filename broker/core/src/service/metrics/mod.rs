@@ -60,12 +60,12 @@ pub(super) async fn text(service: &Service, grant: &Grant, prefix: Option<&str>)
     let (broker, surveyed) = (&service.broker, service.broker.survey().await);
     throttles::write(&mut text, &broker.throttles_within(&grant.prefix));
     if !grant.covers_all() {
-        queues::write_covered(&mut text, broker, &surveyed, grant, prefix.unwrap_or_default());
+        queues::write(&mut text, broker, &surveyed, grant, prefix);
         return text.0;
     }
     storage::write(&mut text, service);
     broker::write(&mut text, broker);
-    queues::write(&mut text, broker, &surveyed, prefix);
+    queues::write(&mut text, broker, &surveyed, grant, prefix);
     activity::write(&mut text, broker, &surveyed);
     rates::write(&mut text, &broker.limiter().report());
     if let Some(cluster) = broker.cluster() {

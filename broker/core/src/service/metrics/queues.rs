@@ -33,45 +33,28 @@ fn beginning(broker: &Broker, prefix: &str) -> (Vec<QueueSummary>, u64) {
     (found, more)
 }
 
-pub(super) fn write(text: &mut Text, broker: &Broker, surveyed: &[Figures], prefix: Option<&str>) {
-    let (queues, more) = match prefix.filter(|prefix| !prefix.is_empty()) {
-        Some(prefix) => beginning(broker, prefix),
-        None => {
-            let first = broker.list(None, QUEUES_MAX);
-            let more = broker.stats().queues.saturating_sub(first.len() as u64);
-            (first, more)
-        }
-    };
-    families(text, broker, surveyed, (queues, more), prefix.is_some(), "");
-}
-
 /// For a token with a prefix: only the queues that have both prefixes.
-pub(super) fn write_covered(
+pub(super) fn write(
     text: &mut Text,
     broker: &Broker,
     surveyed: &[Figures],
     grant: &Grant,
-    asked: &str,
+    prefix: Option<&str>,
 ) {
-    let found = match (grant.covers(asked), grant.prefix.starts_with(asked)) {
-        (true, _) => beginning(broker, asked),
-        (_, true) => beginning(broker, &grant.prefix),
+    let asked = prefix.is_some() || !grant.covers_all();
+    let (queues, more) = match prefix.unwrap_or_default() {
+        "" if grant.covers_all() => {
+            let first = broker.list(None, QUEUES_MAX);
+            let more = broker.stats().queues.saturating_sub(first.len() as u64);
+            (first, more)
+        }
+        prefix if grant.covers(prefix) => beginning(broker, prefix),
+        prefix if grant.prefix.starts_with(prefix) => beginning(broker, &grant.prefix),
         _ => (Vec::new(), 0),
     };
-    families(text, broker, surveyed, found, true, &grant.prefix);
-}
-
-fn families(
-    text: &mut Text,
-    broker: &Broker,
-    surveyed: &[Figures],
-    (queues, more): (Vec<QueueSummary>, u64),
-    asked: bool,
-    covered: &str,
-) {
     let help = "Queues left out here: only the first 1,000 by name are shown.";
     text.single("queues_left_out", "gauge", help, more);
-    troubled(text, broker, covered);
+    troubled(text, broker, &grant.prefix);
     gauges(text, &queues, asked);
     if asked {
         counters(text, broker, &queues);
