@@ -40,7 +40,7 @@ pub(crate) struct Settings {
 }
 
 /// What is in a file. A section that is missing has its defaults.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, PartialEq)]
 struct Sections {
     limits: Limits,
     /// All sections as they are written.
@@ -52,18 +52,17 @@ struct Sections {
 impl SettingsFile {
     /// Reads the file, if one is given, and checks the limits in it.
     pub(crate) fn read(&self) -> Result<Settings, Failure> {
-        Ok(self.sections()?.0)
+        let Some(path) = &self.path else { return Ok(Settings::default()) };
+        Ok(Settings { limits: sections(path)?.limits, from: Some(path.clone()) })
     }
+}
 
-    fn sections(&self) -> Result<(Settings, Sections), Failure> {
-        let Some(path) = &self.path else { return Ok(Default::default()) };
-        let text = text(path)?;
-        let is_json = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
-        let sections = if is_json { from_json(path, &text) } else { from_toml(path, &text) }?;
-        let limits = sections.limits.clone();
-        limits.check().map_err(|error| wrong(path, &error).with("field", error.field))?;
-        Ok((Settings { limits, from: Some(path.clone()) }, sections))
-    }
+fn sections(path: &Path) -> Result<Sections, Failure> {
+    let text = text(path)?;
+    let is_json = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
+    let sections = if is_json { from_json(path, &text) } else { from_toml(path, &text) }?;
+    sections.limits.check().map_err(|error| wrong(path, &error).with("field", error.field))?;
+    Ok(sections)
 }
 
 impl Settings {
@@ -141,6 +140,7 @@ fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Limits, D::Error> {
     <Limits as Deserialize>::deserialize(from)
 }
 
+/// Stricter than [`json::nearest`], because this refuses a file.
 fn is_near(name: &str, section: &str) -> bool {
     strsim::jaro_winkler(&name.to_lowercase(), section) > 0.85
 }

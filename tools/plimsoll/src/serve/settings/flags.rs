@@ -2,12 +2,12 @@
 
 use super::broker::{self, BrokerSettings, DATA, address};
 use super::layers::{Layers, Source};
-use super::{SECTIONS, SettingsFile, is_near};
+use super::{SECTIONS, sections};
 use crate::output;
 use crate::output::failure::Failure;
 use clap::Args;
 use plimsoll_broker::http::HttpOptions;
-use plimsoll_broker::json::leaves;
+use plimsoll_broker::json::{leaves, nearest};
 use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -147,11 +147,11 @@ fn check_harmless(path: &Path, name: &str, section: &Value) -> Result<(), Failur
 }
 
 fn read_file(path: PathBuf, layers: &mut Layers) -> Result<(), Failure> {
-    let (_, sections) = SettingsFile { path: Some(path.clone()) }.sections()?;
+    let sections = sections(&path)?;
     // 0.1.0 passes over other sections, so a file that has one still works.
     for name in &sections.others {
         check_harmless(&path, name, &sections.all[name])?;
-        let near = SECTIONS.iter().find(|section| is_near(name, section));
+        let near = nearest(name, SECTIONS);
         let hint =
             near.map_or("it is ignored".to_owned(), |near| format!("did you mean `{near}`?"));
         output::note(format_args!(
