@@ -147,6 +147,7 @@ impl Command {
         };
         let view = remote::run(remote.client(), async |client| {
             let view = client.change_cluster(change).await.map_err(|error| {
+                // Only the text tells: the code is the same for a node that has left, and the view lists neither.
                 let is_missing =
                     error.status() == Some(400) && error.to_string().contains("there is no ");
                 if is_missing { Failure::new(Exit::Io, error.to_string()) } else { error.into() }

@@ -82,7 +82,8 @@ fn refused(error: Error, named: &Map<String, Value>) -> Failure {
     })
 }
 
-/// The failure for a misspelt setting, if the broker said that it does not know this one.
+/// The failure for a misspelt setting, if the broker said that it does not know this one. Only its text tells: a wrong value
+/// has the same code, and a broker of another version has other settings.
 fn unknown(name: &str, said: &str) -> Option<Failure> {
     let message = format!("there is no setting {name:?}");
     if !said.contains(&message) && !said.contains(&format!("unknown field `{name}`")) {

@@ -34,18 +34,6 @@ pub(super) struct Batch {
     pub(super) end: Option<Result<(), Failure>>,
 }
 
-/// The meaning of a line.
-enum Found {
-    /// A message, and how many bytes it took.
-    Message(usize, Message),
-    /// The same where the line has several.
-    Joined(usize, Vec<Message>),
-    /// An empty line, or only spaces.
-    Blank,
-    /// The end of the input.
-    End,
-}
-
 pub(super) struct Input<R = File> {
     reader: BufReader<R>,
     form: Form,
@@ -100,17 +88,9 @@ impl<R: Read> Input<R> {
             if !messages.is_empty() && !self.reader.buffer().contains(&b'\n') {
                 break;
             }
-            match self.read(&message) {
-                Ok(Found::Message(len, message)) => {
-                    bytes += len;
-                    messages.push((self.line, message));
-                }
-                Ok(Found::Joined(len, all)) => {
-                    bytes += len;
-                    messages.extend(all.into_iter().map(|message| (self.line, message)));
-                }
-                Ok(Found::Blank) => {}
-                Ok(Found::End) => end = Some(Ok(())),
+            match self.read(&message, &mut messages) {
+                Ok(Some(len)) => bytes += len,
+                Ok(None) => end = Some(Ok(())),
                 Err(failure) => end = Some(Err(failure)),
             }
         }
@@ -122,12 +102,17 @@ impl<R: Read> Input<R> {
         [&self.empty, &self.no_text].into_iter().filter_map(Odd::told)
     }
 
-    fn read(&mut self, message: &impl Fn(Vec<u8>) -> Message) -> Result<Found, Failure> {
+    /// Adds the messages of the next line, and gives how many bytes they took; `None` at the end of the input.
+    fn read(
+        &mut self,
+        message: &impl Fn(Vec<u8>) -> Message,
+        into: &mut Vec<(u64, Message)>,
+    ) -> Result<Option<usize>, Failure> {
         let mut line = Vec::new();
         let read = (&mut self.reader).take(LINE_MAX as u64 + 1).read_until(b'\n', &mut line);
         let read = read.map_err(|error| Failure::io("read", "standard input", &error))?;
         if read == 0 {
-            return Ok(Found::End);
+            return Ok(None);
         }
         self.line += 1;
         let wrong = |why: String| {
@@ -151,7 +136,7 @@ impl<R: Read> Input<R> {
         // Joined files have one for each part.
         text = encoding::without_mark(text);
         if text.is_empty() {
-            return Ok(Found::End);
+            return Ok(None);
         }
         if let Some(before) = text.strip_suffix(b"\n") {
             text = before.strip_suffix(b"\r").unwrap_or(before);
@@ -169,17 +154,19 @@ impl<R: Read> Input<R> {
                 }
                 message(text.to_vec())
             }
-            Form::Json if text.iter().all(u8::is_ascii_whitespace) => return Ok(Found::Blank),
+            Form::Json if text.iter().all(u8::is_ascii_whitespace) => return Ok(Some(0)),
             Form::Json => match parse(text) {
                 Ok(message) => message,
                 Err(why) => {
                     let parts = encoding::joined(text).ok_or_else(|| wrong(why))?;
-                    let all: Result<_, _> = parts.into_iter().map(parse).collect();
-                    return Ok(Found::Joined(read, all.map_err(wrong)?));
+                    let all: Result<Vec<_>, _> = parts.into_iter().map(parse).collect();
+                    into.extend(all.map_err(wrong)?.into_iter().map(|of| (self.line, of)));
+                    return Ok(Some(read));
                 }
             },
         };
-        Ok(Found::Message(read, message))
+        into.push((self.line, message));
+        Ok(Some(read))
     }
 }
 
@@ -238,14 +225,15 @@ fn explain(line: &str, error: &serde_json::Error) -> String {
     if error.is_syntax() || error.is_eof() {
         return format!("{why}; expected a JSON object on each line, as `jq -c` writes them");
     }
-    let is_wrong = |(name, value): &(Cow<'_, str>, &RawValue)| {
-        let alone = format!("{{{}:{value}}}", serde_json::Value::from(&**name));
-        serde_json::from_str::<Line<'_>>(&alone).is_err()
+    let fits = |name: &str, value: &str| {
+        let alone = format!("{{{}:{value}}}", serde_json::Value::from(name));
+        serde_json::from_str::<Line<'_>>(&alone).is_ok()
     };
+    let is_wrong = |(name, value): &(Cow<'_, str>, &RawValue)| !fits(name, value.get());
     let fields: Result<Pairs<'_, &RawValue>, _> = serde_json::from_str(line);
     match fields.ok().and_then(|fields| fields.0.into_iter().find(is_wrong)) {
-        // An unknown field is in the error's own text.
-        Some((name, _)) if !why.starts_with("unknown field") => format!("{name}: {why}"),
+        // Every known field takes null. An unknown one is in the error's own text.
+        Some((name, _)) if fits(&name, "null") => format!("{name}: {why}"),
         _ => why,
     }
 }
