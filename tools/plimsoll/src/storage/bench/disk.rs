@@ -1,7 +1,7 @@
 //! What is asked of the disk: ways of committing, syncs in parallel, sequential writing.
 
 use super::stats::Latencies;
-use super::turns::{Case, Group, Limit, Turn, Work, alone, name, together};
+use super::turns::{Case, Group, Limit, Turn, Work, name, together};
 use crate::output::failure::Failure;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
@@ -174,24 +174,6 @@ impl Target {
     }
 }
 
-/// One thread and one file.
-#[derive(Debug)]
-struct One(Target);
-
-impl Work for One {
-    fn turn(&mut self, limit: Limit<'_>) -> Result<Turn, Failure> {
-        let target = &self.0;
-        alone(limit, target.count(), || target.append().map_err(|error| target.fail(&error)))
-    }
-
-    fn prepare(&mut self) -> Result<(), Failure> {
-        if self.0.before == Before::Written {
-            return Ok(());
-        }
-        self.0.fill().map_err(|error| self.0.fail(&error))
-    }
-}
-
 /// Some threads, each with a file of its own.
 #[derive(Debug)]
 struct Several {
@@ -206,6 +188,11 @@ impl Work for Several {
             let target = &self.targets[thread];
             target.append().map_err(|error| target.fail(&error))
         })
+    }
+
+    fn prepare(&mut self) -> Result<(), Failure> {
+        let mut unwritten = self.targets.iter().filter(|target| target.before != Before::Written);
+        unwritten.try_for_each(|target| target.fill().map_err(|error| target.fail(&error)))
     }
 }
 
@@ -229,7 +216,7 @@ fn one(
     let path = folder.join(format!("{group:?}-{way:?}-{before:?}-{size}"));
     let work: Result<Box<dyn Work>, String> =
         match Target::new(path.clone(), way, before, size, len) {
-            Ok(target) => Ok(Box::new(One(target))),
+            Ok(target) => Ok(Box::new(Several { targets: Arc::new(vec![target]), threads: 1 })),
             Err(error) => match not_here(&error) {
                 Some(name) => Err(name.to_owned()),
                 None => return Err(Failure::io("write to", path.display(), &error)),

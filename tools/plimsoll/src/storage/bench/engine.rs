@@ -4,7 +4,7 @@ use super::disk;
 use super::merged::Merged;
 use super::report;
 use super::stats::Latencies;
-use super::turns::{Case, Group, Limit, Turn, Work, alone, together};
+use super::turns::{Case, Group, Limit, Turn, Work, together};
 use crate::output::failure::Failure;
 use plimsoll::limits::Threshold;
 use plimsoll::types::{Fraction, SizeClass};
@@ -54,7 +54,8 @@ impl Engine {
             if !cases.iter().any(|case| case.name() == disk::floor(size)) {
                 cases.push(disk::beside(folder, size)?);
             }
-            let writer = Writer { log: one.clone(), payload: disk::noise(size) };
+            let writer =
+                Writers { threads: 1, logs: vec![one.clone()], payload: disk::noise(size) };
             let case = case("1 writer", size, 1, disk::floor(size), Box::new(writer));
             cases.push(case);
         }
@@ -69,8 +70,8 @@ impl Engine {
         };
         let of_merged = beside.name();
         cases.push(beside);
-        let writers =
-            Writers { logs: vec![grown(&self.few, "shared")?], payload: disk::noise(SIZE_OF_MANY) };
+        let logs = vec![grown(&self.few, "shared")?];
+        let writers = Writers { threads: WRITERS, logs, payload: disk::noise(SIZE_OF_MANY) };
         cases.push(case("16 writers", SIZE_OF_MANY, WRITERS, of_merged, Box::new(writers)));
         let of_files = disk::parallel_name(WRITERS);
         if !cases.iter().any(|case| case.name() == of_files) {
@@ -78,7 +79,7 @@ impl Engine {
         }
         let log = |number| grown(&self.many, &format!("log-{number}"));
         let logs = (0..WRITERS).map(log).collect::<Result<Vec<_>, _>>()?;
-        let writers = Writers { logs, payload: disk::noise(SIZE_OF_MANY) };
+        let writers = Writers { threads: WRITERS, logs, payload: disk::noise(SIZE_OF_MANY) };
         cases.push(case(
             "16 logs, a writer each",
             SIZE_OF_MANY,
@@ -170,35 +171,18 @@ fn append(log: &Log, payload: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One writer.
-#[derive(Debug)]
-struct Writer {
-    log: Log,
-    payload: Vec<u8>,
-}
-
-impl Work for Writer {
-    fn turn(&mut self, limit: Limit<'_>) -> Result<Turn, Failure> {
-        let count = TURN_BYTES / self.payload.len();
-        alone(limit, count, || append(&self.log, &self.payload))
-    }
-
-    fn prepare(&mut self) -> Result<(), Failure> {
-        trim(&self.log)
-    }
-}
-
-/// Sixteen, at one log or at a log each.
+/// Some threads, at one log or at a log each.
 #[derive(Debug)]
 struct Writers {
+    threads: usize,
     logs: Vec<Log>,
     payload: Vec<u8>,
 }
 
 impl Work for Writers {
     fn turn(&mut self, limit: Limit<'_>) -> Result<Turn, Failure> {
-        let count = TURN_BYTES / WRITERS / self.payload.len();
-        together(limit, WRITERS, count, |thread| {
+        let count = TURN_BYTES / self.threads / self.payload.len();
+        together(limit, self.threads, count, |thread| {
             append(&self.logs[thread % self.logs.len()], &self.payload)
         })
     }

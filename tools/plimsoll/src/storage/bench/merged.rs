@@ -20,7 +20,7 @@ pub(crate) struct Merged {
     count: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     staged: Vec<u8>,
     /// Which write what is staged now will be part of.
@@ -50,19 +50,9 @@ impl Merged {
         }
         file.sync_all().map_err(fail)?;
         let each = len / threads as u64 / bytes.len() as u64;
-        let staged = Vec::new();
-        let (round, over, failed, position) = (0, 0, None, 0);
         Ok(Self {
             path: path.to_path_buf(),
-            shared: Mutex::new(Shared {
-                staged,
-                round,
-                over,
-                failed,
-                position,
-                len,
-                file: Some(file),
-            }),
+            shared: Mutex::new(Shared { len, file: Some(file), ..Shared::default() }),
             done: Condvar::new(),
             bytes,
             threads,

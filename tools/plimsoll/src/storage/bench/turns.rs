@@ -119,7 +119,7 @@ pub(crate) fn run(cases: &mut [Case], limit: Limit<'_>, end: Instant) -> Result<
 }
 
 /// A turn of one thread, of at most `count` operations.
-pub(crate) fn alone(
+fn alone(
     limit: Limit<'_>,
     count: usize,
     mut once: impl FnMut() -> Result<(), Failure>,
