@@ -138,7 +138,7 @@ pub(crate) fn refuse(error: &clap::Error) -> ExitCode {
         let first = text.lines().next().unwrap_or_default();
         let message = first.strip_prefix("error: ").unwrap_or(first);
         let object = json!({"error": "ERR_USAGE", "exit": Exit::Usage.code(), "message": message});
-        output::plain_error_line(&object.to_string());
+        output::plain_error_line(object);
     }
     ExitCode::from(Exit::Usage.code())
 }

@@ -6,6 +6,7 @@ use signal_hook::iterator::Signals;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// Makes a file-size limit an error of the write that met it, not the death of the process.
 pub(crate) fn survive_file_size_limit() -> Result<(), Failure> {
@@ -31,6 +32,14 @@ pub(crate) fn on_interrupt(told: impl Fn(i32) + Send + 'static) -> Result<(), Fa
     };
     std::thread::Builder::new().name("signals".into()).spawn(wait).map_err(fail)?;
     Ok(())
+}
+
+/// The same for a task to wait for. A signal that comes before anybody waits is kept.
+pub(crate) fn interrupt_notice() -> Result<Arc<Notify>, Failure> {
+    let signal = Arc::new(Notify::new());
+    let told = Arc::clone(&signal);
+    on_interrupt(move |_| told.notify_one())?;
+    Ok(signal)
 }
 
 /// Calls `told` for each SIGHUP, on a thread of its own.

@@ -101,6 +101,19 @@ impl Failure {
         self
     }
 
+    /// Adds a field, if it has a value.
+    pub(crate) fn with_some(self, field: &str, value: Option<impl Into<Value>>) -> Self {
+        match value {
+            Some(value) => self.with(field, value),
+            None => self,
+        }
+    }
+
+    /// Adds the field `file`.
+    pub(crate) fn with_file(self, path: &Path) -> Self {
+        self.with("file", path.display().to_string())
+    }
+
     /// Adds to the end of the sentence.
     pub(crate) fn and(mut self, more: impl Display) -> Self {
         if !self.message.is_empty() {
@@ -144,26 +157,19 @@ impl Failure {
             if let Some(object) = object.as_object_mut() {
                 object.extend(self.fields.clone());
             }
-            output::plain_error_line(&object.to_string());
+            output::plain_error_line(object);
         }
         ExitCode::from(self.exit.code())
     }
 }
 
-fn path_text(path: &Path) -> String {
-    path.display().to_string()
-}
-
 impl From<Damage> for Failure {
     fn from(damage: Damage) -> Self {
-        let failure = Self::new(Exit::Damage, damage.to_string())
-            .with("file", path_text(&damage.file))
+        Self::new(Exit::Damage, damage.to_string())
+            .with_file(&damage.file)
             .with("position", damage.position)
-            .with("detail", &*damage.detail);
-        match damage.offset {
-            Some(offset) => failure.with("offset", offset.0),
-            None => failure,
-        }
+            .with("detail", &*damage.detail)
+            .with_some("offset", damage.offset.map(|offset| offset.0))
     }
 }
 
@@ -184,13 +190,10 @@ fn advice(error: &DiskError) -> &'static str {
 
 impl From<DiskError> for Failure {
     fn from(error: DiskError) -> Self {
-        let failure = Self::new(Exit::Io, error.to_string())
+        Self::new(Exit::Io, error.to_string())
             .and(advice(&error))
-            .with("file", path_text(error.path()));
-        match error.io().raw_os_error() {
-            Some(errno) => failure.with("errno", errno),
-            None => failure,
-        }
+            .with_file(error.path())
+            .with_some("errno", error.io().raw_os_error())
     }
 }
 
@@ -224,9 +227,7 @@ impl From<OpenError> for Failure {
             OpenError::NameTaken { name, .. } => Self::usage(sentence).with("log", name.as_str()),
             OpenError::Missing(name) => Self::new(Exit::Io, sentence).with("log", name.as_str()),
             OpenError::Setting { field, .. } => Self::usage(sentence).with("field", field),
-            OpenError::Foreign { path, .. } => {
-                Self::new(Exit::Io, sentence).with("file", path_text(&path))
-            }
+            OpenError::Foreign { path, .. } => Self::new(Exit::Io, sentence).with_file(&path),
             OpenError::Locked { path } => {
                 // The command opens each directory once.
                 let sentence = format!("{} is in use by another process", path.display());
@@ -236,7 +237,7 @@ impl From<OpenError> for Failure {
                     None => "; only one process at a time may append, truncate, delete or repair"
                         .to_owned(),
                 };
-                Self::new(Exit::Io, sentence).and(advice).with("file", path_text(&path))
+                Self::new(Exit::Io, sentence).and(advice).with_file(&path)
             }
             _ => Self::new(Exit::Io, sentence),
         }

@@ -11,6 +11,7 @@ pub(crate) mod table;
 use crate::output::failure::Failure;
 use crate::storage::lines::{Lines, Stream};
 use anstyle::{AnsiColor, Style};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Map, Value, json};
 use std::fmt::Display;
 use std::fs::File;
@@ -103,8 +104,8 @@ pub(crate) fn logged(
 
 fn tell(level: &str, before: &str, text: impl Display) {
     match LOGS_JSON.load(Ordering::Relaxed) {
-        true => to_errors(logged(level, "plimsoll", &text.to_string(), &Map::new())),
-        false => to_errors(format_args!("{before} {text}")),
+        true => plain_error_line(logged(level, "plimsoll", &text.to_string(), &Map::new())),
+        false => plain_error_line(format_args!("{before} {text}")),
     }
 }
 
@@ -124,7 +125,8 @@ fn errors() -> io::Result<&'static Lines> {
     Ok(ERRORS.get_or_init(|| lines))
 }
 
-fn to_errors(text: impl Display) {
+/// A line on standard error as it is.
+pub(crate) fn plain_error_line(text: impl Display) {
     // Without a descriptor or a thread for it there is nobody to tell.
     let Ok(lines) = errors() else { return };
     let mut text = format!("{text}\n");
@@ -147,11 +149,6 @@ pub(crate) fn error_line(text: &str) {
     tell("ERROR", &styled(BAD, "error:"), text);
 }
 
-/// A line on standard error as it is.
-pub(crate) fn plain_error_line(text: &str) {
-    to_errors(text);
-}
-
 /// Whether people look at standard error.
 pub(crate) fn is_watched() -> bool {
     io::stderr().is_terminal()
@@ -160,4 +157,11 @@ pub(crate) fn is_watched() -> bool {
 /// Whether what goes to standard error may have colour.
 pub(crate) fn errors_have_colour() -> bool {
     anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never
+}
+
+/// A progress bar on standard error.
+pub(crate) fn bar(len: Option<u64>, template: &str) -> ProgressBar {
+    let style =
+        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::with_draw_target(len, ProgressDrawTarget::stderr_with_hz(5)).with_style(style)
 }

@@ -1,6 +1,7 @@
 //! A plain table: columns as wide as their widest cell.
 
-use crate::output::{BOLD, styled};
+use crate::output::failure::Failure;
+use crate::output::{self, BOLD, styled};
 use anstyle::Style;
 
 /// One cell.
@@ -31,6 +32,14 @@ pub(crate) enum Lean {
     Right,
 }
 
+/// Prints a table.
+pub(crate) fn print(
+    columns: &[(&str, Lean)],
+    rows: impl Iterator<Item = Vec<Cell>>,
+) -> Result<(), Failure> {
+    lines(columns, &Vec::from_iter(rows)).iter().try_for_each(output::line)
+}
+
 /// The table as lines, the titles first. Nothing is padded behind the last column.
 pub(crate) fn lines(columns: &[(&str, Lean)], rows: &[Vec<Cell>]) -> Vec<String> {
     let width = |index: usize| {
@@ -50,11 +59,7 @@ fn line(columns: &[(&str, Lean)], widths: &[usize], row: &[Cell]) -> String {
     let mut out = String::new();
     for (index, cell) in row.iter().enumerate() {
         let padding = " ".repeat(widths[index].saturating_sub(cell.text.chars().count()));
-        let text = if cell.style == Style::new() {
-            cell.text.clone()
-        } else {
-            styled(cell.style, &cell.text)
-        };
+        let text = styled(cell.style, &cell.text);
         if index > 0 {
             out.push_str("  ");
         }

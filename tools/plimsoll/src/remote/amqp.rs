@@ -64,8 +64,8 @@ fn print<const N: usize>(
     heads: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> Result<(), Failure> {
-    let rows = Vec::from_iter(rows.map(|row| row.map(|text| Cell::new(printable(&text))).to_vec()));
-    table::lines(&heads.map(|name| (name, Lean::Left)), &rows).iter().try_for_each(output::line)
+    let rows = rows.map(|row| row.map(|text| Cell::new(printable(&text))).to_vec());
+    table::print(&heads.map(|name| (name, Lean::Left)), rows)
 }
 
 fn connections(all: &AmqpConnections) -> Result<(), Failure> {

@@ -5,8 +5,8 @@ use crate::output::failure::Failure;
 use crate::output::numbers::{count, thousands, within};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BOLD, styled};
+use crate::remote;
 use crate::remote::queue::printable;
-use crate::remote::{self, Remote};
 use clap::{Args, Subcommand};
 use plimsoll_client::{Bucket, Counted, Key, Limit, Missing, ThrottleStats, TopBuckets};
 use serde::Serialize;
@@ -17,21 +17,13 @@ use std::time::Duration;
 ///
 /// A throttle limits how fast messages are delivered. It exists while a worker declares it, or a queue has it as a setting.
 /// docs/guides/throttles.md explains how.
-#[derive(Args, Debug)]
+#[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
   plimsoll throttle list
   plimsoll throttle show per-customer
   plimsoll throttle hold per-customer acme --for 10min")]
-pub(crate) struct Throttle {
-    #[command(flatten)]
-    remote: Remote,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     /// List all throttles, with their limits and how many messages they hold
     #[command(after_help = "Example:\n  plimsoll throttle list")]
     List,
@@ -59,12 +51,14 @@ enum Command {
 }
 
 #[derive(Args, Debug)]
-struct Named {
+pub(crate) struct Named {
     /// The throttle
     throttle: String,
     /// A value for each part of its key; none for the shared bucket, or if it has no key
     key: Vec<String>,
 }
+
+pub(crate) type Throttle = remote::Group<Command>;
 
 impl Throttle {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {

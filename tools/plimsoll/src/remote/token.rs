@@ -149,9 +149,8 @@ async fn list(client: &Client, as_json: bool) -> Result<(), Failure> {
             .map(Cell::new)
             .to_vec()
     };
-    let rows: Vec<_> = tokens.into_iter().map(row).collect();
     let columns = ["ID", "NAME", "RIGHTS", "PREFIX", "TENANT", "TIER", "CREATED", "EXPIRES"];
-    table::lines(&columns.map(|title| (title, Lean::Left)), &rows).iter().try_for_each(output::line)
+    table::print(&columns.map(|title| (title, Lean::Left)), tokens.into_iter().map(row))
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -99,11 +98,12 @@ pub(crate) fn start(given: Option<&LogLevel>, format: LogFormat) -> Result<(), F
     output::send_errors_to(lines.clone(), as_json);
     let variable = std::env::var(VARIABLE).ok();
     let (LogLevel(targets), wrong) = choose(given, variable.as_deref());
+    let writer = ToLines(lines.clone());
     let layer = tracing_subscriber::fmt::layer()
         .with_ansi(output::errors_have_colour())
         // They would go to standard error directly.
         .log_internal_errors(false)
-        .with_writer(ToLines(lines.clone()));
+        .with_writer(move || writer.clone());
     let layer = if as_json { AsJson(lines).boxed() } else { layer.boxed() };
     tracing_subscriber::registry().with(targets).with(layer).init();
     std::panic::set_hook(Box::new(panicked));
@@ -183,14 +183,6 @@ fn panicked(info: &PanicHookInfo<'_>) {
 /// Gives each line to the thread that writes them.
 #[derive(Clone, Debug)]
 struct ToLines(Lines);
-
-impl<'a> MakeWriter<'a> for ToLines {
-    type Writer = Self;
-
-    fn make_writer(&'a self) -> Self {
-        self.clone()
-    }
-}
 
 impl Write for ToLines {
     /// Called once for each line.

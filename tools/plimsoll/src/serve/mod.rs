@@ -140,10 +140,7 @@ impl Serve {
         }
         share_descriptors(&mut settings.http, &mut settings.broker)?;
         show_shares(&mut settings);
-        let signal = Arc::new(Notify::new());
-        let told = Arc::clone(&signal);
-        // One that comes before anybody waits is kept.
-        signals::on_interrupt(move |_| told.notify_one())?;
+        let signal = signals::interrupt_notice()?;
         let greeting = Greeting { as_json, examples: self.examples || io::stdout().is_terminal() };
         let event_loop = EventLoop::default();
         let threads = settings.threads;

@@ -93,6 +93,14 @@ pub(crate) fn time(millis: u64) -> Value {
     stamp.map_or_else(|| json!(millis), |stamp| json!(format!("{stamp:.3}")))
 }
 
+/// A moment for people.
+pub(crate) fn stamp(millis: u64) -> String {
+    match time(millis) {
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}
+
 /// Decodes base64, padded, of the standard alphabet.
 pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|error| format!("not base64: {error}"))

@@ -44,7 +44,9 @@ impl Delete {
         let records = log.durable().0.saturating_sub(log.head().0);
         let on_disk = log.bytes().on_disk;
         drop(log);
-        if !self.yes && !self.confirmed(records, on_disk)? {
+        let (count, size) = (numbers::count(records, "record"), numbers::size(on_disk));
+        let what = format!("{} with {count}, {size} on disk", self.log);
+        if !self.yes && !confirm::ask(format_args!("Delete {what}?"))? {
             return Err(Failure::usage(format!("{} was not deleted", self.log)));
         }
         node.delete_log(&self.log)?;
@@ -53,20 +55,6 @@ impl Delete {
                 "deleted": self.log.as_str(), "records": records, "disk_bytes": on_disk,
             }));
         }
-        output::line(format_args!(
-            "deleted {} with {}, {} on disk",
-            self.log,
-            numbers::count(records, "record"),
-            numbers::size(on_disk)
-        ))
-    }
-
-    fn confirmed(&self, records: u64, on_disk: u64) -> Result<bool, Failure> {
-        confirm::ask(format_args!(
-            "Delete {} with {}, {} on disk?",
-            self.log,
-            numbers::count(records, "record"),
-            numbers::size(on_disk)
-        ))
+        output::line(format_args!("deleted {what}"))
     }
 }

@@ -180,8 +180,7 @@ fn print_table(rows: &[Row]) -> Result<(), Failure> {
         ("SEGMENTS", Right),
         ("STATE", Left),
     ];
-    let cells: Vec<Vec<Cell>> = rows.iter().map(Row::cells).collect();
-    table::lines(&columns, &cells).iter().try_for_each(output::line)?;
+    table::print(&columns, rows.iter().map(Row::cells))?;
     let costs = rows.iter().filter_map(|row| row.view.as_ref().ok()).map(|(_, cost)| *cost);
     output::line(format_args!(
         "{}: {}",

@@ -6,7 +6,7 @@ use crate::output::numbers::{count, percent, size, thousands};
 use crate::output::table::{self, Cell, Lean};
 use crate::serve::settings::{Settings, SettingsFile};
 use crate::storage::inspect::{
-    finding_json, held_text, layout, layout_json, print_finding, settle, style, verdict,
+    finding_json, held_text, layout, layout_json, print_end, settle, verdict,
 };
 use clap::Args;
 use plimsoll::Allowance;
@@ -14,6 +14,7 @@ use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{self as engine, ClassSpares, DeviceSpares, DirSpares, LayoutView, Usage};
 use plimsoll::types::SizeClass;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// Show the spares of data directories
@@ -57,9 +58,7 @@ impl Pool {
             }))?;
         } else {
             report.devices.iter().try_for_each(|device| print_device(device, &settings))?;
-            report.findings.iter().try_for_each(print_finding)?;
-            let outcome = output::styled(style(report.outcome), report.outcome);
-            output::line(format_args!("  {:<11} {outcome}", "outcome"))?;
+            print_end(&report.findings, report.outcome)?;
         }
         verdict(report.outcome, &report.findings)
     }
@@ -67,14 +66,9 @@ impl Pool {
 
 /// A directory that is named twice, in whatever way, is counted once.
 pub(crate) fn once_each(dirs: &[PathBuf]) -> Vec<PathBuf> {
-    let mut seen = Vec::new();
-    let first = |dir: &&PathBuf| {
-        let real = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_path_buf());
-        let new = !seen.contains(&real);
-        seen.push(real);
-        new
-    };
-    dirs.iter().filter(first).cloned().collect()
+    let mut seen = BTreeSet::new();
+    let real = |dir: &PathBuf| dir.canonicalize().unwrap_or_else(|_| dir.clone());
+    dirs.iter().filter(|dir| seen.insert(real(dir))).cloned().collect()
 }
 
 /// Major and minor number, as `ls -l /dev` and `/proc/self/mountinfo` show them.
@@ -152,10 +146,8 @@ fn print_dir(dir: &DirSpares) -> Result<(), Failure> {
         ("WRONG", Right),
         ("MAKING", Right),
     ];
-    let rows: Vec<Vec<Cell>> = rows(dir)
-        .map(|(class, spares)| cells(class.map_or("?", SizeClass::name), spares))
-        .collect();
-    table::lines(&columns, &rows).iter().try_for_each(output::line)?;
+    let rows = rows(dir).map(|(class, spares)| cells(class.map_or("?", SizeClass::name), spares));
+    table::print(&columns, rows)?;
     let last: u64 = dir.classes.iter().map(|spares| spares.last_generation).sum();
     if last > 0 {
         let files = count(last, "file");

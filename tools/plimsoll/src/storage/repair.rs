@@ -2,7 +2,7 @@
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
-use crate::storage::inspect::{finding_json, print_finding, settle, verdict};
+use crate::storage::inspect::{finding_json, print_finding, verdict};
 use crate::storage::verify::broker;
 use crate::storage::view::Store;
 use clap::Args;
@@ -68,7 +68,7 @@ impl Repair {
             let log = self.log.as_ref().map(|log| self.dir.join("logs").join(log.as_str()));
             log.is_none_or(|log| finding.file == log)
         };
-        let findings = broker::findings(&self.dir, &settle).into_iter();
+        let findings = broker::findings(&self.dir).into_iter();
         let findings: Vec<Finding> = findings.filter(of_log).collect();
         let worst = findings.iter().map(|finding| finding.outcome).max();
         let told = worst.map_or(Ok(()), |outcome| verdict(outcome, &findings));

@@ -53,7 +53,7 @@ pub(crate) fn check_user(dir: &Path) -> Result<(), Failure> {
         "{} belongs to user {user}, who could not open files that root makes; run: sudo -u '#{user}' {line}",
         dir.display()
     );
-    Err(Failure::new(Exit::Io, sentence).with("file", dir.display().to_string()))
+    Err(Failure::new(Exit::Io, sentence).with_file(dir))
 }
 
 /// Refuses a directory that holds something else.
@@ -69,7 +69,7 @@ pub(crate) fn check_usable(dir: &Path) -> Result<(), Failure> {
                 dir.display(),
                 name.display()
             );
-            return Err(Failure::new(Exit::Io, sentence).with("file", dir.display().to_string()));
+            return Err(Failure::new(Exit::Io, sentence).with_file(dir));
         }
     }
     Ok(())
@@ -80,7 +80,7 @@ pub(crate) fn check_ours(dir: &Path) -> Result<(), Failure> {
     let Some(other) = other_names(dir) else { return Ok(()) };
     let found = if other.is_empty() { "is empty" } else { "has none of LAYOUT, LOCK and logs" };
     let sentence = format!("{} {found}, expected a data directory", dir.display());
-    Err(Failure::new(Exit::Io, sentence).with("file", dir.display().to_string()))
+    Err(Failure::new(Exit::Io, sentence).with_file(dir))
 }
 
 /// The names in a directory that is no data directory; `None` for one, and where the engine is to say what is wrong.

@@ -7,7 +7,7 @@ use crate::output::failure::Failure;
 use crate::output::numbers::{count, rate, size, within};
 use crate::storage::inspect::{finding_json, settle, style, verdict};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{FileCheck, Finding, Outcome, Verify as Work, VerifyReport};
 use serde_json::{Value, json};
@@ -54,14 +54,15 @@ impl Verify {
         progress.finish_and_clear();
         printed?;
         let mut report = work.finish();
-        for finding in broker::findings(&self.dir, &settle) {
+        for finding in broker::findings(&self.dir) {
             report.outcome = report.outcome.max(finding.outcome);
             report.findings.push(finding);
         }
         if as_json {
             output::line(report_json(&report))?;
         } else {
-            print_rest(&report)?;
+            // The findings that belong to no single file.
+            report.findings.iter().try_for_each(print_finding)?;
             print_sum(&report, start.elapsed().as_secs_f64())?;
         }
         let of_files = report.files_with_findings.iter().flat_map(|check| &check.findings);
@@ -93,11 +94,6 @@ fn print_finding(finding: &Finding) -> Result<(), Failure> {
         return Ok(());
     }
     output::line(output::styled(style(finding.outcome), finding))
-}
-
-/// The findings that belong to no single file.
-fn print_rest(report: &VerifyReport) -> Result<(), Failure> {
-    report.findings.iter().try_for_each(print_finding)
 }
 
 fn print_sum(report: &VerifyReport, seconds: f64) -> Result<(), Failure> {
@@ -135,10 +131,7 @@ fn bar(work: &Work<'_>, as_json: bool) -> ProgressBar {
     }
     let template =
         "{wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} eta {eta}";
-    let style =
-        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar =
-        ProgressBar::with_draw_target(Some(work.bytes()), ProgressDrawTarget::stderr_with_hz(5));
+    let bar = output::bar(Some(work.bytes()), template);
     bar.enable_steady_tick(Duration::from_millis(200));
-    bar.with_style(style)
+    bar
 }

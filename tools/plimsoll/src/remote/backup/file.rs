@@ -2,7 +2,7 @@
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish};
 use plimsoll_broker::backup::{BadBackup, CHUNK, Frame, Summary, Verifier};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -27,10 +27,7 @@ fn progress(len: Option<u64>, as_json: bool) -> ProgressBar {
         }
         None => "{binary_bytes} {binary_bytes_per_sec}",
     };
-    let style =
-        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar = ProgressBar::with_draw_target(len, ProgressDrawTarget::stderr_with_hz(5));
-    bar.with_style(style).with_finish(ProgressFinish::AndClear)
+    output::bar(len, template).with_finish(ProgressFinish::AndClear)
 }
 
 fn refusal(name: &str, bad: BadBackup) -> Failure {

@@ -17,7 +17,6 @@ use request::Template;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 
 /// How often it looks whether the broker is lost.
@@ -82,9 +81,7 @@ impl Forward {
         template: Template,
         as_json: bool,
     ) -> Result<(), Failure> {
-        let signal = Arc::new(Notify::new());
-        let told = Arc::clone(&signal);
-        signals::on_interrupt(move |_| told.notify_one())?;
+        let signal = signals::interrupt_notice()?;
         let log = output::Log::start(as_json)?;
         let queue = client.queue(&self.queue);
         let view = queue.show().await?;

@@ -32,8 +32,7 @@ impl Consumers {
             ("IDLE", Lean::Right),
             ("PREFETCH", Lean::Right),
         ];
-        let rows: Vec<Vec<Cell>> = consumers.iter().map(row).collect();
-        table::lines(&columns, &rows).iter().try_for_each(output::line)
+        table::print(&columns, consumers.iter().map(row))
     }
 }
 

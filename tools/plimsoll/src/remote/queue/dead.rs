@@ -2,11 +2,12 @@
 
 use super::failure::needs;
 use super::list::printable;
-use super::messages::{self, stamp};
+use super::messages;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::{count, size, thousands, whole};
 use crate::output::table::{self, Cell, Lean};
+use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_client::{Client, Dead as Letter, DeadPage, Error, Queue, Stay};
 use serde::Serialize;
@@ -110,8 +111,7 @@ fn print(page: &DeadPage) -> Result<(), Failure> {
             Cell::new(letter.error.as_deref().map_or("-".into(), printable)),
         ]
     };
-    let rows: Vec<Vec<Cell>> = page.dead.iter().map(row).collect();
-    table::lines(&columns, &rows).iter().try_for_each(output::line)?;
+    table::print(&columns, page.dead.iter().map(row))?;
     let more = page.next.map(|next| format!("; --after {next} shows more"));
     let total = count(page.total, "dead message");
     output::line(format_args!("{total} in all{}", more.unwrap_or_default()))

@@ -7,6 +7,7 @@ use plimsoll_client::{Advice, Error};
 pub(super) const LARGER: &str = "; --payload-max allows more, up to the setting broker.payload_max";
 
 /// The error of a request that this option needs: an older broker refuses the whole request for a field that it does not know.
+/// Only its text tells that from a wrong value.
 pub(super) fn needs(option: &str, error: Error) -> Failure {
     let is_old =
         error.code() == Some("INVALID_REQUEST") && error.to_string().contains("unknown field");
@@ -44,16 +45,8 @@ impl From<Error> for Failure {
             }
             _ => failure,
         };
-        let failure = match error.code() {
-            Some(code) => failure.with("code", code),
-            None => failure,
-        };
-        match error.refusal() {
-            Some(refusal) => {
-                let hint = u64::try_from(refusal.retry_after.as_millis()).unwrap_or(u64::MAX);
-                failure.with("retry_after_ms", hint)
-            }
-            None => failure,
-        }
+        let hint = error.refusal().map(|refusal| refusal.retry_after.as_millis());
+        let hint = hint.map(|ms| u64::try_from(ms).unwrap_or(u64::MAX));
+        failure.with_some("code", error.code()).with_some("retry_after_ms", hint)
     }
 }

@@ -40,8 +40,7 @@ impl List {
             concerns => concerns?,
         };
         let row = |of: &QueueSummary| row(of, concerns.get(&of.name).map_or(&[], Vec::as_slice));
-        let rows: Vec<Vec<Cell>> = queues.iter().map(row).collect();
-        table::lines(&columns, &rows).iter().try_for_each(output::line)?;
+        table::print(&columns, queues.iter().map(row))?;
         // Too long for a cell: it names files and what is wrong with them.
         let troubled =
             queues.iter().filter_map(|queue| Some((&queue.name, queue.trouble.as_ref()?)));

@@ -5,7 +5,7 @@ use crate::output::failure::Failure;
 use crate::output::numbers::{size, whole};
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BOLD, styled};
-use crate::storage::bytes_json::time;
+use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_client::{Client, Error, Found, Origin, Stored, Trace};
 use serde_json::{Value, json};
@@ -203,8 +203,7 @@ pub(super) fn print(messages: &[Stored]) -> Result<(), Failure> {
     }
     columns.push(("PAYLOAD", Lean::Left));
     let row = |message| row(message, has_letters);
-    let rows: Vec<Vec<Cell>> = messages.iter().map(row).collect();
-    table::lines(&columns, &rows).iter().try_for_each(output::line)
+    table::print(&columns, messages.iter().map(row))
 }
 
 fn row(message: &Stored, has_letters: bool) -> Vec<Cell> {
@@ -221,14 +220,6 @@ fn row(message: &Stored, has_letters: bool) -> Vec<Cell> {
     }
     row.push(Cell::new(shown(&message.payload)));
     row
-}
-
-/// A moment for people.
-pub(super) fn stamp(millis: u64) -> String {
-    match time(millis) {
-        Value::String(text) => text,
-        other => other.to_string(),
-    }
 }
 
 /// The beginning of a payload in one line, or `(bytes)` if it is not text.

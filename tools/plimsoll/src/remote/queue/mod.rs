@@ -61,7 +61,7 @@ impl Queue {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         let mut client = self.remote.client();
         if let Command::Publish(publish) = &self.command {
-            client = client.publish_timeout(publish.timeout()).payload_max(publish.payload_max);
+            client = client.publish_timeout(publish.timeout).payload_max(publish.payload_max);
         }
         remote::run(client, async |client| self.command.run(client, as_json).await)
     }

@@ -45,7 +45,7 @@ pub(crate) struct Publish {
     ndjson: bool,
     /// How long to try if the broker refuses the message or cannot be reached; 0s for a single try
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// The broker's setting broker.payload_max; a larger payload is not sent
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = payload_max)]
     pub(super) payload_max: usize,
@@ -121,10 +121,6 @@ impl About {
 }
 
 impl Publish {
-    pub(super) fn timeout(&self) -> Duration {
-        self.timeout
-    }
-
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
         let given = self.payload.as_deref().filter(|payload| *payload != "-");

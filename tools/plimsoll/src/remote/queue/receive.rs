@@ -10,9 +10,7 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The most messages of one receive, and how long one can wait.
@@ -56,9 +54,7 @@ pub(crate) struct Receive {
 
 impl Receive {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
-        let signal = Arc::new(Notify::new());
-        let told = Arc::clone(&signal);
-        signals::on_interrupt(move |_| told.notify_one())?;
+        let signal = signals::interrupt_notice()?;
         let queue = client.queue(&self.queue);
         let mut left = if self.follow { usize::MAX } else { self.count };
         let mut ends = tokio::time::Instant::now() + self.wait;

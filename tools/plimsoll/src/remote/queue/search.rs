@@ -1,11 +1,12 @@
 //! `plimsoll queue search` and `run`, and dead messages by error.
 
 use super::list::printable;
-use super::messages::{self, cut, stamp};
+use super::messages::{self, cut};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, thousands, within};
 use crate::output::table::{self, Cell, Lean};
+use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_client::{Client, DeadGroup, Error, FoundMessage, Queue, Search as Query, SearchPage};
 use serde_json::json;
@@ -104,8 +105,7 @@ fn print(messages: &[FoundMessage]) -> Result<(), Failure> {
             Cell::new(of.preview.as_deref().map_or("-".into(), printable)),
         ]
     };
-    let rows = Vec::from_iter(messages.iter().map(row));
-    table::lines(&columns, &rows).iter().try_for_each(output::line)
+    table::print(&columns, messages.iter().map(row))
 }
 
 /// Deliver a delayed or retrying message now, without waiting for its time
@@ -158,8 +158,7 @@ pub(super) async fn dead_groups(queue: &Queue, as_json: bool) -> Result<(), Fail
             Cell::new(if of.group.is_empty() { "-".into() } else { printable(&of.group) }),
         ]
     };
-    let rows = Vec::from_iter(all.groups.iter().map(row));
-    table::lines(&columns, &rows).iter().try_for_each(output::line)?;
+    table::print(&columns, all.groups.iter().map(row))?;
     let more = if all.more { "counted; there are more" } else { "in all" };
     output::line(format_args!("{} {more}", count(all.total, "dead message")))?;
     if all.total == 0 { super::dead::elsewhere(queue).await } else { Ok(()) }

@@ -53,8 +53,7 @@ impl ShowSettings {
             };
             [name, value, source.escape_debug().to_string()].map(Cell::new).to_vec()
         };
-        let rows: Vec<_> = settings.into_iter().map(row).collect();
         let columns = ["SETTING", "VALUE", "SOURCE"].map(|title| (title, Lean::Left));
-        table::lines(&columns, &rows).iter().try_for_each(output::line)
+        table::print(&columns, settings.into_iter().map(row))
     }
 }

@@ -192,9 +192,9 @@ impl Job<'_> {
     }
 
     fn refused(&self, batch: &Batch, error: NotAppended) -> Failure {
-        let error = match error.into_failure() {
-            Ok(failure) => return self.with_confirmed(failure),
-            Err(error) => error,
+        let error = match error {
+            NotAppended::Other(failure) => return self.with_confirmed(failure),
+            NotAppended::Error(error) => error,
         };
         let unit = self.args.unit();
         let (first, last) = (batch.first_item(), batch.first_item() + batch.len() as u64 - 1);

@@ -5,7 +5,7 @@ use super::tally::Tally;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use humantime::format_duration;
-use plimsoll::error::{AppendError, CommitError, PublishError};
+use plimsoll::error::{AppendError, PublishError};
 use plimsoll::log::Appended;
 use plimsoll::permit::{Decision, PermitError};
 use plimsoll::{Level, LimitReason, Limited, Log, NewRecord, Node, WriteClass};
@@ -18,33 +18,13 @@ use std::time::{Duration, Instant};
 pub(crate) enum NotAppended {
     /// It was refused or failed.
     Error(PublishError),
-    /// It waited, nothing of it written, and a signal came.
-    Stopped(i32),
-    /// Standard output cannot be written to.
-    Output(Failure),
-}
-
-impl From<AppendError> for NotAppended {
-    fn from(error: AppendError) -> Self {
-        Self::Error(error.into())
-    }
-}
-
-impl From<Limited> for NotAppended {
-    fn from(limited: Limited) -> Self {
-        Self::Error(limited.into())
-    }
-}
-
-impl From<CommitError> for NotAppended {
-    fn from(error: CommitError) -> Self {
-        Self::Error(error.into())
-    }
+    /// A signal came while it waited, nothing of it written; or standard output cannot be written to.
+    Other(Failure),
 }
 
 impl From<Failure> for NotAppended {
     fn from(failure: Failure) -> Self {
-        Self::Output(failure)
+        Self::Other(failure)
     }
 }
 
@@ -128,7 +108,7 @@ impl<'a> Way<'a> {
             match self.log.append(permit, records) {
                 Ok(ticket) => {
                     self.last_delay = wait;
-                    return Ok(ticket.wait()?);
+                    return ticket.wait().map_err(|error| NotAppended::Error(error.into()));
                 }
                 // In all of these nothing was written, so none is written twice. The machine slept, or the clock that waits
                 // is a little ahead of the one that checks:
@@ -140,7 +120,7 @@ impl<'a> Way<'a> {
                 Err(AppendError::Disk(error)) if error.is_no_space() && !found_no_room => {
                     found_no_room = true;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(NotAppended::Error(error.into())),
             }
         }
     }
@@ -174,7 +154,7 @@ impl<'a> Way<'a> {
         let since = *since.get_or_insert(now);
         let left = self.timeout.saturating_sub(now.saturating_duration_since(since));
         if left.is_zero() {
-            return Err(limited.into());
+            return Err(NotAppended::Error(limited.into()));
         }
         if !matches!(self.course, Course::Waiting(_)) {
             self.course = Course::Waiting(now);
@@ -247,7 +227,8 @@ impl<'a> Way<'a> {
     }
 
     fn pause(&self, time: Duration) -> Result<(), NotAppended> {
-        self.handover.pause(time).map_or(Ok(()), |signal| Err(NotAppended::Stopped(signal)))
+        let Some(signal) = self.handover.pause(time) else { return Ok(()) };
+        Err(Failure::new(Exit::Signal(signal), "interrupted").into())
     }
 }
 
@@ -291,17 +272,6 @@ impl Cost {
             ("waited_ms", millis(self.waited)),
         ] {
             object.insert(name.to_owned(), value.into());
-        }
-    }
-}
-
-impl NotAppended {
-    /// As a failure, unless the engine has said more.
-    pub(crate) fn into_failure(self) -> Result<Failure, PublishError> {
-        match self {
-            Self::Error(error) => Err(error),
-            Self::Stopped(signal) => Ok(Failure::new(Exit::Signal(signal), "interrupted")),
-            Self::Output(failure) => Ok(failure),
         }
     }
 }

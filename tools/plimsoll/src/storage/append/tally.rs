@@ -4,7 +4,7 @@ use super::pressure::Cost;
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{rate, size, thousands};
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 use plimsoll::log::Appended;
 use serde_json::json;
 use std::fmt::Display;
@@ -105,10 +105,7 @@ fn bar(len: Option<u64>) -> ProgressBar {
         Some(_) => "{wide_bar} {binary_bytes}/{binary_total_bytes} {msg} eta {eta}",
         None => "{spinner} {binary_bytes} {msg}",
     };
-    let style =
-        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let target = ProgressDrawTarget::stderr_with_hz(5);
-    let bar = ProgressBar::with_draw_target(len, target).with_style(style);
+    let bar = output::bar(len, template);
     bar.enable_steady_tick(Duration::from_millis(200));
     bar
 }

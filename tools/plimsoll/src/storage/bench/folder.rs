@@ -40,7 +40,7 @@ impl Folder {
         }
         let sentence =
             format!("{} holds {NUMBER_MAX} folders {NAME}.*; remove them", dir.display());
-        Err(Failure::new(Exit::Io, sentence).with("file", dir.display().to_string()))
+        Err(Failure::new(Exit::Io, sentence).with_file(dir))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -78,7 +78,7 @@ fn check(dir: &Path) -> Result<(), Failure> {
          one beside it",
         data.display()
     );
-    Err(Failure::usage(sentence).with("file", data.display().to_string()))
+    Err(Failure::usage(sentence).with_file(data))
 }
 
 /// Others have directories with the name `logs`, too.

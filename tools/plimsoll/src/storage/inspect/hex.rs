@@ -49,7 +49,7 @@ pub(crate) fn run(path: &Path, which: Which, as_json: bool) -> Result<(), Failur
             let sentence =
                 format!("{}, byte {}: no valid record: {wrong}", path.display(), dump.position);
             Err(Failure::new(Exit::Damage, sentence)
-                .with("file", path.display().to_string())
+                .with_file(path)
                 .with("position", dump.position))
         }
     }
@@ -63,7 +63,7 @@ fn record(path: &Path, which: Which) -> Result<Dump, Failure> {
             Which::Position(position) => format!("record at byte {position}"),
         };
         let sentence = format!("{}: holds no {wanted}", path.display());
-        return Err(Failure::new(Exit::Io, sentence).with("file", path.display().to_string()));
+        return Err(Failure::new(Exit::Io, sentence).with_file(path));
     };
     let wrong = found.error.map(|error| error.to_string());
     Ok(Dump { position: found.position, bytes: found.bytes, fields: found.fields, wrong })

@@ -1,6 +1,6 @@
 //! What is told of a log's directory.
 
-use super::segment::{finding_json, print_finding};
+use super::segment::{finding_json, print_end, print_head};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{size, thousands};
@@ -12,18 +12,11 @@ use serde_json::{Value, json};
 
 /// Prints a log's report.
 pub(crate) fn print(report: &LogReport) -> Result<(), Failure> {
-    output::line(output::styled(output::BOLD, report.dir.display()))?;
-    for (title, text) in lines(report) {
-        output::line(format_args!("  {title:<11} {text}"))?;
-    }
+    print_head(&report.dir, &lines(report))?;
     if !report.segments.is_empty() {
         print_segments(&report.segments)?;
     }
-    for finding in &report.findings {
-        print_finding(finding)?;
-    }
-    let outcome = output::styled(super::style(report.outcome), report.outcome);
-    output::line(format_args!("  {:<11} {outcome}", "outcome"))
+    print_end(&report.findings, report.outcome)
 }
 
 fn lines(report: &LogReport) -> Vec<(&'static str, String)> {
@@ -87,8 +80,7 @@ fn print_segments(segments: &[SegmentEntry]) -> Result<(), Failure> {
             role,
         ]
     };
-    let rows: Vec<Vec<Cell>> = segments.iter().map(cells).collect();
-    table::lines(&columns, &rows).iter().try_for_each(output::line)
+    table::print(&columns, segments.iter().map(cells))
 }
 
 /// A log's report as an object.

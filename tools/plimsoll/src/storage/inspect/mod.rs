@@ -7,7 +7,7 @@ mod records;
 mod segment;
 
 pub(crate) use node::{held_text, layout, layout_json};
-pub(crate) use segment::{finding_json, print_finding};
+pub(crate) use segment::{finding_json, print_end, print_finding};
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -179,14 +179,11 @@ pub(crate) fn verdict(outcome: Outcome, findings: &[Finding]) -> Result<(), Fail
         return Err(Failure::new(exit, outcome.name()));
     };
     let failure = Failure::new(exit, finding.to_string())
-        .with("file", finding.file.display().to_string())
+        .with_file(&finding.file)
         .with("position", finding.position)
-        .with("detail", finding.detail.as_str());
+        .with("detail", finding.detail.as_str())
+        .with_some("offset", finding.offset.map(|offset| offset.0));
     let more = findings.iter().filter(|finding| finding.outcome == outcome).count() - 1;
-    let failure = match finding.offset {
-        Some(offset) => failure.with("offset", offset.0),
-        None => failure,
-    };
     Err(if more > 0 {
         failure.and(format_args!("; and {}", numbers::count(more as u64, "more finding")))
     } else {

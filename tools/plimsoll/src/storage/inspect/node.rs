@@ -1,8 +1,7 @@
 //! What is told of a data directory.
 
 use super::log;
-use super::segment::{finding_json, print_finding};
-use crate::output;
+use super::segment::{finding_json, print_end, print_head};
 use crate::output::failure::Failure;
 use crate::output::numbers::{size, thousands};
 use crate::output::table::{self, Cell, Lean};
@@ -13,18 +12,11 @@ use serde_json::{Map, Value, json};
 
 /// Prints a data directory's report.
 pub(crate) fn print(report: &NodeReport) -> Result<(), Failure> {
-    output::line(output::styled(output::BOLD, report.dir.display()))?;
-    for (title, text) in lines(report) {
-        output::line(format_args!("  {title:<11} {text}"))?;
-    }
+    print_head(&report.dir, &lines(report))?;
     if !report.logs.is_empty() {
         print_logs(&report.logs)?;
     }
-    for finding in report.all_findings() {
-        print_finding(finding)?;
-    }
-    let outcome = output::styled(super::style(report.outcome), report.outcome);
-    output::line(format_args!("  {:<11} {outcome}", "outcome"))
+    print_end(report.all_findings(), report.outcome)
 }
 
 /// What all logs cost against what they hold.
@@ -121,8 +113,7 @@ fn print_logs(logs: &[(String, LogReport)]) -> Result<(), Failure> {
             Cell::styled(super::style(log.outcome), log.outcome.name()),
         ]
     };
-    let rows: Vec<Vec<Cell>> = logs.iter().map(cells).collect();
-    table::lines(&columns, &rows).iter().try_for_each(output::line)
+    table::print(&columns, logs.iter().map(cells))
 }
 
 /// A data directory's report as an object.

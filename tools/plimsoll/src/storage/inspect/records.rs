@@ -2,7 +2,7 @@
 
 use crate::output;
 use crate::output::failure::Failure;
-use crate::storage::bytes_json::{insert_bytes, insert_headers, time};
+use crate::storage::bytes_json::{insert_bytes, insert_headers, stamp, time};
 use plimsoll::Offset;
 use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{self, FileRecord, Item};
@@ -57,10 +57,7 @@ fn text(record: &FileRecord, cut_off: bool) -> String {
     let offset = record
         .offset
         .map_or_else(|| format!("base + {}", record.relative), |offset| offset.to_string());
-    let stamp = match time(record.millis) {
-        Value::String(stamp) => stamp,
-        other => other.to_string(),
-    };
+    let stamp = stamp(record.millis);
     let cut_off = if cut_off { "  (cut off: the next segment begins before it)" } else { "" };
     let shown = &record.payload[..record.payload.len().min(SHOWN)];
     let more = if shown.len() < record.payload.len() { "..." } else { "" };

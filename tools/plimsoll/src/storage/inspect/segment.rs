@@ -7,24 +7,34 @@ use crate::storage::bytes_json::time;
 use plimsoll::Offset;
 use plimsoll::format::header::{Header, InUse};
 use plimsoll::inspect::{
-    Beyond, CheckpointView, DamagedRange, Finding, KeySource, Leftover, SegmentReport, SpareState,
-    Standing, VouchedBy,
+    Beyond, CheckpointView, DamagedRange, Finding, KeySource, Leftover, Outcome, SegmentReport,
+    SpareState, Standing, VouchedBy,
 };
 use serde_json::{Value, json};
+use std::path::Path;
 
 /// A line of the report: its title and what it says.
 type Line = (&'static str, String);
 
 /// Prints a file's report.
 pub(crate) fn print(report: &SegmentReport) -> Result<(), Failure> {
-    output::line(output::styled(output::BOLD, report.path.display()))?;
-    for (title, text) in lines(report) {
-        output::line(format_args!("  {title:<11} {text}"))?;
-    }
-    for finding in &report.findings {
-        print_finding(finding)?;
-    }
-    let outcome = output::styled(super::style(report.outcome), report.outcome);
+    print_head(&report.path, &lines(report))?;
+    print_end(&report.findings, report.outcome)
+}
+
+/// Prints what a report is about, and its lines.
+pub(super) fn print_head(path: &Path, lines: &[Line]) -> Result<(), Failure> {
+    output::line(output::styled(output::BOLD, path.display()))?;
+    lines.iter().try_for_each(|(title, text)| output::line(format_args!("  {title:<11} {text}")))
+}
+
+/// Prints a report's findings and its outcome.
+pub(crate) fn print_end<'a>(
+    findings: impl IntoIterator<Item = &'a Finding>,
+    outcome: Outcome,
+) -> Result<(), Failure> {
+    findings.into_iter().try_for_each(print_finding)?;
+    let outcome = output::styled(super::style(outcome), outcome);
     output::line(format_args!("  {:<11} {outcome}", "outcome"))
 }
 

@@ -86,14 +86,6 @@ impl Disk {
         let own = Reserve { held: target.saturating_sub(usage.missing_bytes), target };
         broker::reserve(&self.dirs, &answers.told).unwrap_or(own)
     }
-
-    /// What its thread does.
-    fn run(&self, every: Duration) {
-        loop {
-            std::thread::sleep(every);
-            self.sample(&engine::pool(&OsFileSystem, &self.dirs, &settle));
-        }
-    }
 }
 
 /// Which spares a node would release, and which it would keep back.
@@ -134,30 +126,20 @@ impl Gauges {
     pub(crate) fn start(&mut self, interval: Duration) -> Result<(), Failure> {
         self.watched = true;
         let every = interval.min(SAMPLE_EVERY);
-        let fail = |error| Failure::io("start a thread for", "samples", &error);
         for disk in &self.disks {
             let disk = Arc::clone(disk);
-            let thread = std::thread::Builder::new().name("disk".into());
-            thread.spawn(move || disk.run(every)).map_err(fail)?;
+            let sample = move || disk.sample(&engine::pool(&OsFileSystem, &disk.dirs, &settle));
+            repeat("disk", every, sample)?;
         }
         let memory = Arc::clone(&self.memory);
-        let sample = move || {
-            loop {
-                std::thread::sleep(every);
-                memory.sample();
-            }
-        };
-        std::thread::Builder::new().name("memory".into()).spawn(sample).map_err(fail)?;
+        repeat("memory", every, move || {
+            memory.sample();
+        })?;
         let (dirs, last) = (self.dirs.clone(), Arc::clone(&self.answers));
-        let ask = move || {
-            loop {
-                std::thread::sleep(every);
-                let answers = broker::ask(&dirs);
-                *last.lock().unwrap_or_else(PoisonError::into_inner) = answers;
-            }
-        };
-        std::thread::Builder::new().name("brokers".into()).spawn(ask).map_err(fail)?;
-        Ok(())
+        repeat("brokers", every, move || {
+            let answers = broker::ask(&dirs);
+            *last.lock().unwrap_or_else(PoisonError::into_inner) = answers;
+        })
     }
 
     /// What they show. Makes no call to a disk.
@@ -182,4 +164,15 @@ impl Gauges {
             unix_millis: self.clock.unix_millis(),
         }
     }
+}
+
+/// Does some work after each pause, on a thread of its own.
+fn repeat(name: &str, every: Duration, work: impl Fn() + Send + 'static) -> Result<(), Failure> {
+    let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
+        loop {
+            std::thread::sleep(every);
+            work();
+        }
+    });
+    thread.map(drop).map_err(|error| Failure::io("start a thread for", "samples", &error))
 }

@@ -75,7 +75,7 @@ impl Read {
         if let Some(damage) = view.damage().filter(|_| start > view.end()) {
             return Err(damage.clone().into());
         }
-        let records = Records::new(view, start)?;
+        let records = view::records(view, start)?;
         self.print(records, self.form(as_json), interrupt.as_ref())
     }
 
@@ -133,7 +133,7 @@ impl Read {
                 }
                 Ok(None) => {
                     out.flush().map_err(fail)?;
-                    if let Some(damage) = records.view().damage() {
+                    if let Some(damage) = records.log().damage() {
                         return Err(damage.clone().into());
                     }
                     let Some(interrupt) = interrupt else { break };
@@ -148,7 +148,7 @@ impl Read {
                     output::note(format_args!(
                         "{log}: records {wanted} to {last} are gone; reading goes on at {next}"
                     ));
-                    records.skip_to(next);
+                    records.go_to(next);
                 }
                 Err(error) => {
                     // What comes before the damage is printed before the damage is told.
@@ -172,8 +172,8 @@ impl Read {
                 std::thread::sleep(FOLLOW_STEP.min(pause - start.elapsed().min(pause)));
             }
             let start = Instant::now();
-            records.refresh(self.unconfirmed)?;
-            if records.position() < records.view().end() || records.view().damage().is_some() {
+            view::refresh(records, self.unconfirmed)?;
+            if records.position() < records.log().end() || records.log().damage().is_some() {
                 return Ok(true);
             }
             // A log of thousands of segments takes time to look at: a tenth of ours, and no more, goes there.

@@ -1,7 +1,6 @@
 //! The forms in which records are printed.
 
 use crate::storage::bytes_json::{insert_bytes, insert_headers, time};
-use plimsoll::Offset;
 use plimsoll::segment::Found;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
@@ -34,9 +33,7 @@ impl Form {
                 out.write_all(record.payload)
             }
             Self::Json => {
-                let object =
-                    object(record.offset, record.header.millis, record.headers, record.payload);
-                serde_json::to_writer(&mut *out, &object)?;
+                serde_json::to_writer(&mut *out, &object(record))?;
                 out.write_all(b"\n")
             }
         }
@@ -44,23 +41,19 @@ impl Form {
 }
 
 /// A record as an object.
-pub(crate) fn object(
-    offset: Offset,
-    millis: u64,
-    headers: &[u8],
-    payload: &[u8],
-) -> Map<String, Value> {
+fn object(record: &Found<'_>) -> Map<String, Value> {
     let mut object = Map::new();
-    object.insert("offset".to_owned(), json!(offset.0));
-    object.insert("time".to_owned(), time(millis));
-    insert_headers(&mut object, headers);
-    insert_bytes(&mut object, "payload", payload);
+    object.insert("offset".to_owned(), json!(record.offset.0));
+    object.insert("time".to_owned(), time(record.header.millis));
+    insert_headers(&mut object, record.headers);
+    insert_bytes(&mut object, "payload", record.payload);
     object
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use plimsoll::Offset;
     use plimsoll::format::record::RecordHeader;
     use plimsoll::types::Generation;
 

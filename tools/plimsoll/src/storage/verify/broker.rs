@@ -1,7 +1,8 @@
 //! What keeps a broker from starting though each file is good: logs that do not fit together.
 
 use crate::output::failure::Failure;
-use crate::storage::view::{self, Records, Store};
+use crate::storage::inspect::settle;
+use crate::storage::view::{self, Store};
 use plimsoll::error::ReadError;
 use plimsoll::fs::OsFileSystem;
 use plimsoll::inspect::{Finding, Outcome};
@@ -19,12 +20,12 @@ use std::path::{Path, PathBuf};
 const LOST: &str = "records that the broker needs are lost: bring this log back from a backup";
 
 /// What is wrong though each file is good: logs that the broker knows to be missing, and what its start would refuse.
-pub(crate) fn findings(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
+pub(crate) fn findings(dir: &Path) -> Vec<Finding> {
     if view::is_of_cluster(dir) {
         return Vec::new();
     }
-    let mut all = crate::storage::view::missing(dir, settle);
-    for finding in refused(dir, settle) {
+    let mut all = lasting(dir, view::missing);
+    for finding in lasting(dir, look) {
         // Of a log that is missing one sentence is enough.
         if all.iter().all(|known| known.file != finding.file) {
             all.push(finding);
@@ -33,10 +34,10 @@ pub(crate) fn findings(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
     all
 }
 
-/// What a start of the broker would refuse.
+/// What `look` finds twice.
 ///
 /// `settle` lets a broker get on that is at work while it is looked at. What cannot be listed or read is for others to tell.
-fn refused(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
+fn lasting(dir: &Path, look: fn(&Store) -> Result<Vec<Finding>, Failure>) -> Vec<Finding> {
     let look = || Store::open_any_layout(dir).and_then(|store| look(&store)).unwrap_or_default();
     let mut found = look();
     if !found.is_empty() {
@@ -51,6 +52,7 @@ fn damaged(file: PathBuf, detail: String) -> Finding {
     Finding { outcome: Outcome::Damaged, file, position: None, offset: None, detail }
 }
 
+/// What a start of the broker would refuse.
 fn look(store: &Store) -> Result<Vec<Finding>, Failure> {
     // First, as it is written last.
     let noted = lock::read(&OsFileSystem, store.dir());
@@ -149,7 +151,7 @@ fn take_all(
     let file = dir.join(name);
     let view = view::look(&file, true).map_err(|_| None)?;
     let head = view.head();
-    let mut records = Records::new(view, head).map_err(|_| None)?;
+    let mut records = view::records(view, head).map_err(|_| None)?;
     let mut taken = |record: &Found<'_>| take(record).map_err(|why| (record.offset, why));
     let (offset, detail) = loop {
         match records.next_with(&mut taken) {
@@ -162,7 +164,7 @@ fn take_all(
                 break (wanted, LOST.to_owned());
             }
             // As the broker does.
-            Err(ReadError::Gone { next, .. }) => records.skip_to(next),
+            Err(ReadError::Gone { next, .. }) => records.go_to(next),
             Err(_) => return Err(None),
         }
     };

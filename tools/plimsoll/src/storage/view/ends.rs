@@ -1,6 +1,6 @@
 //! What a broker has noted of where its logs end, against what is there.
 
-use super::{Records, Store, View};
+use super::{Store, View};
 use crate::output::failure::Failure;
 use plimsoll::error::ReadError;
 use plimsoll::inspect::{Finding, Outcome};
@@ -10,29 +10,7 @@ use plimsoll_broker::logs::ends::{self, Ends, Extent};
 use std::path::Path;
 
 /// Logs that are missing, or end before records that they are known to have had. Only a broker notes that.
-///
-/// `settle` lets a broker get on that may be deleting a log while it is looked at. What cannot be listed or read is for others to
-/// tell.
-pub(crate) fn missing(dir: &Path, settle: &dyn Fn()) -> Vec<Finding> {
-    if is_of_cluster(dir) {
-        return Vec::new();
-    }
-    let look = || Store::open_any_layout(dir).and_then(|store| look(&store)).unwrap_or_default();
-    let mut found = look();
-    if !found.is_empty() {
-        settle();
-        let again = look();
-        found.retain(|finding| again.contains(finding));
-    }
-    found
-}
-
-/// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.
-pub(crate) fn is_of_cluster(dir: &Path) -> bool {
-    dir.join("logs").join(plimsoll_broker::logs::CLUSTER_META).is_dir()
-}
-
-fn look(store: &Store) -> Result<Vec<Finding>, Failure> {
+pub(crate) fn missing(store: &Store) -> Result<Vec<Finding>, Failure> {
     let logs = store.dir().join("logs");
     let names = store.names()?;
     let mut known = Ends::new();
@@ -60,6 +38,11 @@ fn look(store: &Store) -> Result<Vec<Finding>, Failure> {
     Ok(findings)
 }
 
+/// The logs of a cluster's node need not fit together: their newest records are in the logs of its groups, or on other nodes.
+pub(crate) fn is_of_cluster(dir: &Path) -> bool {
+    dir.join("logs").join(plimsoll_broker::logs::CLUSTER_META).is_dir()
+}
+
 /// What a log holds, what a repair has declared lost before it included.
 fn extent(view: &View) -> Extent {
     let first = view.found().segments.first();
@@ -71,11 +54,11 @@ fn extent(view: &View) -> Extent {
 fn read(dir: &Path, known: &mut Ends) {
     let Ok(view) = super::look(dir, true) else { return };
     let head: Offset = view.head();
-    let Ok(mut records) = Records::new(view, head) else { return };
+    let Ok(mut records) = super::records(view, head) else { return };
     loop {
         match records.next_with(|record| drop(ends::apply(known, record.payload))) {
             Ok(Some(())) => {}
-            Err(ReadError::Gone { next, .. }) => records.skip_to(next),
+            Err(ReadError::Gone { next, .. }) => records.go_to(next),
             Ok(None) | Err(_) => return,
         }
     }

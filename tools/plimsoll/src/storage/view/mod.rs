@@ -6,7 +6,7 @@ mod settle;
 mod store;
 
 pub(crate) use ends::{is_of_cluster, missing};
-pub(crate) use records::{Records, since};
+pub(crate) use records::{Records, records, refresh, since};
 pub(crate) use settle::{Unsettled, recover, settled};
 pub(crate) use store::Store;
 

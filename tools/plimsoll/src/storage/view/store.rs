@@ -16,8 +16,7 @@ pub(crate) struct Store {
 }
 
 fn refused(path: &Path, found: &str) -> Failure {
-    Failure::new(Exit::Io, format!("{}: {found}", path.display()))
-        .with("file", path.display().to_string())
+    Failure::new(Exit::Io, format!("{}: {found}", path.display())).with_file(path)
 }
 
 impl Store {
@@ -60,8 +59,7 @@ impl Store {
             Err(error @ LayoutError::Newer(_)) => Err(refused(&path, &error.to_string())),
             Err(error) => {
                 let sentence = format!("{}: damaged: {error}", path.display());
-                let failure = Failure::new(Exit::Damage, sentence);
-                Err(failure.with("file", path.display().to_string()))
+                Err(Failure::new(Exit::Damage, sentence).with_file(&path))
             }
         }
     }
