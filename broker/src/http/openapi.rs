@@ -2,12 +2,24 @@
 //! written. A test holds the file to them, so that no server carries what makes it.
 
 use super::error::{Code, ProblemBody};
-use super::route::{Content, Field, IF_MATCH, ROUTES, Route, RouteMethod};
+use super::route::{Content, Field, IF_MATCH, RETRY_AFTER, ROUTES, Route, RouteMethod, field};
 use plimsoll::Limits;
 use schemars::generate::SchemaSettings;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+
+/// What a path can name, in braces.
+const IN_PATH: &[Field] = &[
+    field(
+        "queue",
+        "The queue's name, percent-encoded as one segment; `%2F` is a part of the name.",
+    ),
+    field("throttle", "The name of a throttle, percent-encoded."),
+    field("name", "The name of a schedule, percent-encoded."),
+    field("id", "The number of a message."),
+    field("token_id", "The id of a token, not its text."),
+];
 
 fn content(of: &Content, schemas: &mut SchemaGenerator) -> (String, Value) {
     let schema = of.schema.map(|schema| schema(schemas));
@@ -31,7 +43,7 @@ fn parameter(field: &Field, place: &str) -> Value {
 }
 
 fn headers(fields: &[Field]) -> Map<String, Value> {
-    let id = Field { name: "X-Request-Id", meaning: "Names the request in logs.", number: false };
+    let id = field("X-Request-Id", "Names the request in logs.");
     let each = |field: &Field| {
         let header = json!({ "description": field.meaning, "schema": schema_of(field) });
         (field.name.to_owned(), header)
@@ -44,12 +56,10 @@ fn errors(route: &Route, schemas: &mut SchemaGenerator) -> BTreeMap<u16, Value> 
     for code in route.codes() {
         by_status.entry(code.status()).or_default().push(code);
     }
-    let retry =
-        Field { name: "Retry-After", meaning: "Seconds to wait, at least 1.", number: true };
     let schema = schemas.subschema_for::<ProblemBody>().to_value();
     let answer = |(status, codes): (u16, Vec<Code>)| {
         let lines = codes.iter().map(|code| format!("`{}`: {}", code.name(), code.meaning()));
-        let hint: &[Field] = if matches!(status, 429 | 503) { &[retry] } else { &[] };
+        let hint: &[Field] = if matches!(status, 429 | 503) { &[RETRY_AFTER] } else { &[] };
         let names: Vec<&str> = codes.iter().map(|code| code.name()).collect();
         let answer = json!({
             "description": lines.collect::<Vec<_>>().join("\n\n"),
@@ -63,32 +73,8 @@ fn errors(route: &Route, schemas: &mut SchemaGenerator) -> BTreeMap<u16, Value> 
 }
 
 fn operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
-    let queue = Field {
-        name: "queue",
-        meaning: "The queue's name, percent-encoded as one segment; `%2F` is a part of the name.",
-        number: false,
-    };
-    let id = Field { name: "id", meaning: "The number of a message.", number: false };
-    let queue = route.has_queue().then_some(&queue);
-    let id = route.has_id().then_some(&id);
-    let token =
-        Field { name: "token_id", meaning: "The id of a token, not its text.", number: false };
-    let token = route.has_token().then_some(&token);
-    let throttle = Field {
-        name: "throttle",
-        meaning: "The name of a throttle, percent-encoded.",
-        number: false,
-    };
-    let throttle = route.has_throttle().then_some(&throttle);
-    let schedule =
-        Field { name: "name", meaning: "The name of a schedule, percent-encoded.", number: false };
-    let path = queue
-        .into_iter()
-        .chain(throttle)
-        .chain(route.has_schedule().then_some(&schedule))
-        .chain(id)
-        .chain(token)
-        .map(|field| parameter(field, "path"));
+    let path = IN_PATH.iter().filter(|field| route.path.contains(&format!("{{{}}}", field.name)));
+    let path = path.map(|field| parameter(field, "path"));
     let query = route.query.iter().map(|field| parameter(field, "query"));
     let is_webhook = route.endpoint == super::route::Endpoint::Webhook;
     let condition = (route.changes() && !is_webhook).then_some(&IF_MATCH);

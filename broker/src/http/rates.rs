@@ -3,7 +3,7 @@
 use super::answer::Answer;
 use super::error::Problem;
 use super::options::RateHeaders;
-use super::route::Field;
+use super::route::{Field, field, number};
 use super::watch::Peer;
 use crate::api::RateLimit;
 use crate::service::{Allowance, RateBudget};
@@ -25,23 +25,14 @@ static NAMES: [HeaderName; 5] = [
 /// The same for the document.
 #[cfg_attr(not(all(test, feature = "schema")), allow(dead_code, reason = "read for the document"))]
 pub(super) const FIELDS: [Field; 5] = [
-    Field { name: "X-RateLimit-Limit", meaning: "With rates: the burst or quota.", number: true },
-    Field { name: "X-RateLimit-Remaining", meaning: "What is left of it.", number: true },
-    Field {
-        name: "X-RateLimit-Reset",
-        meaning: "When all of it is back, or a refused request fits; Unix seconds.",
-        number: true,
-    },
-    Field {
-        name: "RateLimit-Policy",
-        meaning: "With rates: each limit, as `\"free\";q=100;w=10`.",
-        number: false,
-    },
-    Field {
-        name: "RateLimit",
-        meaning: "What is left of each, and the seconds until there is more, as `\"free\";r=0;t=12`.",
-        number: false,
-    },
+    number("X-RateLimit-Limit", "With rates: the burst or quota."),
+    number("X-RateLimit-Remaining", "What is left of it."),
+    number("X-RateLimit-Reset", "When all of it is back, or a refused request fits; Unix seconds."),
+    field("RateLimit-Policy", "With rates: each limit, as `\"free\";q=100;w=10`."),
+    field(
+        "RateLimit",
+        "What is left of each, and the seconds until there is more, as `\"free\";r=0;t=12`.",
+    ),
 ];
 
 fn seconds(time: Duration) -> u64 {

@@ -20,7 +20,7 @@ use http::Method;
     not(all(test, feature = "schema")),
     allow(unused_imports, reason = "read for the document")
 )]
-pub(super) use parts::IF_MATCH;
+pub(super) use parts::{IF_MATCH, RETRY_AFTER, field, number};
 pub(super) use table::ROUTES;
 
 /// The methods that there are; [`http::Method`] cannot stand in a table.
@@ -249,24 +249,8 @@ impl Route {
         pattern.next().is_none().then_some(named)
     }
 
-    pub(super) fn has_queue(&self) -> bool {
+    fn has_queue(&self) -> bool {
         self.path.contains(QUEUE)
-    }
-
-    pub(super) fn has_id(&self) -> bool {
-        self.path.contains(ID)
-    }
-
-    pub(super) fn has_throttle(&self) -> bool {
-        self.path.contains(THROTTLE)
-    }
-
-    pub(super) fn has_schedule(&self) -> bool {
-        self.path.contains(SCHEDULE)
-    }
-
-    pub(super) fn has_token(&self) -> bool {
-        self.path.contains(TOKEN)
     }
 
     /// What it costs of a tenant's budget, if anything.
@@ -303,7 +287,7 @@ impl Route {
                 [FaultKind::Name, FaultKind::NoQueue, FaultKind::Unavailable, FaultKind::NotServed];
             codes.extend(kinds.map(Code::Fault));
         }
-        if self.has_throttle() {
+        if self.path.contains(THROTTLE) {
             codes.extend(
                 [FaultKind::Name, FaultKind::NoThrottle, FaultKind::Unavailable].map(Code::Fault),
             );
@@ -315,7 +299,7 @@ impl Route {
             codes.extend([FaultKind::ThrottleConflict, FaultKind::ThrottlesFull].map(Code::Fault));
         }
         codes.extend(self.cost().map(|_| Code::Fault(FaultKind::RateLimited)));
-        if self.has_id() {
+        if self.path.contains(ID) {
             codes.push(Code::Fault(FaultKind::NoMessage));
         }
         if self.endpoint == Endpoint::EventSocket {

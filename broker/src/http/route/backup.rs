@@ -18,37 +18,33 @@ const ERRORS: &[Code] = &[
     Code::Fault(FaultKind::Unknown),
 ];
 
-pub(super) const BACKUP: Route = Route {
-    errors: &[Code::Fault(FaultKind::Unavailable)],
-    ..get(
-        "/api/v1/backup",
-        Endpoint::Backup,
-        "Streams a backup. One runs at a time.",
-        &[
-            PREFIX,
-            field("skip_damaged", "With `true`, queues that cannot be read whole do not fail it."),
-        ],
-        &[ok("The file. It is whole only if it passes `plimsoll backup verify`.", RECORDS)],
-    )
-};
+pub(super) const BACKUP: Route = get(
+    "/api/v1/backup",
+    Endpoint::Backup,
+    "Streams a backup. One runs at a time.",
+    &[ok("The file. It is whole only if it passes `plimsoll backup verify`.", RECORDS)],
+)
+.query(&[
+    PREFIX,
+    field("skip_damaged", "With `true`, queues that cannot be read whole do not fail it."),
+])
+.errors(&[Code::Fault(FaultKind::Unavailable)]);
 
-pub(super) const RESTORE: Route = Route {
-    query: &[
-        NAME,
-        number("first", "How many messages of their lane come before these."),
-        number("shift_ms", "What is added to all times."),
-        field("resume", "With `true` a queue is paused only if it was."),
-        number("shard", "The shard of a cluster that a new queue goes to."),
-    ],
-    body: &[RECORDS],
-    successes: &[ok("They are stored.", json(schema!(object)))],
-    errors: ERRORS,
-    ..settle(
-        "/api/v1/restore",
-        Endpoint::Restore,
-        "Stores records of one queue of a backup. It is safe to repeat.",
-    )
-};
+pub(super) const RESTORE: Route = post(
+    "/api/v1/restore",
+    Endpoint::Restore,
+    "Stores records of one queue of a backup. It is safe to repeat.",
+    &[ok("They are stored.", json(schema!(object)))],
+)
+.query(&[
+    NAME,
+    number("first", "How many messages of their lane come before these."),
+    number("shift_ms", "What is added to all times."),
+    field("resume", "With `true` a queue is paused only if it was."),
+    number("shard", "The shard of a cluster that a new queue goes to."),
+])
+.body(&[RECORDS])
+.errors(ERRORS);
 
 pub(super) const CHECK: Route = Route {
     path: "/api/v1/restore/check",
@@ -78,7 +74,7 @@ pub(super) const ABORT: Route = Route {
     endpoint: Endpoint::AbortRestore,
     summary: "Deletes the queues that a restore has left unfinished.",
     query: &[PREFIX],
-    body: NO_BODY,
+    body: &[],
     successes: &[ok("They are gone.", json(schema!(AbortedResponse)))],
     ..RESTORE
 };

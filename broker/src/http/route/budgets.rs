@@ -8,7 +8,6 @@ pub(super) const BUDGET: Route = get(
     "/api/v1/budget",
     Endpoint::Budget,
     "Shows the caller's tier, and what is left of its rate and quotas. It costs nothing.",
-    NO_QUERY,
     &[ok("The budget.", json(schema!(BudgetResponse)))],
 );
 
@@ -16,6 +15,6 @@ pub(super) const TENANTS: Route = get(
     "/api/v1/tenants",
     Endpoint::Tenants,
     "Lists the busiest tenants with their budgets. Without rates there are none.",
-    &[field("q", "Only tenants whose names have this text, in either case of ASCII."), LIMIT],
     &[ok("Tenants.", json(schema!(TenantsResponse)))],
-);
+)
+.query(&[field("q", "Only tenants whose names have this text, in either case of ASCII."), LIMIT]);

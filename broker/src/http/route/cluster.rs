@@ -11,7 +11,6 @@ pub(super) const CLUSTER: Route = get(
     "/api/v1/cluster",
     Endpoint::Cluster,
     "Shows the cluster: its nodes, and the leader and replicas of each shard. A node without a majority answers too.",
-    NO_QUERY,
     &[ok("The cluster.", json(schema!(ClusterView)))],
 );
 
@@ -32,19 +31,14 @@ pub(super) const fn change_node(
     endpoint: Endpoint,
     summary: &'static str,
 ) -> Route {
-    Route {
-        body: const { &[json(schema!(NodeRequest))] },
-        successes: AGREED,
-        errors: &[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)],
-        ..settle(path, endpoint, summary)
-    }
+    post(path, endpoint, summary, AGREED)
+        .body(const { &[json(schema!(NodeRequest))] })
+        .errors(&[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)])
 }
 
-pub(super) const MOVE_COPY: Route = Route {
-    body: &[json(schema!(MoveRequest))],
-    ..change_node(
-        "/api/v1/cluster/move",
-        Endpoint::MoveCopy,
-        "Moves a shard's replica to another node.",
-    )
-};
+pub(super) const MOVE_COPY: Route = change_node(
+    "/api/v1/cluster/move",
+    Endpoint::MoveCopy,
+    "Moves a shard's replica to another node.",
+)
+.body(&[json(schema!(MoveRequest))]);

@@ -3,13 +3,13 @@
 use super::{Content, Endpoint, Field, Route, RouteMethod, SchemaOf, Success};
 use crate::api::{BucketView, FaultKind, Paused};
 use crate::http::error::Code;
-use crate::http::wire::{self, ResultsResponse, SettleRequest};
+use crate::http::wire::{self, ResultsResponse};
 
-pub(super) const fn field(name: &'static str, meaning: &'static str) -> Field {
+pub(in crate::http) const fn field(name: &'static str, meaning: &'static str) -> Field {
     Field { name, meaning, number: false }
 }
 
-pub(super) const fn number(name: &'static str, meaning: &'static str) -> Field {
+pub(in crate::http) const fn number(name: &'static str, meaning: &'static str) -> Field {
     Field { name, meaning, number: true }
 }
 
@@ -59,7 +59,8 @@ pub(super) const fn lines(schema: Option<SchemaOf>) -> Content {
 pub(super) const TEXT: Content = Content { media: "text/plain", schema: None };
 pub(super) const ETAG: Field = field("ETag", "The revision, in quotation marks.");
 pub(super) const LIMITS_ETAG: Field = field("ETag", "Changes with the limits.");
-pub(super) const RETRY_AFTER: Field = number("Retry-After", "Seconds to wait, at least 1.");
+pub(in crate::http) const RETRY_AFTER: Field =
+    number("Retry-After", "Seconds to wait, at least 1.");
 /// Of every route that changes something.
 pub(in crate::http) const IF_MATCH: Field = field(
     "If-Match",
@@ -80,13 +81,8 @@ pub(super) const fn ok(meaning: &'static str, content: Content) -> Success {
     Success { status: 200, meaning, content, headers: &[] }
 }
 
-pub(super) const NO_HEADERS: &[Field] = &[];
-pub(super) const NO_QUERY: &[Field] = &[];
-pub(super) const NO_BODY: &[Content] = &[];
-pub(super) const GONE: &[Code] =
-    &[Code::Gone, Code::ReceiptForeign, Code::Fault(FaultKind::Unknown)];
-pub(super) const SETTLE: &[Content] = &[json(schema!(SettleRequest))];
-pub(super) const SETTLED: &[Success] = &[ok(
+const GONE: &[Code] = &[Code::Gone, Code::ReceiptForeign, Code::Fault(FaultKind::Unknown)];
+const SETTLED: &[Success] = &[ok(
     "`results` for `receipts`, or `result` for a single `receipt`.",
     json(schema!(ResultsResponse | wire::ResultResponse)),
 )];
@@ -106,27 +102,53 @@ pub(super) const SET_COOKIE: &[Success] = &[Success {
 }];
 
 pub(super) const fn settle(path: &'static str, endpoint: Endpoint, summary: &'static str) -> Route {
-    Route {
-        method: RouteMethod::Post,
-        path,
-        endpoint,
-        summary,
-        query: NO_QUERY,
-        headers: NO_HEADERS,
-        body: SETTLE,
-        successes: SETTLED,
-        errors: GONE,
-    }
+    post(path, endpoint, summary, SETTLED).errors(GONE)
+}
+
+/// A row without a query, headers, a body or errors of its own.
+pub(super) const fn route(
+    method: RouteMethod,
+    path: &'static str,
+    endpoint: Endpoint,
+    summary: &'static str,
+    successes: &'static [Success],
+) -> Route {
+    let (query, headers, body, errors) = (&[], &[], &[], &[]);
+    Route { method, path, endpoint, summary, query, headers, body, successes, errors }
 }
 
 pub(super) const fn get(
     path: &'static str,
     endpoint: Endpoint,
     summary: &'static str,
-    query: &'static [Field],
     successes: &'static [Success],
 ) -> Route {
-    let (headers, body, errors) = (NO_HEADERS, NO_BODY, &[]);
-    let method = RouteMethod::Get;
-    Route { method, path, endpoint, summary, query, headers, body, successes, errors }
+    route(RouteMethod::Get, path, endpoint, summary, successes)
+}
+
+pub(super) const fn post(
+    path: &'static str,
+    endpoint: Endpoint,
+    summary: &'static str,
+    successes: &'static [Success],
+) -> Route {
+    route(RouteMethod::Post, path, endpoint, summary, successes)
+}
+
+impl Route {
+    pub(super) const fn query(self, query: &'static [Field]) -> Self {
+        Self { query, ..self }
+    }
+
+    pub(super) const fn headers(self, headers: &'static [Field]) -> Self {
+        Self { headers, ..self }
+    }
+
+    pub(super) const fn body(self, body: &'static [Content]) -> Self {
+        Self { body, ..self }
+    }
+
+    pub(super) const fn errors(self, errors: &'static [Code]) -> Self {
+        Self { errors, ..self }
+    }
 }

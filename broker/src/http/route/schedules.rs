@@ -9,41 +9,33 @@ const AFTER: Field = field("after", "The value of `next` from the page before.")
 const PAGE: &[Success] = &[ok("A page of them.", json(schema!(SchedulePage)))];
 const ONE: Success = ok("The schedule.", json(schema!(ScheduleView)));
 
-pub(super) const ALL: Route = Route {
-    errors: &[Code::Fault(FaultKind::Unavailable)],
-    ..get(
-        "/api/v1/schedules",
-        Endpoint::Schedules,
-        "Lists the schedules of all queues.",
-        &[field("queue", "Only the queues whose names begin like this."), AFTER, LIMIT],
-        PAGE,
-    )
-};
+pub(super) const ALL: Route =
+    get("/api/v1/schedules", Endpoint::Schedules, "Lists the schedules of all queues.", PAGE)
+        .query(&[field("queue", "Only the queues whose names begin like this."), AFTER, LIMIT])
+        .errors(&[Code::Fault(FaultKind::Unavailable)]);
 
 pub(super) const OF_QUEUE: Route = get(
     "/api/v1/queue/{queue}/schedules",
     Endpoint::QueueSchedules,
     "Lists the schedules of a queue.",
-    &[AFTER, LIMIT],
     PAGE,
-);
+)
+.query(&[AFTER, LIMIT]);
 
-pub(super) const SHOW: Route = Route {
-    errors: &[Code::NoSchedule],
-    ..get(
-        "/api/v1/queue/{queue}/schedules/{name}",
-        Endpoint::Schedule,
-        "Shows a schedule with its next due times.",
-        &[number("next", "How many due times, 0 to 100; 5 by default.")],
-        &[ONE],
-    )
-};
+pub(super) const SHOW: Route = get(
+    "/api/v1/queue/{queue}/schedules/{name}",
+    Endpoint::Schedule,
+    "Shows a schedule with its next due times.",
+    &[ONE],
+)
+.query(&[number("next", "How many due times, 0 to 100; 5 by default.")])
+.errors(&[Code::NoSchedule]);
 
 pub(super) const SET: Route = Route {
     method: RouteMethod::Put,
     endpoint: Endpoint::SetSchedule,
     summary: "Creates or replaces a schedule. It is safe to repeat, and needs the rights `declare` and `publish`.",
-    query: NO_QUERY,
+    query: &[],
     body: &[json(schema!(ScheduleDefinition))],
     successes: &[Success { status: 201, meaning: "It is new.", ..ONE }, ONE],
     errors: &[
@@ -58,7 +50,7 @@ pub(super) const DELETE: Route = Route {
     method: RouteMethod::Delete,
     endpoint: Endpoint::DeleteSchedule,
     summary: "Deletes a schedule. Its messages stay.",
-    query: NO_QUERY,
+    query: &[],
     errors: &[Code::NoSchedule, Code::Fault(FaultKind::Unknown)],
     ..SHOW
 };

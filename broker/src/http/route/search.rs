@@ -1,45 +1,41 @@
 //! The rows of the table for finding messages.
 
 use super::parts::*;
-use super::{Endpoint, Route, RouteMethod};
+use super::{Endpoint, Route};
 use crate::api::{DeadGroups, FaultKind, Found, RunNow, Trace};
 use crate::http::error::Code;
 
 pub(super) const SEARCH: Route = get(
     "/api/v1/queue/{queue}/search",
     Endpoint::Search,
-    "Lists or searches messages in every state, and kept outcomes, one bounded step at a time. All given fields must hold.",
-    &[
-        field("state", "`ready`, `delayed`, `retrying`, `in_flight`, `dead` or `finished`."),
-        field(
-            "text",
-            "A part of the payload, the correlation id, a header's value or the result. Case matters.",
-        ),
-        field("correlation_id", "The whole correlation id."),
-        field("header", "`NAME`, or `NAME:VALUE` with the whole value."),
-        field("after", "The `next` of the step before."),
-        LIMIT,
-    ],
+    "Lists or searches messages in every state, and kept outcomes, one bounded step at a time. \
+     All given fields must hold.",
     &[ok("What this step has found.", json(schema!(Found)))],
-);
+)
+.query(&[
+    field("state", "`ready`, `delayed`, `retrying`, `in_flight`, `dead` or `finished`."),
+    field(
+        "text",
+        "A part of the payload, the correlation id, a header's value or the result. Case matters.",
+    ),
+    field("correlation_id", "The whole correlation id."),
+    field("header", "`NAME`, or `NAME:VALUE` with the whole value."),
+    field("after", "The `next` of the step before."),
+    LIMIT,
+]);
 
-pub(super) const RUN: Route = Route {
-    method: RouteMethod::Post,
-    errors: &[Code::Fault(FaultKind::Unknown)],
-    ..get(
-        "/api/v1/queue/{queue}/messages/{id}/run",
-        Endpoint::RunNow,
-        "Makes a delayed or retrying message ready now. Any other message stays as it is.",
-        NO_QUERY,
-        &[ok("Where the message stood.", json(schema!(RunNow)))],
-    )
-};
+pub(super) const RUN: Route = post(
+    "/api/v1/queue/{queue}/messages/{id}/run",
+    Endpoint::RunNow,
+    "Makes a delayed or retrying message ready now. Any other message stays as it is.",
+    &[ok("Where the message stood.", json(schema!(RunNow)))],
+)
+.errors(&[Code::Fault(FaultKind::Unknown)]);
 
 pub(super) const TRACE: Route = get(
     "/api/v1/queue/{queue}/messages/{id}/trace",
     Endpoint::Trace,
     "Shows the stack trace of a message's last failure that had one.",
-    NO_QUERY,
     &[ok("The trace, or nulls.", json(schema!(Trace)))],
 );
 
@@ -47,6 +43,5 @@ pub(super) const DEAD_GROUPS: Route = get(
     "/api/v1/queue/{queue}/dead/groups",
     Endpoint::DeadGroups,
     "Counts dead messages by error, and in a dead-letter queue the first 10,000 letters.",
-    NO_QUERY,
     &[ok("Groups.", json(schema!(DeadGroups)))],
 );
