@@ -8,11 +8,10 @@ use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use serde::Serialize;
-use std::convert::Infallible;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::{fmt, io};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
@@ -58,12 +57,6 @@ pub(super) struct Answer {
     pub(super) hold: Hold,
     /// The parts that follow `body`, if it is not all.
     pub(super) rest: Option<mpsc::Receiver<Part>>,
-}
-
-impl fmt::Debug for Answer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Answer").field("status", &self.status).finish_non_exhaustive()
-    }
 }
 
 impl Answer {
@@ -144,7 +137,6 @@ impl Sequel {
 }
 
 /// The body of an answer, as the connection takes it.
-#[derive(Debug)]
 pub(super) struct AnswerBody {
     part: Part,
     /// Its request counts as running while parts may follow.
@@ -182,7 +174,7 @@ impl Body for AnswerBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        while self.part.is_end_stream() {
+        while self.part.left.is_empty() {
             let Some((rest, _)) = &mut self.rest else { return Poll::Ready(None) };
             match ready!(rest.poll_recv(cx)) {
                 Some(part) => self.part = part,
@@ -195,15 +187,16 @@ impl Body for AnswerBody {
         {
             return Poll::Ready(Some(Err(io::Error::other("the queue has another owner"))));
         }
-        Pin::new(&mut self.part).poll_frame(cx).map_err(|never| match never {})
+        Poll::Ready(Some(Ok(Frame::data(self.part.take_piece()))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_none() && self.part.is_end_stream()
+        self.rest.is_none() && self.part.left.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        if self.rest.is_none() { self.part.size_hint() } else { SizeHint::default() }
+        let left = self.part.left.len() as u64;
+        if self.rest.is_none() { SizeHint::with_exact(left) } else { SizeHint::default() }
     }
 }
 
@@ -216,12 +209,6 @@ pub(super) struct Part {
     hold: Hold,
     /// Watched while it is not taken to its end.
     watched: Option<(Arc<Peer>, u64)>,
-}
-
-impl fmt::Debug for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Part").field("left", &self.left.len()).finish_non_exhaustive()
-    }
 }
 
 impl Part {
@@ -238,6 +225,16 @@ impl Part {
             this.watched = Some((Arc::clone(peer), peer.answer_begins()));
         }
         this
+    }
+
+    fn take_piece(&mut self) -> Bytes {
+        let piece = self.left.split_to(self.left.len().min(PIECE));
+        if self.left.is_empty() {
+            self.end();
+        } else {
+            self.goes_on();
+        }
+        piece
     }
 
     /// The connection has taken a piece, and more is left.
@@ -263,36 +260,6 @@ impl Part {
         if let Some((peer, answer)) = self.watched.take() {
             peer.answer_ends(answer);
         }
-    }
-}
-
-impl Body for Part {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.left.is_empty() {
-            return Poll::Ready(None);
-        }
-        let len = self.left.len().min(PIECE);
-        let piece = self.left.split_to(len);
-        if self.left.is_empty() {
-            self.end();
-        } else {
-            self.goes_on();
-        }
-        Poll::Ready(Some(Ok(Frame::data(piece))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.left.is_empty()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left.len() as u64)
     }
 }
 
@@ -328,7 +295,8 @@ mod tests {
         let count = || done.load(Ordering::Relaxed);
         let body = |len| {
             let hand_off = Box::new(Counted(Arc::clone(&done)));
-            Part::new(Bytes::from(vec![0; len]), Some(hand_off), Hold::default(), &peer)
+            let part = Part::new(Bytes::from(vec![0; len]), Some(hand_off), Hold::default(), &peer);
+            AnswerBody::new(part, None, peer.request(false))
         };
         drop(body(5));
         let mut cut = body(PIECE * 2 + 1);

@@ -2,7 +2,7 @@
 
 use crate::api::{Fault, FaultKind};
 use crate::service::{Error, ErrorKind, Refusal};
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use plimsoll::Limited;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
@@ -254,8 +254,6 @@ pub(super) struct Problem {
     pub(super) details: Option<Box<Value>>,
     /// Seconds for `Retry-After`, of what is no refusal.
     pub(super) retry_after: Option<u64>,
-    /// The methods that there are, for 405.
-    pub(super) allow: Option<Box<str>>,
     /// More headers of its answer.
     pub(super) headers: Option<Box<HeaderMap>>,
     /// The broker starts or stops, and nothing is wrong.
@@ -298,7 +296,6 @@ impl Problem {
             refusal: None,
             details: None,
             retry_after: None,
-            allow: None,
             headers: None,
             orderly: false,
         }
@@ -307,10 +304,6 @@ impl Problem {
     /// A request that makes no sense.
     pub(super) fn invalid(message: impl Into<Box<str>>) -> Self {
         Self::new(Code::Fault(FaultKind::Invalid), message)
-    }
-
-    pub(super) fn status(&self) -> StatusCode {
-        StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
     pub(super) fn body(&self, request_id: &str) -> ProblemBody {
@@ -359,6 +352,7 @@ mod tests {
     use super::*;
     use crate::api::{Full, Seq};
     use crate::name::QueueName;
+    use http::StatusCode;
     use plimsoll::{Level, LimitReason, WriteClass};
     use serde_json::json;
     use std::time::Duration;
@@ -371,7 +365,7 @@ mod tests {
         (limited.free, limited.threshold) = (Some(5), Some(7));
         limited.device = Some("/data".into());
         let problem = Problem::from(Fault::Limited(limited));
-        assert_eq!(problem.status(), 429);
+        assert_eq!(problem.code.status(), 429);
         assert_eq!(problem.refusal.map(Refusal::seconds), Some(2));
         let body = serde_json::to_value(problem.body("r1")).unwrap();
         let message = "ERR_LIMITED: publish refused for disk: it is full; try again in 1200 ms";

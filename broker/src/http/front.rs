@@ -209,8 +209,10 @@ impl Entry {
                 let known = upper != parts.method.as_str() && allow.split(", ").any(|m| m == upper);
                 let hint = if known { "; write it in capital letters" } else { "" };
                 let message = format!("this path takes {allow}{hint}");
-                let problem = Problem::new(Code::MethodNotAllowed, message);
-                return Err(Problem { allow: Some(allow.into()), ..problem });
+                let mut problem = Problem::new(Code::MethodNotAllowed, message);
+                let allow = HeaderValue::from_str(&allow).map(|allow| (ALLOW, allow));
+                problem.headers.get_or_insert_default().extend(allow);
+                return Err(problem);
             }
             Found::Nothing if self.common.pages.is_some() && pages::is_page(path) => {
                 host::check_origin(&parts.method, &parts.headers, asked.as_ref())?;
@@ -300,16 +302,13 @@ async fn in_cluster(mut call: Call<'_>) -> Result<Answer, Problem> {
 
 /// The answer to what was not done.
 pub(super) fn failed(problem: &Problem, id: &str) -> Answer {
-    let answer = Answer::json(problem.status().as_u16(), &problem.body(id));
+    let answer = Answer::json(problem.code.status(), &problem.body(id));
     with_hints(answer, problem)
 }
 
 /// Headers that say what a problem's body says.
 pub(super) fn with_hints(mut answer: Answer, problem: &Problem) -> Answer {
     answer.headers.extend(problem.headers.as_deref().cloned().unwrap_or_default());
-    if let Some(allow) = &problem.allow {
-        answer = answer.with(ALLOW, allow);
-    }
     if problem.code == Code::Unauthorized {
         answer = answer.with(WWW_AUTHENTICATE, "Bearer realm=\"plimsoll\"");
     }

@@ -7,7 +7,6 @@ use super::socket::Socket;
 use super::watch::Peer;
 use crate::service::Seat;
 use futures_util::future::BoxFuture;
-use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,7 +21,6 @@ pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-#[derive(Debug)]
 pub(super) struct Link {
     pub(super) listen: Listen,
     pub(super) remote: IpAddr,
@@ -73,12 +71,6 @@ pub(super) struct Way {
     pub(super) entry: Arc<Entry>,
     pub(super) link: Arc<Link>,
     pub(super) socket: Arc<TcpStream>,
-}
-
-impl fmt::Debug for Upgrade {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Upgrade")
-    }
 }
 
 impl Upgrade {

@@ -122,11 +122,7 @@ pub(super) async fn linger(stream: &TcpStream, until: Instant) {
     // It may have been done already.
     let _ = end(stream);
     let mut buf = vec![0; 16 << 10];
-    loop {
-        match timeout_at(until, stream.readable()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) | Err(_) => return,
-        }
+    while let Ok(Ok(())) = timeout_at(until, stream.readable()).await {
         match stream.try_read(&mut buf) {
             Ok(0) => return,
             Ok(_) => {}

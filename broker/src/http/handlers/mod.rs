@@ -118,10 +118,6 @@ impl Call<'_> {
         self.message.ok_or_else(|| Problem::new(Code::NotFound, "the path names no message"))
     }
 
-    fn query(&self) -> Result<Vec<(&'static str, String)>, Problem> {
-        query(self.route, self.parts.uri.query().unwrap_or_default())
-    }
-
     /// A header's value by its name in lower case, if it comes once and is text.
     fn header(&self, name: &str) -> Result<Option<&str>, Problem> {
         // A request has few headers: to compare their names is quicker than to check and hash this one.
@@ -211,9 +207,9 @@ fn number(name: &str, text: &str, min: usize, max: usize) -> Result<usize, Probl
 /// Answers load balancers. They have no token, and ask in ways of their own, such as `/readyz?verbose`.
 pub(super) fn probe(route: &Route, common: &Common, has_started: bool) -> Result<Answer, Problem> {
     match route.endpoint {
-        Endpoint::Health => Ok(node::health()),
+        Endpoint::Health => Ok(Answer::text(200, "ok\n")),
         _ if !has_started => Err(Error::starting().into()),
-        Endpoint::Index => Ok(node::index()),
+        Endpoint::Index => Ok(Answer::text(200, node::INDEX)),
         _ if common.is_stopping() => Err(Error::stopping().into()),
         _ => Ok(Answer::text(200, "ready\n")),
     }
@@ -256,7 +252,7 @@ pub(super) const fn operation(endpoint: Endpoint) -> Operation {
 
 /// Answers a request.
 pub(super) async fn handle(mut call: Call<'_>) -> Given {
-    let fields = call.query()?;
+    let fields = query(call.route, call.parts.uri.query().unwrap_or_default())?;
     fields::check_names(&call.parts.headers, call.route.endpoint)?;
     if call.route.body.is_empty() {
         Box::pin(fields::check_no_body(&mut call)).await?;

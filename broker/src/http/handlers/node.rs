@@ -10,7 +10,7 @@ use crate::service::limits_tag;
 use http::header::ETAG;
 use plimsoll::Limits;
 
-const INDEX: &str = "\
+pub(super) const INDEX: &str = "\
 Plimsoll: durable work queues.
 
   /api/v1/queue      queues
@@ -22,14 +22,6 @@ Plimsoll: durable work queues.
   /healthz, /readyz  for probes
   /openapi.json      all routes, with their fields and errors
 ";
-
-pub(super) fn index() -> Answer {
-    Answer::text(200, INDEX)
-}
-
-pub(super) fn health() -> Answer {
-    Answer::text(200, "ok\n")
-}
 
 pub(super) async fn metrics(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let text = call.caller.metrics(fields.first().map(|(_, prefix)| prefix.as_str())).await?;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::de::{Error, IgnoredAny, MapAccess, Visitor};
-use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 #[cfg(feature = "schema")]
@@ -276,11 +275,7 @@ impl<'de> Deserialize<'de> for PairsOut<'_> {
 
 impl Serialize for PairsOut<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(self.0.len()))?;
-        for (name, value) in &*self.0 {
-            map.serialize_entry(name, value)?;
-        }
-        map.end()
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
     }
 }
 
@@ -392,11 +387,6 @@ impl<'a> MessageOut<'a> {
             lease_ms: Some(super::millis(delivered.lease)),
             ..self
         }
-    }
-
-    /// How often it was delivered, and when first.
-    pub(super) fn delivered(&mut self, attempts: u32, first_ms: Option<u64>) {
-        (self.attempts, self.first_delivered_ms) = (Some(attempts), first_ms);
     }
 }
 

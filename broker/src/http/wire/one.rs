@@ -35,15 +35,12 @@ pub struct OneMessageResponse<'a> {
 impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
     fn from(of: &'a MessageView) -> Self {
         let mut message = MessageOut::from(&of.message);
-        message.delivered(of.attempts, of.first_delivered_ms);
+        (message.attempts, message.first_delivered_ms) = (Some(of.attempts), of.first_delivered_ms);
         let mut this = Self {
             message,
             state: of.state.name().into(),
-            until_ms: None,
-            consumer: None,
-            reason: None,
-            died_ms: None,
             error: of.error.as_deref().map(Cow::from),
+            ..Self::default()
         };
         match &of.state {
             MessageState::Delayed { until_ms } => this.until_ms = Some(*until_ms),

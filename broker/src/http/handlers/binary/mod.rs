@@ -9,9 +9,9 @@ use super::gathered::{self, Asker, Lines};
 use super::{Call, Given, publish};
 use crate::failpoints::is_planted;
 use crate::http::answer::Answer;
-use crate::http::body::{JSON_MAX, Takes};
+use crate::http::body::Takes;
 use crate::http::coalesce::Coalescing;
-use crate::http::error::{Code, Problem};
+use crate::http::error::Problem;
 use crate::http::front::{Front, failed};
 use crate::http::link::Way;
 use crate::http::watch::{Peer, Verdict};
@@ -71,11 +71,7 @@ fn post(path: Uri) -> Parts {
 }
 
 fn check_len(len: usize) -> Result<(), Problem> {
-    if len <= JSON_MAX {
-        return Ok(());
-    }
-    let said = format!("the body has {len} bytes, at most {JSON_MAX} are allowed");
-    Err(Problem::new(Code::BodyTooLarge, said))
+    Takes::Json.check(Some(len as u64)).map(drop)
 }
 
 /// Polls a future only when it was woken itself, and not each time that its task is.

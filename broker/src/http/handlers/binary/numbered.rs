@@ -170,7 +170,7 @@ impl Session {
         match acked {
             Ok(lines) => running.put_lines(number, lines),
             Err(problem) => {
-                running.put(number, (problem.status().as_u16(), failed(&problem, &self.id).body))
+                running.put(number, (problem.code.status(), failed(&problem, &self.id).body))
             }
         }
     }
