@@ -71,12 +71,6 @@ impl Health {
         self.node.as_ref().map(|node| rank(&node.level))
     }
 
-    /// What attention says about disks and memory. In a cluster it has those of other nodes too.
-    fn shortages(&self) -> Vec<&AttentionItem> {
-        let is_shortage = |item: &&AttentionItem| matches!(item.reason, "disk" | "memory");
-        self.attention.iter().filter(is_shortage).collect()
-    }
-
     /// What keeps a cluster from serving queues.
     fn outages(&self) -> impl Iterator<Item = &AttentionItem> {
         self.attention.iter().filter(|of| of.reason == "cluster" && of.level == "hard")
@@ -103,13 +97,14 @@ impl Health {
         }
     }
 
-    /// The shortages that the node's own figures do not show.
+    /// The shortages that the node's own figures do not show. In a cluster, attention has those of other nodes too.
     fn other_shortages(&self) -> Vec<&AttentionItem> {
         let own = self.own_rank();
+        let is_shortage = |item: &&AttentionItem| matches!(item.reason, "disk" | "memory");
         let is_other = |item: &&AttentionItem| {
             own.is_none_or(|own| item.device.is_none() && rank(item.level) > own)
         };
-        self.shortages().into_iter().filter(is_other).collect()
+        self.attention.iter().filter(is_shortage).filter(is_other).collect()
     }
 
     fn rank(&self) -> usize {

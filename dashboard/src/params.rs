@@ -56,13 +56,9 @@ pub(crate) fn queue_api(name: &str, rest: &str) -> String {
     format!("/queue/{}{rest}", segment(name))
 }
 
-pub(crate) fn schedules_api(queue: &str) -> String {
-    format!("/queue/{}/schedules", segment(queue))
-}
-
 /// The path of a schedule in the API, followed by `rest`.
 pub(crate) fn schedule_api(queue: &str, name: &str, rest: &str) -> String {
-    format!("{}/{}{rest}", schedules_api(queue), segment(name))
+    queue_api(queue, &format!("/schedules/{}{rest}", segment(name)))
 }
 
 pub(crate) fn schedule_page(queue: &str, name: &str) -> String {

@@ -5,7 +5,7 @@ use super::parts::{queue_link, table};
 use crate::client::Problem;
 use crate::format::duration;
 use crate::layout::Page;
-use crate::params::{schedule_api, schedule_page, schedules_api, url};
+use crate::params::{queue_api, schedule_api, schedule_page, url};
 use crate::text::{block, line, sentence};
 use crate::time::{moment, relative};
 use crate::view::View;
@@ -47,7 +47,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
 
 /// For the page of a queue. Nothing if it has none, or if its cluster cannot have any yet.
 pub(super) async fn of_queue(view: &View, name: &str) -> Markup {
-    let path = format!("{}?limit=10", schedules_api(name));
+    let path = queue_api(name, "/schedules?limit=10");
     let page: SchedulePage = view.client.get(&path).await.unwrap_or_default();
     html! {
         @if !page.schedules.is_empty() {
