@@ -4,7 +4,7 @@ use crate::output::duration;
 use crate::output::failure::Failure;
 use plimsoll::limits::Size;
 use plimsoll_broker::api::Setting;
-use plimsoll_broker::json::{leaves, nearest};
+use plimsoll_broker::json::leaves;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -304,7 +304,9 @@ impl Layers {
     /// Refuses what nobody has taken. Its value is not shown: it may be a secret.
     pub(super) fn check_all_taken(&self) -> Result<(), Failure> {
         let Some((path, (_, source))) = self.given.first_key_value() else { return Ok(()) };
-        let near = nearest(path, self.shown.iter().map(|setting| &*setting.name));
+        let known = self.shown.iter().map(|setting| &setting.name);
+        let near =
+            known.min_by_key(|name| (!name.starts_with(path), strsim::levenshtein(name, path)));
         let field = path.rsplit('.').next().unwrap_or_default().escape_debug();
         let near = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
         Err(source.wrong(path, format_args!("unknown field `{field}`{near}")))
