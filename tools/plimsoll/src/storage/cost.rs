@@ -5,7 +5,7 @@ use crate::output::numbers::{percent, share, size};
 use plimsoll::format::name::parse_segment_file;
 use plimsoll::fs::{FileKind, FileSystem, OsFileSystem};
 use plimsoll::inspect::{Held, LogReport};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::io;
 use std::path::Path;
 
@@ -76,13 +76,12 @@ impl Cost {
     }
 
     /// As fields of an object; null where it is not known.
-    pub(crate) fn insert(this: Option<&Self>, object: &mut Map<String, Value>) {
-        let mut put = |name: &str, value: Value| object.insert(name.to_owned(), value);
-        put("held_bytes", json!(this.map(|cost| cost.held.bytes)));
-        put("held_exact", json!(this.map(|cost| cost.held.exact)));
-        put("file_bytes", json!(this.map(|cost| cost.files)));
-        put("disk_bytes", json!(this.map(|cost| cost.on_disk)));
-        put("used", json!(this.and_then(|cost| share(cost.held.bytes, cost.on_disk))));
+    pub(crate) fn insert(this: Option<&Self>, object: &mut Value) {
+        object["held_bytes"] = json!(this.map(|cost| cost.held.bytes));
+        object["held_exact"] = json!(this.map(|cost| cost.held.exact));
+        object["file_bytes"] = json!(this.map(|cost| cost.files));
+        object["disk_bytes"] = json!(this.map(|cost| cost.on_disk));
+        object["used"] = json!(this.and_then(|cost| share(cost.held.bytes, cost.on_disk)));
     }
 }
 

@@ -9,7 +9,7 @@ use crate::storage::view::{self, Store, Unsettled, View};
 use anstyle::Style;
 use clap::Args;
 use plimsoll::LogName;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -84,13 +84,12 @@ fn look_at_all(store: &Store, names: Vec<LogName>) -> Vec<Row> {
 /// Recovers the logs whose end is not known to be durable, if this process may, and looks at them again.
 fn recover(store: &Store, rows: &mut [Row]) -> Result<(), Failure> {
     let open = |row: &Row| row.view.as_ref().is_ok_and(|(view, _)| !view.is_settled());
-    let names: Vec<LogName> =
-        rows.iter().filter(|row| open(row)).map(|row| row.name.clone()).collect();
+    let names: Vec<&LogName> = rows.iter().filter(|row| open(row)).map(|row| &row.name).collect();
     if names.is_empty() {
         return Ok(());
     }
-    let why = view::recover(store, &names.iter().collect::<Vec<_>>())?;
-    for row in rows.iter_mut().filter(|row| names.contains(&row.name)) {
+    let why = view::recover(store, &names)?;
+    for row in rows.iter_mut().filter(|row| open(row)) {
         *row = look(store, row.name.clone());
         row.unsettled = why.or(open(row).then_some(Unsettled::NotRecovered));
     }
@@ -133,16 +132,16 @@ impl Row {
     fn json(&self) -> Value {
         let view = self.view.as_ref().ok().map(|(view, _)| view);
         let cost = self.view.as_ref().ok().map(|(_, cost)| cost);
-        let mut object = Map::new();
-        let mut put = |name: &str, value: Value| object.insert(name.to_owned(), value);
-        put("name", json!(self.name.as_str()));
-        put("head", json!(view.map(|view| view.head().0)));
-        put("tail", json!(view.map(|view| view.tail().0)));
-        put("durable", json!(view.map(|view| view.end().0)));
-        put("segments", json!(view.map(|view| view.found().segments.len())));
-        put("state", json!(self.state().0));
+        let mut object = json!({
+            "name": self.name.as_str(),
+            "head": view.map(|view| view.head().0),
+            "tail": view.map(|view| view.tail().0),
+            "durable": view.map(|view| view.end().0),
+            "segments": view.map(|view| view.found().segments.len()),
+            "state": self.state().0,
+        });
         Cost::insert(cost, &mut object);
-        Value::Object(object)
+        object
     }
 
     fn cells(&self) -> Vec<Cell> {

@@ -232,7 +232,7 @@ impl<'a> Way<'a> {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -261,17 +261,5 @@ impl Cost {
             out = format!("{out}; refused {times}, waited {} for room", seconds(self.waited));
         }
         out
-    }
-
-    /// For programs.
-    pub(crate) fn insert(&self, object: &mut serde_json::Map<String, Value>) {
-        for (name, value) in [
-            ("delays", self.delayed),
-            ("delayed_ms", millis(self.delay)),
-            ("refusals", self.refused),
-            ("waited_ms", millis(self.waited)),
-        ] {
-            object.insert(name.to_owned(), value.into());
-        }
     }
 }

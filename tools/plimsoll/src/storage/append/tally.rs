@@ -1,6 +1,6 @@
 //! What was confirmed so far, on the terminal while it goes on and in a line at the end.
 
-use super::pressure::Cost;
+use super::pressure::{Cost, millis};
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{rate, size, thousands};
@@ -70,14 +70,12 @@ impl Tally {
     pub(crate) fn finish(&self, cost: &Cost, as_json: bool) -> Result<(), Failure> {
         self.progress.finish_and_clear();
         if as_json {
-            let mut sum = json!({
+            return output::line(json!({
                 "event": "appended", "records": self.records, "first": self.first, "last": self.last,
                 "bytes": self.bytes, "seconds": self.start.elapsed().as_secs_f64(),
-            });
-            if let Some(sum) = sum.as_object_mut() {
-                cost.insert(sum);
-            }
-            return output::line(sum);
+                "delays": cost.delayed, "delayed_ms": millis(cost.delay),
+                "refusals": cost.refused, "waited_ms": millis(cost.waited),
+            }));
         }
         let (Some(first), Some(last)) = (self.first, self.last) else {
             return output::line(format_args!("appended 0 records{}", cost.text()));

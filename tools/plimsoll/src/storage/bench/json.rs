@@ -2,7 +2,7 @@
 
 use super::report::{Report, rate};
 use super::turns::{Case, Group};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// The object.
 pub(crate) fn report(report: &Report) -> Value {
@@ -75,34 +75,28 @@ pub(crate) fn report(report: &Report) -> Value {
 }
 
 fn row(report: &Report, case: &Case) -> Value {
-    let mut row = Map::new();
-    let mut set = |name: &str, value: Value| row.insert(name.to_owned(), value);
-    set("what", json!(case.what));
-    set("file", json!(case.file));
-    set("bytes", json!(case.bytes));
-    set("threads", json!(case.threads));
-    set("supported", json!(case.work.is_ok()));
-    set("why_not", json!(case.work.as_ref().err()));
-    set("per_second", json!(rate(case).map(|rate| round(rate.median, 1e2))));
     let found = case.latencies.percentiles();
-    set("samples", json!(found.samples));
-    for (name, value) in [
-        ("p50_us", found.p50),
-        ("p90_us", found.p90),
-        ("p99_us", found.p99),
-        ("p999_us", found.p999),
-        ("max_us", found.max),
-    ] {
-        set(name, json!(value.map(micros)));
-    }
-    let beside = report.beside(case);
-    set("beside", json!(beside.map(|beside| &beside.what)));
-    let of_beside = beside.and_then(rate);
-    set("beside_per_second", json!(of_beside.map(|rate| round(rate.median, 1e2))));
-    let ratio = report.ratio(case);
-    set("ratio", json!(ratio.map(|ratio| round(ratio.median, 1e4))));
-    set("ratio_spread", json!(ratio.map(|ratio| round(ratio.spread, 1e4))));
-    Value::Object(row)
+    let (beside, ratio) = (report.beside(case), report.ratio(case));
+    let per_second = |case| rate(case).map(|rate| round(rate.median, 1e2));
+    json!({
+        "what": case.what,
+        "file": case.file,
+        "bytes": case.bytes,
+        "threads": case.threads,
+        "supported": case.work.is_ok(),
+        "why_not": case.work.as_ref().err(),
+        "per_second": per_second(case),
+        "samples": found.samples,
+        "p50_us": found.p50.map(micros),
+        "p90_us": found.p90.map(micros),
+        "p99_us": found.p99.map(micros),
+        "p999_us": found.p999.map(micros),
+        "max_us": found.max.map(micros),
+        "beside": beside.map(|beside| &beside.what),
+        "beside_per_second": beside.and_then(per_second),
+        "ratio": ratio.map(|ratio| round(ratio.median, 1e4)),
+        "ratio_spread": ratio.map(|ratio| round(ratio.spread, 1e4)),
+    })
 }
 
 fn micros(nanos: u64) -> f64 {

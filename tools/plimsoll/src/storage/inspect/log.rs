@@ -103,8 +103,6 @@ pub(crate) fn json(report: &LogReport) -> Value {
         "segments": report.segments.iter().map(entry).collect::<Vec<Value>>(),
         "findings": report.findings.iter().map(finding_json).collect::<Vec<Value>>(),
     });
-    if let Some(object) = object.as_object_mut() {
-        Cost::insert(Some(&Cost::of(report)), object);
-    }
+    Cost::insert(Some(&Cost::of(report)), &mut object);
     object
 }

@@ -8,7 +8,7 @@ use crate::output::table::{self, Cell, Lean};
 use crate::storage::cost::Cost;
 use plimsoll::inspect::{Kept, LayoutView, LogReport, NodeReport, SpareEntry};
 use plimsoll::types::SizeClass;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// Prints a data directory's report.
 pub(crate) fn print(report: &NodeReport) -> Result<(), Failure> {
@@ -139,7 +139,7 @@ pub(crate) fn json(report: &NodeReport) -> Value {
             "path": kept.path.display().to_string(), "files": kept.files, "disk_bytes": kept.disk_bytes,
         })
     };
-    let mut sum = Map::new();
+    let mut sum = json!({});
     Cost::insert(Some(&total(report)), &mut sum);
     json!({
         "dir": report.dir.display().to_string(), "outcome": report.outcome.name(),
