@@ -16,24 +16,26 @@ pub(crate) fn spawn(
     handover: Arc<Handover>,
 ) -> Result<(), Failure> {
     let read = move || {
-        let result = feed(decoder, &handover);
-        handover.end(result);
+        handover.end(match feed(decoder, &handover) {
+            Ok(()) | Err(Wrong::Unwanted) => Ok(()),
+            Err(Wrong::Input(failure)) => Err(failure),
+        });
     };
     let fail = |error| Failure::io("start a thread for", "standard input", &error);
     std::thread::Builder::new().name("input".into()).spawn(read).map_err(fail)?;
     Ok(())
 }
 
-fn feed(mut decoder: Box<dyn Decoder + Send>, handover: &Handover) -> Result<(), Failure> {
+fn feed(mut decoder: Box<dyn Decoder + Send>, handover: &Handover) -> Result<(), Wrong> {
     let fail = |error| Failure::io("read", "standard input", &error);
     // Past the standard library's buffer: a read gives what is there, and only an empty pipe makes it wait.
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned().map_err(fail)?);
     let mut sink = Sink::new(handover);
     let mut chunk = vec![0; CHUNK_LEN];
-    let mut step = || -> Result<bool, Wrong> {
+    loop {
         let read = match input.read(&mut chunk) {
             Ok(read) => read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(fail(error).into()),
         };
         let fed = if read == 0 {
@@ -43,13 +45,8 @@ fn feed(mut decoder: Box<dyn Decoder + Send>, handover: &Handover) -> Result<(),
         };
         // The records before one that is wrong are appended all the same.
         sink.flush()?;
-        fed.map(|()| read > 0)
-    };
-    loop {
-        match step() {
-            Ok(true) => {}
-            Ok(false) | Err(Wrong::Unwanted) => return Ok(()),
-            Err(Wrong::Input(failure)) => return Err(failure),
+        if fed.is_err() || read == 0 {
+            return fed;
         }
     }
 }

@@ -158,15 +158,12 @@ impl Job<'_> {
                     let before = self.publish(batch, index);
                     before.map_err(|error| self.refused(batch, error))??;
                 }
+                let (unit, item) = (self.args.unit(), batch.first_item() + index as u64);
                 let sentence = format!(
-                    "standard input, {} {}: the record takes {len} bytes with its header, expected at most {max}",
-                    self.args.unit(),
-                    batch.first_item() + index as u64,
+                    "standard input, {unit} {item}: the record takes {len} bytes with its header, expected at most {max}"
                 );
                 let failure = Failure::usage(sentence).with("bytes", len).with("max_bytes", max);
-                Err(self.with_confirmed(
-                    failure.with(self.args.unit(), batch.first_item() + index as u64),
-                ))
+                Err(self.with_confirmed(failure.with(unit, item)))
             }
             Err(error) => Err(self.refused(batch, error)),
             Ok(told) => told,
@@ -214,13 +211,11 @@ impl Job<'_> {
 
     /// Adds the last confirmed offset to the sentence.
     fn with_confirmed(&self, failure: Failure) -> Failure {
-        match self.tally.last() {
-            Some(last) => failure
-                .and(format_args!("; the last confirmed offset is {last}"))
-                .with("last_confirmed", last),
-            None => failure
-                .and("; nothing was confirmed")
-                .with("last_confirmed", serde_json::Value::Null),
+        let last = self.tally.last();
+        let failure = failure.with("last_confirmed", last);
+        match last {
+            Some(last) => failure.and(format_args!("; the last confirmed offset is {last}")),
+            None => failure.and("; nothing was confirmed"),
         }
     }
 }

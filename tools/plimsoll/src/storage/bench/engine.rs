@@ -54,39 +54,32 @@ impl Engine {
             if !cases.iter().any(|case| case.name() == disk::floor(size)) {
                 cases.push(disk::beside(folder, size)?);
             }
-            let writer =
-                Writers { threads: 1, logs: vec![one.clone()], payload: disk::noise(size) };
-            let case = case("1 writer", size, 1, disk::floor(size), Box::new(writer));
-            cases.push(case);
+            cases.push(writers("1 writer", size, 1, disk::floor(size), vec![one.clone()]));
         }
         let merged =
             Merged::new(&folder.join("merged"), disk::noise(SIZE_OF_MANY), WRITERS, MERGED_LEN)?;
-        let what = "pwrite + fdatasync of all that is staged";
         let beside = Case {
             group: Group::Beside,
+            what: "pwrite + fdatasync of all that is staged".to_owned(),
             file: "written",
+            bytes: SIZE_OF_MANY,
+            threads: WRITERS,
             beside: None,
-            ..case(what, SIZE_OF_MANY, WRITERS, String::new(), Box::new(merged))
+            work: Ok(Box::new(merged)),
+            latencies: Latencies::new(),
+            rates: Vec::new(),
         };
         let of_merged = beside.name();
         cases.push(beside);
         let logs = vec![grown(&self.few, "shared")?];
-        let writers = Writers { threads: WRITERS, logs, payload: disk::noise(SIZE_OF_MANY) };
-        cases.push(case("16 writers", SIZE_OF_MANY, WRITERS, of_merged, Box::new(writers)));
+        cases.push(writers("16 writers", SIZE_OF_MANY, WRITERS, of_merged, logs));
         let of_files = disk::parallel_name(WRITERS);
         if !cases.iter().any(|case| case.name() == of_files) {
             cases.extend(disk::parallel(folder, &[WRITERS], Group::Beside)?);
         }
         let log = |number| grown(&self.many, &format!("log-{number}"));
         let logs = (0..WRITERS).map(log).collect::<Result<Vec<_>, _>>()?;
-        let writers = Writers { threads: WRITERS, logs, payload: disk::noise(SIZE_OF_MANY) };
-        cases.push(case(
-            "16 logs, a writer each",
-            SIZE_OF_MANY,
-            WRITERS,
-            of_files,
-            Box::new(writers),
-        ));
+        cases.push(writers("16 logs, a writer each", SIZE_OF_MANY, WRITERS, of_files, logs));
         Ok(())
     }
 
@@ -136,7 +129,7 @@ fn options(segment_size: u64) -> NodeOptions {
     options
 }
 
-fn case(what: &str, bytes: usize, threads: usize, beside: String, work: Box<dyn Work>) -> Case {
+fn writers(what: &str, bytes: usize, threads: usize, beside: String, logs: Vec<Log>) -> Case {
     Case {
         group: Group::Engine,
         what: what.to_owned(),
@@ -144,7 +137,7 @@ fn case(what: &str, bytes: usize, threads: usize, beside: String, work: Box<dyn 
         bytes,
         threads,
         beside: Some(beside),
-        work: Ok(work),
+        work: Ok(Box::new(Writers { threads, logs, payload: disk::noise(bytes) })),
         latencies: Latencies::new(),
         rates: Vec::new(),
     }

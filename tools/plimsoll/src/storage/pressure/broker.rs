@@ -143,6 +143,15 @@ fn permille(above: u64, from: u64, to: u64) -> u16 {
     u16::try_from(u128::from(above) * 1000 / between).unwrap_or(1000).min(1000)
 }
 
+/// Only level soft has degrees.
+fn at_level(level: Level, permille: u16) -> u16 {
+    match level {
+        Level::Ok => 0,
+        Level::Soft => permille,
+        Level::Hard | Level::Reserve => 1000,
+    }
+}
+
 fn disk_reason(text: &str) -> DiskReason {
     use DiskReason::{Bytes, Enough, Inodes, NoSample, NoSpace, SampleOld};
     let known = [Enough, Bytes, Inodes, SampleOld, NoSample, NoSpace];
@@ -185,14 +194,8 @@ pub(crate) fn correct_disk(reading: &mut DiskReading, all: &[Told]) -> Option<Te
     reading.thresholds.reserve = disk.reserve_bytes;
     reading.thresholds.clear = disk.clear_bytes;
     reading.hard_in = disk.hard_in_ms.map(Duration::from_millis);
-    reading.permille = match reading.level {
-        Level::Ok => 0,
-        Level::Soft => {
-            let below = disk.soft_bytes.saturating_sub(disk.free_bytes);
-            permille(below, disk.soft_bytes, disk.hard_bytes)
-        }
-        Level::Hard | Level::Reserve => 1000,
-    };
+    let below = disk.soft_bytes.saturating_sub(disk.free_bytes);
+    reading.permille = at_level(reading.level, permille(below, disk.soft_bytes, disk.hard_bytes));
     Some(teller.clone())
 }
 
@@ -208,14 +211,8 @@ pub(crate) fn correct_memory(reading: &mut MemoryReading, all: &[Told]) -> Optio
     reading.soft = memory.soft_bytes;
     reading.hard = memory.hard_bytes;
     reading.clear = memory.clear_bytes;
-    reading.permille = match reading.level {
-        Level::Ok => 0,
-        Level::Soft => {
-            let above = memory.used_bytes.saturating_sub(memory.soft_bytes);
-            permille(above, memory.soft_bytes, memory.hard_bytes)
-        }
-        Level::Hard | Level::Reserve => 1000,
-    };
+    let above = memory.used_bytes.saturating_sub(memory.soft_bytes);
+    reading.permille = at_level(reading.level, permille(above, reading.soft, reading.hard));
     reading.warning = None;
     Some(teller.clone())
 }
