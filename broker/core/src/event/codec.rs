@@ -77,37 +77,34 @@ pub fn encode(event: &Event, out: &mut Vec<u8>) {
             wire::put_number(out, queue.0);
             put_stamp(out, at);
             wire::put_text(out, error.as_deref());
-            wire::put_count(out, items.len());
             let mut before = Before::default();
-            for (id, delay_ms) in items {
+            wire::put_list(out, items, |out, (id, delay_ms)| {
                 before.put(out, id);
                 wire::put_number(out, u64::from(*delay_ms));
-            }
+            });
         }
         Event::PutOff { queue, at, next_seq, items } => {
             out.push(DEFERRED);
             wire::put_number(out, queue.0);
             put_stamp(out, at);
             wire::put_number(out, next_seq.0);
-            wire::put_count(out, items.len());
             let mut before = Before::default();
-            for (item, delay_ms) in items {
+            wire::put_list(out, items, |out, (item, delay_ms)| {
                 before.put(out, &item.id);
                 wire::put_number(out, u64::from(item.bytes));
                 wire::put_number(out, u64::from(*delay_ms));
-            }
+            });
         }
         Event::Purged { queue, ends, next_seq, dead } => {
             out.push(PURGED);
             wire::put_number(out, queue.0);
             wire::put_number(out, next_seq.0);
             out.push(u8::from(*dead));
-            wire::put_count(out, ends.len());
-            for (band, end, total) in ends {
+            wire::put_list(out, ends, |out, (band, end, total)| {
                 out.push(band.get());
                 wire::put_number(out, end.0);
                 wire::put_number(out, *total);
-            }
+            });
         }
         Event::Removed { queue, at_ms, reason, keep, next_seq, items } => {
             out.push(REMOVED);
@@ -196,26 +193,18 @@ pub fn decode(bytes: &[u8]) -> Result<Event, BadEvent> {
         RETURNED => {
             let (queue, at) = (QueueId(from.number()?), stamp(&mut from)?);
             let error = from.text(ERROR_MAX)?;
-            let count = from.count(ITEM_LEAST)?;
             let mut before = Before::default();
-            let mut item = || Ok((before.read(&mut from)?, from.small()?));
-            Event::Returned {
-                queue,
-                at,
-                error,
-                items: (0..count).map(|_| item()).collect::<Result<_, _>>()?,
-            }
+            let items = from.list(ITEM_LEAST, |from| Ok((before.read(from)?, from.small()?)))?;
+            Event::Returned { queue, at, error, items }
         }
         DEFERRED => {
             let (queue, at) = (QueueId(from.number()?), stamp(&mut from)?);
             let next_seq = Seq(from.number()?);
-            let count = from.count(DEFERRED_LEAST)?;
             let mut before = Before::default();
-            let mut item = || {
-                let id = before.read(&mut from)?;
+            let items = from.list(DEFERRED_LEAST, |from| {
+                let id = before.read(from)?;
                 Ok((DeliveredItem { id, bytes: from.small()? }, from.small()?))
-            };
-            let items = (0..count).map(|_| item()).collect::<Result<_, _>>()?;
+            })?;
             Event::PutOff { queue, at, next_seq, items }
         }
         PURGED => {
@@ -310,11 +299,10 @@ pub(crate) fn put_transfer(
 
 fn put_target(out: &mut Vec<u8>, to: QueueId, ends: &[(Band, Offset)]) {
     wire::put_number(out, to.0);
-    wire::put_count(out, ends.len());
-    for (band, end) in ends {
+    wire::put_list(out, ends, |out, (band, end)| {
         out.push(band.get());
         wire::put_number(out, end.0);
-    }
+    });
 }
 
 pub(crate) fn transfer(from: &mut Reader<'_>) -> Result<Transfer, BadEvent> {
@@ -324,46 +312,35 @@ pub(crate) fn transfer(from: &mut Reader<'_>) -> Result<Transfer, BadEvent> {
 
 fn target(from: &mut Reader<'_>) -> Result<(QueueId, Vec<(Band, Offset)>), BadEvent> {
     let to = QueueId(from.number()?);
-    let count = from.count(END_LEAST)?;
-    let mut end = || Ok((band(from)?, Offset(from.number()?)));
-    let ends = (0..count).map(|_| end()).collect::<Result<_, BadEvent>>()?;
+    let ends = from.list(END_LEAST, |from| Ok((band(from)?, Offset(from.number()?))))?;
     Ok((to, ends))
 }
 
 pub(super) fn put_ids(out: &mut Vec<u8>, ids: &[DeliveryId]) {
-    wire::put_count(out, ids.len());
     let mut before = Before::default();
-    for id in ids {
-        before.put(out, id);
-    }
+    wire::put_list(out, ids, |out, id| before.put(out, id));
 }
 
 fn put_items(out: &mut Vec<u8>, items: &[DeliveredItem]) {
-    wire::put_count(out, items.len());
     let mut before = Before::default();
-    for item in items {
+    wire::put_list(out, items, |out, item| {
         before.put(out, &item.id);
         wire::put_number(out, u64::from(item.bytes));
-    }
+    });
 }
 
 pub(super) fn ids(from: &mut Reader<'_>) -> Result<Vec<DeliveryId>, BadEvent> {
-    let count = from.count(ID_LEAST)?;
     let mut before = Before::default();
-    (0..count).map(|_| before.read(from)).collect()
+    from.list(ID_LEAST, |from| before.read(from))
 }
 
 fn items(from: &mut Reader<'_>) -> Result<Vec<DeliveredItem>, BadEvent> {
-    let count = from.count(ITEM_LEAST)?;
     let mut before = Before::default();
-    let mut item = || Ok(DeliveredItem { id: before.read(from)?, bytes: from.small()? });
-    (0..count).map(|_| item()).collect()
+    from.list(ITEM_LEAST, |from| Ok(DeliveredItem { id: before.read(from)?, bytes: from.small()? }))
 }
 
 fn ends(from: &mut Reader<'_>) -> Result<Vec<(Band, Offset, u64)>, BadEvent> {
-    let count = from.count(PURGED_LEAST)?;
-    let mut end = || Ok((band(from)?, Offset(from.number()?), from.number()?));
-    (0..count).map(|_| end()).collect()
+    from.list(PURGED_LEAST, |from| Ok((band(from)?, Offset(from.number()?), from.number()?)))
 }
 
 pub(crate) fn band(from: &mut Reader<'_>) -> Result<Band, BadEvent> {

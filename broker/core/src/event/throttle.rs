@@ -1,7 +1,7 @@
 //! Events of throttles, and their bytes. Snapshots hold the same as items.
 
 use super::codec::{ids, put_ids, put_stamp, stamp};
-use super::wire::{self, BadEvent, Reader};
+use super::wire::{self, BadEvent, Reader, put_list};
 use super::{DeliveryId, Stamp};
 use crate::api::{KEY_MAX, KeyPart, Limit, Missing, QueueId, Throttle};
 use serde::{Deserialize, Serialize};
@@ -151,16 +151,16 @@ impl ThrottleEvent {
         Ok(match kind {
             DECLARED => {
                 let (session, lapse_ms) = (text(from)?, from.small()?);
-                let throttles = list(from, throttle)?;
+                let throttles = from.list(1, throttle)?;
                 Throttle::check_all(&throttles).map_err(|_| from.bad("an invalid throttle"))?;
                 Self::Declared(session, ThrottleSet { throttles, lapse_ms })
             }
             DRAWN => {
                 let (boot, at_us) = (from.fixed()?, from.number()?);
                 let pending_since_us = from.step(at_us)?;
-                let draws = list(from, |from| {
+                let draws = from.list(1, |from| {
                     let (throttle, keep_us) = (from.fixed()?, from.number()?);
-                    Ok(Draws { throttle, keep_us, buckets: list(from, Reader::fixed)? })
+                    Ok(Draws { throttle, keep_us, buckets: from.list(1, Reader::fixed)? })
                 })?;
                 Self::Drawn { boot, at_us, pending_since_us, draws }
             }
@@ -171,24 +171,12 @@ impl ThrottleEvent {
             COUNTED => Self::Counted {
                 bucket: bucket(from)?,
                 keep_us: from.number()?,
-                steps: list(from, |from| Ok((from.number()?, from.small()?)))?,
+                steps: from.list(1, |from| Ok((from.number()?, from.small()?)))?,
             },
             NOT_REDRIVEN => Self::NotRedriven(ids(from)?),
             _ => return Err(from.bad("a kind that is not known")),
         })
     }
-}
-
-fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
-    wire::put_count(out, items.len());
-    items.iter().for_each(|item| put(out, item));
-}
-
-fn list<'a, T>(
-    from: &mut Reader<'a>,
-    read: impl Fn(&mut Reader<'a>) -> Result<T, BadEvent>,
-) -> Result<Vec<T>, BadEvent> {
-    (0..from.count(1)?).map(|_| read(from)).collect()
 }
 
 fn text(from: &mut Reader<'_>) -> Result<String, BadEvent> {
@@ -214,14 +202,14 @@ fn put_throttle(out: &mut Vec<u8>, throttle: &Throttle) {
 fn throttle(from: &mut Reader<'_>) -> Result<Throttle, BadEvent> {
     Ok(Throttle {
         name: text(from)?,
-        key: list(from, |from| match from.byte()? {
+        key: from.list(1, |from| match from.byte()? {
             0 => Ok(KeyPart::FairnessKey),
             1 => text(from).map(KeyPart::Header),
             2 => text(from).map(KeyPart::Attribute),
             _ => Err(from.bad("an unknown part of a key")),
         })?,
         when_key_missing: if from.flag()? { Missing::Unthrottled } else { Missing::SharedBucket },
-        limits: list(from, |from| Ok(Limit { count: from.small()?, per_ms: from.number()? }))?,
+        limits: from.list(1, |from| Ok(Limit { count: from.small()?, per_ms: from.number()? }))?,
     })
 }
 

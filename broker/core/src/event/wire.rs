@@ -31,11 +31,15 @@ pub(crate) fn put_count(out: &mut Vec<u8>, count: usize) {
     put_number(out, count as u64);
 }
 
+/// A count, then that many items.
+pub(super) fn put_list<T>(out: &mut Vec<u8>, items: &[T], mut put: impl FnMut(&mut Vec<u8>, &T)) {
+    put_count(out, items.len());
+    items.iter().for_each(|item| put(out, item));
+}
+
 /// A name or none: its length, then its bytes.
 pub(crate) fn put_name(out: &mut Vec<u8>, name: Option<&ConsumerName>) {
-    let name = name.map_or("", ConsumerName::as_str);
-    put_count(out, name.len());
-    out.extend_from_slice(name.as_bytes());
+    put_text(out, name.map(ConsumerName::as_str));
 }
 
 /// A text or none: its length, then its bytes.
@@ -117,6 +121,15 @@ impl<'a> Reader<'a> {
         let count = self.number()?;
         let count = usize::try_from(count).ok().filter(|count| *count <= self.left() / least);
         count.ok_or_else(|| self.bad("it counts more than it holds"))
+    }
+
+    /// What [`put_list`] wrote. Each item has at least `least` bytes.
+    pub(super) fn list<T>(
+        &mut self,
+        least: usize,
+        mut read: impl FnMut(&mut Self) -> Result<T, BadEvent>,
+    ) -> Result<Vec<T>, BadEvent> {
+        (0..self.count(least)?).map(|_| read(self)).collect()
     }
 
     pub(crate) fn name(&mut self) -> Result<Option<ConsumerName>, BadEvent> {
