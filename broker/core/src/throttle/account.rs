@@ -24,7 +24,7 @@ pub(super) struct Member {
 }
 
 /// The memory of all buckets.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Memory {
     pub(super) used: usize,
     pub(super) max: usize,

@@ -5,8 +5,9 @@ use super::{History, Lender, tidy_pause};
 use crate::api::QueueId;
 use crate::boot::{self, Time};
 use crate::event::BucketId;
+use crate::task::lock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 /// No call waits for a disk. A delivery that draws from no bucket takes no lock.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ impl Grantor {
 
     /// [`Tokens`] must not be dropped while this is held.
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        let ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let ledger = lock(&self.ledger);
         self.is_used.store(true, Ordering::Relaxed);
         ledger
     }

@@ -98,7 +98,7 @@ pub(super) struct Subscriber {
     has_receivers: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Ledger {
     secret: [u8; 16],
     pub(super) accounts: ByHash<Account>,
@@ -123,19 +123,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(super) fn new(secret: [u8; 16], bytes_max: usize) -> Self {
         let memory = Memory { used: 0, max: bytes_max };
-        Self {
-            secret,
-            accounts: ByHash::default(),
-            queues: BTreeMap::new(),
-            shared: ByHash::default(),
-            lessees: BTreeMap::new(),
-            numbers: 0,
-            freed: 0,
-            memory,
-            holds: 0,
-            holds_shortened: 0,
-            is_in_cluster: false,
-        }
+        Self { secret, memory, ..Self::default() }
     }
 
     pub(super) fn emptied(&self) -> Self {

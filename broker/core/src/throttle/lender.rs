@@ -19,7 +19,7 @@ const ASK_MAX: u32 = 1_024;
 /// Shard, its leader's term, and number.
 type LeaseId = (u8, u64, u64);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Lender {
     term: u64,
     pub(crate) ledger: Ledger,
@@ -38,17 +38,7 @@ pub(crate) struct Lender {
 
 impl Lender {
     pub(super) fn new(term: u64, ledger: Ledger) -> Self {
-        Self {
-            term,
-            ledger,
-            shards: BTreeMap::new(),
-            gathered: BTreeSet::new(),
-            gathering: BTreeMap::new(),
-            checked: BTreeMap::new(),
-            lent: BTreeMap::new(),
-            ends: VecDeque::new(),
-            tidy_at: 0,
-        }
+        Self { term, ledger, ..Self::default() }
     }
 
     pub(crate) fn is_gathered(&self, name: &str) -> bool {
