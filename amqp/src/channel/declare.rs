@@ -198,8 +198,7 @@ impl Channel {
             return Ok(ready == 0);
         }
         let counts = self.link.caller.show(name).await?.view.summary.counts;
-        let flags = self.link.queues.flags(name).unwrap_or_default();
-        let has_letters = counts.dead > 0 && Asked(&flags).dead_letters().is_some();
+        let has_letters = counts.dead > 0 && self.link.queues.has_letters(name);
         Ok(counts.ready + counts.delayed == 0 && !has_letters)
     }
 
@@ -296,11 +295,7 @@ impl Channel {
         // Dead letters are published without this token, so it must cover where they go.
         if let Some((exchange, key)) = Asked(&flags).dead_letters() {
             let first = if exchange.is_empty() { key.unwrap_or_default() } else { exchange };
-            let covered = if first.is_empty() {
-                format!("{}#", flags.prefix)
-            } else {
-                format!("{}{first}", flags.prefix)
-            };
+            let covered = format!("{}{}", flags.prefix, if first.is_empty() { "#" } else { first });
             if first.is_empty() && !covered.starts_with(&link.caller.grant().prefix) {
                 return Err(ACCESS_REFUSED.because(
                     "dead letters need an x-dead-letter-routing-key within the token's prefix",
