@@ -270,7 +270,7 @@ async fn the_keys_of_purged_and_dropped_messages_count_on() {
 
 /// A message that died by an event that was lost lives again: published once more meanwhile, it would be there twice.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_free_only_when_the_death_of_its_message_is_durable() {
+async fn a_key_is_free_and_its_message_listed_only_when_the_death_is_durable() {
     let fs = disk(8);
     let jobs = name("jobs");
     let mut broker = Broker::start(on_disk(&fs)).await.unwrap();
@@ -285,13 +285,17 @@ async fn a_key_is_free_only_when_the_death_of_its_message_is_durable() {
         let got = receive(&broker, &jobs, 1, SOON).await;
         fs.inject(Bad::nth(OpKind::Sync, 0, What::Errno(5)).on("events/"));
         let receipt = vec![got[0].receipt.clone()];
-        let (rejected, stored) = tokio::join!(
+        let (rejected, listed, peeked, stored) = tokio::join!(
             broker.settle(&jobs, Verb::Reject, receipt),
+            broker.dead(&jobs, None, 9),
+            broker.peek_dead(&jobs, None, 9),
             publish(&broker, &jobs, mail())
         );
         fs.clear_faults();
         let counts = broker.show(&jobs).await.unwrap().summary.counts;
         assert_eq!(counts.ready + counts.in_flight, 1, "{rejected:?} {stored:?} {counts:?}");
+        let shown = [listed.map(|of| of.dead.len()), peeked.map(|of| of.messages.len())];
+        assert!(shown.iter().flatten().all(|count| *count as u64 <= counts.dead), "{shown:?}");
         broker.purge(&jobs, true).await.unwrap();
         for one in receive(&broker, &jobs, 1, Duration::ZERO).await {
             ack(&broker, &jobs, &one.receipt).await;

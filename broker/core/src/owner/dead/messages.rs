@@ -16,8 +16,17 @@ use std::time::Duration;
 /// How long a redrive waits before it looks again whether its queue's unique keys are read.
 const KEYS_AWAITED: Duration = Duration::from_millis(25);
 
+/// Dead messages are shown once their deaths are durable, because a failover would undo the others. While the event log has no space,
+/// they are shown at once.
+fn show<T: Send + 'static>(shard: &mut Shard<impl Sink>, count: usize, page: T, to: ReplyTo<T>) {
+    if count == 0 || shard.journal.waits().is_some() {
+        return drop(to.send(Ok(page)));
+    }
+    shard.answer_when_durable(to, Ok(page));
+}
+
 pub(crate) fn list(
-    shard: &Shard<impl Sink>,
+    shard: &mut Shard<impl Sink>,
     queue: QueueId,
     after: Option<Seq>,
     max: usize,
@@ -40,7 +49,7 @@ pub(crate) fn list(
         error: shard.state.error(dead).map(str::to_owned),
     });
     let page = DeadPage { dead: shown.collect(), total: state.counts().dead, next };
-    let _ = answer.send(Ok(page));
+    show(shard, dead.len(), page, answer);
 }
 
 /// Makes dead messages ready again, as many as the strict limits have room for: dead ones did not count. One whose unique key is
@@ -184,6 +193,8 @@ pub(crate) fn peek_dead(
     let mut dead: Vec<_> = dead.map(|dead| wanted(state, dead.seq, dead.place)).collect();
     let more = dead.len() > max;
     dead.truncate(max);
+    let (tell, durable) = tokio::sync::oneshot::channel();
+    show(shard, dead.len(), (), tell);
     let work = shard.block(move || {
         let mut shown = DeadMessages::default();
         let mut bytes = 0;
@@ -210,6 +221,6 @@ pub(crate) fn peek_dead(
         let found = work
             .await
             .unwrap_or_else(|| Err(Fault::Unavailable("the messages cannot be read".into())));
-        let _ = answer.send(found);
+        let _ = answer.send(durable.await.unwrap_or_else(|_| Err(stopping())).and(found));
     });
 }
