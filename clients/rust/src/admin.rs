@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::transport::{Ask, Lane, Reply};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -248,10 +248,11 @@ impl Client {
     /// Adds such exchanges and bindings. Those that exist stay as they are.
     ///
     /// # Errors
-    /// An end of a binding is missing, the broker is in a cluster, or the token lacks the right `admin`.
+    /// An end of a binding is missing, the disk is full, or the token lacks the right `admin`.
     pub async fn add_routing(&self, routing: &Value) -> Result<(), Error> {
         let path = "/api/v1/amqp/routing/add".to_owned();
-        self.ask(Ask::new(Lane::Other, Method::POST, path, routing.to_string())).await.map(drop)
+        let ask = Ask::new(Lane::Other, Method::POST, path, routing.to_string());
+        self.ask(ask).await?.read::<IgnoredAny>().map(drop)
     }
 
     /// Removes such exchanges and bindings.
@@ -260,7 +261,8 @@ impl Client {
     /// As [`Client::add_routing`].
     pub async fn remove_routing(&self, routing: &Value) -> Result<(), Error> {
         let path = "/api/v1/amqp/routing/remove".to_owned();
-        self.ask(Ask::new(Lane::Other, Method::POST, path, routing.to_string())).await.map(drop)
+        let ask = Ask::new(Lane::Other, Method::POST, path, routing.to_string());
+        self.ask(ask).await?.read::<IgnoredAny>().map(drop)
     }
 
     /// Each setting with its source.

@@ -62,3 +62,12 @@ async fn all_settings_are_declared_kept_by_the_older_type_and_removed() {
     queue.change_config(&plain, 2).await.unwrap();
     assert_eq!(queue.show().await.unwrap().config().unwrap(), plain);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_change_of_routing_is_an_error() {
+    let served = Served::new().await;
+    let (client, wrong) = (client_of(&served), json!({ "bindings": 7 }));
+    for result in [client.add_routing(&wrong).await, client.remove_routing(&wrong).await] {
+        assert_eq!(result.unwrap_err().status(), Some(400));
+    }
+}
