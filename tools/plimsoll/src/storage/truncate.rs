@@ -35,7 +35,7 @@ pub(crate) struct Truncate {
     #[arg(long, value_name = "SIZE")]
     keep_size: Option<Size>,
     /// Keep the records that are younger than this, such as 7d. With --keep-size, the limit that keeps less applies
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = crate::output::duration::parse)]
     keep_for: Option<std::time::Duration>,
     #[command(flatten)]
     settings: SettingsFile,

@@ -64,4 +64,5 @@ fn truncate_keeps_a_size_or_an_age() {
     }
     assert_eq!(head("--keep-for 0s"), 200);
     run("truncate {} a --keep-for 7d --before 1", &dir.data()).exits(2);
+    run("truncate {} a --keep-for 5M", &dir.data()).exits(2);
 }
