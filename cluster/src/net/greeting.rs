@@ -13,7 +13,10 @@ use tokio::time::Instant;
 
 /// A process that runs sends several frames within this time.
 const ALIVE: Duration = Duration::from_secs(1);
-pub(super) const NOT_JOINED: &str = "it has not joined a cluster";
+
+#[derive(Debug, thiserror::Error)]
+#[error("it has not joined a cluster")]
+pub(super) struct NotJoined;
 
 /// One process on a node's directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,24 +195,24 @@ impl Greeter {
         wanted: Wanted,
         other: &Hello,
         verdict: Verdict,
-    ) -> Result<(), String> {
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let known = &mut *self.known();
         match (wanted, other.seat) {
             (Wanted::Anybody, _) => {}
             _ if planted::is(Fault::ReachedNodeNotChecked) => {}
-            (_, None) => return Err(NOT_JOINED.to_owned()),
+            (_, None) => return Err(NotJoined.into()),
             (_, Some(seat)) if known.seat.is_some_and(|own| own.cluster != seat.cluster) => {
-                return Err("it belongs to another cluster".to_owned());
+                return Err("it belongs to another cluster".into());
             }
             (Wanted::Node(node), Some(seat)) if seat.node != node => {
-                return Err(format!("it is {}, and not {node}", seat.node));
+                return Err(format!("it is {}, and not {node}", seat.node).into());
             }
             _ => {}
         }
         let (me, judge) = (known.seat.map_or(NodeId(0), |own| own.node), &other.address);
         let what = match verdict {
             Verdict::Welcome => return Ok(()),
-            Verdict::Wait => return Err("it still hears an earlier run of this node".to_owned()),
+            Verdict::Wait => return Err("it still hears an earlier run of this node".into()),
             Verdict::Twice(address) => format!("a copy of {me}, which runs at {address}"),
             Verdict::Older => {
                 format!("an old copy of {me}: the node at {judge} knows a later start")
@@ -220,7 +223,7 @@ impl Greeter {
         );
         (known.refusal, known.runs.refusal) = (Some(why.clone()), Some(why.clone()));
         self.changed.notify_one();
-        Err(why)
+        Err(why.into())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Connections between nodes. Each carries frames one way, with their length before them. A frame is sent at most once.
 
 use super::dial::{Dialer, PATIENCE};
-use super::greeting::{Greeter, NOT_JOINED, Wanted};
+use super::greeting::{Greeter, NotJoined, Wanted};
 use super::{receive, send};
 use crate::id::Key;
 use crate::wire::{FRAME_MAX, Frame, Part};
@@ -151,13 +151,13 @@ async fn carry(
     mut frames: mpsc::UnboundedReceiver<(Vec<u8>, Held)>,
     failures: Failures,
 ) {
-    let note = |why: Option<String>| {
+    let note = |why: Option<io::Error>| {
         let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
         match why {
-            Some(why) if failures.insert(address.clone(), why.clone()).is_none() => {
+            Some(why) if failures.insert(address.clone(), why.to_string()).is_none() => {
                 // A node is listed a moment before it hears its welcome.
-                if why != NOT_JOINED {
-                    tracing::warn!(?address, why, "a node cannot be reached");
+                if !why.get_ref().is_some_and(|of| of.is::<NotJoined>()) {
+                    tracing::warn!(?address, why = why.to_string(), "a node cannot be reached");
                 }
             }
             Some(_) => {}
@@ -190,7 +190,7 @@ async fn carry(
             open.flush().await
         };
         if let Err(why) = sent.await {
-            note(Some(why.to_string()));
+            note(Some(why));
             stream = None;
             sleep(PAUSE).await;
             // They are stale, and would only delay what comes next.
