@@ -61,26 +61,15 @@ impl Broker {
         // The first one holds it.
         let disks = self.nodes().first().map(|node| node.pressure().disks).unwrap_or_default();
         let device = disks.iter().flat_map(|disk| &disk.dirs).next();
-        AttentionItem {
-            reason: "storage",
-            level: Level::Hard.name(),
-            device: device.map(|dir| dir.display().to_string()),
-            queue: None,
-            since_ms,
-            detail: format!("no queue can be declared, changed or deleted: {why}"),
-        }
+        let device = device.map(|dir| dir.display().to_string());
+        let detail = format!("no queue can be declared, changed or deleted: {why}");
+        AttentionItem { device, ..AttentionItem::new("storage", "hard", since_ms, detail) }
     }
 }
 
 fn of_storage(of: Attention) -> AttentionItem {
-    AttentionItem {
-        reason: of.reason.name(),
-        level: of.level.name(),
-        device: of.device.map(|dir| dir.display().to_string()),
-        queue: None,
-        since_ms: of.since_millis,
-        detail: of.detail,
-    }
+    let item = AttentionItem::new(of.reason.name(), of.level.name(), of.since_millis, of.detail);
+    AttentionItem { device: of.device.map(|dir| dir.display().to_string()), ..item }
 }
 
 fn of_queue(

@@ -332,15 +332,13 @@ impl Broker {
     /// An item for each throttle whose keys share buckets, or whose gather takes long.
     pub(super) fn throttles_attention(&self) -> Vec<AttentionItem> {
         let (time, mut items) = (&self.inner.time, Vec::new());
-        let item = |level: Level, queue, since_us: u64, detail| AttentionItem {
-            reason: "throttle",
-            level: level.name(),
-            device: None,
-            queue,
-            since_ms: time
-                .wall_ms()
-                .saturating_sub(time.boot_ms().saturating_sub(since_us / 1_000)),
-            detail,
+        let item = |level: Level, queue, since_us: u64, detail| {
+            let age_ms = time.boot_ms().saturating_sub(since_us / 1_000);
+            let since_ms = time.wall_ms().saturating_sub(age_ms);
+            AttentionItem {
+                queue,
+                ..AttentionItem::new("throttle", level.name(), since_ms, detail)
+            }
         };
         for counter in self.counters() {
             for (name, since_us) in self.counted(&counter, |ledger, _| ledger.names()) {

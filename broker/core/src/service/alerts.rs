@@ -46,14 +46,13 @@ fn of_queues<'a>(
             let Some(since_ms) = alert_since(concern, queue, now_ms) else { continue };
             let (alike, name) = (items.entry(concern).or_default(), queue.summary.name.as_str());
             if alike.len() < QUEUES_MAX && known.insert((waits.reason, name.to_owned())) {
-                alike.push(AttentionItem {
-                    reason: waits.reason,
-                    level: concern.level(),
-                    device: None,
-                    queue: Some(name.to_owned()),
+                let item = AttentionItem::new(
+                    waits.reason,
+                    concern.level(),
                     since_ms,
-                    detail: waits.detail.clone(),
-                });
+                    waits.detail.clone(),
+                );
+                alike.push(AttentionItem { queue: Some(name.to_owned()), ..item });
             }
         }
     }

@@ -136,15 +136,11 @@ impl Service {
 
     pub(super) fn loss_attention(&self) -> Option<AttentionItem> {
         let Lost { count, last_ms } = *super::lock(&self.lost);
-        (count > 0 && self.wall_ms() < last_ms + LOSS_SHOWN_MS).then(|| AttentionItem {
-            reason: AMQP_LOST,
-            level: "soft",
-            device: None,
-            queue: None,
-            since_ms: last_ms,
-            detail: format!(
+        (count > 0 && self.wall_ms() < last_ms + LOSS_SHOWN_MS).then(|| {
+            let detail = format!(
                 "publishes over AMQP were not stored, and their clients may not know: {count} since the start; the log says more"
-            ),
+            );
+            AttentionItem::new(AMQP_LOST, "soft", last_ms, detail)
         })
     }
 }

@@ -16,7 +16,7 @@ use super::publish::{self, Publishes};
 use super::shard::Shard;
 use crate::api::{QueueId, Waits};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use survey::{Oldest, SurveyTurn};
 
 /// What this part's work gives.
@@ -84,9 +84,5 @@ impl Observer {
         match done {
             Done::Surveyed(turn) => self.surveyed(shard, publishes, deliveries, *turn),
         }
-    }
-
-    fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

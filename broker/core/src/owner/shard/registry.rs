@@ -12,6 +12,7 @@ use crate::name::QueueName;
 use crate::owner::command::Handle;
 use crate::script::{Failing, Pool, QueueScript};
 use crate::state::Queue;
+use crate::task::lock;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,14 +62,10 @@ pub(crate) struct Letters {
     waits: Mutex<Option<(u64, String)>>,
 }
 
-fn hold<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Letters {
     /// To which queue.
     pub(crate) fn to(&self) -> Option<QueueName> {
-        hold(&self.to).clone()
+        lock(&self.to).clone()
     }
 
     /// Some are on their way, or were when their owner last told.
@@ -78,19 +75,19 @@ impl Letters {
 
     fn set(&self, settings: &QueueSettings) {
         let name = settings.dead_letter_queue.as_deref().filter(|_| settings.restoring.is_none());
-        *hold(&self.to) = name.and_then(|name| QueueName::new(name).ok());
+        *lock(&self.to) = name.and_then(|name| QueueName::new(name).ok());
     }
 
     /// They wait for that, or for nothing.
     pub(crate) fn wait(&self, why: Option<String>, now_ms: u64) {
-        let mut waits = hold(&self.waits);
+        let mut waits = lock(&self.waits);
         let since = waits.as_ref().map_or(now_ms, |(since, _)| *since);
         *waits = why.map(|why| (since, why));
     }
 
     /// Why they wait, and since when.
     pub(crate) fn waits(&self) -> Option<(u64, String)> {
-        hold(&self.waits).clone()
+        lock(&self.waits).clone()
     }
 }
 
@@ -117,7 +114,7 @@ impl Listed {
     }
 
     pub(crate) fn webhook(&self) -> MutexGuard<'_, WebhookState> {
-        hold(&self.webhook)
+        lock(&self.webhook)
     }
 
     pub(crate) fn summary(&self, name: &QueueName) -> QueueSummary {
@@ -132,19 +129,19 @@ impl Listed {
                 dead: self.dead.load(Ordering::Relaxed),
             },
             paused: self.paused.load(Ordering::Relaxed),
-            trouble: hold(&self.trouble).as_ref().map(|(_, why)| why.clone()),
+            trouble: lock(&self.trouble).as_ref().map(|(_, why)| why.clone()),
         }
     }
 
     pub(crate) fn totals(&self) -> QueueTotals {
-        hold(&self.activity).totals
+        lock(&self.activity).totals
     }
 
     /// `now` is as for [`Figures::new`].
     pub(crate) fn figures(&self, name: &QueueName, now: (u64, u64, u64)) -> Figures {
-        let (summary, mut surveyed) = (self.summary(name), hold(&self.activity).surveyed.clone());
+        let (summary, mut surveyed) = (self.summary(name), lock(&self.activity).surveyed.clone());
         self.complete(&summary, &mut surveyed.explained, now);
-        let activity = hold(&self.activity);
+        let activity = lock(&self.activity);
         Figures::new(summary, (activity.totals, &activity.trail), surveyed, now)
     }
 
@@ -155,29 +152,29 @@ impl Listed {
         explained: &mut Explained,
         now: (u64, u64, u64),
     ) {
-        if let Some((_, limit, max)) = hold(&self.full).filter(|_| !explained.has(Concern::Full)) {
+        if let Some((_, limit, max)) = lock(&self.full).filter(|_| !explained.has(Concern::Full)) {
             let detail = format!("it has refused publishes, and is still near {max} ({limit})");
             explained.publish.push(Waits::new("queue_full", detail));
         }
         let letters = self.letters.waits();
         explained.dead_letters.extend(letters.map(|(_, why)| Waits::new("dead_letter_queue", why)));
-        let activity = hold(&self.activity);
+        let activity = lock(&self.activity);
         explained.also.extend(activity::trends(summary, &activity.trail, &activity.surveyed, now));
     }
 
     pub(crate) fn series(&self, second: u64, step: u64) -> Series {
-        hold(&self.activity).trail.series(second, step)
+        lock(&self.activity).trail.series(second, step)
     }
 
     pub(crate) fn script(&self) -> Option<Arc<QueueScript>> {
-        hold(&self.script).clone()
+        lock(&self.script).clone()
     }
 
     /// A script that stays the same keeps its failures.
     fn configure(&self, pool: &Arc<Pool>, settings: &QueueSettings) {
         self.letters.set(settings);
         self.webhook().0 = settings.webhook.clone().map(Arc::from);
-        let mut script = hold(&self.script);
+        let mut script = lock(&self.script);
         if script.as_deref().map(QueueScript::source) != settings.on_enqueue.as_deref() {
             let new = |source| Arc::new(QueueScript::new(Arc::clone(pool), source));
             *script = settings.on_enqueue.clone().map(new);
@@ -199,7 +196,7 @@ impl Listed {
 
     /// It cannot be read or written: its counts are not known.
     pub(crate) fn is_troubled(&self) -> bool {
-        hold(&self.trouble).is_some()
+        lock(&self.trouble).is_some()
     }
 }
 
@@ -291,7 +288,7 @@ impl Registry {
         listed.dead.store(counts.dead, Ordering::Relaxed);
         listed.paused.store(state.paused(), Ordering::Relaxed);
         listed.letters.moving.store(state.transfer().is_some(), Ordering::Relaxed);
-        let mut activity = hold(&listed.activity);
+        let mut activity = lock(&listed.activity);
         activity.totals = totals;
         activity.trail.note(second, activity::step(queues.by_id.len()), &totals, counts.ready);
     }
@@ -301,8 +298,8 @@ impl Registry {
         let mut queues = self.write();
         let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
         let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
-        *hold(&listed.letters.to) = old.letters.to();
-        *hold(&listed.script) = old.script();
+        *lock(&listed.letters.to) = old.letters.to();
+        *lock(&listed.script) = old.script();
         // Any node checks signatures, not only the owner.
         listed.webhook().clone_from(&old.webhook());
         queues.insert(&meta.name, listed);
@@ -310,7 +307,7 @@ impl Registry {
 
     pub(crate) fn report_surveyed(&self, id: QueueId, mut surveyed: Surveyed) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            let last = &mut hold(&listed.activity).surveyed;
+            let last = &mut lock(&listed.activity).surveyed;
             if surveyed.explained.problems().any(|(concern, _)| last.explained.has(concern)) {
                 surveyed.concerned_since_ms = last.concerned_since_ms;
             }
@@ -361,7 +358,7 @@ impl Registry {
 
     /// Some queue names this one as its dead-letter queue.
     pub(crate) fn takes_letters(&self, name: &QueueName) -> bool {
-        self.read().by_id.values().any(|(_, of)| hold(&of.letters.to).as_ref() == Some(name))
+        self.read().by_id.values().any(|(_, of)| lock(&of.letters.to).as_ref() == Some(name))
     }
 
     /// Queues whose dead messages are to be moved, or are on their way.
@@ -369,7 +366,7 @@ impl Registry {
         let queues = self.read();
         let has = |listed: &&(QueueName, Arc<Listed>)| {
             let Listed { letters, dead, .. } = &*listed.1;
-            letters.moving() || (dead.load(Ordering::Relaxed) > 0 && hold(&letters.to).is_some())
+            letters.moving() || (dead.load(Ordering::Relaxed) > 0 && lock(&letters.to).is_some())
         };
         queues.by_id.values().filter(has).cloned().collect()
     }
@@ -377,14 +374,14 @@ impl Registry {
     /// An owner tells that a queue refuses publishes, by which limit and since when; or that it has room again.
     pub(crate) fn report_full(&self, id: QueueId, full: Option<(u64, &'static str, u64)>) {
         if let Some((_, listed)) = self.read().by_id.get(&id) {
-            *hold(&listed.full) = full;
+            *lock(&listed.full) = full;
         }
     }
 
     pub(crate) fn full(&self) -> Vec<FullQueue> {
         let queues = self.read();
         let full = queues.by_name.iter().filter_map(|(name, listed)| {
-            let full = *hold(&listed.full);
+            let full = *lock(&listed.full);
             let (since_ms, limit, max) = full?;
             Some(FullQueue { name: name.clone(), since_ms, limit, max })
         });
@@ -395,14 +392,14 @@ impl Registry {
     pub(crate) fn report_trouble(&self, id: QueueId, why: Option<&str>, now_ms: u64) {
         let queues = self.read();
         let Some((_, listed)) = queues.by_id.get(&id) else { return };
-        let mut trouble = hold(&listed.trouble);
+        let mut trouble = lock(&listed.trouble);
         let since = trouble.as_ref().map_or(now_ms, |(since, _)| *since);
         *trouble = why.map(|why| (since, why.to_owned()));
     }
 
     /// An owner tells that its shard has begun, or ceased, to refuse workers for lack of space.
     pub(crate) fn report_space(&self, shard: u8, lacks_space: bool) {
-        let mut all = hold(&self.out_of_space);
+        let mut all = lock(&self.out_of_space);
         if lacks_space {
             all.push(shard);
         } else if let Some(at) = all.iter().position(|of| *of == shard) {
@@ -411,14 +408,14 @@ impl Registry {
     }
 
     pub(crate) fn shards_out_of_space(&self) -> Vec<u8> {
-        hold(&self.out_of_space).clone()
+        lock(&self.out_of_space).clone()
     }
 
     /// Queues that cannot be read or written, by name: why, and since when.
     pub(crate) fn troubled(&self) -> Vec<(QueueName, String, u64)> {
         let queues = self.read();
         let troubled = queues.by_name.iter().filter_map(|(name, listed)| {
-            let (since, why) = hold(&listed.trouble).clone()?;
+            let (since, why) = lock(&listed.trouble).clone()?;
             Some((name.clone(), why, since))
         });
         troubled.collect()
