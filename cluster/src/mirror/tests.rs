@@ -109,6 +109,18 @@ fn a_leader_that_has_failed_for_its_damage_is_fit_again_when_those_records_are_f
 }
 
 #[test]
+#[cfg(all(feature = "planted", debug_assertions))]
+fn planted_faults_of_damage_are_found() {
+    planted::set(Some(Fault::DamageIsFinal));
+    let test = damage_that_a_read_finds_is_shown_until_its_record_is_freed;
+    assert!(std::panic::catch_unwind(test).is_err());
+    planted::set(Some(Fault::FailureOutlivesDamage));
+    let test = a_leader_that_has_failed_for_its_damage_is_fit_again_when_those_records_are_freed;
+    assert!(std::panic::catch_unwind(test).is_err());
+    planted::set(None);
+}
+
+#[test]
 fn passing_over_records_must_save_more_than_the_file_that_is_lost() {
     // With its head, each takes 1,000 bytes.
     let records = (0..100).map(|_| (0, NewRecord::new(&[0; 986])));

@@ -37,9 +37,9 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("unique_keys_not_read", "storm --features unique --faults crash", Seed(1)),
     ("skips_unfinished", "storm --features load --faults crash", Seed(3)),
     ("UnwrittenDataBlocksSnapshots", "full-disks", Check("clusterlab mutants")),
-    ("DamageIsFinal", "bit-rot", Unknown),
+    ("DamageIsFinal", "bit-rot", Check("planted_faults_of_damage_are_found")),
     ("RemovedFileNotNoticed", "bit-rot", Seed(1)),
-    ("FailureOutlivesDamage", "damaged-files", Unknown),
+    ("FailureOutlivesDamage", "damaged-files", Check("planted_faults_of_damage_are_found")),
     ("broken_link_ignored", "broken-link", Seed(1)),
     ("OldDirectoryWelcome", "lost-disk", Seed(3)),
     (
@@ -48,7 +48,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
         Check("the_shortest_window_decides_when_a_history_is_stale"),
     ),
     ("RepairedCopyVotesAtOnce", "lost-entries", Check("clusterlab mutants")),
-    ("deletion_not_fenced", "storm --features load", Unknown),
+    ("deletion_not_fenced", "handovers", Seed(1)),
     ("gather_skips_silent", "storm --features throttles --faults partition,pause,crash", Seed(30)),
     ("no_leader_check", "storm --features throttles", Unknown),
 ];

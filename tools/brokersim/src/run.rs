@@ -105,7 +105,7 @@ async fn play(args: &Args, mut chance: Rng) {
     let backlog = Queues::backlog(chance).await;
     let mut ends = Vec::new();
     for feature in &plan.features {
-        ends.push(feature.start(&cluster, plan.keeps_keys(), chance).await);
+        ends.push(feature.start(&cluster, &plan, chance).await);
     }
     let progress = progress::start(&cluster).await;
     // So a seed picks the same faults, whatever the clients have drawn.

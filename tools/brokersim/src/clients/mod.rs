@@ -14,6 +14,8 @@ mod unique;
 
 use crate::cluster::{Cluster, client};
 use crate::os::BALANCER;
+use crate::plan::Plan;
+use crate::scenes::Scene;
 use crate::wait::{self, done, until};
 use brokerlab::client::{Answer, Client, Message, Publish, Receive};
 use fastrand::Rng;
@@ -46,7 +48,7 @@ impl Feature {
     pub(crate) async fn start(
         self,
         cluster: &Rc<Cluster>,
-        has_keys: bool,
+        plan: &Plan,
         chance: &mut Rng,
     ) -> Pin<Box<dyn Future<Output = ()>>> {
         match self {
@@ -54,13 +56,15 @@ impl Feature {
             Self::Transfers => Box::pin(transfers::Transfers::start(chance).await.finish()),
             Self::Ordered => Box::pin(ordered::Ordered::start(chance).await.finish()),
             Self::Unique => Box::pin(unique::Unique::start(chance).await.finish()),
-            Self::Schedules => Box::pin(schedules::start().await),
+            Self::Schedules => {
+                Box::pin(schedules::start(plan.scenes.contains(&Scene::ClockSteps)).await)
+            }
             Self::Results => Box::pin(results::start(cluster.clone(), chance.fork()).await),
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
-            Self::Load => {
-                Box::pin(queues::Queues::busy(has_keys, cluster.is_skewed, chance).await.finish())
-            }
+            Self::Load => Box::pin(
+                queues::Queues::busy(plan.keeps_keys(), cluster.is_skewed, chance).await.finish(),
+            ),
             Self::Backups => Box::pin(backups::start(chance.fork()).await),
         }
     }

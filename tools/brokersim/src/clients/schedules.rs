@@ -39,13 +39,15 @@ async fn consume(seen: Rc<Seen>) {
     }
 }
 
-pub(super) async fn start() -> impl Future<Output = ()> {
+pub(super) async fn start(skips_an_hour: bool) -> impl Future<Output = ()> {
+    // A schedule makes up for 1,000 missed times, so an hour must not have more.
+    let schedules = SCHEDULES.map(|(name, ms)| (name, if skips_an_hour { 5 * ms } else { ms }));
     declare(QUEUE, json!({})).await;
     let mut firsts = Vec::new();
-    for (name, every_ms) in SCHEDULES {
+    for (name, every_ms) in schedules {
         let mut definition = json!({ "missed": "all", "message": { "payload": name } });
         match name {
-            "cron" => definition["cron"] = json!("*/2 * * * * *"),
+            "cron" => definition["cron"] = json!(format!("*/{} * * * * *", every_ms / 1_000)),
             _ => definition["every_ms"] = json!(every_ms),
         }
         firsts.push(ask(Method::PUT, name, &definition).await["next_ms"][0].as_u64().unwrap());
@@ -55,7 +57,7 @@ pub(super) async fn start() -> impl Future<Output = ()> {
     async move {
         // Whatever the clocks did, all times up to now must come.
         let end = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-        for ((name, every_ms), first) in SCHEDULES.into_iter().zip(firsts) {
+        for ((name, every_ms), first) in schedules.into_iter().zip(firsts) {
             until("each due time is published", 90, async || {
                 let mut due = (first..=end.max(first)).step_by(every_ms as usize);
                 let missing = due.find(|at| !seen.borrow().contains_key(&(name.to_owned(), *at)));

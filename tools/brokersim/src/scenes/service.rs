@@ -4,12 +4,12 @@ use super::storm::drain;
 use crate::clients::throttled::{share, take, take_all, throttle};
 use crate::clients::{declare, fill, receipts, receive, schedules};
 use crate::cluster::{Cluster, Partition, both_ways, client, items};
-use crate::os::{self, BALANCER};
+use crate::os::{self, BALANCER, Cut};
 use crate::wait::{self, done, until};
 use brokerlab::client::{Answer, Publish, Settled};
 use fastrand::Rng;
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -110,6 +110,33 @@ pub(super) async fn handovers(cluster: &Cluster, chance: &mut Rng) {
     }
     is_used_up().await;
     assert_eq!(take_all("window:hour", 4).await, 1, "what is left of a throttle's limit of 2");
+    late_deletion(cluster).await;
+}
+
+/// A deletion reaches a leader that was replaced while it was paused. Its successor no longer hears the meta group's leader, and must
+/// confirm no publish to the deleted queue.
+async fn late_deletion(cluster: &Cluster) {
+    declare("deleted", json!({})).await;
+    let (shard, view) = (shard_of("deleted").await, cluster.healthy().await);
+    let old = cluster.numbered(&view["shards"][shard]["owner"]).unwrap().machine;
+    let mut deleter = client(old);
+    // Its connection is open before the pause.
+    let _ = deleter.show("deleted").await;
+    say!("machine {old} is paused until it is replaced");
+    os::with(|os| os.machines[old].is_paused = true);
+    let replace = until("a paused leader is replaced", 30, async || {
+        let view = done(client(old % cluster.nodes.len() + 1).get("/api/v1/cluster").await)?;
+        let other = |node| cluster.numbered(node).map(|of| of.machine).filter(|of| *of != old);
+        let leaders = other(&view["shards"][shard]["owner"]).zip(other(&view["meta"]["leader"]));
+        let (new, meta) = leaders.ok_or("it still leads")?;
+        done(client(new).publish("deleted", &Publish::default()).await)?;
+        os::with(|os| os.machines[old].is_paused = false);
+        Ok((new, Partition::new((meta != new).then_some(Cut::Packets(meta, new)))))
+    });
+    let delete = deleter.call(Method::DELETE, "/api/v1/queue/deleted", &Value::Null);
+    let (deleted, (new, _partition)) = tokio::join!(delete, replace);
+    let stored = client(new).publish("deleted", &Publish::default()).await;
+    assert!(done(deleted).and(done(stored)).is_err(), "a deleted queue confirms a publish");
 }
 
 /// A step of a wall clock makes no node look dead, changes no leader, and ends no lease.
