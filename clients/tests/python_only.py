@@ -44,6 +44,17 @@ class Python(Case):
             for _, connection in others:
                 connection.close()
 
+    def test_threads_whose_time_is_over_share_one_last_try(self):
+        door = self.closing(socket.create_server(("127.0.0.1", 0)))
+        queue = self.closing(Client(f"http://127.0.0.1:{door.getsockname()[1]}", token="", timeout_ms=1_000)).queue("a")
+        with ThreadPoolExecutor(16) as pool:
+            list(pool.map(lambda _: self.assertRaises(PlimsollError, queue.publish_all, ["a"] * 1_000), range(16)))
+        door.setblocking(False)
+        # Each try has a connection of its own.
+        with self.assertRaises(BlockingIOError):
+            for _ in range(9):
+                door.accept()[0].close()
+
     def test_a_forked_child_opens_its_own_connection(self):
         proxy = self.proxy()
         queue = self.open()

@@ -80,7 +80,7 @@ class Batcher:
         With `start_ms` their timeout has begun then.
         """
         waiter = Place() if caller() else io_loop().create_future()
-        own = Submission(now_ms(), len(data), lambda: self._turns.dismiss(waiter) if isinstance(waiter, Place) else resolve(waiter, None))
+        own = Submission(now_ms(), len(data), lambda: self._release(waiter) if isinstance(waiter, Place) else resolve(waiter, None))
         own.start_ms = start_ms
         try:
             self._submissions[own] = [Item(one, own, index) for index, one in enumerate(data)]
@@ -111,8 +111,15 @@ class Batcher:
                 if not submission.is_over:
                     await self._turns.wait(place)
                 if not submission.is_over:
+                    place.is_busy = True
                     await self._send_next()
+                    place.is_busy = False
             await flush_warnings()
+
+    def _release(self, place: Place) -> None:
+        # The sender keeps its turn until it has judged all items. Otherwise the next caller would send them again.
+        if not place.is_busy:
+            self._turns.dismiss(place)
 
     async def _run(self) -> None:
         try:

@@ -13,7 +13,7 @@ CHECK_MS = 500
 
 
 class Place(Waker):
-    is_queued = is_waiting = False
+    is_queued = is_waiting = is_busy = False
 
 
 class Turns:
