@@ -85,10 +85,10 @@ impl Link {
         3 * (u64::from(WAITING_MAX) - self.waiting.available_permits() as u64)
     }
 
-    /// The queues whose acks may wait in the socket, because it is no longer read.
-    pub(crate) fn unread_acks(&self) -> Vec<QueueName> {
-        let has_stopped = self.waiting.available_permits() == 0;
-        lock(&self.owed).keys().take_while(|_| has_stopped).cloned().collect()
+    /// The queues whose acks cannot arrive, because the socket is no longer read or the client awaits a reply.
+    pub(crate) fn blocked_acks(&self, awaits_reply: bool) -> Vec<QueueName> {
+        let are_blocked = awaits_reply || self.waiting.available_permits() == 0;
+        lock(&self.owed).keys().take_while(|_| are_blocked).cloned().collect()
     }
 
     pub(crate) fn shown(&self) -> AmqpConnection {

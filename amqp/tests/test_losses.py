@@ -82,6 +82,29 @@ class Order(Case):
             worker.basic_ack(0, multiple=True)
             until(lambda of=queue: self.queue(of)["totals"]["acked"] == self.queue(of)["messages"]["ready"] == 12)
 
+    def test_a_worker_of_a_full_queue_may_await_a_reply_before_its_ack(self):
+        channel, worker = self.channel(), self.connect().channel()
+        second = worker.connection.channel()
+        self.addCleanup(self.broker.program.close)
+        channel.queue_declare("own", arguments=FULL)
+        self.fill(channel, "own", 1)
+        for publisher, command in [(worker, lambda: worker.queue_declare("own", passive=True)), (second, second.close)]:
+            tag = take(worker, "own")[0].delivery_tag
+            publisher.basic_publish("", "own", b"next")
+            command()
+            worker.basic_ack(tag)
+        self.assertEqual(drain(worker, "own"), [b"next"])
+
+    def test_waiting_publishes_enter_a_full_queue_as_it_is_consumed(self):
+        channel, publisher = self.channel(), self.connect().channel()
+        self.addCleanup(self.broker.program.close)
+        channel.queue_declare("short", arguments=FULL)
+        bodies, got = [b"%d" % nth for nth in range(100)], []
+        for body in bodies:
+            publisher.basic_publish("", "short", body)
+        channel.basic_consume("short", lambda *delivery: got.append(delivery[3]), auto_ack=True)
+        pump(channel, lambda: got == bodies)
+
     def test_a_worker_feeds_its_own_queue_in_memory_when_that_has_its_share(self):
         channel, body = self.channel(), bytes(250_000)
         channel.queue_declare("own", auto_delete=True)

@@ -146,13 +146,13 @@ async fn store(
 
 impl Channel {
     pub(super) fn start_publishes(&mut self) {
-        let lines = &mut self.lines;
+        let (awaits_reply, lines) = (self.client_awaits_publishes(), &mut self.lines);
         while let Some(queue) = lines.startable.pop_front_if(|_| lines.under_way < UNDER_WAY_MAX) {
             let Some(line) = lines.all.get_mut(&queue) else { continue };
             let (link, pause) = (Arc::clone(&self.link), line.pause);
             if line.is_full {
-                let unread = link.unread_acks();
-                let acks = self.unacked.waiting_acks(&unread);
+                let blocked = link.blocked_acks(awaits_reply);
+                let acks = self.unacked.waiting_acks(&blocked);
                 let sources = BTreeSet::from_iter(acks.map(|(of, _)| of)).into_iter();
                 line.waiting = sources
                     .map(|of| link.queues.marks.set(of, Mark::WaitsFor(queue.clone())))
@@ -193,8 +193,10 @@ impl Channel {
         self.lines.under_way -= line.under_way;
         // Up to this one, publishes and acks would wait for each other at a full queue.
         let deadlocked = results.iter().any(Result::is_err).then(|| {
-            let unread = if line.is_full { self.link.unread_acks() } else { Vec::new() };
-            let acks = self.unacked.waiting_acks(&unread);
+            let awaits_reply = self.client_awaits_publishes();
+            let blocked =
+                if line.is_full { self.link.blocked_acks(awaits_reply) } else { Vec::new() };
+            let acks = self.unacked.waiting_acks(&blocked);
             let making_room = acks.filter(|(of, _)| *of == queue || line.awaits.contains(of));
             making_room.map(|(_, after)| after).max().unwrap_or(0)
         });
@@ -205,6 +207,9 @@ impl Channel {
             let verdict = verdict(&result, has_confirm, now - since);
             let (Verdict::TryAgain(pause), Err(error)) = (&verdict, &result) else {
                 self.decide(copy.number, &verdict);
+                if again.is_empty() {
+                    line.pause = Duration::ZERO;
+                }
                 failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
                 continue;
             };
@@ -224,8 +229,8 @@ impl Channel {
                 line.is_full = is_full;
                 line.pause = if becomes_move || exceeds_now {
                     Duration::ZERO
-                } else if is_full && !lock(&self.link.owed).is_empty() {
-                    // A worker's ack usually follows at once.
+                } else if is_full {
+                    // While consumers are at work, room comes much sooner than the hint says.
                     (line.pause * 2).clamp(Duration::from_millis(1), *pause)
                 } else {
                     *pause

@@ -157,6 +157,12 @@ impl Channel {
         self.publishes.is_idle() && self.unacked.is_idle() && !self.are_leaving()
     }
 
+    /// Its close, its next command or the memory for its next publish waits for the earlier ones.
+    fn client_awaits_publishes(&self) -> bool {
+        self.is_ending
+            || self.waiting.front().is_some_and(|of| self.is_paused || of.waits_for_writes())
+    }
+
     /// Returns where the frames end, if they are sent.
     fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
         (!self.has_failed).then(|| self.link.output.send(write))?

@@ -78,13 +78,13 @@ impl Unacked {
             .map(|(tag, _)| *tag)
     }
 
-    /// The queue of each ack that waits for a publish, and the last publish before it. An ack that is not yet read waits for all.
+    /// The queue of each ack that waits for a publish, and the last publish before it. An ack that cannot arrive waits for all.
     pub(super) fn waiting_acks<'a>(
         &'a self,
-        unread: &'a [QueueName],
+        blocked: &'a [QueueName],
     ) -> impl Iterator<Item = (&'a QueueName, u64)> {
         let deferred = self.deferred.iter().map(|(after, of, _)| (of.queue(), *after));
-        deferred.chain(unread.iter().map(|of| (of, u64::MAX)))
+        deferred.chain(blocked.iter().map(|of| (of, u64::MAX)))
     }
 
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
