@@ -48,7 +48,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
         Check("the_shortest_window_decides_when_a_history_is_stale"),
     ),
     ("RepairedCopyVotesAtOnce", "lost-entries", Check("clusterlab mutants")),
-    ("deletion_not_fenced", "handovers", Seed(1)),
+    ("deletion_not_fenced", "handovers", Seed(2)),
     ("gather_skips_silent", "storm --features throttles --faults partition,pause,crash", Seed(30)),
     ("no_leader_check", "storm --features throttles", Unknown),
 ];

@@ -113,30 +113,37 @@ pub(super) async fn handovers(cluster: &Cluster, chance: &mut Rng) {
     late_deletion(cluster).await;
 }
 
-/// A deletion reaches a leader that was replaced while it was paused. Its successor no longer hears the meta group's leader, and must
-/// confirm no publish to the deleted queue.
+/// A leader is cut off and replaced while it deletes a queue. Then it returns, and its successor no longer hears the meta group's leader.
+/// If the queue is deleted by then, the successor must confirm no publish to it.
 async fn late_deletion(cluster: &Cluster) {
+    const PATH: &str = "/api/v1/queue/deleted";
     declare("deleted", json!({})).await;
     let (shard, view) = (shard_of("deleted").await, cluster.healthy().await);
-    let old = cluster.numbered(&view["shards"][shard]["owner"]).unwrap().machine;
-    let mut deleter = client(old);
-    // Its connection is open before the pause.
-    let _ = deleter.show("deleted").await;
-    say!("machine {old} is paused until it is replaced");
-    os::with(|os| os.machines[old].is_paused = true);
-    let replace = until("a paused leader is replaced", 30, async || {
-        let view = done(client(old % cluster.nodes.len() + 1).get("/api/v1/cluster").await)?;
-        let other = |node| cluster.numbered(node).map(|of| of.machine).filter(|of| *of != old);
-        let leaders = other(&view["shards"][shard]["owner"]).zip(other(&view["meta"]["leader"]));
-        let (new, meta) = leaders.ok_or("it still leads")?;
-        done(client(new).publish("deleted", &Publish::default()).await)?;
-        os::with(|os| os.machines[old].is_paused = false);
-        Ok((new, Partition::new((meta != new).then_some(Cut::Packets(meta, new)))))
-    });
-    let delete = deleter.call(Method::DELETE, "/api/v1/queue/deleted", &Value::Null);
-    let (deleted, (new, _partition)) = tokio::join!(delete, replace);
-    let stored = client(new).publish("deleted", &Publish::default()).await;
-    assert!(done(deleted).and(done(stored)).is_err(), "a deleted queue confirms a publish");
+    let old = cluster.numbered(&view["shards"][shard]["owner"]).unwrap();
+    let (partition, old) = (cluster.isolate(&[old]), old.machine);
+    let delete = async { client(old).call(Method::DELETE, PATH, &Value::Null).await };
+    let check = async {
+        let (new, meta) = until("a leader that is cut off is replaced", 30, async || {
+            let view = done(client(old % cluster.nodes.len() + 1).get("/api/v1/cluster").await)?;
+            let other = |node| cluster.numbered(node).map(|of| of.machine).filter(|of| *of != old);
+            let new = other(&view["shards"][shard]["owner"]);
+            new.zip(other(&view["meta"]["leader"])).ok_or("it still leads".into())
+        })
+        .await;
+        let publish = async || client(new).publish("deleted", &Publish::default()).await;
+        publish().await;
+        drop(partition);
+        let _partition = Partition::new((meta != new).then_some(Cut::Packets(meta, new)));
+        for _ in 0..30 {
+            let listed = done(client(meta).get("/api/v1/queue?limit=1000").await);
+            if listed.is_ok_and(|of| items(&of["queues"]).all(|of| of["name"] != "deleted")) {
+                let stored = publish().await;
+                return assert!(!matches!(stored, Answer::Done(_)), "a deleted queue confirms");
+            }
+            wait::millis(50).await;
+        }
+    };
+    tokio::join!(delete, check);
 }
 
 /// A step of a wall clock makes no node look dead, changes no leader, and ends no lease.
