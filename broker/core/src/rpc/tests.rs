@@ -5,6 +5,7 @@ use super::*;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use proptest::prelude::*;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::io::DuplexStream;
