@@ -10,6 +10,7 @@ import time
 import warnings
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing
+from unittest import mock
 
 from case import Case
 from plimsoll_client import AsyncClient, Client, Message, PlimsollError
@@ -54,6 +55,16 @@ class Python(Case):
         with self.assertRaises(BlockingIOError):
             for _ in range(9):
                 door.accept()[0].close()
+
+    def test_a_publish_whose_time_passes_behind_an_unanswered_one_gets_no_try(self):
+        door = self.closing(socket.create_server(("127.0.0.1", 0)))
+        queue = self.closing(Client(f"http://127.0.0.1:{door.getsockname()[1]}", token="", timeout_ms=0)).queue("a")
+        with ThreadPoolExecutor(1) as pool, mock.patch.object(Retry, "response_ms", return_value=4_000):
+            pool.submit(queue.publish, "first")
+            self.closing(door.accept()[0])
+            with self.assertRaises(PlimsollError) as failure:
+                queue.publish("second")
+        self.assertFalse(failure.exception.outcome_unknown)
 
     def test_a_forked_child_opens_its_own_connection(self):
         proxy = self.proxy()

@@ -6,7 +6,7 @@ import { Fifo } from './fifo.js'
 import { type Problem, readError, unexpected } from './response.js'
 import { isTemporary, Retry } from './retry.js'
 import { now, pause } from './time.js'
-import type { Reply, Transport } from './transport.js'
+import { BRIEF_MS, type Reply, type Transport } from './transport.js'
 
 export const ITEMS_MAX = 1_000
 // By default nginx takes a body of 1 MiB.
@@ -128,7 +128,9 @@ export class Batcher {
       this.#failingSinceMs ??= sentMs
       // Those that waited behind the batch would have failed in the same way, but were not sent.
       const error = Object.assign(copied(last), { outcomeUnknown: false })
-      for (let item; again.length === 0 && (item = this.#items.first) && item.addedMs <= sentMs; this.#items.shift()) judge(item, error)
+      // A refusal says nothing about later items, but silence does.
+      const failedMs = last.status === undefined ? Math.max(sentMs, now() - BRIEF_MS) : sentMs
+      for (let item; again.length === 0 && (item = this.#items.first) && item.addedMs <= failedMs; this.#items.shift()) judge(item, error)
     }
     if (again.length === 0) return
     this.#items.unshift(again.map(([item]) => item))

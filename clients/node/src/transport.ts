@@ -14,7 +14,7 @@ import { Turns } from './turns.js'
 // The broker writes this header with extra spaces, which an HTTP proxy does not keep.
 const DIRECT = 'plimsoll-direct:   yes'
 // The last try is due at the timeout. It is still made after so short a wait for a connection.
-const BRIEF_MS = 250
+export const BRIEF_MS = 250
 
 export type Log = (text: string, cause?: unknown) => void
 

@@ -12,7 +12,7 @@ from ._io import io_loop, resolve, spawn
 from ._process import now_ms
 from ._response import read_error, unexpected
 from ._retry import Retry, is_temporary
-from ._transport import Reply, announce_pause
+from ._transport import BRIEF_MS, Reply, announce_pause
 from ._turns import Place, Turns
 from ._waits import caller, flush_warnings, sleep
 
@@ -97,9 +97,12 @@ class Batcher:
             raise own.failure
         return [own.outcomes[index] for index in range(own.count)]
 
-    async def drain(self) -> None:
-        """Returns when the items that are here now have their outcomes."""
-        for submission in self._submissions.copy():
+    def in_progress(self) -> list[Submission]:
+        return list(self._submissions.copy())
+
+    async def drain(self, submissions: list[Submission]) -> None:
+        """Returns when these have their outcomes."""
+        for submission in submissions:
             if caller():
                 await self._take_turns(submission, Place())
             elif self._task and not submission.is_over:
@@ -109,7 +112,7 @@ class Batcher:
         while not submission.is_over:
             with self._turns.joined(place):
                 if not submission.is_over:
-                    await self._turns.wait(place)
+                    await self._turns.wait(place, lambda: submission.is_over)
                 if not submission.is_over:
                     place.is_busy = True
                     await self._send_next()
@@ -230,8 +233,10 @@ class Batcher:
             # Those that waited behind the batch would have failed in the same way, but were not sent.
             error = copied(last)
             error.outcome_unknown = False
+            # A refusal says nothing about later items, but silence does.
+            failed_ms = max(sent_ms, now_ms() - BRIEF_MS) if last.status is None else sent_ms
             for item in self._waiting():
-                if again or item.submission.added_ms > sent_ms or item.unanswered_ms:
+                if again or item.submission.added_ms > failed_ms or item.unanswered_ms:
                     break
                 if (pause_ms := self._judge(item, error, sent_ms)) is not None:
                     again.append((error, pause_ms))

@@ -76,9 +76,9 @@ class BaseClient:
 
     async def _close(self) -> None:
         shared = self._shared.get()
-        for (sharers, _), batcher in shared.batchers.copy().items():
-            if sharers is _sharers():
-                await batcher.drain()
+        own = [(batcher, batcher.in_progress()) for (sharers, _), batcher in shared.batchers.copy().items() if sharers is _sharers()]
+        for batcher, submissions in own:
+            await batcher.drain(submissions)
         shared.transport.close()
 
 
