@@ -66,6 +66,21 @@ class Python(Case):
                 queue.publish("second")
         self.assertFalse(failure.exception.outcome_unknown)
 
+    def test_an_async_close_does_not_wait_for_later_publishes(self):
+        door = self.closing(socket.create_server(("127.0.0.1", 0)))
+
+        async def main():
+            client, calls = AsyncClient(f"http://127.0.0.1:{door.getsockname()[1]}", token="", timeout_ms=1_000), []
+            for nth in range(10 * DEADLINE_SECONDS):
+                calls.append(asyncio.ensure_future(client.close() if nth == 5 else client.queue("a").publish("a")))
+                await asyncio.sleep(0.1)
+                if is_closed := nth > 5 and calls[5].done():
+                    break
+            await asyncio.gather(*calls, return_exceptions=True)
+            self.assertTrue(is_closed)
+
+        asyncio.run(main())
+
     def test_a_forked_child_opens_its_own_connection(self):
         proxy = self.proxy()
         queue = self.open()

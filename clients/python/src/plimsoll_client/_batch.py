@@ -105,8 +105,9 @@ class Batcher:
         for submission in submissions:
             if caller():
                 await self._take_turns(submission, Place())
-            elif self._task and not submission.is_over:
-                await asyncio.wait([self._task])
+            # Later items may keep the task running.
+            while self._task and not submission.is_over:
+                await asyncio.wait([self._task], timeout=0.05)
 
     async def _take_turns(self, submission: Submission, place: Place) -> None:
         while not submission.is_over:
