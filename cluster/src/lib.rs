@@ -6,6 +6,7 @@
 
 pub mod disk;
 mod group;
+mod health;
 pub mod id;
 pub mod identity;
 pub mod levels;

@@ -66,6 +66,7 @@ faults![
     EmptyFounderFoundsAgain,
     FullCopyWaitsForData,
     SnapshotFreesKeptEntries,
+    SlowLeaderStays,
 ];
 
 #[cfg(all(feature = "planted", debug_assertions))]

@@ -1,5 +1,6 @@
 //! What nodes send each other. No byte of it reaches the parser of `protobuf`.
 
+use crate::health::Report;
 use crate::id::{CopyId, GroupId, Key, NodeId, Position};
 use crate::levels::{Label, Standing};
 use crate::members::Members;
@@ -104,7 +105,7 @@ pub enum Part {
 pub struct Beat {
     /// Where it listens. A new node must answer before it has the list of nodes.
     pub address: String,
-    /// For how long it has run.
+    /// For how long it has run. Zero while it is slow or was lately, so that no leaders spread to it.
     pub uptime: Duration,
     /// The groups that it leads.
     pub leads: Vec<Led>,
@@ -182,7 +183,30 @@ pub enum Body {
     TakeOver,
 }
 
+/// A [`Report`] travels between copies of the meta group with this epoch. There are none, so earlier versions drop it. A new kind of
+/// part would need a new format, which prevents a rollback.
+pub(crate) const REPORTER: u32 = u32::MAX;
+
+impl Message {
+    /// Later versions may add fields at its end.
+    pub(crate) fn report(&self) -> Option<Report> {
+        let Body::Append { entries, .. } = &self.body else { return None };
+        postcard::from_bytes(&entries.first()?.data).ok()
+    }
+}
+
 impl Part {
+    pub(crate) fn of_report(from: NodeId, to: NodeId, report: &Report) -> Self {
+        let [from, to] = [from, to].map(|node| CopyId { node, since: REPORTER });
+        let (at, data) = (Position::default(), encode(report, Vec::with_capacity(48)).into());
+        let body = Body::Append {
+            after: at,
+            commit: 0,
+            entries: vec![Entry { at, is_change: false, data }],
+        };
+        Self::Raft(GroupId::Meta, Message { from, to, term: 0, body })
+    }
+
     pub(crate) const fn is_snapshot(&self) -> bool {
         matches!(self, Self::Raft(_, Message { body: Body::Snapshot(_), .. }))
     }

@@ -84,8 +84,9 @@ impl Group {
         }
     }
 
-    /// It takes no proposals until that copy leads, or for an election timeout.
-    pub(crate) fn hand_over(&mut self, to: CopyId) {
+    /// It takes no proposals until that copy leads, or for an election timeout with each try.
+    pub(crate) fn hand_over(&mut self, to: CopyId, tries_twice: bool) {
+        self.second_try = tries_twice.then_some(to);
         self.raw.transfer_leader(convert::id(to));
     }
 

@@ -143,6 +143,8 @@ pub(crate) struct Group {
     reading: BTreeSet<u64>,
     /// For how many ticks followers have not confirmed a snapshot.
     snapshot_ticks: BTreeMap<CopyId, u32>,
+    /// To whom it hands over once more, if the present try fails.
+    second_try: Option<CopyId>,
     /// Entries were appended that followers were not sent yet.
     has_proposed: bool,
     /// The term in which it last proposed, and the bytes of that term that are not applied.
@@ -225,6 +227,7 @@ impl Group {
             heard: BTreeMap::new(),
             reading: BTreeSet::new(),
             snapshot_ticks: BTreeMap::new(),
+            second_try: None,
             has_proposed: false,
             proposed: (0, 0),
             last_at_tick: 0,
@@ -340,6 +343,12 @@ impl Group {
             } else {
                 self.raw.tick();
             }
+        }
+        if !self.is_handing_over()
+            && let Some(to) = self.second_try.take()
+            && self.is_leader()
+        {
+            self.hand_over(to, false);
         }
         // Under load the next entry carries the commit index, and it needs no sync of its own.
         let (last, applied) = (self.store().last_index(), self.applied.at.index);

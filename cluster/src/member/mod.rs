@@ -12,8 +12,9 @@ pub(crate) use requests::Agreed;
 pub use requests::{Request, RequestError};
 pub use view::{CopyView, GroupView, NodeView, View};
 
-use crate::disk::{Done, Job};
+use crate::disk::{Done, Job, Outcome, Work};
 use crate::group::Machine;
+use crate::health::Health;
 use crate::id::{CopyId, GroupId, Key, LogId, NodeId, Position, ShardId};
 use crate::identity::Seat;
 use crate::levels::{Label, Limited};
@@ -131,6 +132,7 @@ pub struct Member<M> {
     /// Its label as it is, with the room for all shards.
     label: Label,
     peers: Peers,
+    health: Health,
     requests: Requests,
     asked: Asked,
     /// To which nodes it has handed shards lately, and when.
@@ -171,6 +173,7 @@ impl<M: Machine> Member<M> {
             followed: None,
             label: Label::default(),
             peers: Peers::default(),
+            health: Health::default(),
             requests: Requests::new(seed),
             asked: Asked::default(),
             handed: BTreeMap::new(),
@@ -237,7 +240,9 @@ impl<M: Machine> Member<M> {
             self.meta.tick(&self.context, &mut self.asked);
             self.shards.values_mut().for_each(|slot| slot.tick(&self.context, &mut self.asked));
             self.steer();
-            self.beat();
+            if self.ticks.is_multiple_of(2) {
+                self.beat();
+            }
         }
     }
 
@@ -250,6 +255,9 @@ impl<M: Machine> Member<M> {
     /// Takes what became of a job.
     pub fn done(&mut self, now: Duration, Done { log, outcome }: Done) {
         self.set_time(now);
+        if let Outcome::Written(result) = &outcome {
+            self.health.end_write(log, self.context.now, result.is_ok());
+        }
         if log == self.meta.log {
             self.meta.done(outcome, &self.context, &mut self.asked);
         } else if let Some(slot) = self.shards.get_mut(&log) {
@@ -323,7 +331,12 @@ impl<M: Machine> Member<M> {
         self.set_time(now);
         if !self.has_left {
             self.send_requests();
+            let has_led = self.meta.leading().is_some();
             self.meta.advance(&self.context, &mut self.asked);
+            // Before the last leader's next beat. A node that sees no leader in between stops serving, and gives up its shards.
+            if !has_led && self.meta.leading().is_some() {
+                self.beat();
+            }
             self.decide_requests();
             self.follow_meta();
         }
@@ -336,6 +349,9 @@ impl<M: Machine> Member<M> {
         }
         let frames = self.frames();
         let Asked { jobs, events, .. } = std::mem::take(&mut self.asked);
+        for job in jobs.iter().filter(|job| matches!(job.work, Work::Write { .. })) {
+            self.health.begin_write(job.log, self.context.now);
+        }
         Turn { frames, jobs, events }
     }
 

@@ -6,7 +6,7 @@ use crate::id::{GroupId, Key, LogId, NodeId, Position};
 use crate::levels::Label;
 use crate::meta::{About, Command, Refused, Role};
 use crate::slot::{Lead, Slot};
-use crate::wire::{Beat, Envelope, Frame, Led, Part};
+use crate::wire::{Beat, Envelope, Frame, Led, Part, REPORTER};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -88,6 +88,11 @@ impl<M: Machine> Member<M> {
                     }
                 }
                 _ if has_left => {}
+                Part::Raft(GroupId::Meta, message) if message.to.since == REPORTER => {
+                    if let Some(report) = message.report() {
+                        self.health.hear(from, report, now);
+                    }
+                }
                 Part::Raft(group, message) if message.from.node == from => {
                     let log = LogId { group, copy: message.to };
                     if log == self.meta.log {
@@ -131,17 +136,19 @@ impl<M: Machine> Member<M> {
             .unwrap_or_default()
     }
 
-    /// At every other tick, tells all nodes that this one is alive.
+    /// Tells all nodes that this one is alive.
     pub(super) fn beat(&mut self) {
-        if !self.ticks.is_multiple_of(2) {
-            return;
-        }
         // It may have been removed before it got the list of nodes. Then nobody calls it.
         if self.meta().nodes.is_empty() {
             let ask = |to: &String| (to.clone(), Frame::Join(self.key, self.about.clone()));
             self.peers.joining.extend(self.contacts.iter().map(ask));
         }
-        let (address, uptime) = (self.about.address.clone(), self.context.now - self.started);
+        let (address, now) = (self.about.address.clone(), self.context.now);
+        let uptime =
+            if self.health.is_on_probation(now) { Duration::ZERO } else { now - self.started };
+        let since = now.saturating_sub(self.context.tuning.stale_after);
+        let alive = self.peers.heard.iter().filter(|(_, peer)| peer.heard_at >= since);
+        self.health.count_reach(alive.map(|(node, _)| *node), since);
         let beat =
             Beat { address, uptime, leads: self.leads().collect(), unfit: self.unfit(self.id()) };
         let (meta, heard) = (self.meta(), self.peers.heard.keys());
@@ -149,6 +156,8 @@ impl<M: Machine> Member<M> {
         let all = all.filter(|node| **node != self.id() && meta.role(**node) != Some(Role::Left));
         for node in all.copied().collect::<Vec<_>>() {
             self.peers.send(node, Part::Beat(beat.clone()));
+            let report = self.health.report_to(node, now);
+            self.peers.send(node, Part::of_report(self.seat.node, node, &report));
         }
     }
 

@@ -3,8 +3,9 @@
 
 use super::{Event, Member};
 use crate::group::Machine;
-use crate::id::{NodeId, Position};
+use crate::id::{NodeId, Position, ShardId};
 use crate::meta::{Command, Meta, Refused};
+use crate::place;
 use crate::tuning::TICK;
 use crate::wire::{self, Part};
 use bytes::Bytes;
@@ -118,6 +119,20 @@ impl<M: Machine> Member<M> {
         *last += 1;
         waiting.insert(*last, Waiting { command, until: now + WAIT, due: Some(now) });
         Ok(Request(*last))
+    }
+
+    /// The commands for an operator's move, to be requested in this order.
+    ///
+    /// # Errors
+    /// It does not fit what this node knows.
+    #[doc(hidden)]
+    pub fn plan_move(
+        &self,
+        shard: ShardId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<Vec<Command>, Refused> {
+        place::manual_move(self.meta(), shard, (from, to), self.level_of(from).is_some())
     }
 
     /// A command that its sender repeats for as long as it is needed.

@@ -2,6 +2,7 @@
 
 use super::Member;
 use crate::group::{Group, HUNG_TICKS, Machine};
+use crate::health::Slow;
 use crate::id::{CopyId, GroupId, LogId, NodeId};
 use crate::levels::{Level, Standing};
 use crate::members::Members;
@@ -30,6 +31,10 @@ enum Reason {
     Full,
     /// Its node is draining or leaving. It needs such a voter on an active node.
     Drains,
+    /// It leads the meta group, which every node needs. It needs such a voter on a node that reaches more nodes.
+    Reach,
+    /// Its node is much slower than others. It needs such a voter on a node that is not.
+    Slow(Slow),
     /// It leads more than its share. It needs such a voter on a warm node that leads two shards less than so many.
     Spread(usize),
 }
@@ -39,6 +44,8 @@ enum Reason {
 struct Step {
     members: Option<Members>,
     successor: Option<CopyId>,
+    /// Over a slow link, the successor may confirm the last entries only after one try has ended.
+    tries_twice: bool,
     gives_up: bool,
 }
 
@@ -47,8 +54,8 @@ fn take<M: Machine>(slot: &mut Slot<M>, step: Step, now: Duration) {
     if step.gives_up {
         group.step_down();
     } else if let Some(successor) = step.successor {
-        group.hand_over(successor);
-        lead.calm_until = now + CALM;
+        group.hand_over(successor, step.tries_twice);
+        lead.calm_until = now + if step.tries_twice { 2 * CALM } else { CALM };
     } else {
         group.change(step.members);
     }
@@ -57,6 +64,13 @@ fn take<M: Machine>(slot: &mut Slot<M>, step: Step, now: Duration) {
 impl<M: Machine> Member<M> {
     pub(super) fn steer(&mut self) {
         let (now, is_chore_time) = (self.context.now, self.ticks.is_multiple_of(CHORE_TICKS));
+        if self.health.is_round_over(now) {
+            self.health.end_round(now, &self.context.tuning);
+            // All nodes write it, so there are times to compare.
+            if self.health.needs_write() {
+                self.chore(Command::Barrier);
+            }
+        }
         self.steer_meta();
         if self.ticks.is_multiple_of(2) {
             let meta = &self.meta.machine.meta;
@@ -146,7 +160,7 @@ impl<M: Machine> Member<M> {
     }
 
     /// The level of a node that is alive.
-    fn level_of(&self, node: NodeId) -> Option<Level> {
+    pub(super) fn level_of(&self, node: NodeId) -> Option<Level> {
         let own = (node == self.id()).then_some(self.label);
         own.or_else(|| self.alive(node).map(|peer| peer.label)).map(|label| label.level)
     }
@@ -172,10 +186,15 @@ impl<M: Machine> Member<M> {
             Some(Reason::Full)
         } else if self.meta().role(me.node).is_some_and(|role| role != Role::Active) {
             Some(Reason::Drains)
+        } else if let Some(slow) = self.health.slow()
+            && !planted::is(Fault::SlowLeaderStays)
+        {
+            Some(Reason::Slow(slow))
         } else {
             spread
         };
-        let reason = reason.filter(|_| lead.calm_until <= now);
+        let reach = (log.group == GroupId::Meta).then_some(Reason::Reach);
+        let mut reasons = reason.into_iter().chain(reach).filter(|_| lead.calm_until <= now);
         let keeps_data = |target: &&Members| {
             members.is_joint()
                 || target.voters.len() >= members.voters.len()
@@ -188,7 +207,8 @@ impl<M: Machine> Member<M> {
                 .filter(|_| !is_outgoing)
                 .filter(keeps_data)
                 .and_then(|target| members.toward(target, keeps_up)),
-            successor: reason.and_then(|reason| self.successor(leading, log, target, reason)),
+            successor: reasons.find_map(|reason| self.successor(leading, log, target, reason)),
+            tries_twice: self.health.slow() == Some(Slow::Responses),
             gives_up: stalled >= GIVE_UP_TICKS && !members.has_majority(|copy| copy == me),
         }
     }
@@ -216,6 +236,7 @@ impl<M: Machine> Member<M> {
             of.trouble.is_none() && beat(of.copy.node).is_none_or(|beat| !beat.unfit.contains(&id))
         };
         let is_witness = |of: &Standing| group.witnesses().contains(of.copy);
+        let report = |of: &Standing| self.health.report_of(of.copy.node);
         let voters = lead.copies.standings().filter(|of| group.members().voters.contains(&of.copy));
         let able = voters.filter(|of| of.copy != me && lead.copies.keeps_up(of.copy, since));
         let fitting = able.filter(|of| {
@@ -229,13 +250,23 @@ impl<M: Machine> Member<M> {
                 Reason::Witness => !is_witness(of),
                 Reason::Full => is_well,
                 Reason::Drains => is_well && stays,
+                Reason::Reach => {
+                    is_well && stays && report(of).slow.is_none() && self.health.reaches_more(node)
+                }
+                Reason::Slow(slow) => {
+                    // Followers write as much as their leader. But slow responses may come from leading, and would go round with it.
+                    let may_relapse = slow == Slow::Responses && report(of).is_on_probation;
+                    is_well && stays && !report(of).is_suspect && !may_relapse
+                }
                 Reason::Spread(own) => {
                     is_well && stays && of.is_in_sync && is_warm && leads(node) + 2 <= own
                 }
             }
         });
         fitting
-            .min_by_key(|of| (is_witness(of), !is_well(of), leads(of.copy.node)))
+            .min_by_key(|of| {
+                (is_witness(of), !is_well(of), report(of).is_suspect, leads(of.copy.node))
+            })
             .map(|of| of.copy)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Member;
 use crate::group::Machine;
+use crate::health::Slow;
 use crate::id::{CopyId, GroupId, LogId, NodeId, Position, ShardId};
 use crate::levels::{Label, Standing};
 use crate::members::Members;
@@ -99,6 +100,18 @@ impl<M: Machine> Member<M> {
         self.meta.group().is_some_and(|group| {
             let applied = group.applied().index;
             group.members().has_majority(|copy| last(copy.node).is_some_and(|last| last <= applied))
+        })
+    }
+
+    /// What takes much longer on a node than on its peers: `writes` or `responses`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn slowness(&self, node: NodeId) -> Option<&'static str> {
+        let slow =
+            if node == self.id() { self.health.slow() } else { self.health.report_of(node).slow };
+        slow.map(|slow| match slow {
+            Slow::Writes => "writes",
+            Slow::Responses => "responses",
         })
     }
 

@@ -71,6 +71,7 @@ fn state(cluster: &ClusterView) -> Markup {
             @if let Some(node) = cluster.node { "As node " (node) " sees it: " }
             strong { (line(text)) "." }
         }
+        @for warning in &cluster.warnings { p.banner.soft { "Warning: " (line(warning)) "." } }
     }
 }
 

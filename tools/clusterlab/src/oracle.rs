@@ -107,6 +107,8 @@ impl Oracle {
             match body {
                 Body::Ask { is_pre_vote: false, .. } => vote(*from),
                 Body::Vote { is_pre_vote: false, is_granted: true, .. } => vote(*to),
+                // A report of health, which no copy gets.
+                Body::Append { .. } if to.since == u32::MAX => {}
                 Body::Append { entries, .. } => {
                     let leader = self.leaders.entry((*group, *term)).or_insert(*from);
                     assert!(leader == from, "two copies lead in one term");

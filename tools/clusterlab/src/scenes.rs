@@ -1,5 +1,7 @@
 //! Scripted runs with the real times: what operators are promised when one thing goes wrong.
 
+mod placement;
+
 use crate::chain::IS_HUGE;
 use crate::disks::{Disks, Harm};
 use crate::users::applied;
@@ -53,6 +55,11 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("a leader has missed a move", a_leader_has_missed_a_move),
     ("a lone voter keeps crashing", a_lone_voter_keeps_crashing),
     ("copies and leaders spread", spreading),
+    ("a node is slow", placement::a_node_is_slow),
+    ("all disks are slow", placement::all_disks_are_slow),
+    ("two miss the meta leader", placement::two_miss_the_meta_leader),
+    ("zones join in any order", placement::zones_join_in_any_order),
+    ("a move is cancelled", placement::a_move_is_cancelled),
     ("a name leads to another node", |_| crate::stale_name::play()),
 ];
 

@@ -183,10 +183,16 @@ impl World {
         if meta.shards.values().any(|of| of.reached != of.epoch || of.copies.len() != copies) {
             return Some("a shard does not get its copies");
         }
+        // If all nodes but two share a zone and those two do not, only three voters survive the loss of any zone.
+        let is_alone =
+            |zone: &str| zone.is_empty() || hosts.iter().filter(|of| of.zone == zone).count() == 1;
+        let shared = Vec::from_iter(hosts.iter().map(|of| &of.zone).filter(|of| !is_alone(of)));
+        let is_lopsided =
+            shared.len() + 2 == hosts.len() && shared.iter().all(|of| *of == shared[0]);
+        let voters = ((members.len() - 1) | 1).min(if is_lopsided { 3 } else { 5 });
         for (host, member) in hosts.iter().zip(&members) {
             let view = member.view();
             let of_meta = view.copies.values().next().and_then(|copy| copy.applied.as_ref());
-            let voters = ((members.len() - 1) | 1).min(5);
             if of_meta.is_none_or(|(_, of)| {
                 (of.voters.len(), of.all().count()) != (voters, members.len())
             }) {

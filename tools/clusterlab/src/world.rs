@@ -353,6 +353,8 @@ impl World {
         for part in &envelope.parts {
             let Part::Raft(group, message) = part else { continue };
             match &message.body {
+                // A report of health.
+                _ if message.term == 0 => continue,
                 Body::Heartbeat { .. } | Body::Heard { .. } => continue,
                 Body::Snapshot(_) => self.snapshots_sent += 1,
                 Body::Vote { is_pre_vote: false, is_granted: true, .. } => has_voted = true,

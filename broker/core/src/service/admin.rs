@@ -166,8 +166,10 @@ impl Caller {
     /// Returns the cluster when it has agreed to a change. Replicas move afterwards.
     pub async fn change_cluster(&self, change: ClusterChange) -> Result<ClusterView, Error> {
         self.check_serving(Operation::Administer).await?;
-        if let ClusterChange::Leave(node) = change {
-            self.cluster_view().await.check_leave(node)?;
+        match change {
+            ClusterChange::Leave(node) => self.cluster_view().await.check_leave(node)?,
+            ClusterChange::Move { to, .. } => self.cluster_view().await.check_move(to)?,
+            ClusterChange::Drain(_) | ClusterChange::Activate(_) => {}
         }
         self.actor().does(self.broker().change_cluster(change)).await?;
         Ok(self.cluster_view().await)

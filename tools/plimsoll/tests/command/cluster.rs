@@ -3,6 +3,7 @@
 mod faults;
 mod keys;
 pub(crate) mod nodes;
+mod placement;
 mod schedules;
 mod shared;
 mod skips;

@@ -36,6 +36,10 @@ pub struct ClusterView {
     pub nodes: Vec<NodeStatus>,
     /// All shards.
     pub shards: Vec<ShardStatus>,
+    /// A sentence for each slow node, and for each zone whose loss would stop a shard or the meta group.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// The Raft group that holds the nodes, the catalogue, and the placement of replicas.
@@ -70,6 +74,9 @@ pub struct NodeStatus {
     pub role: Cow<'static, str>,
     /// The worst level of its disk and memory. Null if it has been unreachable for 3 s.
     pub level: Option<Cow<'static, str>>,
+    /// `writes` or `responses`, if these take much longer than on other nodes. It then leads only what no other node can.
+    #[doc(hidden)]
+    pub slow: Option<Cow<'static, str>>,
 }
 
 /// A shard.
@@ -103,6 +110,10 @@ pub struct CopyStatus {
     pub node: u32,
     /// Whether it counts towards a majority. A new replica does once it has caught up.
     pub voter: bool,
+    /// It is deleted when the shard's move ends.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub outgoing: bool,
     /// Whether its level limits the shard's publishes. It changes after 30 s with trouble, or 30 s without.
     pub in_sync: bool,
     /// `full`, `silent`, `behind`, or `incomplete` if it lacks records, cannot read or write some, or its node serves nothing.
@@ -135,7 +146,7 @@ pub enum ClusterChange {
     Activate(u32),
     /// Removes a node for good.
     Leave(u32),
-    /// Moves a replica.
+    /// Moves a replica. Moving a new one back cancels its move.
     Move {
         /// Its shard.
         shard: u32,
@@ -146,7 +157,7 @@ pub enum ClusterChange {
     },
 }
 
-fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
+fn node_status(member: &Member<Replica>, (id, node): (&NodeId, &NodeView)) -> NodeStatus {
     let role = match node.role {
         Role::Active => "active",
         Role::Draining => "draining",
@@ -166,6 +177,7 @@ fn node_status((id, node): (&NodeId, &NodeView)) -> NodeStatus {
         format: node.about.format,
         role: role.into(),
         level: level.map(Cow::from),
+        slow: member.slowness(*id).map(Cow::from),
     }
 }
 
@@ -178,6 +190,7 @@ fn copy_status(standing: &Standing, committed: u64, is_unfit: bool) -> CopyStatu
     CopyStatus {
         node: standing.copy.node.0,
         voter: standing.is_voter,
+        outgoing: false,
         in_sync: standing.is_in_sync && standing.is_voter && !is_unfit,
         trouble: trouble.or(is_unfit.then_some("incomplete")).map(Cow::from),
         lag: Some(committed.saturating_sub(standing.matched)),
@@ -198,7 +211,7 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
     };
     let is_unfit =
         |node| view.nodes.get(&node).is_some_and(|of| of.unfit.contains(&GroupId::Shard(shard)));
-    let copies = match group {
+    let mut copies: Vec<_> = match group {
         Some(group) => group
             .copies
             .iter()
@@ -208,6 +221,9 @@ fn shard_status(member: &Member<Replica>, view: &View, shard: ShardId) -> ShardS
             placement.iter().flat_map(|of| of.holders()).map(|copy| placed(copy.node)).collect()
         }
     };
+    for copy in &mut copies {
+        copy.outgoing = placement.iter().flat_map(|of| &of.former).any(|of| of.node.0 == copy.node);
+    }
     ShardStatus {
         shard: shard.0,
         owner: group.map(|group| group.leader.0),
@@ -225,19 +241,61 @@ fn status(member: &Member<Replica>, view: &View) -> ClusterView {
         term: group.committed.term,
         voters: group.copies.iter().filter(|of| of.is_voter).map(|of| of.copy.node.0).collect(),
     });
-    ClusterView {
+    let status = ClusterView {
         node: Some(member.id().0),
         trouble: None,
         meta,
         format: Some(member.meta().format),
-        nodes: view.nodes.iter().map(node_status).collect(),
+        nodes: view.nodes.iter().map(|node| node_status(member, node)).collect(),
         shards: (0..SHARDS.into())
             .map(|shard| shard_status(member, view, ShardId(shard)))
             .collect(),
-    }
+        warnings: Vec::new(),
+    };
+    let zones: BTreeSet<_> = status
+        .nodes
+        .iter()
+        .map(|of| of.zone.as_str())
+        .filter(|zone| !zone.is_empty())
+        .collect_tree();
+    let slow = status.nodes.iter().filter_map(|NodeStatus { node, slow, .. }| {
+        let what = slow.as_ref()?;
+        Some(format!("node {node} is slow: its {what} take much longer than those of other nodes"))
+    });
+    let warnings =
+        slow.chain(zones.into_iter().filter_map(|zone| status.zone_warning(zone))).collect();
+    ClusterView { warnings, ..status }
 }
 
 impl ClusterView {
+    fn zone_warning(&self, zone: &str) -> Option<String> {
+        let is_inside =
+            |node: &&u32| self.nodes.iter().any(|of| of.node == **node && of.zone == zone);
+        let depends =
+            |voters: &[u32]| 2 * voters.iter().filter(is_inside).count() >= voters.len().max(3);
+        let voters = |shard: &ShardStatus| {
+            Vec::from_iter(shard.copies.iter().filter(|of| of.voter).map(|of| of.node))
+        };
+        let shards = self.shards.iter().filter(|shard| depends(&voters(shard)));
+        let shards = Vec::from_iter(shards.map(|of| of.shard.to_string())).join(", ");
+        let what = match self.meta.as_ref().is_some_and(|meta| depends(&meta.voters)) {
+            true => "the whole cluster".to_owned(),
+            false if shards.is_empty() => return None,
+            false => format!("these shards: {shards}"),
+        };
+        Some(format!("zone {zone} holds a majority, so its loss would stop {what}"))
+    }
+
+    /// Refuses a move that could not end.
+    pub(crate) fn check_move(&self, to: u32) -> Result<(), Fault> {
+        match self.nodes.iter().any(|of| of.node == to && of.level.is_none()) {
+            true => {
+                Err(Fault::Invalid(format!("node {to} is silent, so it cannot take a copy").into()))
+            }
+            false => Ok(()),
+        }
+    }
+
     pub(crate) fn mark_unserved(&mut self, shard: u32, why: &str) {
         if let Some(shard) = self.shards.iter_mut().find(|of| of.shard == shard) {
             shard.trouble = Some(why.to_owned());
@@ -265,7 +323,7 @@ impl ClusterView {
 
     /// What is wrong, each with its level.
     fn concerns(&self) -> Vec<(&'static str, String)> {
-        let mut all = Vec::new();
+        let mut all = Vec::from_iter(self.warnings.iter().map(|said| ("soft", said.clone())));
         for NodeStatus { node, address, level, .. } in &self.nodes {
             match level {
                 None => all.push(("soft", format!("node {node} at {address} is silent"))),
@@ -346,6 +404,18 @@ pub(super) fn concerns(
 }
 
 impl Cluster {
+    async fn plan_move(
+        &self,
+        shard: ShardId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<Vec<Command>, Fault> {
+        // The move that this one cancels may have gone through another node a moment ago.
+        self.barrier().await?;
+        let plan = self.running.look(move |member| member.plan_move(shard, from, to)).await;
+        plan.ok_or_else(crate::owner::stopping)?.map_err(|why| Unchanged::of(why.into()).fault())
+    }
+
     /// What the copies on this node still have to do, by shard.
     pub(crate) async fn catching_up(&self) -> Vec<(u32, CatchingUp)> {
         let copies = self.running.look(|member| member.view().copies).await.unwrap_or_default();
@@ -406,27 +476,29 @@ impl Broker {
         let alone = || Fault::Invalid("this broker is in no cluster; it needs --cluster".into());
         let cluster = self.cluster().ok_or_else(alone)?;
         let role = |node, role, said| {
-            (Command::SetRole(NodeId(node), role), format!("node {node} {said}"))
+            (vec![Command::SetRole(NodeId(node), role)], format!("node {node} {said}"))
         };
-        let (command, said) = match change {
+        let (commands, said) = match change {
             ClusterChange::Drain(node) => role(node, Role::Draining, "drains"),
             ClusterChange::Activate(node) => role(node, Role::Active, "is active"),
             ClusterChange::Leave(node) => role(node, Role::Leaving, "leaves"),
             ClusterChange::Move { shard, from, to } => (
-                Command::Move { shard: ShardId(shard), from: NodeId(from), to: NodeId(to) },
+                cluster.plan_move(ShardId(shard), NodeId(from), NodeId(to)).await?,
                 format!("shard {shard} moves from node {from} to node {to}"),
             ),
         };
-        match (cluster.running.request(command).await, change) {
-            // Its caller may not have heard the first answer.
-            (Err(RequestError::Refused(Refused::Gone(_))), ClusterChange::Leave(_)) => {
-                return Ok(());
-            }
-            (Err(RequestError::Refused(Refused::Gone(node))), _) => {
-                return Err(Fault::Invalid(format!("{node} is leaving, or has left").into()));
-            }
-            (done, _) => done.map_err(|why| Unchanged::of(why).fault())?,
-        };
+        for command in commands {
+            match (cluster.running.request(command).await, change) {
+                // Its caller may not have heard the first answer.
+                (Err(RequestError::Refused(Refused::Gone(_))), ClusterChange::Leave(_)) => {
+                    return Ok(());
+                }
+                (Err(RequestError::Refused(Refused::Gone(node))), _) => {
+                    return Err(Fault::Invalid(format!("{node} is leaving, or has left").into()));
+                }
+                (done, _) => done.map_err(|why| Unchanged::of(why).fault())?,
+            };
+        }
         self.inner.audit.note(Action::Cluster, None, &said);
         Ok(())
     }

@@ -13,6 +13,9 @@ pub(super) async fn write(text: &mut Text, service: &Service, cluster: &Cluster)
     text.single("cluster_nodes", "gauge", "Nodes that have not left.", view.nodes.len());
     let alive = view.nodes.iter().filter(|node| node.level.is_some()).count();
     text.single("cluster_nodes_alive", "gauge", "Nodes that this one hears, with itself.", alive);
+    let is_slow = view.nodes.iter().any(|of| Some(of.node) == view.node && of.slow.is_some());
+    let help = "1 while this node is much slower than the others.";
+    text.single("cluster_slow", "gauge", help, u8::from(is_slow));
     let unowned = view.shards.iter().filter(|shard| shard.owner.is_none()).count();
     text.single("cluster_shards_without_owner", "gauge", "Shards that nobody serves.", unowned);
     let owned = || view.shards.iter().filter(|shard| shard.owner == view.node);

@@ -73,6 +73,8 @@ pub(crate) enum Command {
         remote: Remote,
     },
     /// Move a shard's replica to another node; the new one catches up first
+    ///
+    /// To cancel a move, move the new replica back. `plimsoll cluster status` marks the two as new and outgoing.
     #[command(after_help = "Example:\n  plimsoll cluster move 3 --from 1 --to 4")]
     Move {
         /// The number of the shard
@@ -80,7 +82,7 @@ pub(crate) enum Command {
         /// The node that has the copy
         #[arg(long, value_name = "NODE")]
         from: u32,
-        /// An active node without a copy of that shard
+        /// An active node that is up, and has no copy of that shard or the outgoing one
         #[arg(long, value_name = "NODE")]
         to: u32,
         #[command(flatten)]

@@ -25,6 +25,7 @@ fn copy(copy: &Value, has_owner: bool) -> String {
     } else if has_owner && copy["in_sync"] == false {
         notes.push("out of sync".to_owned());
     }
+    notes.extend((copy["outgoing"] == true).then(|| "outgoing".to_owned()));
     notes.extend(copy["trouble"].as_str().map(|_| text(&copy["trouble"])));
     let news = &copy["catching_up"];
     if let Some(records) = news["records"].as_u64().filter(|records| *records > 0) {
@@ -107,7 +108,9 @@ pub(super) fn lines(view: &Value) -> Vec<String> {
     let table = |titles: &[&str], rows: Vec<Vec<Cell>>| {
         table::lines(&titles.iter().map(|title| (*title, Lean::Left)).collect::<Vec<_>>(), &rows)
     };
-    let mut lines = vec![format!("As node {} sees it: {state}.", view["node"]), String::new()];
+    let mut lines = vec![format!("As node {} sees it: {state}.", view["node"])];
+    lines.extend(all(&view["warnings"]).map(|said| format!("Warning: {}.", text(said))));
+    lines.push(String::new());
     let titles = ["NODE", "ADDRESS", "ZONE", "VERSION", "ROLE", "LEVEL", "OWNS", "COPIES"];
     lines.extend(table(&titles, all(&view["nodes"]).map(node).collect()));
     lines.push(String::new());

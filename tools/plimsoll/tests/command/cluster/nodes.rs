@@ -90,8 +90,15 @@ impl Nodes {
 
     /// A new node, or one that was stopped. Returns when it serves.
     pub(crate) fn start(&mut self, node: usize) {
-        let running =
-            Running::new(&format!("{} --log-level off", self.flags(node)), &self.home(node), &[]);
+        self.start_with(node, "");
+    }
+
+    pub(crate) fn start_with(&mut self, node: usize, flags: &str) {
+        let running = Running::new(
+            &format!("{} {flags} --log-level off", self.flags(node)),
+            &self.home(node),
+            &[],
+        );
         self.adopt(node, running);
         // It may know the newest token only then.
         until("it is ready", || ask_once(self.url(node), "GET /../readyz", "").status == 200);
