@@ -8,6 +8,14 @@ use std::time::Duration;
 /// The boot id that is never the same boot as any.
 pub const UNKNOWN: u64 = 0;
 
+/// What [`Time::boot_us`] shows at a boot: more than the longest window of a throttle. So deliveries from before the boot have a time too.
+pub(crate) const ORIGIN_US: u64 = 32 * 24 * 60 * 60 * 1_000_000;
+
+/// Names that clock in events. Earlier versions count from 0 under the plain boot id, and must take it for another boot.
+pub(crate) const fn clock_id(boot: u64) -> u64 {
+    !boot
+}
+
 /// 64 bits of the kernel's id of this boot; [`UNKNOWN`] where it cannot be read.
 #[must_use]
 #[allow(
@@ -59,9 +67,9 @@ impl Time {
         millis(self.clock.elapsed())
     }
 
-    /// The same in microseconds.
+    /// The same in microseconds, but from [`ORIGIN_US`] on.
     pub(crate) fn boot_us(&self) -> u64 {
-        u64::try_from(self.clock.elapsed().as_micros()).unwrap_or(u64::MAX)
+        u64::try_from(self.clock.elapsed().as_micros() + u128::from(ORIGIN_US)).unwrap_or(u64::MAX)
     }
 
     /// Elapsed time, which never goes back.

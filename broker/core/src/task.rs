@@ -60,3 +60,21 @@ impl<T: 'static> Future for Blocking<T> {
         done.map_ok(|result| *result.downcast().expect("the work returns this type"))
     }
 }
+
+/// For work that the caller cannot go on without. Its panic becomes the caller's.
+pub(crate) async fn on_other_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    match spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+        Ok(done) => done,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+/// Frees a collection on another thread if it has many entries: millions take a second.
+pub(crate) fn drop_large(entries: usize, collection: impl Send + 'static) {
+    if entries > 10_000 && tokio::runtime::Handle::try_current().is_ok() {
+        spawn_blocking(move || drop(collection));
+    }
+}

@@ -27,6 +27,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("ReachedNodeNotChecked", "stale-names", Seed(1)),
     ("EmptyFounderFoundsAgain", "lost-disk", Seed(2)),
     ("failover_restarts_windows", "handovers", Seed(1)),
+    ("reboot_restarts_windows", "handovers", Seed(1)),
     ("failover_forgets_windows", "handovers", Seed(1)),
     ("returning_shard_counts_twice", "handovers", Seed(5)),
     ("no_gather", "handovers", Seed(1)),

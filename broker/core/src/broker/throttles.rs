@@ -333,7 +333,7 @@ impl Broker {
     pub(super) fn throttles_attention(&self) -> Vec<AttentionItem> {
         let (time, mut items) = (&self.inner.time, Vec::new());
         let item = |level: Level, queue, since_us: u64, detail| {
-            let age_ms = time.boot_ms().saturating_sub(since_us / 1_000);
+            let age_ms = time.boot_us().saturating_sub(since_us) / 1_000;
             let since_ms = time.wall_ms().saturating_sub(age_ms);
             AttentionItem {
                 queue,

@@ -65,9 +65,9 @@ pub enum ThrottleEvent {
     Declared(String, ThrottleSet),
     /// Deliveries that follow have drawn tokens.
     Drawn {
-        /// Which boot the times are of.
+        /// Which clock the times are of. Each boot has its own.
         boot: u64,
-        /// Boot time.
+        /// The time by that clock.
         at_us: u64,
         /// Deliveries of earlier events with a time before this one are not on their way any more.
         pending_since_us: u64,
@@ -88,7 +88,7 @@ pub enum ThrottleEvent {
         bucket: BucketId,
         /// See [`Draws`].
         keep_us: u64,
-        /// Boot times, each with the deliveries that were handed over by then.
+        /// Times, each with the deliveries that were handed over by then.
         steps: Vec<(u64, u32)>,
     },
     /// For snapshots: these messages have attempts that do not count only because they were excused.

@@ -36,7 +36,7 @@ pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{Layout, Listed, Registry, STOP_MAX, Shared};
 
-use crate::task::spawn;
+use crate::task::{on_other_thread, spawn};
 use dead::DeadLetters;
 use deliver::Deliveries;
 use futures_util::{FutureExt, StreamExt};
@@ -72,6 +72,8 @@ pub(crate) struct Owner {
     stopped: Option<oneshot::Sender<()>>,
     /// When resting queues are looked at.
     resting_at: Duration,
+    /// A command that takes long. It is the last of its turn.
+    long: Option<Command>,
 }
 
 impl Owner {
@@ -111,6 +113,7 @@ impl Owner {
             shard,
             stopped: None,
             resting_at: Duration::ZERO,
+            long: None,
         };
         owner.start();
         owner
@@ -135,6 +138,9 @@ impl Owner {
 
     /// Until it is stopped, or another node takes over. Then it gives its inbox back.
     pub(crate) async fn run(mut self) -> Option<Inbox> {
+        while self.deliveries.restore_counts(&self.shard) {
+            tokio::task::yield_now().await;
+        }
         let store = self.shard.store.clone();
         let mut deposed = pin!(store.deposed());
         // One timer for all turns: it is set only when the next tick moves.
@@ -171,6 +177,15 @@ impl Owner {
                     None => return None,
                 },
                 () = &mut timer => set_for = None,
+            }
+            if let Some(command) = self.long.take() {
+                // Only this shard waits, and Raft's heartbeats go on.
+                let mut owner = Box::new(self);
+                self = *on_other_thread(move || {
+                    owner.perform(command);
+                    owner
+                })
+                .await;
             }
             self.publishes.catch_up(&mut self.shard, &mut self.deliveries);
             self.tick();
@@ -228,7 +243,7 @@ impl Owner {
     /// Takes what else is there, so that one append serves many.
     fn take_commands(&mut self) {
         for _ in 0..COMMANDS_A_TURN {
-            if !self.shard.takes_commands() {
+            if !self.shard.takes_commands() || self.long.is_some() {
                 return;
             }
             let Ok(command) = self.inbox.commands.try_recv() else { return };

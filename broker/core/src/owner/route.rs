@@ -6,8 +6,12 @@ use super::command::{
 use super::load::{self, Opened};
 use super::shard::{JournalDone, ReadExcerpts, Runtime};
 use super::{Owner, backup, dead, deliver, observe, publish, reclaim};
-use crate::api::{Declaration, Fault, QueueId, RESTORING, Receive, Verb};
+use crate::api::{Counts, Declaration, Fault, QueueId, RESTORING, Receive, Verb};
+use crate::state::Queue;
 use std::sync::Arc;
+
+/// A command that visits more messages than this runs on another thread.
+const LONG: u64 = 4_096;
 
 /// What an owner's work gives when it is done.
 pub(super) enum Done {
@@ -59,12 +63,32 @@ impl Owner {
         {
             return command.refuse(&fault);
         }
-        if let Some(command) = self.shard.read_excerpts_first(command) {
+        if self.visits(&command) > LONG && self.shard.stopping.is_none() {
+            self.long = Some(command);
+        } else if let Some(command) = self.shard.read_excerpts_first(command) {
             self.perform(command);
         }
     }
 
-    fn perform(&mut self, command: Command) {
+    /// How many messages a command may visit, if that grows with its queue.
+    fn visits(&self, command: &Command) -> u64 {
+        let (queue, count): (_, fn(&Queue) -> u64) = match command {
+            Command::Purge(queue, ..) => (queue, |of| {
+                let Counts { ready, delayed, dead, .. } = of.counts();
+                ready + delayed + dead
+            }),
+            Command::PurgeDead(queue, ..)
+            | Command::RemoveMoved(queue, ..)
+            | Command::Redrive(queue, ..) => (queue, |of| of.counts().dead),
+            Command::Throttle(queue, ThrottleCommand::Waiting(..)) => {
+                (queue, |of| if of.has_throttles() { of.counts().ready } else { 0 })
+            }
+            _ => return 0,
+        };
+        self.shard.state.queue(*queue).map_or(0, count)
+    }
+
+    pub(super) fn perform(&mut self, command: Command) {
         let Self { shard, observer, dead_letters, publishes, deliveries, .. } = self;
         match command {
             Command::Publish(queue, messages, held, answer) => {

@@ -1,9 +1,9 @@
 //! How far each band was looked through, and what is to be read next.
 
-use super::Schedule;
 use super::index::{BandCount, Candidate};
 use super::lines::{Stage, Tier};
 use super::sweep::Sweep;
+use super::{STEPS_MAX, Schedule};
 use crate::api::{Band, Turn};
 use crate::event::Place;
 use crate::state::{BandState, Queue};
@@ -29,6 +29,8 @@ pub(super) struct Front {
     /// The size of the last look, and how many of the band's messages waited before it.
     records: usize,
     waited: u64,
+    /// It found so many new classes that a larger one would be cut short.
+    is_diverse: bool,
     pub(super) sweep: Option<Sweep>,
     rests_until: u64,
 }
@@ -118,6 +120,9 @@ impl Schedule {
                 } else {
                     LOOK_MIN
                 };
+                if front.is_diverse {
+                    front.records = front.records.min(STEPS_MAX);
+                }
                 looks.push(Look { band, from, records: front.records, is_sweep: false });
             } else if hopeful == 0
                 && now >= front.rests_until
@@ -136,6 +141,7 @@ impl Schedule {
         // Behind the end stand messages that are not confirmed yet.
         let end = state.band(band).map_or(Offset(0), BandState::end);
         let (mut next, mut swept) = (look.from, Vec::new());
+        let classes = self.index.len();
         for (offset, label) in found.labels.into_iter().take_while(|(offset, _)| *offset < end) {
             pass_gap(state, band, next, offset);
             next = offset.plus(1);
@@ -147,6 +153,9 @@ impl Schedule {
             };
             if look.is_sweep {
                 swept.push(one);
+            } else if self.index.len() - classes >= STEPS_MAX {
+                self.fronts.entry(band).or_default().is_diverse = true;
+                return;
             } else if offset >= self.front(band) && !self.advance(state, &one) {
                 return;
             }
@@ -156,6 +165,7 @@ impl Schedule {
         let front = self.fronts.entry(band).or_default();
         if !look.is_sweep {
             front.next = front.next.max(next);
+            front.is_diverse = (self.index.len() - classes) * LOOK_MAX > look.records * STEPS_MAX;
         }
         if let Some(sweep) = front.sweep.as_mut().filter(|_| look.is_sweep) {
             (sweep.next, sweep.found, sweep.is_at_end) = (next, swept.into(), next >= end);

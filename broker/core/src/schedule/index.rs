@@ -3,18 +3,24 @@
 //! The messages of a *class* may go together or not at all. A class is ready, or waits in one line: at a bucket or for its ordering
 //! group. A line that is woken gives up only its first class. That class wakes the next one when it is served or stopped elsewhere.
 
+use super::STEPS_MAX;
 use super::lines::{Lines, Seat, Stage, Tier};
 use super::runs::Runs;
 use crate::api::Band;
 use crate::event::{BucketId, Place};
-use crate::throttle::{Buckets, ByHash, Label, Mixer, shrink};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::throttle::{Buckets, ByHash, HANDOFF_US, Label, Mixer, shrink};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::hash::{Hash, Hasher};
 
 /// The line of the ready classes.
 const READY: u64 = 0;
-/// The most lines that are woken at once, so that one receive does not pay for a hundred thousand.
+/// The most lines that are woken for one look at the first class, so that one receive does not pay for a hundred thousand.
 const TIMERS_AT_ONCE: usize = 256;
+/// The timer of a line that only [`Index::wake_buckets`] wakes.
+pub(super) const NEVER: u64 = u64::MAX;
+/// Of more buckets with waiting messages, only the fullest are named.
+const NAMED_MAX: usize = 16_384;
 
 /// A message that may be delivered.
 #[derive(Clone, Copy, Debug)]
@@ -182,6 +188,10 @@ pub(crate) struct Index {
     order: Lines,
     lines: ByHash<Line>,
     timers: BTreeSet<(u64, u64)>,
+    /// Timers that are all due, since any bucket may have room. None of the sets is empty.
+    called: Vec<BTreeSet<(u64, u64)>>,
+    /// The lines that timers have woken since the scheduler's last break.
+    pub(super) woken: usize,
     bands: BTreeMap<Band, BandCount>,
     held: BTreeMap<u64, Held>,
     unclassified: u64,
@@ -243,8 +253,9 @@ impl Index {
 
     /// The first message of the first ready class. [`Self::pop`] and [`Self::park`] are about this one.
     pub(super) fn first(&mut self, now: u64) -> Option<Candidate> {
-        for _ in 0..TIMERS_AT_ONCE {
+        for _ in 0..TIMERS_AT_ONCE.min(STEPS_MAX - self.woken) {
             let Some(&(_, line)) = self.timers.first().filter(|(at, _)| *at <= now) else { break };
+            self.woken += 1;
             self.wake(line);
         }
         Some(self.classes.get(&self.order.first(READY)?.class)?.first())
@@ -341,15 +352,34 @@ impl Index {
         }
     }
 
-    /// Any bucket may have room.
-    pub(super) fn wake_buckets(&mut self) {
-        while let Some(&(_, line)) = self.timers.first() {
-            self.wake(line);
+    /// Goes on waking the lines of all buckets. That begins anew if `any` may have room.
+    pub(super) fn wake_buckets(&mut self, any: bool) {
+        if any && !self.timers.is_empty() {
+            self.called.push(std::mem::take(&mut self.timers));
+        }
+        while self.woken < STEPS_MAX
+            && let Some((at, id)) = self.called.last_mut().and_then(BTreeSet::pop_first)
+        {
+            self.woken += 1;
+            self.called.pop_if(|rest| rest.is_empty());
+            if self.lines.get(&id).is_some_and(|line| line.timer == Some(at)) {
+                self.wake(id);
+            }
         }
     }
 
-    pub(crate) fn next_timer(&self) -> Option<u64> {
-        self.timers.first().map(|(at, _)| *at)
+    /// When a bucket may have room.
+    pub(crate) fn next_timer(&self, now: u64) -> Option<u64> {
+        if !self.called.is_empty() {
+            return Some(now);
+        }
+        let (first, last) = (self.timers.first()?.0, self.timers.last()?.0);
+        Some(if last == NEVER { first.min(now + HANDOFF_US) } else { first })
+    }
+
+    /// How many classes it has.
+    pub(super) fn len(&self) -> usize {
+        self.classes.len()
     }
 
     pub(super) fn band(&self, band: Band) -> BandCount {
@@ -378,10 +408,22 @@ impl Index {
         self.lines.get(&bucket.hash).map_or(0, |line| line.messages)
     }
 
-    /// For each bucket of a throttle at which messages wait: its hash, and how many.
+    pub(crate) fn waiting_in_all(&self, throttle: u64) -> u64 {
+        self.held.get(&throttle).map_or(0, |held| held.waiting)
+    }
+
+    /// For the buckets of a throttle at which the most messages wait: the hash, and how many.
     pub(crate) fn waiting_for(&self, throttle: u64) -> Vec<(u64, u64)> {
-        let lines = self.lines.iter().filter(|(_, line)| line.throttle == throttle);
-        lines.map(|(id, line)| (*id, line.messages)).collect()
+        let mut fullest = BinaryHeap::new();
+        for (id, line) in self.lines.iter().filter(|(_, line)| line.throttle == throttle) {
+            let one = (Reverse(line.messages), *id);
+            if fullest.len() < NAMED_MAX {
+                fullest.push(one);
+            } else if let Some(mut least) = fullest.peek_mut().filter(|least| one < **least) {
+                *least = one;
+            }
+        }
+        fullest.into_iter().map(|(Reverse(messages), id)| (id, messages)).collect()
     }
 
     /// The first message that waits at a bucket.

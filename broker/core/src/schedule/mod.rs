@@ -22,14 +22,19 @@ pub(crate) use index::Held;
 use crate::api::{Band, NewMessage, QueueId, THROTTLES_MAX, Turn};
 use crate::event::Place;
 use crate::state::{Changes, Phase, Queue, Ready};
+use crate::task::drop_large;
 use crate::throttle::{Buckets, Denied, Grantor, Label, Mixed, Refusal, Rules, Tokens, Wanted};
 use front::Front;
 use groups::Groups;
-use index::{Candidate, Index, Obstacle};
+use index::{Candidate, Index, NEVER, Obstacle};
 use lines::{Stage, Tier};
 use slots::Slots;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
+
+/// Between two breaks, a schedule passes over at most so many classes, and wakes as many lines by their timers. One look adds
+/// at most as many classes.
+const STEPS_MAX: usize = 1_024;
 
 /// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
 /// [`Schedule::discard`].
@@ -68,6 +73,17 @@ pub(crate) struct Schedule {
     picked: HashSet<Place, Mixed>,
     /// How many messages the receivers can take; 0 unless the queue has shared throttles.
     pub(crate) receivable: u32,
+    /// The classes that were passed over since the last break.
+    passed: usize,
+}
+
+impl Drop for Schedule {
+    fn drop(&mut self) {
+        drop_large(
+            self.index.len(),
+            (std::mem::take(&mut self.index), std::mem::take(&mut self.groups)),
+        );
+    }
 }
 
 /// A message may have an entry though it was never delivered: it was read ahead, or moved to the side log. That is no retry.
@@ -100,6 +116,7 @@ impl Schedule {
             unread: BTreeMap::new(),
             picked: HashSet::default(),
             receivable: 0,
+            passed: 0,
         }
     }
 
@@ -110,9 +127,21 @@ impl Schedule {
     /// These buckets may have room earlier than was said; `any` if all may.
     pub(crate) fn wake(&mut self, buckets: &[u64], any: bool) {
         buckets.iter().for_each(|hash| self.index.wake(*hash));
-        if any {
-            self.index.wake_buckets();
-        }
+        self.index.wake_buckets(any);
+    }
+
+    /// Other tasks should run, and then it is to [resume](Self::resume). It says so early, so that small jobs are never cut short.
+    pub(crate) fn wants_break(&self) -> bool {
+        self.passed.max(self.index.woken) >= STEPS_MAX / 2
+    }
+
+    /// Until then it may miss messages that can go.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.passed.max(self.index.woken) >= STEPS_MAX
+    }
+
+    pub(crate) const fn resume(&mut self) {
+        (self.passed, self.index.woken) = (0, 0);
     }
 
     /// Takes note of what has happened to the queue's messages.
@@ -205,12 +234,12 @@ impl Schedule {
     fn obstacle(&self, one: &Candidate, now: u64) -> Option<Obstacle> {
         let slot = || self.slots.obstacle(one.label.slot, self.rules.per_key);
         self.groups.obstacle(one).or_else(slot).or_else(|| {
-            let Refusal { bucket, until, is_asked } =
+            let Refusal { bucket, until, is_asked, is_cut_off } =
                 self.grantor.refusal(self.queue, self.rules.draws(&one.label.buckets), now)?;
             Some(Obstacle {
                 line: bucket.hash,
                 throttle: bucket.throttle,
-                until: Some(until),
+                until: Some(if is_cut_off { NEVER } else { until }),
                 is_asked,
             })
         })
@@ -219,7 +248,7 @@ impl Schedule {
     /// Parks classes until the first one can go.
     fn next_indexed(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
         let mut woken = (None, 0);
-        loop {
+        while self.passed < STEPS_MAX {
             let one = self.index.first(now)?;
             if self.is_stale(state, &one) {
                 self.index.pop(false);
@@ -232,7 +261,9 @@ impl Schedule {
                     return Some(one);
                 }
             }
+            self.passed += 1;
         }
+        None
     }
 
     fn park(&mut self, first: &Candidate, obstacle: Obstacle) {
@@ -247,6 +278,9 @@ impl Schedule {
 
     /// Passes over swept messages until the first one can go.
     fn next_swept(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
+        if self.is_behind() {
+            return None;
+        }
         loop {
             let mut sweeps = self.fronts.values().rev().filter_map(|front| front.sweep.as_ref());
             let (sweep, one) = sweeps.find_map(|sweep| Some((sweep, *sweep.found.front()?)))?;
@@ -274,11 +308,16 @@ impl Schedule {
 
     /// All ready messages are in the index.
     pub(crate) fn is_whole(&self, state: &Queue) -> bool {
-        self.unread.is_empty() && self.unseen(state).next().is_none()
+        !self.is_behind() && self.unread.is_empty() && self.unseen(state).next().is_none()
     }
 
     /// The next message, with its tokens. If the queue `can_read`, no message passes one of an earlier tier that is not read yet.
     pub(crate) fn pick(&mut self, state: &Queue, can_read: bool, now: u64) -> Option<Pick> {
+        if self.receivable > 0
+            && self.grantor.ledger().cut_off(self.queue, &self.rules, now).is_some()
+        {
+            return None;
+        }
         // Otherwise every class would be moved to that bucket's line, and back.
         while self.grantor.all_refused(self.queue, self.rules.common(), now).is_none() {
             let indexed = self.next_indexed(state, now);

@@ -49,7 +49,7 @@ fn t7_a_waiting_message_takes_eight_bytes_at_most_and_an_empty_index_none() {
     while index.first(9).is_some() {
         index.pop(true);
     }
-    assert_eq!((index.bytes(), index.throttled(), index.next_timer()), (0, 0, None));
+    assert_eq!((index.bytes(), index.throttled(), index.next_timer(9)), (0, 0, None));
 }
 
 #[test]
@@ -67,4 +67,25 @@ fn t14_no_message_passes_an_older_one_whose_line_has_not_heard_of_room() {
         }
     }
     assert_eq!(order, [3, 5, 7]);
+}
+
+#[test]
+fn many_lines_are_all_woken_and_only_so_many_between_two_breaks() {
+    for until in [9, NEVER] {
+        let (mut index, steps) = (Index::default(), STEPS_MAX as u64);
+        for line in 1..=3 * steps {
+            index.add(&candidate(line, line));
+            index.park(Obstacle { line, throttle: 1, until: Some(until), is_asked: false });
+        }
+        assert!(index.next_timer(0) <= Some(crate::throttle::HANDOFF_US));
+        for left in [2, 1, 0] {
+            index.wake_buckets(until == NEVER && left > 0);
+            while index.first(9).is_some() {
+                index.pop(true);
+            }
+            assert_eq!(index.throttled(), left * steps);
+            index.woken = 0;
+        }
+        assert_eq!((index.bytes(), index.next_timer(9)), (0, None));
+    }
 }

@@ -2,18 +2,31 @@
 
 use super::claims::Claims;
 use super::merge::tighten;
+use super::sliced::{SLICE, SlicedMap};
 use super::window::Bucket;
-use super::{ByHash, drift, shrink};
+use super::{ByHash, Mixed, drift, shrink};
 use crate::api::{
     ActiveThrottle, BucketView, CountedLimit, Limit, QueueId, Throttle, ThrottleView,
 };
 use crate::name::QueueName;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 /// Keys that find no memory for a bucket share one of these. Their hashes are the numbers below this, which no key has.
 pub(super) const OVERFLOW_BUCKETS: u64 = 256;
 /// How long free tokens wait for the queue that has claimed them.
 const CLAIM_US: u64 = 100_000;
+
+/// With more memory in buckets, a view has the figures of the last pass over them.
+const VIEW_BYTES: usize = 16 << 20;
+
+/// Sorts each overflow bucket just before its keys.
+const fn slot(hash: u64) -> u64 {
+    hash.rotate_right(OVERFLOW_BUCKETS.ilog2())
+}
+
+const fn hash_at(slot: u64) -> u64 {
+    slot.rotate_left(OVERFLOW_BUCKETS.ilog2())
+}
 
 /// A queue on which the throttle is declared.
 #[derive(Debug)]
@@ -54,7 +67,15 @@ pub(super) struct Account {
     drifts: bool,
     /// The last queue that has declared it.
     pub(super) last_queue: Option<QueueId>,
-    buckets: ByHash<Bucket>,
+    /// By [`slot`], and what they take.
+    buckets: SlicedMap<u64, Bucket>,
+    bytes: usize,
+    /// Those with pending tokens.
+    in_use: HashSet<u64, Mixed>,
+    /// How many had no room in the last pass, and so far in this one.
+    at_limit: (u64, u64),
+    /// Its longest window is not known yet, so nothing may be forgotten.
+    pub(super) is_gathering: bool,
     /// Until when buckets are closed.
     pub(super) holds: ByHash<u64>,
     claims: Claims,
@@ -114,7 +135,7 @@ impl Account {
 
     /// A key without a bucket of its own may have counted in its overflow bucket.
     fn bucket(&self, hash: u64) -> Option<&Bucket> {
-        self.buckets.get(&hash).or_else(|| self.buckets.get(&(hash % OVERFLOW_BUCKETS)))
+        self.buckets.get(&slot(hash)).or_else(|| self.buckets.get(&slot(hash % OVERFLOW_BUCKETS)))
     }
 
     pub(super) fn held_until(&self, hash: u64) -> u64 {
@@ -159,36 +180,51 @@ impl Account {
         (at > now).then_some(at)
     }
 
-    /// Takes a token, and says in which bucket it is pending.
-    pub(super) fn take(
-        &mut self,
-        mut hash: u64,
-        queue: QueueId,
-        memory: &mut Memory,
-        now: u64,
-    ) -> u64 {
-        self.claims.serve(hash, queue);
-        if !self.buckets.contains_key(&hash) {
-            // The key's own bucket begins with all that it may have counted elsewhere. Pending tokens cannot be copied.
-            let shared = self.bucket(hash);
-            if memory.is_full() || shared.is_some_and(|shared| shared.pending > 0) {
-                self.overflows_since.get_or_insert(now);
-                hash %= OVERFLOW_BUCKETS;
-            } else {
-                let own = shared.cloned().unwrap_or_default();
-                memory.used += own.bytes();
-                self.buckets.insert(hash, own);
+    fn grow(&mut self, bytes: usize, memory: &mut Memory) {
+        self.bytes += bytes;
+        memory.used += bytes;
+    }
+
+    /// Says in which bucket a key counts, and makes that if it is new. Without `has_room` a new key gets its overflow bucket.
+    fn admit(&mut self, mut hash: u64, has_room: bool, memory: &mut Memory, now: u64) -> u64 {
+        if self.buckets.contains_key(&slot(hash)) {
+            return hash;
+        }
+        // The key's own bucket begins with all that it may have counted elsewhere. Pending tokens cannot be copied.
+        let shared = self.buckets.get(&slot(hash % OVERFLOW_BUCKETS));
+        if !has_room || shared.is_some_and(|shared| shared.pending > 0) {
+            self.overflows_since.get_or_insert(now);
+            hash %= OVERFLOW_BUCKETS;
+            if shared.is_some() {
+                return hash;
             }
         }
-        self.buckets.entry(hash).or_default().pending += 1;
+        let new = shared.cloned().unwrap_or_default();
+        self.grow(new.bytes(), memory);
+        self.buckets.insert(slot(hash), new);
+        hash
+    }
+
+    /// Takes a token, and says in which bucket it is pending.
+    pub(super) fn take(&mut self, hash: u64, queue: QueueId, memory: &mut Memory, now: u64) -> u64 {
+        self.claims.serve(hash, queue);
+        let hash = self.admit(hash, !memory.is_full(), memory, now);
+        let bucket = self.buckets.entry(slot(hash)).or_default();
+        bucket.pending += 1;
+        if bucket.pending == 1 {
+            self.in_use.insert(hash);
+        }
         hash
     }
 
     /// A pending token was handed over.
     pub(super) fn spend(&mut self, hash: u64, memory: &mut Memory, now: u64) {
-        let Some(bucket) = self.buckets.get_mut(&hash) else { return };
+        let Some(bucket) = self.buckets.get_mut(&slot(hash)) else { return };
         let before = bucket.bytes();
         bucket.pending -= 1;
+        if bucket.pending == 0 {
+            self.in_use.remove(&hash);
+        }
         bucket.expire(self.keep, now);
         match bucket.must_grow() {
             true if memory.is_full() => bucket.coarsen(self.keep),
@@ -196,70 +232,118 @@ impl Account {
             false => {}
         }
         bucket.stamp(now, 1);
-        memory.used += bucket.bytes() - before;
+        let grown = bucket.bytes() - before;
+        self.grow(grown, memory);
     }
 
     /// A pending token was not used.
     pub(super) fn give_back(&mut self, hash: u64) {
-        if let Some(bucket) = self.buckets.get_mut(&hash) {
+        if let Some(bucket) = self.buckets.get_mut(&slot(hash)) {
             bucket.pending -= 1;
+            if bucket.pending == 0 {
+                self.in_use.remove(&hash);
+            }
             self.tokens_expired += 1;
         }
     }
 
-    /// Counts deliveries from before the start. Those of an overflow bucket count for each of its keys.
-    pub(super) fn restore(&mut self, hash: u64, keep: u64, mut steps: Vec<(u64, u32)>) {
+    /// Counts deliveries from before the start. Those of an overflow bucket count for each of its keys. A shard's own history is in
+    /// memory anyway, so only a gather makes keys overflow. Says how many buckets have changed.
+    pub(super) fn restore(
+        &mut self,
+        hash: u64,
+        keep: u64,
+        steps: &[(u64, u32)],
+        memory: &mut Memory,
+        now: u64,
+    ) -> usize {
         self.keep = self.keep.max(keep);
-        if hash < OVERFLOW_BUCKETS {
-            let keys = self
-                .buckets
-                .iter_mut()
-                .filter(|(key, _)| **key != hash && **key % OVERFLOW_BUCKETS == hash);
-            keys.for_each(|(_, bucket)| bucket.absorb(steps.clone()));
-        } else if !self.buckets.contains_key(&hash) {
-            steps.extend(self.bucket(hash).into_iter().flat_map(Bucket::steps));
+        let into = self.admit(hash, !(self.is_gathering && memory.is_full()), memory, now);
+        let last = if hash < OVERFLOW_BUCKETS { hash | !(OVERFLOW_BUCKETS - 1) } else { into };
+        let (mut grown, mut changed) = (0, 0);
+        for (_, bucket) in self.buckets.range_mut(slot(into)..=slot(last)) {
+            let before = bucket.bytes();
+            bucket.absorb(steps.to_vec());
+            if into != hash {
+                bucket.coarsen(self.keep);
+            }
+            (grown, changed) = (grown + bucket.bytes() - before, changed + 1);
         }
-        self.buckets.entry(hash).or_default().absorb(steps);
+        self.grow(grown, memory);
+        changed
     }
 
     /// Forgets what a [restore](Self::restore) will bring back. Pending tokens are still to be spent or given back.
-    pub(super) fn forget(&mut self) {
-        self.buckets.values_mut().for_each(Bucket::forget);
+    pub(super) fn forget_counts(&mut self, memory: &mut Memory) {
+        let mut old = std::mem::take(&mut self.buckets);
+        for (slot, mut bucket) in
+            self.in_use.iter().filter_map(|hash| old.remove_entry(&slot(*hash)))
+        {
+            bucket.forget();
+            self.buckets.insert(slot, bucket);
+        }
+        memory.used -= std::mem::take(&mut self.bytes);
+        self.at_limit = (0, 0);
+        self.grow(self.buckets.values().map(Bucket::bytes).sum(), memory);
+    }
+
+    /// The same with its holds.
+    pub(super) fn forget(&mut self, memory: &mut Memory) {
+        self.forget_counts(memory);
         self.holds.clear();
     }
 
-    /// Forgets what counts no more. Gives the bytes of the rest.
-    pub(super) fn tidy(&mut self, now: u64) -> usize {
-        let (mut bytes, mut overflows) = (0, false);
-        self.buckets.retain(|hash, bucket| {
+    fn is_at_limit(&self, slot: u64, bucket: &Bucket, now: u64) -> bool {
+        self.room_in(bucket, 0, now) > now || self.held_until(hash_at(slot)) > now
+    }
+
+    /// Goes on forgetting what counts no more, while visits are `left`. Says whether it has come to the end.
+    pub(super) fn tidy(&mut self, now: u64, left: &mut usize, memory: &mut Memory) -> bool {
+        if self.is_gathering {
+            return true;
+        }
+        let mut buckets = std::mem::take(&mut self.buckets);
+        let has_ended = buckets.retain_some(left, |slot, bucket| {
             bucket.expire(self.keep, now);
-            if !bucket.is_empty() {
-                bytes += bucket.bytes();
-                overflows |= *hash < OVERFLOW_BUCKETS;
+            if bucket.is_empty() {
+                self.bytes -= bucket.bytes();
+                memory.used -= bucket.bytes();
+                return false;
             }
-            !bucket.is_empty()
+            self.at_limit.1 += u64::from(self.is_at_limit(slot, bucket, now));
+            true
         });
-        self.overflows_since.take_if(|_| !overflows);
-        self.holds.retain(|_, until| *until > now);
-        self.claims.tidy(now);
-        shrink(&mut self.buckets);
-        shrink(&mut self.holds);
-        bytes
+        self.buckets = buckets;
+        let mut claims_left = SLICE;
+        self.claims.tidy(now, &mut claims_left);
+        *left = left.saturating_sub(SLICE - claims_left);
+        if has_ended {
+            self.at_limit = (self.at_limit.1, 0);
+            let is_used = |hash| self.buckets.contains_key(&slot(hash));
+            self.overflows_since.take_if(|_| !(0..OVERFLOW_BUCKETS).any(is_used));
+            self.holds.retain(|_, until| *until > now);
+            shrink(&mut self.holds);
+        }
+        has_ended
     }
 
     pub(super) fn is_unused(&self) -> bool {
         self.members.is_empty() && self.buckets.is_empty() && self.holds.is_empty()
     }
 
-    pub(super) fn view(&self, now: u64) -> Option<ThrottleView> {
-        // One pass without a look-up: every throttled delivery waits for this.
-        let is_held = |hash: &u64| self.held_until(*hash) > now;
-        let (mut active_buckets, mut buckets_at_limit) = (0, 0);
-        for (hash, bucket) in &self.buckets {
-            active_buckets += u64::from(self.limits.iter().any(|of| bucket.counted(*of, now) > 0));
-            buckets_at_limit += u64::from(self.room_in(bucket, 0, now) > now || is_held(hash));
+    pub(super) fn view(&self, memory: &Memory, now: u64) -> Option<ThrottleView> {
+        let (mut active_buckets, mut buckets_at_limit) =
+            (self.buckets.len() as u64, self.at_limit.0);
+        // Every throttled delivery waits for this.
+        if memory.used <= VIEW_BYTES || active_buckets <= OVERFLOW_BUCKETS {
+            (active_buckets, buckets_at_limit) = (0, 0);
+            for (slot, bucket) in &*self.buckets {
+                active_buckets +=
+                    u64::from(self.limits.iter().any(|of| bucket.counted(*of, now) > 0));
+                buckets_at_limit += u64::from(self.is_at_limit(*slot, bucket, now));
+            }
         }
-        let only_held = self.holds.keys().filter(|hash| !self.buckets.contains_key(hash));
+        let only_held = self.holds.keys().filter(|hash| !self.buckets.contains_key(&slot(**hash)));
         let closed = only_held.filter(|hash| self.room_at(**hash, 0, now) > now);
         let mut queues: Vec<_> =
             self.members.values().map(|of| of.name.as_str().to_owned()).collect();

@@ -1,6 +1,6 @@
 //! Queues that share a bucket take turns: a refused queue claims a share of the next tokens. Pure.
 
-use super::{ByHash, shrink};
+use super::sliced::SlicedMap;
 use crate::api::QueueId;
 
 #[derive(Debug)]
@@ -12,7 +12,7 @@ struct Claim {
 
 /// The claims on each bucket, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Claims(ByHash<Vec<Claim>>);
+pub(super) struct Claims(SlicedMap<u64, Vec<Claim>>);
 
 impl Claims {
     /// How many tokens a queue must leave to others, and when the first of these claims ends.
@@ -44,8 +44,7 @@ impl Claims {
         }
     }
 
-    pub(super) fn tidy(&mut self, now: u64) {
-        self.0.retain(|_, claims| claims.iter().any(|claim| claim.until > now));
-        shrink(&mut self.0);
+    pub(super) fn tidy(&mut self, now: u64, left: &mut usize) {
+        self.0.retain_some(left, |_, claims| claims.iter().any(|claim| claim.until > now));
     }
 }

@@ -1,7 +1,7 @@
 //! The ledger as all shards share it, and the tokens that it grants.
 
 use super::ledger::{Denied, Ledger, Refusal, Token, Wanted};
-use super::{History, Lender, tidy_pause};
+use super::{History, Lender, Restore};
 use crate::api::QueueId;
 use crate::boot::{self, Time};
 use crate::event::BucketId;
@@ -28,6 +28,7 @@ impl Grantor {
         is_in_cluster: bool,
     ) -> Arc<Self> {
         let boot = if time.boot() == boot::UNKNOWN { time.wall_ms() } else { time.boot() };
+        let boot = boot::clock_id(boot);
         let mut ledger = Ledger::new(secret, bytes_max);
         ledger.is_in_cluster = is_in_cluster;
         let ledger = Mutex::new(ledger);
@@ -91,7 +92,7 @@ impl Grantor {
     }
 
     /// See [`Ledger::restore`].
-    pub(crate) fn restore(&self, history: &History) -> u64 {
+    pub(crate) fn restore(&self, history: &History) -> Restore {
         self.ledger().restore(history, self.boot, self.time.boot_us(), &self.time.stamp())
     }
 
@@ -100,14 +101,17 @@ impl Grantor {
         self.tidy_at.store(0, Ordering::Relaxed);
     }
 
-    /// Evicts empty buckets, if that is due.
-    pub(crate) fn tidy(&self, now: u64) {
-        if self.is_used.load(Ordering::Relaxed) && now >= self.tidy_at.load(Ordering::Relaxed) {
+    /// Evicts some empty buckets, if that is due. Says whether more are to be looked at.
+    pub(crate) fn tidy(&self, now: u64) -> bool {
+        let is_due =
+            || self.is_used.load(Ordering::Relaxed) && now >= self.tidy_at.load(Ordering::Relaxed);
+        if is_due() {
             let mut ledger = self.ledger();
             let bytes = ledger.tidy(now);
             self.is_used.store(bytes.is_some(), Ordering::Relaxed);
-            self.tidy_at.store(now + tidy_pause(bytes), Ordering::Relaxed);
+            self.tidy_at.store(now + ledger.tidy_pause(), Ordering::Relaxed);
         }
+        is_due()
     }
 }
 

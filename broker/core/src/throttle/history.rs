@@ -6,13 +6,17 @@
 use super::account::OVERFLOW_BUCKETS;
 use super::drift;
 use super::lease::Counts;
+use super::sliced::{SLICE, SlicedMap};
 use super::window::Bucket;
+use crate::boot::{ORIGIN_US, clock_id};
 use crate::event::{BucketId, Draws, Hold, Stamp, ThrottleEvent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// After so long without a delivery, an event of its own says that the last ones were handed over.
 const OPEN_US: u64 = 1_000_000;
-/// The most buckets of one part of [`Counts`]. The lender grants nothing while it takes one in.
+/// A broker alone notes the time no more often than this, since it loses it only by a reboot.
+const ALONE_US: u64 = 60_000_000;
+/// The most buckets of one part of [`Counts`], or of a [`Restore`].
 const PART_MAX: usize = 8_192;
 /// The most holds in a snapshot whose buckets are merged.
 const HOLDS_MAX: usize = 1_000;
@@ -22,10 +26,12 @@ pub(crate) struct History {
     /// Boot and time of the last event.
     boot: u64,
     at: u64,
+    /// That time by the history's own clock, which stands still between two boots. Buckets go by it, so a new boot changes none.
+    own_at: u64,
     /// Draws that may still be pending, with the times of their events.
     open: VecDeque<(u64, Vec<Draws>)>,
     /// Each with its longest window.
-    buckets: BTreeMap<BucketId, (u64, Bucket)>,
+    buckets: SlicedMap<BucketId, (u64, Bucket)>,
     /// When the last stamp leaves its window.
     ends: u64,
     /// The same for each length of window.
@@ -34,6 +40,33 @@ pub(crate) struct History {
     tidy_at: u64,
     /// Its snapshots must not grow with the number of keys.
     pub(crate) is_merged: bool,
+}
+
+/// How far a start has come with counting a history.
+#[derive(Debug, Default)]
+pub(crate) struct Restore {
+    /// Those that are left. The first goes on with the bucket `from`.
+    pub(super) throttles: BTreeSet<u64>,
+    from: u64,
+    /// When it began, by the broker's clock and by the history's.
+    pub(super) now: u64,
+    own_now: u64,
+    /// Until then the shard's last owner may hand over what it has drawn.
+    pub(crate) handed_by: u64,
+}
+
+impl Restore {
+    pub(crate) fn is_done(&self) -> bool {
+        self.throttles.is_empty()
+    }
+}
+
+/// Buckets with their longest windows and their steps. A bucket may come several times.
+type Part = Vec<(u64, u64, Vec<(u64, u32)>)>;
+
+/// A time by another clock, which shows `to` when this one shows `from`.
+const fn convert(at: u64, from: u64, to: u64) -> u64 {
+    if at < from { to.saturating_sub(from - at) } else { to.saturating_add(at - from) }
 }
 
 /// Each run of tokens of one bucket: the bucket, its longest window, and how many.
@@ -55,13 +88,13 @@ impl History {
         match event {
             ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws } => {
                 if !self.is_same_boot(*boot, *at_us) {
-                    let mut old = std::mem::take(self);
                     // They are older than all draws of this boot. Another machine may still hand them over.
-                    self.open = old.open.drain(..).map(|(_, draws)| (0, draws)).collect();
-                    for (bucket, keep, steps) in old.at_start(*boot, *at_us, *at_us) {
-                        self.count(bucket, keep, &steps);
-                    }
-                    (self.holds, self.is_merged) = (old.holds, old.is_merged);
+                    self.open.iter_mut().for_each(|(at, _)| *at = 0);
+                }
+                self.own_at = self.own_time(*boot, *at_us);
+                if self.buckets.is_empty() {
+                    (self.own_at, self.ends) = (*at_us, 0);
+                    self.ends_by_keep.clear();
                 }
                 (self.boot, self.at) = (*boot, *at_us);
                 while let Some((_, done)) =
@@ -87,10 +120,23 @@ impl History {
         boot == self.boot && now >= self.at
     }
 
+    /// What its own clock shows now. Nobody knows how long ago the last event of another boot was, so that counts as now.
+    const fn own_time(&self, boot: u64, now: u64) -> u64 {
+        let now = match boot {
+            _ if boot == self.boot => now,
+            // An earlier version has written it in this boot.
+            _ if boot == clock_id(self.boot) => now.saturating_sub(ORIGIN_US),
+            _ => 0,
+        };
+        self.own_at.saturating_add(now.saturating_sub(self.at))
+    }
+
+    /// The steps go by the clock of the last event.
     fn count(&mut self, id: BucketId, keep: u64, steps: &[(u64, u32)]) {
         let (kept, bucket) = self.buckets.entry(id).or_default();
         *kept = keep;
         for &(at, count) in steps {
+            let at = convert(at, self.at, self.own_at);
             bucket.expire(keep, at);
             bucket.stamp(at, count);
             bucket.coarsen(keep);
@@ -100,26 +146,44 @@ impl History {
         }
     }
 
-    /// What counts after a start: buckets with their longest windows and their steps. A bucket may come several times. Open draws
-    /// count from `handed_by`.
-    pub(super) fn at_start(
-        &self,
-        boot: u64,
-        now: u64,
-        handed_by: u64,
-    ) -> impl Iterator<Item = (BucketId, u64, Vec<(u64, u32)>)> {
-        // Nobody knows how long ago the last event of another boot was, so it counts as now.
-        let then = if self.is_same_boot(boot, now) { now } else { self.at };
-        let then = if planted!("failover_restarts_windows") { 0 } else { then };
-        let here = move |at: u64| now.saturating_sub(then.saturating_sub(at));
-        let stamped = self.buckets.iter().map(move |(id, (keep, bucket))| {
-            let live = bucket.steps().filter(|(at, _)| at.saturating_add(*keep) >= self.at);
-            (*id, *keep, live.map(|(at, count)| (here(at), count)).collect())
-        });
-        stamped.chain(self.open.iter().flat_map(move |(granted, draws)| {
-            let at = if planted!("restart_counts_from_grant") { *granted } else { handed_by };
-            tokens(draws).map(move |(id, keep, count)| (id, keep, vec![(at, count)]))
-        }))
+    /// Open draws will count from `handed_by`.
+    pub(super) fn restore(&self, boot: u64, now: u64, handed_by: u64) -> Restore {
+        let own_now = self.own_time(boot, now);
+        Restore { throttles: self.throttles(), from: 0, now, own_now, handed_by }
+    }
+
+    /// The next part of what counts after a start, with its throttle.
+    pub(super) fn next_part(&self, of: &mut Restore) -> Option<(u64, Part)> {
+        let (throttle, Restore { now, own_now, handed_by, .. }) = (*of.throttles.first()?, &*of);
+        let earliest = match () {
+            () if planted!("failover_restarts_windows") => *now,
+            () if planted!("reboot_restarts_windows") => ORIGIN_US,
+            () => 0,
+        };
+        let id = |hash| BucketId { throttle, hash };
+        let (mut stamped, mut part) = (self.buckets.range(id(of.from)..=id(u64::MAX)), Part::new());
+        for (id, (keep, bucket)) in stamped.by_ref().take(PART_MAX) {
+            let live = bucket.steps().filter(|(at, _)| at.saturating_add(*keep) >= self.own_at);
+            let steps = live.map(|(at, count)| (convert(at, *own_now, *now).max(earliest), count));
+            part.push((id.hash, *keep, steps.collect()));
+        }
+        if let Some((next, _)) = stamped.next() {
+            of.from = next.hash;
+            return Some((throttle, part));
+        }
+        for (granted, draws) in &self.open {
+            let at = if planted!("restart_counts_from_grant") { *granted } else { *handed_by };
+            let own = draws.chunks(1).filter(|of| of[0].throttle == throttle).flat_map(tokens);
+            part.extend(own.map(|(id, keep, count)| (id.hash, keep, vec![(at, count)])));
+        }
+        of.throttles.pop_first();
+        of.from = 0;
+        Some((throttle, part))
+    }
+
+    /// A bucket's steps by the clock of the last event.
+    fn steps(&self, bucket: &Bucket) -> impl Iterator<Item = (u64, u32)> {
+        bucket.steps().map(|(at, count)| (convert(at, self.own_at, self.at), count))
     }
 
     /// What counts under a throttle, from a bucket on. The last event must be of this boot. Open draws count from `handed_by`.
@@ -134,7 +198,7 @@ impl History {
         let range = BucketId { throttle, hash: from }..=BucketId { throttle, hash: u64::MAX };
         let (mut stamped, mut counts) = (self.buckets.range(range), Counts::default());
         for (id, (keep, bucket)) in stamped.by_ref().take(PART_MAX) {
-            let live = bucket.steps().filter(|(at, _)| at.saturating_add(*keep) >= now);
+            let live = self.steps(bucket).filter(|(at, _)| at.saturating_add(*keep) >= now);
             let steps = Vec::from_iter(live.map(|(at, count)| (age(at), count)));
             counts.buckets.extend((!steps.is_empty()).then_some((id.hash, *keep, steps)));
         }
@@ -158,7 +222,11 @@ impl History {
 
     pub(super) fn throttles(&self) -> BTreeSet<u64> {
         let open = self.open.iter().flat_map(|(_, draws)| draws).map(|of| of.throttle);
-        self.buckets.keys().chain(self.holds.keys()).map(|id| id.throttle).chain(open).collect()
+        let firsts = std::iter::successors(self.buckets.keys().next(), |last| {
+            let from = BucketId { throttle: last.throttle.checked_add(1)?, hash: 0 };
+            self.buckets.range(from..).next().map(|(id, _)| id)
+        });
+        firsts.chain(self.holds.keys()).map(|id| id.throttle).chain(open).collect()
     }
 
     /// Buckets and holds.
@@ -172,37 +240,44 @@ impl History {
 
     /// Whether an event without draws would let the next start count less.
     pub(crate) fn is_behind(&self, boot: u64, now: u64, pending_since: u64) -> bool {
-        let counts = !self.buckets.is_empty() && self.at <= self.ends;
+        let counts = !self.buckets.is_empty() && self.own_at <= self.ends;
         if !self.is_same_boot(boot, now) {
             return counts || !self.open.is_empty();
         }
         let is_done = |at: u64| at < pending_since && now - at >= OPEN_US;
-        self.open.front().map_or(counts && now > self.ends, |(at, _)| is_done(*at))
+        self.open
+            .front()
+            .map_or(counts && self.own_time(boot, now) > self.ends, |(at, _)| is_done(*at))
     }
 
-    /// Whether so much time has passed since the last event that a takeover by another machine would lose much of a window.
-    pub(crate) fn is_stale(&self, now: u64) -> bool {
-        let mut keeps = self.ends_by_keep.iter().filter(|(_, ends)| self.at <= **ends);
+    /// Whether so much time has passed since the last event that a reboot or a takeover would lose much of a window.
+    pub(crate) fn is_stale(&self, now: u64, is_in_cluster: bool) -> bool {
+        let least = if is_in_cluster { OPEN_US } else { ALONE_US };
+        let mut keeps = self.ends_by_keep.iter().filter(|(_, ends)| self.own_at <= **ends);
         let shortest =
             if planted!("longest_window_counts") { keeps.next_back() } else { keeps.next() };
-        let is_old = |(keep, _): (&u64, _)| now.saturating_sub(self.at) >= OPEN_US.max(keep / 64);
+        let is_old = |(keep, _): (&u64, _)| now.saturating_sub(self.at) >= least.max(keep / 64);
         !self.buckets.is_empty() && shortest.is_some_and(is_old)
     }
 
-    /// Forgets what counts no more, if that is due.
-    pub(crate) fn tidy(&mut self, boot: u64, now: u64, stamp: &Stamp) {
+    /// Goes on forgetting what counts no more, if that is due. Says whether more is to be looked at.
+    pub(crate) fn tidy(&mut self, boot: u64, now: u64, stamp: &Stamp) -> bool {
         if now < self.tidy_at {
-            return;
+            return false;
         }
-        let known = if self.is_same_boot(boot, now) { now } else { self.at };
-        self.buckets.retain(|_, (keep, bucket)| {
+        let (known, mut left) = (self.own_time(boot, now), SLICE);
+        let has_ended = self.buckets.retain_some(&mut left, |_, (keep, bucket)| {
             bucket.expire(*keep, known);
             !bucket.is_empty()
         });
-        self.ends_by_keep.retain(|_, ends| self.at <= *ends);
+        if !has_ended {
+            return true;
+        }
+        self.ends_by_keep.retain(|_, ends| self.own_at <= *ends);
         self.holds.retain(|_, hold| hold.left_ms(stamp) > 0);
         // The pause grows with the work: a second for each 100,000 entries.
         self.tidy_at = now + 10 * (self.buckets.len() + self.holds.len()) as u64;
+        false
     }
 
     /// The buckets, with those of a throttle with many keys in its overflow buckets. Each counts as much as its busiest key.
@@ -238,7 +313,7 @@ impl History {
             |(id, (keep_us, bucket)): (&BucketId, &(u64, Bucket))| ThrottleEvent::Counted {
                 bucket: *id,
                 keep_us: *keep_us,
-                steps: bucket.steps().collect(),
+                steps: self.steps(bucket).collect(),
             };
         let (mut merged, mut holds) = (Vec::new(), Vec::from_iter(&self.holds));
         if self.is_merged {

@@ -113,8 +113,8 @@ impl World {
                 .is_some_and(|(of, _)| lender.has_declarations(node.shard, of.version))
         };
         if self.nodes.iter().all(is_in) {
-            for (counts, told_at) in self.nodes.iter_mut().filter_map(|node| node.told.take()) {
-                lender.ledger.absorb(NAME, counts, told_at);
+            for (mut counts, told_at) in self.nodes.iter_mut().filter_map(|node| node.told.take()) {
+                lender.ledger.absorb(NAME, &mut counts, told_at);
             }
             lender.end_gather(NAME);
         }

@@ -3,7 +3,8 @@
 use super::account::{Account, Member, Memory};
 use super::lessee::{Lease, Lessee};
 use super::rules::bucket_id;
-use super::{ByHash, History, handed_by, merge};
+use super::sliced::SLICE;
+use super::{ByHash, History, Restore, handed_by, merge};
 use crate::api::{
     ActiveThrottle, BucketView, Fault, QueueId, THROTTLES_MAX, Throttle, ThrottleView,
 };
@@ -28,11 +29,13 @@ pub(crate) struct Refusal {
     pub(crate) until: u64,
     /// It may well have room: the lender is being asked.
     pub(crate) is_asked: bool,
+    /// The lender is away. News tell when that ends, and `until` is only a guess.
+    pub(crate) is_cut_off: bool,
 }
 
 impl Refusal {
     pub(super) const fn new(bucket: BucketId, until: u64) -> Self {
-        Self { bucket, until, is_asked: false }
+        Self { bucket, until, is_asked: false, is_cut_off: false }
     }
 }
 
@@ -111,7 +114,9 @@ pub(crate) struct Ledger {
     pub(super) numbers: u64,
     /// How often a bucket was freed.
     freed: u64,
-    memory: Memory,
+    pub(super) memory: Memory,
+    /// The accounts that the present pass of [`Self::tidy`] has not finished.
+    untidy: Vec<u64>,
     /// At least as many as there are.
     holds: usize,
     /// How often a hold was replaced by a shorter one.
@@ -382,18 +387,43 @@ impl Ledger {
         Ok(())
     }
 
-    /// Counts what a shard has delivered and held before the start. Gives the time until which its last owner may still hand over.
-    pub(super) fn restore(&mut self, history: &History, boot: u64, now: u64, stamp: &Stamp) -> u64 {
+    /// Begins to count what a shard has delivered and held before the start. In a cluster, where other shards are served meanwhile,
+    /// [`Self::restore_more`] must finish that.
+    pub(super) fn restore(
+        &mut self,
+        history: &History,
+        boot: u64,
+        now: u64,
+        stamp: &Stamp,
+    ) -> Restore {
         let handed_by = if self.is_in_cluster { handed_by(now) } else { now };
-        let counted = history.at_start(boot, now, handed_by);
-        for (bucket, keep, steps) in counted.filter(|_| !planted!("failover_forgets_windows")) {
-            self.accounts.entry(bucket.throttle).or_default().restore(bucket.hash, keep, steps);
-        }
+        let mut restore = history.restore(boot, now, handed_by);
+        restore
+            .throttles
+            .retain(|id| !self.is_shared(*id) && !planted!("failover_forgets_windows"));
+        while self.restore_more(history, &mut restore) && !self.is_in_cluster {}
         for (bucket, left_ms) in history.holds(stamp) {
             let until = self.held_until(bucket).max(now + left_ms * 1_000);
             self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
         }
-        handed_by
+        restore
+    }
+
+    /// Counts the next buckets. Says whether more are left.
+    pub(crate) fn restore_more(&mut self, history: &History, restore: &mut Restore) -> bool {
+        let mut visited = 0;
+        while visited < SLICE / 2
+            && let Some((throttle, part)) = history.next_part(restore)
+        {
+            let account = self.accounts.entry(throttle).or_default();
+            for (hash, keep, steps) in part {
+                visited += match steps.is_empty() {
+                    true => 1,
+                    false => account.restore(hash, keep, &steps, &mut self.memory, restore.now),
+                };
+            }
+        }
+        !restore.throttles.is_empty()
     }
 
     /// A shard has another owner. If it comes back, its history is counted again.
@@ -404,23 +434,42 @@ impl Ledger {
         // Other shards of this node may need the holds of a shared throttle.
         let unused =
             |(id, of): &(&u64, &mut Account)| self.shared.contains_key(id) && of.members.is_empty();
-        self.accounts.iter_mut().filter(unused).for_each(|(_, account)| account.forget());
+        self.accounts
+            .iter_mut()
+            .filter(unused)
+            .for_each(|(_, account)| account.forget(&mut self.memory));
         for throttle in history.throttles().into_iter().filter(|id| !self.shared.contains_key(id)) {
             // The name may have passed to another shard.
             let account = self.accounts.get_mut(&throttle);
             account
                 .into_iter()
                 .filter(|of| of.last_queue.is_none_or(&is_its_queue))
-                .for_each(Account::forget);
+                .for_each(|account| account.forget(&mut self.memory));
         }
     }
 
-    /// Forgets what counts no more. Gives the bytes of the rest, or none if nothing is left.
+    /// Goes on with a pass that forgets what counts no more. Gives the bytes of the rest, or none if nothing is left.
     pub(super) fn tidy(&mut self, now: u64) -> Option<usize> {
-        self.memory.used = self.accounts.values_mut().map(|account| account.tidy(now)).sum();
+        if self.untidy.is_empty() {
+            self.untidy.extend(self.accounts.keys());
+        }
+        let mut left = SLICE;
+        while left > 0
+            && let Some(id) = self.untidy.last()
+        {
+            if self.accounts.get_mut(id).is_none_or(|of| of.tidy(now, &mut left, &mut self.memory))
+            {
+                self.untidy.pop();
+            }
+        }
         self.accounts.retain(|_, account| !account.is_unused());
         self.holds = self.accounts.values().map(|account| account.holds.len()).sum();
         (!self.accounts.is_empty()).then_some(self.memory.used)
+    }
+
+    /// The time until that is due again. Between two passes it is a second, and one more for each 16 MB.
+    pub(super) const fn tidy_pause(&self) -> u64 {
+        if self.untidy.is_empty() { 1_000_000 + self.memory.used as u64 / 16 } else { 0 }
     }
 
     /// A queue says how many of its messages wait for a throttle, and how many began to since its last report.
@@ -455,7 +504,7 @@ impl Ledger {
     }
 
     pub(crate) fn view(&self, name: &str, now: u64) -> Option<ThrottleView> {
-        self.accounts.get(&self.id(name))?.view(now)
+        self.accounts.get(&self.id(name))?.view(&self.memory, now)
     }
 
     pub(crate) fn bucket_id(&self, name: &str, key: &[String]) -> BucketId {

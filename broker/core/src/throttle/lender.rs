@@ -57,7 +57,17 @@ impl Lender {
     /// Its ledger has the counts and the declarations of all shards of the throttle.
     pub(crate) fn end_gather(&mut self, name: &str) {
         self.gathering.remove(name);
-        self.gathered.insert(self.ledger.id(name));
+        let id = self.ledger.id(name);
+        self.gathered.insert(id);
+        self.ledger.accounts.entry(id).and_modify(|account| account.is_gathering = false);
+    }
+
+    /// Drops the counts that were gathered so far.
+    pub(crate) fn restart_gather(&mut self, name: &str) {
+        let id = self.ledger.id(name);
+        if let Some(account) = self.ledger.accounts.get_mut(&id) {
+            account.forget_counts(&mut self.ledger.memory);
+        }
     }
 
     pub(crate) fn has_declarations(&self, shard: u8, least: Version) -> bool {
@@ -117,7 +127,8 @@ impl Lender {
             }
         }
         if now >= self.tidy_at {
-            self.tidy_at = now + super::tidy_pause(self.ledger.tidy(now));
+            self.ledger.tidy(now);
+            self.tidy_at = now + self.ledger.tidy_pause();
         }
     }
 

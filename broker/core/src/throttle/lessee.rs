@@ -7,6 +7,7 @@ use super::lease::{Ask, Request, Response, Version};
 use super::{ByHash, Denied, HANDOFF_US, News, Refusal, Wanted};
 use crate::api::QueueId;
 use crate::event::BucketId;
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -50,6 +51,8 @@ struct Stock {
     leases: BTreeMap<Vec<BucketId>, VecDeque<Lease>>,
     asked: BTreeMap<Vec<BucketId>, u32>,
     asked_in_all: u32,
+    /// How many keys of its last asks were full. It asks for so many more, or each full key would cost a round trip.
+    full_keys: u32,
     /// Until when the lender has refused buckets, and the latest of these times.
     closed: ByHash<u64>,
     closed_until: u64,
@@ -70,6 +73,8 @@ pub(super) struct Lessee {
     failing_since: Option<u64>,
     sent_at: u64,
     is_sending: bool,
+    /// It has refused a message because it was cut off, and owes news of the end of that.
+    has_refused: Cell<bool>,
     stocks: BTreeMap<QueueId, Stock>,
     drawn: BTreeMap<u64, Drawn>,
     asks: Vec<Ask>,
@@ -102,15 +107,32 @@ impl Lessee {
     }
 
     /// The lender does not answer, or cannot grant this throttle yet.
-    fn is_cut_off(&self, throttle: u64, now: u64) -> bool {
-        self.failing_since.is_some() || self.is_overdue(now) || self.gathering.contains(&throttle)
+    fn cut_off(&self, bucket: BucketId, now: u64) -> Option<Refusal> {
+        let is_away = self.failing_since.is_some() || self.is_overdue(now);
+        let is_cut_off = is_away || self.gathering.contains(&bucket.throttle);
+        self.has_refused.set(self.has_refused.get() || is_away);
+        is_cut_off.then_some(Refusal { is_cut_off, ..Refusal::new(bucket, now + HANDOFF_US) })
+    }
+
+    /// The same for throttles that all messages draw from, once no message has a lease.
+    pub(super) fn all_cut_off(
+        &self,
+        queue: QueueId,
+        mut throttles: impl Iterator<Item = u64>,
+        now: u64,
+    ) -> Option<Refusal> {
+        let refusal =
+            throttles.find_map(|id| self.cut_off(BucketId { throttle: id, hash: id }, now))?;
+        let mut leases =
+            self.stocks.get(&queue).into_iter().flat_map(|of| of.leases.values()).flatten();
+        (!leases.any(|lease| lease.is_fresh(now))).then_some(refusal)
     }
 
     /// Why it is of no use to ask for these buckets.
     fn closed(&self, queue: QueueId, buckets: &[BucketId], now: u64) -> Option<Refusal> {
         buckets.iter().find_map(|&bucket| {
-            if self.is_cut_off(bucket.throttle, now) {
-                return Some(Refusal::new(bucket, now + HANDOFF_US));
+            if let Some(refusal) = self.cut_off(bucket, now) {
+                return Some(refusal);
             }
             let until = *self.stocks.get(&queue)?.closed.get(&bucket.hash)?;
             (until > now).then_some(Refusal::new(bucket, until))
@@ -164,7 +186,9 @@ impl Lessee {
         let has_spares = now > stock.closed_until + IDLE_US;
         let most = (wanted.receivable.clamp(1, ASKED_MAX / 2)) << u32::from(has_spares);
         let more = wanted.messages.clamp(1, most + 1) - u32::from(lease.is_some());
-        let count = more.saturating_sub(has).min(most.saturating_sub(stock.asked_in_all));
+        let in_all = (most + stock.full_keys).min(most.max(ASKED_MAX / 2));
+        let count =
+            more.saturating_sub(has).min(most).min(in_all.saturating_sub(stock.asked_in_all));
         if is_open && count > 0 {
             *stock.asked.entry(buckets.clone()).or_default() += count;
             stock.asked_in_all += count;
@@ -300,7 +324,7 @@ impl Lessee {
         response: Option<&Response>,
         now: u64,
     ) -> (Vec<(QueueId, News)>, bool) {
-        let was_cut_off = self.failing_since.is_some() || self.is_overdue(now);
+        let was_cut_off = self.has_refused.take() || self.failing_since.is_some();
         self.is_sending = false;
         let response = response.filter(|of| of.grants.len() == request.asks.len());
         let Some(response) = response.filter(|of| self.follow(of.term)) else {
@@ -323,11 +347,16 @@ impl Lessee {
                 stock.closed_until = stock.closed_until.min(now);
             }
         }
+        for ask in &request.asks {
+            self.stocks.entry(ask.queue).and_modify(|stock| stock.full_keys = 0);
+        }
         for (ask, &(granted, refused)) in request.asks.into_iter().zip(&response.grants) {
             let freed = line(&ask.buckets).map(|line| line.hash).into_iter().collect();
             news.push((ask.queue, News { changed: false, freed }));
             let stock = self.end_ask(&ask);
             if let Some((hash, wait)) = refused {
+                let has_key = ask.buckets.iter().all(|of| of.throttle != hash);
+                stock.full_keys += u32::from(granted == 0 && has_key);
                 if stock.closed.len() >= CLOSED_MAX {
                     stock.closed.clear();
                 }

@@ -1,7 +1,7 @@
 //! Counts deliveries against the limits of throttles, for the whole broker.
 //!
 //! A *bucket* counts for one value of a throttle's key. A *token* allows one delivery in one bucket. It is *pending* from its grant
-//! until the delivery is handed over, and gets its stamp only then. Times are microseconds of boot time.
+//! until the delivery is handed over, and gets its stamp only then. Times are those of `Time::boot_us`.
 
 mod account;
 mod claims;
@@ -16,12 +16,13 @@ mod lessee;
 mod merge;
 mod rules;
 mod shared;
+mod sliced;
 #[cfg(test)]
 mod tests;
 mod window;
 
 pub(crate) use grantor::{Grantor, Tokens};
-pub(crate) use history::History;
+pub(crate) use history::{History, Restore};
 pub(crate) use lease::{Counts, Request, Response};
 pub(crate) use ledger::{Denied, Ledger, News, Refusal, Wanted};
 pub(crate) use lender::Lender;
@@ -41,11 +42,6 @@ const fn drift(us: u64) -> u64 {
 /// When deliveries that are allowed now are handed over at the latest, by any node's clock.
 pub(crate) const fn handed_by(now: u64) -> u64 {
     now + HANDOFF_US + drift(HANDOFF_US)
-}
-
-/// The time between two passes over buckets of so many bytes. Nothing is granted during one: a second, and one more for each 16 MB.
-fn tidy_pause(bytes: Option<usize>) -> u64 {
-    1_000_000 + bytes.unwrap_or(0) as u64 / 16
 }
 
 /// A map whose keys are hashes with the broker's secret, so that they need no second hashing.

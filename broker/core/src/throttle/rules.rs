@@ -233,6 +233,15 @@ impl Rules {
         unkeyed.map(|(id, _)| BucketId { throttle: *id, hash: *id })
     }
 
+    /// The throttles of which every message draws from some bucket.
+    pub(super) fn unavoidable(&self) -> impl Iterator<Item = u64> {
+        let all = self.throttles.iter().filter(|(id, of)| {
+            (of.key.is_empty() || of.when_key_missing == Missing::SharedBucket)
+                && !self.only.contains_key(id)
+        });
+        all.map(|(id, _)| *id)
+    }
+
     /// The buckets that a hold of a message's key closes.
     pub(crate) fn to_hold(&self, message: &NewMessage) -> Vec<BucketId> {
         let buckets = self.label(message).buckets;

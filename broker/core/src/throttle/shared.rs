@@ -4,12 +4,15 @@ use super::lease::{Counts, Declarations, Request, Response, Version};
 use super::ledger::{Ledger, Source, Token};
 use super::lessee::Lessee;
 use super::merge::tighten;
-use super::{Denied, HANDOFF_US, History, Refusal, Wanted};
+use super::{Denied, HANDOFF_US, History, Refusal, Rules, Wanted};
 use crate::api::{QueueId, Throttle};
 use crate::event::{BucketId, Stamp};
 use crate::logs::{SHARDS, shard};
 use std::sync::Arc;
 use tokio::sync::Notify;
+
+/// So many gathered buckets are counted in one turn. Many gathers may run side by side.
+const ABSORB_MAX: usize = 1_024;
 
 impl Ledger {
     /// From now on this node takes a throttle's tokens only from the lender.
@@ -83,6 +86,12 @@ impl Ledger {
 
     pub(crate) fn is_asking(&mut self, queue: QueueId) -> bool {
         self.lessee(queue).is_some_and(|lessee| lessee.is_asking(queue))
+    }
+
+    /// Why no message can go while the lender is away, whatever its key. So nobody needs to look at each.
+    pub(crate) fn cut_off(&self, queue: QueueId, rules: &Rules, now: u64) -> Option<Refusal> {
+        let shared = rules.unavoidable().filter(|id| self.is_shared(*id));
+        self.lessees.get(&shard(queue, SHARDS))?.all_cut_off(queue, shared, now)
     }
 
     /// The shared buckets, and the others.
@@ -212,17 +221,22 @@ impl Ledger {
         lessee.follow(term).then_some(lessee.version)
     }
 
-    /// Counts what a shard has told the lender at this time. The hashes are of the throttle `name`.
-    pub(crate) fn absorb(&mut self, name: &str, counts: Counts, told_at: u64) {
+    /// Counts some of what a shard has told the lender at this time, and says whether more is left. The hashes are of the throttle `name`.
+    pub(crate) fn absorb(&mut self, name: &str, counts: &mut Counts, told_at: u64) -> bool {
         let id = self.id(name);
-        let account = self.accounts.entry(id).or_default();
-        for (hash, keep, steps) in counts.buckets {
+        let (account, mut visited) = (self.accounts.entry(id).or_default(), 0);
+        account.is_gathering = true;
+        while visited < ABSORB_MAX
+            && let Some((hash, keep, steps)) = counts.buckets.pop()
+        {
             let stamp = |(age, count): (i64, u32)| (told_at.saturating_sub_signed(age), count);
-            account.restore(hash, keep, steps.into_iter().map(stamp).collect());
+            let steps = Vec::from_iter(steps.into_iter().map(stamp));
+            visited += account.restore(hash, keep, &steps, &mut self.memory, told_at);
         }
-        for (hash, left) in counts.holds {
+        for (hash, left) in counts.holds.drain(..) {
             let until = account.held_until(hash).max(told_at.saturating_add(left));
             account.holds.insert(hash, until);
         }
+        !counts.buckets.is_empty()
     }
 }

@@ -3,7 +3,8 @@
 use super::ledger::Ledger;
 use super::*;
 use crate::api::{Limit, Missing, QueueId, Throttle};
-use crate::event::BucketId;
+use crate::boot::{ORIGIN_US, clock_id};
+use crate::event::{BucketId, Draws, Stamp, ThrottleEvent};
 use crate::name::QueueName;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -128,7 +129,6 @@ fn t7_t17_case_g8_keys_that_are_used_once_stay_in_the_budget_and_are_forgotten()
 
 /// One delivery in ten seconds, drawn at 100 s of boot 1. Its last event is so many seconds later.
 fn history(last_event: u64) -> super::History {
-    use crate::event::{Draws, ThrottleEvent};
     let BucketId { throttle, hash } = bucket(0);
     let mut draws = vec![Draws { throttle, keep_us: 10 * SECOND, buckets: vec![hash] }];
     let mut history = super::History::default();
@@ -141,7 +141,7 @@ fn history(last_event: u64) -> super::History {
 
 /// How many milliseconds after a takeover by another machine the next delivery may go.
 fn next_after_takeover(ledger: &mut Ledger, history: &super::History) -> u64 {
-    let (now, stamp) = (500 * SECOND, crate::event::Stamp { boot: 2, boot_ms: 0, wall_ms: 0 });
+    let (now, stamp) = (500 * SECOND, Stamp { boot: 2, boot_ms: 0, wall_ms: 0 });
     ledger.restore(history, 2, now, &stamp);
     (deliver(ledger, 0, now).unwrap_err() - now) / 1_000
 }
@@ -160,23 +160,24 @@ fn g3_g4_g5_a_takeover_keeps_the_age_of_deliveries_and_allows_for_the_last_owner
     assert_eq!(next_after_takeover(&mut in_cluster(1), &history(7)), 4_010);
     // It may still be handed over for a second.
     assert_eq!(next_after_takeover(&mut in_cluster(1), &history(0)), 11_011);
-    assert!(history(7).is_stale(108 * SECOND) && !history(7).is_stale(108 * SECOND - 1));
+    assert!(
+        history(7).is_stale(108 * SECOND, true) && !history(7).is_stale(108 * SECOND - 1, true)
+    );
 }
 
 /// No other history of these tests has two windows, so the mistake can be switched on beside them.
 #[test]
 fn the_shortest_window_decides_when_a_history_is_stale() {
-    use crate::event::{Draws, ThrottleEvent};
     let mut history = history(2);
     let hour = Draws { throttle: 0, keep_us: 3_600 * SECOND, buckets: vec![0] };
     for (at_us, draws) in [(103 * SECOND, vec![hour]), (107 * SECOND, Vec::new())] {
         history.apply(&ThrottleEvent::Drawn { boot: 1, at_us, pending_since_us: at_us, draws });
     }
-    assert!(history.is_stale(108 * SECOND));
+    assert!(history.is_stale(108 * SECOND, true));
     #[cfg(all(feature = "failpoints", debug_assertions))]
     {
         fail::cfg("planted_longest_window_counts", "return").unwrap();
-        let is_noticed = !history.is_stale(108 * SECOND);
+        let is_noticed = !history.is_stale(108 * SECOND, true);
         fail::remove("planted_longest_window_counts");
         assert!(is_noticed);
     }
@@ -185,7 +186,7 @@ fn the_shortest_window_decides_when_a_history_is_stale() {
 #[test]
 fn g4_a_shard_that_returns_counts_once() {
     let (mut ledger, history) = (in_cluster(2), history(7));
-    let stamp = crate::event::Stamp { boot: 1, boot_ms: 0, wall_ms: 0 };
+    let stamp = Stamp { boot: 1, boot_ms: 0, wall_ms: 0 };
     deliver(&mut ledger, 0, 100 * SECOND).unwrap();
     ledger.forget(&history, |queue| queue == QUEUE);
     ledger.restore(&history, 1, 108 * SECOND, &stamp);
@@ -209,7 +210,6 @@ fn a_queue_hears_of_freed_buckets_when_it_asks_and_not_before() {
 
 #[test]
 fn merged_buckets_count_no_less_for_any_key_through_restarts_and_across_shards() {
-    use crate::event::{Draws, Stamp, ThrottleEvent};
     const KEYS: usize = 1_500;
     let (mut rng, mut now, mut counts) = (fastrand::Rng::with_seed(1), SECOND, [0; KEYS]);
     let mut shards = [History::default(), History::default()];
@@ -248,4 +248,95 @@ fn merged_buckets_count_no_less_for_any_key_through_restarts_and_across_shards()
             "{count} and {left}"
         );
     }
+}
+
+const STAMP: Stamp = Stamp { boot: 0, boot_ms: 0, wall_ms: 0 };
+
+fn note(history: &mut History, boot: u64, at_us: u64) {
+    history.apply(&ThrottleEvent::Drawn {
+        boot,
+        at_us,
+        pending_since_us: at_us,
+        draws: Vec::new(),
+    });
+}
+
+/// The milliseconds until the next delivery, after a start at this time.
+fn wait_after_start(history: &History, boot: u64, now: u64) -> u64 {
+    let mut ledger = in_cluster(1);
+    ledger.restore(history, boot, now, &STAMP);
+    (deliver(&mut ledger, 0, now).unwrap_err() - now) / 1_000
+}
+
+#[test]
+fn g4_deliveries_keep_their_age_through_an_upgrade_and_reboots_and_their_snapshots() {
+    let mut history = history(5);
+    assert_eq!(wait_after_start(&history, clock_id(1), ORIGIN_US + 107 * SECOND), 4_010);
+    note(&mut history, clock_id(1), ORIGIN_US + 107 * SECOND);
+    for (boot, left) in [(2, 4_010), (3, 3_010), (4, 2_010), (5, 1_010)] {
+        assert_eq!(wait_after_start(&history, clock_id(boot), ORIGIN_US), left);
+        note(&mut history, clock_id(boot), ORIGIN_US);
+        note(&mut history, clock_id(boot), ORIGIN_US + SECOND);
+        if boot % 2 == 1 {
+            std::mem::take(&mut history).snapshot().for_each(|event| history.apply(&event));
+        }
+    }
+}
+
+const MANY: usize = sliced::SLICE + 1_000;
+
+/// One delivery for each of many keys, at 100 s of boot 1.
+fn many_keys() -> History {
+    let mut history = History::default();
+    note(&mut history, 1, 100 * SECOND);
+    for bucket in (0..MANY).map(bucket) {
+        let steps = vec![(100 * SECOND, 1)];
+        history.apply(&ThrottleEvent::Counted { bucket, keep_us: 10 * SECOND, steps });
+    }
+    history
+}
+
+#[test]
+fn g18_many_counts_are_restored_and_evicted_in_slices() {
+    let (mut history, mut ledger) = (many_keys(), in_cluster(1));
+    let mut restore = ledger.restore(&history, 1, 101 * SECOND, &STAMP);
+    assert!(!restore.is_done());
+    while ledger.restore_more(&history, &mut restore) {}
+    assert!((0..MANY).all(|key| deliver(&mut ledger, key, 101 * SECOND).is_err()));
+    assert!(ledger.tidy(200 * SECOND) > Some(0) && ledger.tidy_pause() == 0);
+    assert_eq!((ledger.tidy(200 * SECOND), ledger.tidy_pause()), (Some(0), SECOND));
+    assert!(history.tidy(1, 200 * SECOND, &STAMP) && !history.is_empty());
+    assert!(!history.tidy(1, 200 * SECOND, &STAMP) && history.is_empty());
+}
+
+#[test]
+fn g18_a_gather_stays_in_its_memory_and_counts_once_if_it_begins_again() {
+    let (history, now) = (many_keys(), 101 * SECOND);
+    let mut lender = Lender::new(1, ledger(&[(2, 10_000)], 256 << 10));
+    for _ in 0..2 {
+        lender.restart_gather("t");
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let mut counts = history.counts(bucket(0).throttle, from, (now, now), &STAMP);
+            while lender.ledger.absorb("t", &mut counts, now) {}
+            next = counts.next;
+        }
+    }
+    // A shard may yet declare a longer window.
+    assert!(lender.ledger.tidy(200 * SECOND).unwrap() < 300 << 10);
+    lender.end_gather("t");
+    let mut served =
+        || (0..MANY).filter(|key| deliver(&mut lender.ledger, *key, now).is_ok()).count();
+    assert!(served() > 2_000);
+    assert_eq!(served(), 0);
+}
+
+#[test]
+fn a_token_stays_pending_when_its_shard_leaves() {
+    let mut ledger = in_cluster(1);
+    let tokens = ledger.request(QUEUE, once(bucket(0)), 0).unwrap();
+    ledger.forget(&history(7), |_| true);
+    assert!(deliver(&mut ledger, 0, 0).is_err());
+    ledger.give_back(tokens[0]);
+    assert_eq!(ledger.tidy(0), Some(0));
 }

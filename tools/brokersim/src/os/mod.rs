@@ -4,6 +4,7 @@
 #[cfg(all(target_env = "gnu", any(target_arch = "x86_64", target_arch = "aarch64")))]
 mod calls;
 mod epoll;
+mod reboot;
 mod tcp;
 mod threads;
 

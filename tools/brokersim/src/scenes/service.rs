@@ -58,9 +58,22 @@ pub(super) async fn broken_link(cluster: &Cluster, chance: &mut Rng) {
     .await;
 }
 
+const WINDOW: &str = "window:minute";
+
 /// A failover delays a throttle's deliveries by its own duration and a second or two, and does not begin the window anew.
+async fn keeps_window(cluster: &Cluster, failover: impl Future<Output = ()>) {
+    let (begun, before) = (os::when_and_where().0, take(WINDOW, 1).await.1);
+    failover.await;
+    let (after, took) = (take(WINDOW, 1).await.1, os::when_and_where().0 - begun);
+    if let Some((before, after)) = before.zip(after) {
+        // A delivery is noted as handed over a good second late, and the last note may be as old.
+        let most = before + took + Duration::from_secs(3);
+        assert!(after <= most, "a failover of {took:?} delays a throttle by {:?}", after - before);
+    }
+    cluster.healthy().await;
+}
+
 pub(super) async fn handovers(cluster: &Cluster, chance: &mut Rng) {
-    const WINDOW: &str = "window:minute";
     // A longer window in the same shard must not make the failover lose more.
     throttle("window:hour", (2, 3_600_000), 4).await;
     assert_eq!(take_all("window:hour", 1).await, 1);
@@ -85,28 +98,34 @@ pub(super) async fn handovers(cluster: &Cluster, chance: &mut Rng) {
     for _ in 0..chance.u8(2..5) {
         wait::millis(chance.u64(2_000..4_000)).await;
         let old = until("a shard has a leader", 30, owner).await;
-        let (begun, before) = (os::when_and_where().0, take(WINDOW, 1).await.1);
         let is_other = async || match owner().await?.machine == old.machine {
             true => Err("it has the same".into()),
             false => Ok(()),
         };
-        if chance.bool() {
-            drain(cluster, old, until("a drained node hands over", 30, is_other)).await;
-        } else {
-            old.stop().await;
-            old.start();
+        let failover = async {
+            if chance.bool() {
+                drain(cluster, old, until("a drained node hands over", 30, is_other)).await;
+            } else {
+                old.stop().await;
+                old.start();
+            }
+        };
+        keeps_window(cluster, failover).await;
+    }
+    if chance.bool() {
+        // The leader comes last, so its successor has been up for less time than the deliveries are old.
+        let (leader, mut nodes) =
+            (until("a shard has a leader", 30, owner).await, cluster.shuffled(chance));
+        nodes.sort_by_key(|node| node.machine == leader.machine);
+        for node in nodes {
+            let reboot = async {
+                node.stop().await;
+                say!("machine {} is rebooted", node.machine);
+                os::with(|os| os.reboot(node.machine));
+                node.start();
+            };
+            keeps_window(cluster, reboot).await;
         }
-        let (after, took) = (take(WINDOW, 1).await.1, os::when_and_where().0 - begun);
-        if let Some((before, after)) = before.zip(after) {
-            // A delivery is noted as handed over a good second late, and the last note may be as old.
-            let most = before + took + Duration::from_secs(3);
-            assert!(
-                after <= most,
-                "a failover of {took:?} delays a throttle by {:?}",
-                after - before
-            );
-        }
-        cluster.healthy().await;
     }
     is_used_up().await;
     assert_eq!(take_all("window:hour", 4).await, 1, "what is left of a throttle's limit of 2");

@@ -7,12 +7,13 @@ use crate::api::{BucketView, Fault, QueueId, Throttle, ThrottleConflict};
 use crate::broker::owners::ask;
 use crate::broker::{Broker, Inner};
 use crate::event::BucketId;
+use crate::logs::SHARDS;
 use crate::name::QueueName;
 use crate::owner::{self, Command, Select, ShardCommand};
 use crate::rpc::{Lane, Method, Packet, Responder};
 use crate::task::{Boxed, boxed};
 use crate::throttle::{Counts, Lender, Request, Response};
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use plimsoll_cluster::id::ShardId;
 use plimsoll_cluster::mirror::Lead;
 use serde::de::DeserializeOwned;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Its leader is the lender. New queues go there last.
@@ -31,6 +33,8 @@ const RETRY: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(5);
 /// How often a shard is asked while its deliveries are on their way. After that they count as late as they can be.
 const DRAIN_TRIES: usize = 5;
+/// The most parts of counts that are on their way from one shard, for all throttles together.
+const PARTS_AT_ONCE: usize = 8;
 
 /// A [`Question`] whose type tells that of its answer.
 pub(in crate::broker) trait Ask: Clone + Into<Question> {
@@ -96,6 +100,8 @@ enum Failure {
 pub(in crate::broker) struct Lending {
     lead: Lead,
     lender: Mutex<Lender>,
+    /// One for each shard, so that a silent one holds up only its own throttles.
+    parts: [Semaphore; SHARDS as usize],
 }
 
 impl Lending {
@@ -141,7 +147,8 @@ impl Cluster {
         if known.is_none() {
             let lead = self.mirrors.present_lead(ShardId(LENDER.into()))?;
             let lender = Mutex::new(inner.grantor.lender(lead.term()));
-            *known = Some(Arc::new(Lending { lead, lender }));
+            let parts = std::array::from_fn(|_| Semaphore::new(PARTS_AT_ONCE));
+            *known = Some(Arc::new(Lending { lead, lender, parts }));
         }
         known.clone()
     }
@@ -178,48 +185,59 @@ impl Cluster {
                 change(shards);
             }
         };
-        missing(&|missing| missing.clone_from(&shards));
         let missing = &missing;
         let gather = |shard: u8| async move {
-            loop {
-                match timeout(5 * PATIENCE, self.counts(inner, lending, shard, name)).await {
-                    Ok(Ok(parts)) => {
-                        missing(&|missing| _ = missing.remove(&shard));
-                        return parts;
-                    }
-                    _ if planted!("gather_skips_silent") => return Vec::new(),
-                    _ => sleep(RETRY).await,
-                }
-            }
+            let gathered = self.gather_shard(inner, lending, shard, name).await;
+            gathered.map(|()| missing(&|missing| _ = missing.remove(&shard)))
         };
-        let all = join_all(shards.iter().copied().map(gather)).await;
-        // Only now is the longest window known, before which nothing may be forgotten.
-        for (counts, told_at) in all.into_iter().flatten().filter(|_| !planted!("no_gather")) {
-            lending.lender().ledger.absorb(name, counts, told_at);
-            tokio::task::yield_now().await;
+        loop {
+            missing(&|missing| missing.clone_from(&shards));
+            match try_join_all(shards.iter().copied().map(gather)).await {
+                Ok(_) => return lending.lender().end_gather(name),
+                Err(_) => lending.lender().restart_gather(name),
+            }
         }
-        lending.lender().end_gather(name);
     }
 
-    /// All counts of one shard, each part with the time at which it came.
-    async fn counts(
+    /// Counts each part as it comes. Fails if the shard's leader changes between two: the next may have merged its buckets.
+    async fn gather_shard(
         self: &Arc<Self>,
         inner: &Inner,
         lending: &Lending,
         shard: u8,
         name: &str,
-    ) -> Result<Vec<(Counts, u64)>, Fault> {
-        let (mut parts, mut next) = (Vec::new(), Some(0));
+    ) -> Result<(), Fault> {
+        let (mut next, mut term) = (Some(0), None);
         while let Some(from) = next {
-            let question = ask::Counts(name.to_owned(), from, Some(lending.lead.term()));
-            let counts: Counts = self.ask_shard(shard, question, Instant::now() + PATIENCE).await?;
+            let _turn = lending.parts[usize::from(shard)].acquire().await;
+            let part = async {
+                let question = ask::Counts(name.to_owned(), from, Some(lending.lead.term()));
+                let counts =
+                    self.ask_shard(shard, question, Instant::now() + PATIENCE).await.ok()?;
+                let told_at = inner.time.boot_us();
+                while !lending.lender().has_declarations(shard, counts.version) {
+                    sleep(POLL).await;
+                }
+                Some((counts, told_at))
+            };
+            let Ok(Some((mut counts, told_at))) = timeout(5 * PATIENCE, part).await else {
+                if planted!("gather_skips_silent") {
+                    break;
+                }
+                sleep(RETRY).await;
+                continue;
+            };
+            if *term.get_or_insert(counts.version.0) != counts.version.0 {
+                return Err(owner::elsewhere());
+            }
+            while !planted!("no_gather")
+                && lending.lender().ledger.absorb(name, &mut counts, told_at)
+            {
+                tokio::task::yield_now().await;
+            }
             next = counts.next;
-            parts.push((counts, inner.time.boot_us()));
         }
-        while parts.iter().any(|(of, _)| !lending.lender().has_declarations(shard, of.version)) {
-            sleep(POLL).await;
-        }
-        Ok(parts)
+        Ok(())
     }
 
     /// Asks the leader of a shard once, on this node or another.

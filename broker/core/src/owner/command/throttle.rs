@@ -54,7 +54,7 @@ impl ShardCommand {
 pub(crate) enum Select {
     /// Of each throttle the bucket of the oldest waiting message, with all messages that wait for the throttle.
     Oldest,
-    /// All buckets of a throttle, without their keys. That reads no message.
+    /// The fullest buckets of a throttle, without their keys. That reads no message.
     All(String),
     /// The buckets of a throttle with these hashes.
     Hashes(String, Vec<u64>),

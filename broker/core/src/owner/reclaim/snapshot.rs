@@ -4,7 +4,7 @@ use super::{Done, Reclaimer, Sink};
 use crate::event::Entry;
 use crate::owner::shard::{Shard, Then};
 use crate::state::{self, Detail};
-use crate::task::spawn_blocking;
+use crate::task::on_other_thread;
 use plimsoll::Offset;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,17 +35,9 @@ async fn encode(state: &mut state::Shard, bytes: u64, detail: Detail, max: u64) 
         return state.snapshot_within(detail, max);
     }
     let taken = std::mem::take(state);
-    match spawn_blocking(move || (taken.snapshot_within(detail, max), taken)).await {
-        Ok((parts, taken)) => {
-            *state = taken;
-            parts
-        }
-        // The owner must not go on without its state.
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => std::future::pending().await,
-        },
-    }
+    let parts;
+    (parts, *state) = on_other_thread(move || (taken.snapshot_within(detail, max), taken)).await;
+    parts
 }
 
 /// The largest snapshot that the reserve holds now, and the largest that it could grow to hold.
@@ -304,7 +296,7 @@ mod tests {
         runtime.block_on(async {
             // The other thread is not free before the task has run.
             let (beat, heard) = std::sync::mpsc::channel();
-            spawn_blocking(move || heard.recv());
+            crate::task::spawn_blocking(move || heard.recv());
             let heartbeat = tokio::spawn(async move { beat.send(()) });
             let mut state = state::Shard::default();
             state.history.is_merged = true;

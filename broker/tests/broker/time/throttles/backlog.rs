@@ -132,3 +132,31 @@ async fn t7_a_long_backlog_that_was_passed_stays_in_its_files() {
     let is_deferred = |event: &Event| matches!(event, Event::PutOff { .. });
     assert!(!scene.events().await.iter().any(is_deferred));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receive_finds_its_message_behind_more_full_buckets_than_one_turn_passes() {
+    const KEYS: u64 = 5_000;
+    let scene = Scene::new(&[each(1)], "").await;
+    let all = || (0..KEYS).map(|key| of(&format!("{key}x"))).collect();
+    scene.publish_all(all()).await;
+    while let got = scene.take(100).await
+        && !got.is_empty()
+    {
+        scene.settle(Verb::Ack, &got).await;
+    }
+    scene.publish_all(all()).await;
+    for text in ["a", "b"] {
+        scene.publish(text).await;
+        assert_eq!(scene.all().await, text);
+        assert_eq!(scene.view().await.throttled, KEYS);
+        // After a change of the limits, each bucket is asked again.
+        let mut longer = each(1);
+        longer.limits[0].per_ms *= 2;
+        scene.declare(&[longer]).await;
+    }
+    // These run on another thread.
+    assert_eq!(scene.broker.throttle("each", 3).await.unwrap().top_buckets.unwrap().len(), 3);
+    assert_eq!(scene.broker.purge(&scene.queue, false).await.unwrap().purged, KEYS);
+    scene.publish("c").await;
+    assert_eq!(scene.all().await, "c");
+}

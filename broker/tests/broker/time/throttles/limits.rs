@@ -221,3 +221,17 @@ async fn idle_queues_report_in_turn_and_a_session_among_them_lapses_on_time() {
     scene.until(TICK, async || view().active.sessions == 0).await;
     assert_eq!(view().active.throttle, overall(2));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_window_goes_on_after_a_reboot() {
+    let mut hourly = overall(1);
+    hourly.limits[0].per_ms = 3_600_000;
+    let (mut scene, minutes) = (Scene::new(&[hourly], "1 2").await, Duration::from_mins);
+    assert_eq!([scene.all().await, scene.after(minutes(1)).await], ["1", ""]);
+    for _ in 0..2 {
+        assert_eq!([scene.after(minutes(25)).await, scene.after(TICK).await], ["", ""]);
+        scene.clock = Arc::new(StillClock::new(1_800_000_000_000));
+        scene.crash().await;
+    }
+    assert_eq!([scene.after(minutes(8)).await, scene.after(minutes(3)).await], ["", "2"]);
+}

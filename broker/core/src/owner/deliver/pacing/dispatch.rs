@@ -119,13 +119,14 @@ impl Deliveries {
             }
         }
         let survey = self.survey(shard, queue);
+        self.take_break(shard, queue);
         if survey.closed.is_none() {
             self.look(shard, queue);
         }
         if let Some(at) = survey.room_at.filter(|_| is_awaited) {
             // The usual tick would cost a short window much of its rate.
-            let soon = shard.time.elapsed() + Duration::from_millis(1);
-            shard.next_tick = shard.next_tick.min(Duration::from_micros(at).max(soon));
+            let wait = Duration::from_micros(at.saturating_sub(shard.time.boot_us()).max(1_000));
+            shard.next_tick = shard.next_tick.min(shard.time.elapsed() + wait);
         }
     }
 

@@ -6,6 +6,10 @@ use crate::event::{Draws, NO_QUEUE, ThrottleEvent};
 use crate::owner::deliver::{Deliveries, Sink};
 use crate::owner::shard::Shard;
 use crate::throttle::Tokens;
+use std::time::Duration;
+
+/// Between two slices of a pass over buckets.
+const TIDY_EVERY: Duration = Duration::from_millis(25);
 
 impl Deliveries {
     /// The time now, and that of the oldest draw that may be pending.
@@ -14,7 +18,7 @@ impl Deliveries {
         // The clock is read last: all that was dropped above was handed over by then.
         let now = shard.time.boot_us();
         let own = self.paced.pending.front().map_or(now + 1, |(at, _)| *at);
-        (now, if now < self.paced.inherited_until { 0 } else { own })
+        (now, if now < self.paced.inherited.handed_by { 0 } else { own })
     }
 
     /// The event for the tokens of deliveries, if they have any.
@@ -43,10 +47,10 @@ impl Deliveries {
     pub(super) fn tidy_buckets(&mut self, shard: &mut Shard<impl Sink>) {
         let (boot, (at_us, pending_since_us)) =
             (shard.shared.grantor.boot, self.pending_since(shard));
-        shard.shared.grantor.tidy(at_us);
+        self.paced.is_tidying = shard.shared.grantor.tidy(at_us);
         let history = &shard.state.history;
         if history.is_behind(boot, at_us, pending_since_us)
-            || (shard.store.lead().is_some() && history.is_stale(at_us))
+            || history.is_stale(at_us, shard.store.lead().is_some())
         {
             throttle_event(
                 shard,
@@ -54,6 +58,9 @@ impl Deliveries {
                 ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws: Vec::new() },
             );
         }
-        shard.state.history.tidy(boot, at_us, &shard.time.stamp());
+        self.paced.is_tidying |= shard.state.history.tidy(boot, at_us, &shard.time.stamp());
+        if self.paced.is_tidying {
+            shard.next_tick = shard.next_tick.min(shard.time.elapsed() + TIDY_EVERY);
+        }
     }
 }

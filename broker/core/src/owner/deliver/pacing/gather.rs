@@ -33,7 +33,7 @@ impl Deliveries {
         let drawn = ThrottleEvent::Drawn { boot, at_us, pending_since_us, draws: Vec::new() };
         throttle_event(shard, NO_QUEUE, drawn);
         let own = if self.paced.pending.is_empty() { at_us } else { handed_by(at_us) };
-        let times = (at_us, own.max(self.paced.inherited_until));
+        let times = (at_us, own.max(self.paced.inherited.handed_by));
         let throttle = bucket_id(&shard.layout.key, name, &[]).throttle;
         let mut counts = shard.state.history.counts(throttle, from, times, &shard.time.stamp());
         counts.version = version;

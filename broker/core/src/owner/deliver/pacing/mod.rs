@@ -21,7 +21,7 @@ use crate::event::{Event, ThrottleEvent};
 use crate::owner::shard::{KEYS_SEEN, Loaded, Shard};
 use crate::schedule::{Pick, Schedule};
 use crate::state::{Queue, QueueMut};
-use crate::throttle::{News, Rules};
+use crate::throttle::{News, Restore, Rules};
 use cache::Cache;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -45,8 +45,12 @@ pub(super) struct Paced {
     last_idle: Option<QueueId>,
     /// The times of draws whose tokens may be pending, the oldest first.
     pending: VecDeque<(u64, Weak<()>)>,
-    /// Until then the shard's last owner may hand over what it has drawn.
-    inherited_until: u64,
+    /// What the shard's last owner has drawn.
+    inherited: Restore,
+    /// Schedulers take their breaks one after the other, so that a turn does not grow with their number.
+    breaks: Arc<tokio::sync::Mutex<()>>,
+    /// A pass over buckets is under way.
+    is_tidying: bool,
     maintain_at: Duration,
     /// The number of the last scheduler.
     epoch: u64,
@@ -101,6 +105,7 @@ struct Scheduler {
     is_fetching: bool,
     /// Labels are being read.
     is_looking: bool,
+    is_on_break: bool,
     /// A receiver that could take a message got none.
     is_awaited: bool,
     used_at: Duration,
@@ -110,7 +115,9 @@ struct Scheduler {
 impl Pacing {
     /// A receiver waits for a read.
     pub(super) fn is_reading(&self) -> bool {
-        self.scheduler.as_ref().is_some_and(|of| of.is_fetching || (of.is_looking && of.is_awaited))
+        self.scheduler.as_ref().is_some_and(|of| {
+            of.is_fetching || (of.is_awaited && (of.is_looking || of.schedule.is_behind()))
+        })
     }
 
     pub(super) const fn is_scheduling(&self) -> bool {
@@ -252,6 +259,7 @@ impl Deliveries {
                 cache: Cache::default(),
                 is_fetching: false,
                 is_looking: false,
+                is_on_break: false,
                 is_awaited: false,
                 used_at: now,
                 time: shard.time.clone(),
@@ -295,6 +303,9 @@ impl Deliveries {
             shard.next_tick = shard.next_tick.min(self.paced.maintain_at);
         }
         if !is_due {
+            if self.paced.is_tidying {
+                self.tidy_buckets(shard);
+            }
             return;
         }
         for queue in self.paced.next_round() {
@@ -312,6 +323,7 @@ impl Deliveries {
             self.expire_held(shard, queue);
             self.pace(shard, queue);
             self.survey(shard, queue);
+            self.take_break(shard, queue);
             let has_sessions =
                 shard.state.queue(queue).is_some_and(|state| !state.sets().is_empty());
             if has_sessions || self.pacing(queue).is_some_and(|of| of.is_scheduling()) {

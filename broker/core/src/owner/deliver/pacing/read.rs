@@ -25,6 +25,8 @@ pub(crate) enum Read {
     Labels(u64, Vec<Looked>, Option<(Unread, ReadDone)>),
     Picks(u64, ReadDone),
     Hold(HeldNack),
+    /// Nothing was read, but other tasks have run.
+    Break(u64),
     /// The thread has panicked.
     Failed,
 }
@@ -39,6 +41,23 @@ pub(crate) struct Looked {
 }
 
 impl Deliveries {
+    /// Lets the shard's commands and other tasks run, if the scheduler has worked for long.
+    pub(super) fn take_break(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
+        let scheduler = self.pacing(queue).and_then(|of| of.scheduler.as_mut());
+        let Some(scheduler) = scheduler
+            .filter(|of| of.schedule.wants_break() && !of.is_on_break && shard.stopping.is_none())
+        else {
+            return;
+        };
+        scheduler.is_on_break = true;
+        let (epoch, breaks) = (scheduler.epoch, Arc::clone(&self.paced.breaks));
+        shard.spawn(async move {
+            let _turn = breaks.lock().await;
+            tokio::task::yield_now().await;
+            Done::Paced(queue, Box::new(Read::Break(epoch)))
+        });
+    }
+
     /// Reads the labels that the scheduler needs, while somebody receives.
     pub(super) fn look(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) -> Option<()> {
         let (now, is_allowed) =
@@ -110,7 +129,13 @@ impl Deliveries {
             Read::Picks(epoch, read) if Some(epoch) == current => {
                 self.picks_read(shard, queue, read)
             }
-            Read::Labels(..) | Read::Picks(..) => return FollowUp::Nothing,
+            Read::Break(epoch) if Some(epoch) == current => {
+                if let Some((scheduler, _)) = self.scheduler(shard, queue) {
+                    scheduler.is_on_break = false;
+                    scheduler.schedule.resume();
+                }
+            }
+            Read::Labels(..) | Read::Picks(..) | Read::Break(_) => return FollowUp::Nothing,
             Read::Hold(nack) => return self.finish_nack(shard, queue, nack),
             Read::Failed => {
                 self.drop_scheduler(shard, queue);
@@ -200,7 +225,14 @@ pub(super) fn start_read(
     read: impl FnOnce() -> Read + Send + 'static,
 ) {
     let work = shard.block(read);
-    shard.spawn(async move { Done::Paced(queue, Box::new(work.await.unwrap_or(Read::Failed))) });
+    shard.spawn(async move {
+        let read = work.await.unwrap_or(Read::Failed);
+        // Otherwise the scans of a few queues keep the runtime so busy that it seldom looks at its sockets.
+        if matches!(&read, Read::Labels(_, looks, _) if looks.iter().any(|of| !of.look.is_worth_keeping())) {
+            tokio::task::yield_now().await;
+        }
+        Done::Paced(queue, Box::new(read))
+    });
 }
 
 /// Gives up messages that cannot be read for good, and names them. One that was moved meanwhile is read again.

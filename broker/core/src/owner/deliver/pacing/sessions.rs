@@ -140,7 +140,7 @@ impl Deliveries {
     /// Tells the grantor what a start has found, before anything is delivered.
     pub(crate) fn restore_throttles(&mut self, shard: &mut Shard<impl Sink>) {
         if !shard.state.history.is_empty() {
-            self.paced.inherited_until = shard.shared.grantor.restore(&shard.state.history);
+            self.paced.inherited = shard.shared.grantor.restore(&shard.state.history);
         }
         if let Some(lead) = shard.store.lead() {
             let (history, now) =
@@ -161,6 +161,12 @@ impl Deliveries {
                 self.lapse_sessions(shard, queue, shard.time.elapsed());
             }
         }
+    }
+
+    /// Tells it the next counts. While that gives true, more are left, and nothing may be delivered.
+    pub(crate) fn restore_counts(&mut self, shard: &Shard<impl Sink>) -> bool {
+        let rest = &mut self.paced.inherited;
+        !rest.is_done() && shard.shared.grantor.ledger().restore_more(&shard.state.history, rest)
     }
 
     /// The queue is about to be deleted.

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// How a queue stands.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
-    /// A bucket that all messages draw from has no room.
+    /// A bucket that all messages draw from has no room, or all need a lender that is away.
     pub(super) closed: Option<Refusal>,
     /// Why none of the messages that were looked at can go.
     why: Option<NoMessages>,
@@ -34,8 +34,11 @@ impl Deliveries {
             (&shard.shared.grantor, shard.time.boot_us(), state.counts().ready);
         let has_throttles = !pacing.rules.throttles.is_empty();
         let mut survey = Survey { is_partial: has_throttles && ready > 0, ..Survey::default() };
+        let cut_off =
+            || pacing.is_leased.then(|| grantor.ledger().cut_off(queue, &pacing.rules, now))?;
         if ready > 0
-            && let Some(closed) = grantor.all_refused(queue, pacing.rules.common(), now)
+            && let Some(closed) =
+                grantor.all_refused(queue, pacing.rules.common(), now).or_else(cut_off)
         {
             let (why, room_at) = (Some(NoMessages::Throttled), Some(closed.until));
             survey =
@@ -45,7 +48,7 @@ impl Deliveries {
             let is_stuck = !schedule.has_next(state, now) && scheduler.picks.is_empty();
             // The index may still hold messages that have left.
             survey.throttled = schedule.index.throttled().min(ready);
-            survey.room_at = schedule.index.next_timer();
+            survey.room_at = schedule.index.next_timer(now);
             survey.is_partial &= !(is_stuck && schedule.is_whole(state));
             let why = match survey.throttled {
                 1.. => NoMessages::Throttled,
@@ -142,7 +145,9 @@ impl Deliveries {
             match (select, pacing.scheduler.as_mut().map(|of| &mut of.schedule.index)) {
                 (Select::All(name) | Select::Hashes(name, _) | Select::Key(name, _), _)
                     if *name != throttle.name => {}
-                _ if survey.closed.is_some_and(|of| of.bucket.throttle == *id) => {
+                _ if survey.closed.is_some_and(|of| of.bucket.throttle == *id)
+                    && (throttle.key.is_empty() || matches!(select, Select::Oldest)) =>
+                {
                     add(*id, &[], survey.throttled, None)
                 }
                 (_, None) => {}
@@ -174,7 +179,7 @@ impl Deliveries {
                     if let Some((hash, first)) =
                         firsts.min_by_key(|(_, of)| (Reverse(of.band), of.offset))
                     {
-                        add(hash, &[], all.iter().map(|(_, messages)| messages).sum(), Some(first));
+                        add(hash, &[], index.waiting_in_all(*id), Some(first));
                     }
                 }
             }
