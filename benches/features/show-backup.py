@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
-"""Measures a backup: its speed beside `plimsoll verify`, its memory, and confirms meanwhile.
+"""Measures a backup: its speed beside a copy, its memory, and confirms with and without a limit.
 
-Usage: benches/features/show-backup.py PROGRAM DIR [GIB]    (DIR needs three times that much space)
+Usage: benches/features/show-backup.py PROGRAM DIR [GIB [RATE...]]
+
+The defaults are 2 GiB, and 20MiB and 50MiB a second. DIR needs four times that much space.
 """
 
+import contextlib
 import http.client
 import os
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -46,14 +50,45 @@ def peak_mib(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
 
 
-def timed(*line: str) -> None:
+def timed(where: str, *line: str) -> float:
+    """With nothing of the directory in the cache, as for a backlog that is larger than memory."""
+    os.sync()
+    for path in filter(Path.is_file, Path(where).rglob("*")):
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
     begun = time.monotonic()
-    _, status, usage = os.wait4(os.spawnv(os.P_NOWAIT, line[0], line), 0)
+    _, status, usage = os.wait4(os.spawnvp(os.P_NOWAIT, line[0], line), 0)
+    took, busy = time.monotonic() - begun, usage.ru_utime + usage.ru_stime
     assert status == 0
-    print(f"{line[1:3]}: {time.monotonic() - begun:.1f} s, {usage.ru_maxrss >> 10} MiB", flush=True)
+    print(f"{Path(line[0]).name}: {took:.1f} s, busy for {busy:.1f} s, {usage.ru_maxrss >> 10} MiB", flush=True)
+    return took
 
 
-def main(program: str, where: str, gib: float) -> None:
+def speed(where: str, save: list[str]) -> float:
+    """As a share of that of a copy of the same file, which is synced too."""
+    file, copy = Path(where, "backup"), Path(where, "copy")
+    saved = timed(where, *save)
+    copied = timed(where, "dd", f"if={file}", f"of={copy}", "bs=1M", "conv=fsync", "status=none")
+    file.unlink()
+    copy.unlink()
+    return copied / saved
+
+
+def slowdown(url: str, save: list[str]) -> float:
+    """Of the 99th percentile, in the first seconds of a backup."""
+    os.sync()
+    until = time.monotonic() + 4
+    alone = p99_ms(url, lambda: time.monotonic() < until)
+    with subprocess.Popen(save, stdout=subprocess.DEVNULL) as saving:
+        until = time.monotonic() + 6
+        beside = p99_ms(url, lambda: saving.poll() is None and time.monotonic() < until)
+        assert not saving.poll()
+        saving.terminate()
+    print(f"p99: {alone:.2f} ms alone, {beside:.2f} ms beside a backup", flush=True)
+    return beside / alone
+
+
+def main(program: str, where: str, gib: float, rates: list[str]) -> None:
     data, file = f"{where}/data", f"{where}/backup"
     broker, url = start(program, data)
     try:
@@ -66,19 +101,17 @@ def main(program: str, where: str, gib: float) -> None:
             post(connection, "backlog", batch, "application/x-ndjson")
         broker.terminate()
         broker.wait()
-        timed(program, "verify", data)
         broker, url = start(program, data)
-        until = time.monotonic() + 8
-        print(f"p99 alone: {p99_ms(url, lambda: time.monotonic() < until):.2f} ms")
-        before = peak_mib(broker.pid)
-        timed(program, "backup", "save", file, "--url", url)
+        save, before = [program, "backup", "save", file, "--url", url], peak_mib(broker.pid)
+        print(f"SPEED: {statistics.median(speed(where, save) for _ in range(3)):.2f} of a copy")
         print(f"broker: {before} MiB before, {peak_mib(broker.pid)} MiB at most")
-        save = subprocess.Popen([program, "backup", "save", file, "--url", url])
-        print(f"p99 beside a backup: {p99_ms(url, lambda: save.poll() is None):.2f} ms")
+        for limit in [[], *(["--max-rate", rate] for rate in rates)]:
+            factor = statistics.median(slowdown(url, save + limit) for _ in range(3))
+            print(f"P99 with {' '.join(limit) or 'no limit'}: {factor:.1f} times as long")
     finally:
         broker.kill()
 
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(dir=sys.argv[2]) as scratch:
-        main(sys.argv[1], scratch, float(sys.argv[3]) if sys.argv[3:] else 10)
+        main(sys.argv[1], scratch, float(sys.argv[3]) if sys.argv[3:] else 2, sys.argv[4:] or ["20MiB", "50MiB"])

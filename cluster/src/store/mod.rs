@@ -7,6 +7,7 @@
 mod item;
 mod kept;
 mod load;
+pub(crate) mod salvage;
 #[cfg(test)]
 mod tests;
 mod writer;

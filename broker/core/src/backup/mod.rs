@@ -11,8 +11,9 @@ pub use record::{
 };
 pub use verify::{BadBackup, Summary, Verifier};
 
-use crate::api::PAYLOAD_CEILING;
+use crate::api::{PAYLOAD_CEILING, QueueId};
 use crate::frames;
+use crate::name::QueueName;
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use std::fmt;
@@ -31,6 +32,20 @@ pub fn put(out: &mut Vec<u8>, record: &Record, payload: &[u8]) {
     let start = out.len();
     frames::put(out, record, payload);
     out.extend(crc32fast::hash(&out[start..]).to_le_bytes());
+}
+
+/// Appends the cut of a queue, as nodes send it to each other.
+pub(crate) fn put_cut(out: &mut Vec<u8>, queue: (QueueId, &QueueName), cut: &[u8]) {
+    frames::put(out, &queue, cut);
+}
+
+/// Takes the first of those.
+pub(crate) fn take_cut(bytes: &mut bytes::Bytes) -> Option<(QueueId, QueueName, bytes::Bytes)> {
+    let (frame, rest) = frames::split(bytes)?;
+    let ((id, name), cut) =
+        (serde_json::from_slice(frame.json).ok()?, bytes.slice_ref(frame.payload));
+    *bytes = bytes.slice_ref(rest);
+    Some((id, name, cut))
 }
 
 /// A record as it stands in a file.

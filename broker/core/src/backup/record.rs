@@ -191,6 +191,22 @@ pub struct Failed {
     pub message: String,
 }
 
+impl Failed {
+    /// Format 1 has no field for it.
+    const TRY_ANEW: &str = "; a new backup may succeed";
+
+    pub(crate) fn try_anew(self) -> Self {
+        Self { message: self.message + Self::TRY_ANEW, ..self }
+    }
+
+    /// Whether its cause has probably passed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        self.message.ends_with(Self::TRY_ANEW)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct End {

@@ -1,35 +1,33 @@
-//! One node's part in a backup: the queues that it leads.
-//!
-//! All queues of all nodes are pinned before any is cut. So the file has every message that was unfinished at one moment in between.
-//! Transfers between queues wait from the first pin until after the last cut, so that no dead letter is saved twice.
+//! One node's part in a backup: what it is asked, and which backup it serves.
 
-use super::catalogue::Replication;
-use super::{Broker, in_time};
+use super::backup_file::opening;
+use super::backup_session::Session;
+use super::{Broker, Inner, in_time};
 use crate::api::{Fault, QueueId};
 use crate::audit::{Action, counted};
-use crate::backup::{self, CHUNK, Count, Deleted, End, Failed, Head, Record};
-use crate::catalogue::Catalogue;
+use crate::backup::{End, Failed};
 use crate::logs;
 use crate::name::QueueName;
-use crate::owner::{BackupStep, Command, Cut, Listed, Pin};
-use crate::task::{Boxed, boxed, lock, spawn, spawn_blocking};
+pub(crate) use crate::owner::Bookmark;
+use crate::owner::{BackupStep, Command, Listed, Pins};
+use crate::task::{Boxed, boxed, lock, spawn};
 use bytes::Bytes;
-use futures_util::future::join_all;
 use plimsoll::Level;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
+/// A backup whose heartbeats have stopped for so long gives way to another one: its node has probably died.
+const SILENT_MAX: Duration = Duration::from_secs(5);
 /// A backup that asks nothing for so long has failed.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
 /// How often a backup is checked for space that it keeps.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// So many queues are asked at once.
-const AT_ONCE: usize = 256;
+pub(super) const AT_ONCE: usize = 256;
 
 /// What the node that sends a backup asks of each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,8 +40,17 @@ pub(crate) enum Question {
     Cut(bool),
     /// All nodes have cut their queues, and the backup is still being read.
     GoOn,
+    /// The records of the node's queues. For version 0.2, which has none of the questions after `End`, also their messages.
     Read,
     End,
+    /// The heartbeat, for every node: of the queues up to this one, only these are still needed.
+    Keep(QueueId, BTreeSet<QueueId>),
+    /// From this byte on, a frame for each queue that is not empty: its number and name, and in a cluster its cut.
+    Cuts(usize),
+    /// A cut's bytes from this one on, for the queue's new leader.
+    TakeCut(usize, #[serde(skip)] Bytes),
+    /// The records after a bookmark, from the queue's leader. With `true` its cut has just been sent. It is safe to repeat.
+    ReadFrom(QueueId, QueueName, Bookmark, bool),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -52,98 +59,59 @@ pub(crate) struct Reply {
     /// Empty after the node's last queue, and again after its last message.
     #[serde(skip)]
     pub(crate) records: Bytes,
-    /// After its last message.
+    /// After its last message, and with its cuts.
     pub(crate) end: Option<End>,
+    /// It knows all questions.
+    #[serde(default)]
+    pub(crate) resumes: bool,
+    /// After these records. None if the node lacks the queue's cut.
+    #[serde(default)]
+    pub(crate) bookmark: Option<Bookmark>,
 }
 
-type Asked = (Question, oneshot::Sender<Result<Reply, Failed>>);
+/// The backup that a node serves. Dropping it frees all that it has pinned.
+#[derive(Debug)]
+struct Current {
+    id: String,
+    asked: Instant,
+    has_heartbeat: bool,
+    pins: Arc<Pins>,
+    /// After a failure it keeps nothing but the reason.
+    session: Result<Arc<tokio::sync::Mutex<Session>>, Failed>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Backups {
-    /// The id of the last one that was begun, and the way to its task.
-    current: Mutex<Option<(String, mpsc::UnboundedSender<Asked>)>>,
+    current: Mutex<Option<Current>>,
+    /// The id of the last one that has ended. A late heartbeat must not bring it back.
+    ended: Mutex<String>,
+    /// How many this node has begun.
+    begun: AtomicU64,
     /// When this node last sent a whole one, Unix milliseconds.
     completed_ms: AtomicU64,
 }
+
+/// The reason of a failure that passes within seconds, or not at all. Files have `storage` in its place.
+pub(crate) const BRIEF: &str = "brief";
+/// The same for one that does not pass.
+pub(crate) const FINAL: &str = "final";
 
 pub(crate) fn failed(why: impl ToString) -> Failed {
     Failed { reason: "storage".to_owned(), message: why.to_string() }
 }
 
-fn failed_in(queue: &QueueName, why: impl std::fmt::Display) -> Failed {
+pub(crate) fn failed_in(queue: &QueueName, why: impl std::fmt::Display) -> Failed {
     failed(format_args!("queue {:?}: {why}", queue.as_str()))
 }
 
-/// What a file has before its queues. One with a prefix has nothing of the whole broker.
-pub(super) fn opening(catalogue: &Catalogue, created_ms: u64, prefix: &str) -> Vec<u8> {
-    let admin = catalogue.admin();
-    let admin = prefix.is_empty().then(|| backup::Admin {
-        tokens: admin.tokens.values().cloned().collect(),
-        needs_tokens: admin.needs_tokens,
-        limits: admin.limits.clone(),
-        rates: admin.rates.clone(),
-    });
-    let head = Head::new(created_ms, catalogue.format().broker.to_string());
-    let (mut out, changes) = (backup::opening(head, admin), catalogue.topology().durable_changes());
-    // So many fit into one request of a restore.
-    for some in Vec::from_iter(changes.filter(|of| of.is_within(prefix))).chunks(50) {
-        backup::put(&mut out, &backup::Record::Routing(some.iter().cloned().collect()), &[]);
+pub(crate) const fn shard_of(queue: QueueId) -> u8 {
+    logs::shard(queue, logs::SHARDS)
+}
+
+impl Failed {
+    pub(crate) fn because(self, reason: &str) -> Self {
+        Self { reason: reason.to_owned(), ..self }
     }
-    out
-}
-
-/// The records of some queues, in the order of a file.
-#[derive(Debug, Default)]
-pub(super) struct Export {
-    pub(super) cuts: VecDeque<(QueueId, Cut)>,
-    pub(super) skips_damaged: bool,
-    pub(super) end: End,
-    /// How many of the queues' own records are written.
-    declared: usize,
-    has_declared: bool,
-}
-
-impl Export {
-    /// The next records. None between the queues and their messages, and at the end. Blocks.
-    pub(super) fn read(&mut self, exists: impl Fn(QueueId) -> bool) -> Result<Vec<u8>, Failed> {
-        let mut out = Vec::with_capacity(CHUNK + CHUNK / 8);
-        if !self.has_declared {
-            for (_, cut) in self.cuts.range(self.declared..).take(AT_ONCE) {
-                backup::put(&mut out, &Record::Queue(Box::new(cut.record.clone())), &[]);
-                self.declared += 1;
-            }
-            self.has_declared = out.is_empty();
-            return Ok(out);
-        }
-        while out.len() < CHUNK
-            && let Some((id, Cut { record, rest, count, damage })) = self.cuts.front_mut()
-        {
-            let (read, queue) = (rest.read(&mut out, count, damage), &record.name);
-            if !exists(*id) {
-                backup::put(&mut out, &Record::Deleted(Deleted { queue: queue.clone() }), &[]);
-            } else if let (Ok(_), Some(why), false) = (&read, &damage, self.skips_damaged) {
-                return Err(failed_in(queue, why));
-            } else if read.map_err(|why| failed_in(queue, why))? {
-                continue;
-            } else {
-                self.end.damaged.extend(damage.take().map(|why| (queue.clone(), why)));
-            }
-            self.end.counts.extend((*count != Count::default()).then(|| (queue.clone(), *count)));
-            self.cuts.pop_front();
-        }
-        Ok(out)
-    }
-}
-
-/// Dropping it frees all that it has pinned.
-struct Session {
-    broker: Broker,
-    /// Until they are cut.
-    pinned: BTreeMap<QueueId, (QueueName, Arc<Listed>, Arc<Pin>)>,
-    /// Until they are read.
-    pins: Vec<(QueueId, Weak<Pin>)>,
-    transfers: Vec<OwnedMutexGuard<()>>,
-    export: Export,
 }
 
 impl Broker {
@@ -158,36 +126,68 @@ impl Broker {
         Ok((opening(catalogue, self.inner.time.wall_ms(), prefix), queues))
     }
 
+    pub(crate) fn new_backup_id(&self) -> String {
+        let nth = self.inner.backups.begun.fetch_add(1, Ordering::Relaxed);
+        format!("{}-{}-{nth}", self.node_number().unwrap_or(0), self.inner.time.wall_ms())
+    }
+
     pub(crate) fn ask_backup<'a>(
         &'a self,
         id: &'a str,
         question: Question,
     ) -> Boxed<'a, Result<Reply, Failed>> {
         boxed(async move {
-            let (answer, answered) = oneshot::channel();
-            {
-                let mut current = lock(&self.inner.backups.current);
-                current.take_if(|(_, task)| task.is_closed());
-                match (&*current, &question) {
-                    (Some(_), Question::Begin) => return Err(failed("another backup is running")),
-                    (None, Question::Begin) => {
-                        let (task, questions) = mpsc::unbounded_channel();
-                        spawn(run(self.clone(), questions));
-                        *current = Some((id.to_owned(), task));
-                        return Ok(Reply::default());
-                    }
-                    (Some((running, task)), _) if running == id => {
-                        drop(task.send((question, answer)))
-                    }
-                    _ => drop(answer),
-                }
-            }
-            answered.await.unwrap_or_else(|_| {
-                Err(failed(format_args!(
-                    "it was not read for {IDLE_MAX:?}, or a node has restarted"
-                )))
-            })
+            let Some(session) = self.note_question(id, &question)? else {
+                return Ok(Reply { resumes: true, ..Reply::default() });
+            };
+            let reply = session.lock().await.answer(self, question).await;
+            // It may have lost its pins meanwhile.
+            self.note_question(id, &Question::GoOn).and(reply)
         })
+    }
+
+    /// Does at once what must not wait for a disk. Gives the session for any other question.
+    fn note_question(
+        &self,
+        id: &str,
+        question: &Question,
+    ) -> Result<Option<Arc<tokio::sync::Mutex<Session>>>, Failed> {
+        let (mut current, mut ended) =
+            (lock(&self.inner.backups.current), lock(&self.inner.backups.ended));
+        if matches!(question, Question::End) {
+            current.take_if(|of| of.id == id);
+            id.clone_into(&mut ended);
+            return Ok(None);
+        }
+        let begins = matches!(question, Question::Begin | Question::Keep(..)) && *ended != id;
+        current.take_if(|of| {
+            begins && of.id != id && of.has_heartbeat && of.asked.elapsed() > SILENT_MAX
+        });
+        if begins && current.is_none() {
+            let (id, asked, pins) = (id.to_owned(), Instant::now(), Arc::default());
+            *lock(&self.inner.registry.pins) = Arc::downgrade(&pins);
+            let session = Ok(Arc::new(Session::new(Arc::clone(&pins)).into()));
+            spawn(watch(Arc::downgrade(&self.inner), id.clone()));
+            *current = Some(Current { id, asked, has_heartbeat: false, pins, session });
+        }
+        let Some(current) = current.as_mut().filter(|of| of.id == id) else {
+            return Err(match begins {
+                true => failed("another backup is running").because(BRIEF),
+                false => failed(format_args!(
+                    "it was not read for {IDLE_MAX:?}, or a node has restarted"
+                )),
+            });
+        };
+        current.asked = Instant::now();
+        let session = current.session.clone()?;
+        if let Question::Keep(last, needed) = question {
+            current.has_heartbeat = true;
+            let mut pins = lock(&current.pins);
+            pins.retain(|id, _| id > last || needed.contains(id));
+            let kept = needed.iter().filter(|_| !planted!("successor_frees_pinned"));
+            kept.for_each(|id| _ = pins.entry(*id).or_default());
+        }
+        Ok((!begins).then_some(session))
     }
 
     /// This node has sent the last record of a backup.
@@ -201,149 +201,24 @@ impl Broker {
     }
 }
 
-/// Answers the questions of one backup. After a failure it keeps nothing but the reason.
-async fn run(broker: Broker, mut questions: mpsc::UnboundedReceiver<Asked>) {
-    let (pinned, pins, transfers, export) = Default::default();
-    let mut session = Ok(Session { broker, pinned, pins, transfers, export });
-    let (mut asked, mut check) = (Instant::now(), Instant::now());
-    while asked.elapsed() < IDLE_MAX {
-        let next = tokio::select! {
-            biased;
-            () = sleep_until(check) => {
-                check = Instant::now() + CHECK_EVERY;
-                session = session.and_then(|session| session.check_space().map(|()| session));
-                continue;
-            }
-            next = questions.recv() => next,
-        };
-        let Some((question, answer)) = next else { return };
-        if matches!(question, Question::End) {
-            drop((session, questions));
-            return drop(answer.send(Ok(Reply::default())));
-        }
-        let reply = match &mut session {
-            Ok(session) => session.answer(question).await,
-            Err(failed) => Err(failed.clone()),
-        };
-        if let Err(failed) = &reply {
-            session = Err(failed.clone());
-        }
-        let _ = answer.send(reply);
-        asked = Instant::now();
-    }
-}
-
-impl Session {
-    /// A backup must not keep a full disk from getting its space back.
-    fn check_space(&self) -> Result<(), Failed> {
-        let mut disks = self.broker.nodes().iter().flat_map(|node| node.pressure().disks);
-        let is_short = disks.any(|disk| disk.level > Level::Ok);
-        let keeps_space = |(id, pin): &(QueueId, Weak<Pin>)| {
-            let shard = logs::shard(*id, logs::SHARDS);
-            pin.upgrade().is_some_and(|pin| pin.keeps_space.load(Ordering::Relaxed))
-                && (is_short || self.broker.cluster().is_some_and(|of| of.is_short(shard)))
-        };
-        if !self.pins.iter().any(keeps_space) {
-            return Ok(());
-        }
-        let message = "a disk is short of space, and the backup kept finished messages on it; pause the queues, or try later";
-        Err(Failed { reason: "disk".to_owned(), message: message.to_owned() })
-    }
-
-    async fn answer(&mut self, question: Question) -> Result<Reply, Failed> {
-        let mut reply = Reply::default();
-        match question {
-            Question::Pin(prefix) => reply.pinned = self.pin(&prefix).await?,
-            Question::Cut(skips_damaged) => self.cut(skips_damaged).await?,
-            Question::GoOn => self.transfers.clear(),
-            Question::Read => {
-                let mut export = std::mem::take(&mut self.export);
-                let (registry, had_declared) =
-                    (Arc::clone(&self.broker.inner.registry), export.has_declared);
-                let read = move || (export.read(|id| registry.by_id(id).is_some()), export);
-                let (records, export) = spawn_blocking(read).await.map_err(failed)?;
-                (reply.records, self.export) = (records?.into(), export);
-                if had_declared && reply.records.is_empty() {
-                    reply.end = Some(std::mem::take(&mut self.export.end));
-                }
-            }
-            Question::Begin | Question::End => {}
-        }
-        Ok(reply)
-    }
-
-    /// None if the queue was deleted.
-    fn unless_deleted<T>(
-        &self,
-        (name, listed): (&QueueName, &Listed),
-        result: Result<T, Fault>,
-    ) -> Result<Option<T>, Failed> {
-        match self.broker.inner.registry.by_id(listed.id) {
-            Some(_) => result.map(Some).map_err(|why| failed_in(name, why)),
-            None => Ok(None),
+/// Ends a backup that is not read, or that keeps a full disk from getting its space back.
+async fn watch(inner: Weak<Inner>, id: String) {
+    loop {
+        sleep(CHECK_EVERY).await;
+        let Some(broker) = inner.upgrade().map(|inner| Broker { inner }) else { return };
+        let mut disks = broker.nodes().iter().flat_map(|node| node.pressure().disks);
+        let is_full = disks.any(|disk| disk.level > Level::Ok);
+        let is_short = |id| is_full || broker.cluster().is_some_and(|of| of.is_short(shard_of(id)));
+        let mut current = lock(&broker.inner.backups.current);
+        current.take_if(|of| of.asked.elapsed() >= IDLE_MAX);
+        let Some(current) = current.as_mut().filter(|of| of.id == id) else { return };
+        let mut pins = lock(&current.pins);
+        if pins.iter().any(|(id, pin)| pin.keeps_space.load(Ordering::Relaxed) && is_short(*id)) {
+            let why = "a disk is short of space, and the backup kept finished messages on it; pause the queues, or try later";
+            current.session = Err(failed(why).because("disk"));
+            pins.clear();
         }
     }
-
-    async fn pin(&mut self, prefix: &str) -> Result<Vec<QueueId>, Failed> {
-        let (broker, mut new) = (self.broker.clone(), Vec::new());
-        let (inner, cluster) = (&broker.inner, broker.cluster());
-        broker.catch_up().await.map_err(failed)?;
-        let mut queues = inner.registry.all();
-        queues.retain(|(name, listed)| {
-            name.as_str().starts_with(prefix)
-                && !self.pinned.contains_key(&listed.id)
-                && cluster.is_none_or(|of| of.serves(logs::shard(listed.id, logs::SHARDS)))
-        });
-        for some in queues.chunks(AT_ONCE) {
-            let pins = join_all(some.iter().map(|(_, listed)| pin(&broker, listed))).await;
-            for ((name, listed), pin) in some.iter().zip(pins) {
-                let Some((pin, transfers)) = self.unless_deleted((name, listed), pin)? else {
-                    continue;
-                };
-                self.transfers.push(transfers);
-                self.pins.push((listed.id, Arc::downgrade(&pin)));
-                self.pinned.insert(listed.id, (name.clone(), Arc::clone(listed), pin));
-                new.push(listed.id);
-            }
-        }
-        Ok(new)
-    }
-
-    async fn cut(&mut self, skips_damaged: bool) -> Result<(), Failed> {
-        let (broker, mut shards) = (self.broker.clone(), BTreeSet::new());
-        broker.catch_up().await.map_err(failed)?;
-        let mut pinned = Vec::from_iter(std::mem::take(&mut self.pinned).into_values());
-        pinned.sort_by(|one, other| one.0.cmp(&other.0));
-        for some in pinned.chunks(AT_ONCE) {
-            let cuts = some.iter().map(|(_, listed, pin)| {
-                step(&broker, listed, |answer| BackupStep::Cut(Arc::clone(pin), answer))
-            });
-            for ((name, listed, _), cut) in some.iter().zip(join_all(cuts).await) {
-                let Some(cut) = self.unless_deleted((name, listed), cut)? else { continue };
-                if let Some(why) = cut.damage.as_ref().filter(|_| !skips_damaged) {
-                    return Err(failed_in(name, why));
-                }
-                shards.insert(logs::shard(listed.id, logs::SHARDS));
-                self.export.cuts.push_back((listed.id, cut));
-            }
-        }
-        self.export.skips_damaged = skips_damaged;
-        // A leader that is cut off lacks what its successor has confirmed.
-        for (cluster, shard) in shards.into_iter().filter_map(|of| Some((broker.cluster()?, of))) {
-            in_time(broker.inner.answer_max, cluster.check_owned(shard)).await.map_err(failed)?;
-        }
-        Ok(())
-    }
-}
-
-async fn pin(
-    broker: &Broker,
-    queue: &Arc<Listed>,
-) -> Result<(Arc<Pin>, OwnedMutexGuard<()>), Fault> {
-    let inner = &broker.inner;
-    let mover = inner.transfers.mover(Arc::clone(queue));
-    let transfers = in_time(inner.answer_max, mover.hold()).await?;
-    Ok((step(broker, queue, BackupStep::Pin).await?, transfers))
 }
 
 pub(super) async fn step<T>(

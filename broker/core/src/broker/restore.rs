@@ -1,6 +1,6 @@
 //! Restores a backup. Its queues have the setting `restoring`, and are not served, until all of it is stored and verified.
 
-use super::catalogue::{Declarer, again};
+use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
 use crate::api::{Fault, QueueConfig, Restoring};
 use crate::audit::{Action, counted};
@@ -10,11 +10,16 @@ use crate::logs::SHARDS;
 use crate::name::QueueName;
 use crate::outcome::Entry;
 use crate::owner::{BackupStep, Batch};
+use crate::reserve::Class;
 use crate::task::{Boxed, boxed};
 use crate::tree::CollectTree;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+/// So many bytes of records, and one more record, fit an entry of the meta group.
+const ENTRY_BYTES: usize = plimsoll_cluster::meta::RECORDS_MAX - (2 << 20);
 
 /// Some records of one queue, as they stand in the file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -221,6 +226,13 @@ impl Broker {
         boxed(async move {
             let broker = self.clone();
             detached(async move {
+                let admin = admin.map(|backup::Admin { tokens, needs_tokens, limits, rates }| {
+                    let tokens = tokens.into_iter().map(|of| (of.sha256, of)).collect_tree();
+                    Admin { tokens, needs_tokens, limits, rates }
+                });
+                if broker.cluster().is_some() {
+                    return again(|| broker.finish_at_once(&backup, admin.as_ref())).await;
+                }
                 let keeper = broker.inner.catalogue.current().await?;
                 let queues =
                     keeper.catalogue.entries().filter(|queue| restoring(queue, &backup).is_some());
@@ -246,19 +258,57 @@ impl Broker {
                         .declare_restored(&queue.name, settings, (Some(queue.revision), None))
                         .await?;
                 }
-                let said = format!("{} of {backup}", counted(queues.len() as u64, "queue"));
-                broker.inner.audit.note(Action::Restore, None, &said);
+                broker.note_restore(queues.len(), &backup);
                 Ok(has_admin)
             })
             .await
         })
     }
 
+    /// In a cluster all of it is one entry. The first token ends the caller's login, so nobody could go on after a failover halfway.
+    async fn finish_at_once(&self, backup: &str, admin: Option<&Admin>) -> Result<bool, Unchanged> {
+        let (store, now) = (&self.inner.catalogue, self.inner.time.wall_ms());
+        let mut keeper = store.current().await?;
+        let (catalogue, mut records) = (&keeper.catalogue, Vec::new());
+        for queue in catalogue.entries().filter(|queue| restoring(queue, backup).is_some()) {
+            let (settings, revision) = (queue.config().with_restoring(None), Some(queue.revision));
+            records.extend(
+                catalogue.plan_declare_in(|_| true, &queue.name, &settings, revision, now)?.1,
+            );
+        }
+        let (own, queues) = (catalogue.admin(), records.len());
+        let taken = admin
+            .filter(|saved| queues == catalogue.len() && own.changes().all(|of| saved.has(&of)));
+        let has_admin = taken.is_some() || admin == Some(own);
+        let changes = taken.into_iter().flat_map(Admin::changes).filter(|change| !own.has(change));
+        records.extend(changes.map(catalogue::Record::Admin));
+        let bytes = Vec::from_iter(records.iter().map(catalogue::Record::encode));
+        let Some(first) = records.first() else { return Ok(has_admin) };
+        keeper.admit(Class::of_record(first), bytes.iter().map(Vec::len).sum())?;
+        // If they do not fit into one, the tokens are in the last.
+        let (mut entries, mut len) = (BTreeMap::<_, VecDeque<_>>::new(), 0);
+        for record in bytes.into_iter().rev() {
+            len += 8 + record.len();
+            entries.entry(len / ENTRY_BYTES).or_default().push_front(record);
+        }
+        while let (Some((_, entry)), Some(agreed)) = (entries.pop_last(), &mut keeper.agreed) {
+            let next = agreed.next;
+            agreed.append(entry.into(), false).await?;
+            // This node follows them as any other does.
+            agreed.next = next;
+            store.catch_up(&mut keeper).await?;
+        }
+        self.note_restore(queues, backup);
+        Ok(has_admin)
+    }
+
+    fn note_restore(&self, queues: usize, backup: &str) {
+        let said = format!("{} of {backup}", counted(queues as u64, "queue"));
+        self.inner.audit.note(Action::Restore, None, &said);
+    }
+
     /// Only a broker that has nothing of its own takes them. Says whether it has them now.
-    async fn restore_admin(&self, saved: backup::Admin, is_alone: bool) -> Result<bool, Fault> {
-        let backup::Admin { tokens, needs_tokens, limits, rates } = saved;
-        let tokens = tokens.into_iter().map(|token| (token.sha256, token)).collect_tree();
-        let saved = Admin { tokens, needs_tokens, limits, rates };
+    async fn restore_admin(&self, saved: Admin, is_alone: bool) -> Result<bool, Fault> {
         let inner = &self.inner;
         again(|| async {
             let mut keeper = inner.catalogue.current().await?;

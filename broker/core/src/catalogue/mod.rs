@@ -11,6 +11,7 @@ mod admin;
 mod load;
 mod plan;
 mod record;
+mod salvage;
 #[cfg(test)]
 mod tests;
 

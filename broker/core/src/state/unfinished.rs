@@ -1,6 +1,6 @@
 //! A queue's state as a backup has it, and the events that give it to restored messages.
 
-use super::offsets::Offsets;
+use super::offsets::{Bits, Offsets};
 use super::tracked::{State, Tracked};
 use super::{Queue, Shard};
 use crate::api::{Band, LEASE_MAX, QueueId, RETRY_DELAY_MAX, Seq};
@@ -8,6 +8,7 @@ use crate::backup::{Dead, Progress};
 use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp, unpack_delay};
 use crate::tree::CollectTree;
 use plimsoll::Offset;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
 /// A copy that tells which messages were unfinished. A backlog takes no memory in it.
@@ -42,6 +43,42 @@ impl Unfinished {
     pub(crate) fn is_finished(&self, place: Place) -> bool {
         self.taken.get(&place.band).is_some_and(|taken| taken.contains(place.offset))
             && !self.known.contains_key(&place)
+    }
+}
+
+/// A [`Known`] with its place, between nodes. There may be millions, so its fields have no names.
+type Row<P> = (Band, u64, Seq, u32, Option<u64>, bool, bool, P);
+type Sent = (Vec<(Band, u64)>, Vec<(Band, u64, Bits)>, Vec<Row<Progress>>);
+
+impl Serialize for Unfinished {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let cursors = self.cursors.iter().map(|(band, at)| (band, at.0));
+        let taken = self
+            .taken
+            .iter()
+            .flat_map(|(band, of)| of.blocks().map(move |(block, bits)| (band, block, bits)));
+        let known = self.known.iter().map(|(at, of)| -> Row<_> {
+            let Known { seq, bytes, relocated, is_redriven, is_ready, ref progress } = *of;
+            let relocated = relocated.map(|at| at.0);
+            (at.band, at.offset.0, seq, bytes, relocated, is_redriven, is_ready, progress)
+        });
+        (Vec::from_iter(cursors), Vec::from_iter(taken), Vec::from_iter(known)).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Unfinished {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let ((cursors, taken, known), mut all) = (Sent::deserialize(from)?, Self::default());
+        all.cursors.extend(cursors.into_iter().map(|(band, at)| (band, Offset(at))));
+        for (band, block, bits) in taken {
+            all.taken.entry(band).or_default().put(block, bits);
+        }
+        for (band, at, seq, bytes, relocated, is_redriven, is_ready, progress) in known {
+            let (place, relocated) = (Place { band, offset: Offset(at) }, relocated.map(Offset));
+            all.known
+                .insert(place, Known { seq, bytes, relocated, is_redriven, is_ready, progress });
+        }
+        Ok(all)
     }
 }
 

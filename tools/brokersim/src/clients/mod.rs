@@ -65,7 +65,7 @@ impl Feature {
             Self::Load => Box::pin(
                 queues::Queues::busy(plan.keeps_keys(), cluster.is_skewed, chance).await.finish(),
             ),
-            Self::Backups => Box::pin(backups::start(chance.fork()).await),
+            Self::Backups => Box::pin(backups::start(cluster.clone(), chance.fork()).await),
         }
     }
 }

@@ -1,5 +1,8 @@
 //! `plimsoll backup`, between single brokers and clusters.
 
+mod failures;
+mod salvage;
+
 use crate::cluster::nodes::{Nodes, ask, ask_once};
 use crate::support::served::Running;
 use crate::support::{Dir, Run, feed, remember, run};
@@ -12,14 +15,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use testkit::until_long as until;
 
 const HOUR: u64 = 3_600_000;
+/// That of the [`recorded`] backup.
+const TOKEN: &str = "plim_EKEe-Vj-dph0JV9Nri0FFSwWaR2QxuUlE7CuziCXxAU";
+
+fn recorded() -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/backups/format-1.backup")
+}
 
 fn backup(words: &str, url: &str, file: &Path) -> Run {
     run(&format!("backup {words} --url {url}"), file)
 }
 
-/// A cluster may be moving its leaders, which fails a backup.
 fn save(url: &str, file: &Path) -> Vec<Value> {
-    until("a backup", || backup("save {}", url, file).code == 0);
+    backup("save {}", url, file).exits(0);
     contents(file)
 }
 
@@ -29,7 +37,10 @@ fn contents(file: &Path) -> Vec<Value> {
     verifier.push(&std::fs::read(file).unwrap());
     while let Some(frame) = verifier.next_frame().unwrap() {
         let mut value = json!(frame.record);
-        value["payload"] = json!(String::from_utf8_lossy(frame.payload));
+        value["payload"] = match frame.payload.len() {
+            ..1_000 => json!(String::from_utf8_lossy(frame.payload)),
+            _ => json!(crc32fast::hash(frame.payload)),
+        };
         match frame.record.unwrap() {
             Record::Head(_) | Record::End(_) => continue,
             Record::Queue(_) => value["queue"]["next_id"] = Value::Null,
@@ -37,7 +48,7 @@ fn contents(file: &Path) -> Vec<Value> {
         }
         all.push(value);
     }
-    all.sort_by_key(Value::to_string);
+    all.sort_by_cached_key(Value::to_string);
     all
 }
 
@@ -292,13 +303,10 @@ fn the_last_node_of_three_gives_back_all_that_it_had() {
 /// Later versions must restore this file. Its messages are those of [`furnish`] without the large ones, and it has a token.
 #[test]
 fn the_first_recorded_backup_is_restored() {
-    const TOKEN: &str = "plim_EKEe-Vj-dph0JV9Nri0FFSwWaR2QxuUlE7CuziCXxAU";
     let dir = Dir::new();
-    let recorded =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/backups/format-1.backup");
     let broker = Running::over(&dir.data());
     let restored =
-        backup("restore {} --resume --shift-times --json", broker.url(), &recorded).exits(0);
+        backup("restore {} --resume --shift-times --json", broker.url(), &recorded()).exits(0);
     assert_eq!(
         restored.json(),
         json!({ "queues": 4, "messages": 10, "expired": 0, "admin": true })

@@ -1,10 +1,11 @@
 //! Backups: a queue is saved while it works, and restored before it does.
 
 mod restore;
+mod salvage;
 mod save;
 
 pub(super) use restore::{Done, stored};
-pub(crate) use save::{lost, salvage};
+pub(crate) use salvage::{lost, mend_events, pad_logs, salvage};
 
 use super::command::BackupStep;
 use super::deliver::{self, Deliveries};
@@ -23,11 +24,12 @@ pub(super) fn step(
     step: BackupStep,
 ) {
     match step {
-        BackupStep::Pin(answer) => {
-            let pin = save::pin(shard, queue);
-            shard.answer_when_durable(answer, pin);
+        BackupStep::Pin(pin, answer) => {
+            let cut = save::pin(shard, queue, &pin);
+            shard.answer_when_durable(answer, cut);
         }
-        BackupStep::Cut(pin, answer) => drop(answer.send(save::cut(shard, queue, pin))),
+        BackupStep::Cut(cut, answer) => drop(answer.send(save::cut(shard, queue, *cut))),
+        BackupStep::Open(answer) => drop(answer.send(save::open(shard, queue))),
         BackupStep::Restore(name, batch, answer) => {
             restore::store(shard, deliveries, queue, &name, *batch, answer)
         }

@@ -2,35 +2,27 @@
 
 use super::Sink;
 use crate::api::{Band, DeadReason, Fault, QueueId, Seq, StoredMessage};
-use crate::backup::{self, CHUNK, Count, Message, Record};
-use crate::catalogue::QueueEntry;
+use crate::backup::{self, CHUNK, Message, Record};
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
 use crate::message::{self, BadMessage};
-use crate::name::QueueName;
 use crate::outcome::Entry;
-use crate::owner::command::{Cut, Ends, Pin, Records, elsewhere, stopping};
-use crate::owner::load::LoadedShard;
+use crate::owner::command::{Bookmark, Cut, Pin, Records, Saved, elsewhere, stopping};
 use crate::owner::shard::{Runtime, Shard, Sources, Wanted, read_places};
 use crate::state::{self, Known, Queue};
-use crate::timetable::Schedule;
 use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::{ReadError, Stopped};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-fn new_pin(
+/// Its bands have no ends yet.
+pub(super) fn begin_cut(
     (shard, state): (&state::Shard, &Queue),
     runtime: &Runtime,
     mut results: Vec<Entry>,
     now: Stamp,
-) -> Arc<Pin> {
+) -> Cut {
     results.retain(|of| of.place.is_none_or(|place| state.is_finished(place)));
-    let floor = |number: usize| {
-        let band = u8::try_from(number).ok().and_then(Band::stored);
-        band.map_or(0, |band| state.floor(band).0).into()
-    };
     let held_ms = state.held_ms(|| now);
     let record = backup::Queue {
         name: runtime.meta.name.clone(),
@@ -40,38 +32,42 @@ fn new_pin(
         next_id: 0,
         bytes: state.bytes(),
     };
-    Arc::new(Pin {
+    Cut {
         unfinished: shard.unfinished(state),
         at_ms: now.wall_ms,
-        results,
+        schedules: Vec::new(),
+        bands: Band::all().map(|band| (band, state.floor(band).0..u64::MAX)).collect(),
+        side_floor: state.kept_relocated().next().map_or(u64::MAX, |first| first.at.0),
+        results: results.into_iter().map(|of| (of.saved(&record.name), of.result)).collect(),
         record,
-        floors: std::array::from_fn(floor),
-        side_floor: state.kept_relocated().next().map_or(Offset(u64::MAX), |first| first.at),
-        keeps_space: false.into(),
-    })
+        damage: None,
+    }
 }
 
-fn new_cut(
-    pin: Arc<Pin>,
-    (state, runtime): (&state::Shard, &Runtime),
-    next: Seq,
-    side: &Log,
-    store: &Store,
-) -> Cut {
+pub(super) fn end_cut(mut cut: Cut, (state, runtime): (&state::Shard, &Runtime), next: Seq) -> Cut {
     let is_served = runtime.newer.is_none() && !runtime.is_restoring();
-    let damage = (!is_served || runtime.lacks_a_log())
+    cut.damage = (!is_served || runtime.lacks_a_log())
         .then(|| runtime.trouble().unwrap_or_else(|| "a log of the queue is not open".to_owned()));
-    let logs = runtime.open_logs().into_iter().filter(|_| is_served);
-    let ends = logs.map(|(band, log)| (band, log.durable())).collect();
-    let (sources, store) = (Sources::new(runtime, side), store.clone());
-    let record = backup::Queue { next_id: next.0, ..pin.record.clone() };
-    let schedules = state.timetable(runtime.meta.id).map(|of| of.schedules.clone());
-    let (schedules, position) = (schedules.unwrap_or_default(), Offset(0));
-    let rest = Reading { pin, sources, store, schedules, ends, position, results: 0 };
-    Cut { record, rest: Box::new(rest), count: Count::default(), damage }
+    let floors = std::mem::take(&mut cut.bands);
+    for (band, log) in runtime.open_logs().into_iter().rev().filter(|_| is_served) {
+        let floor = floors.iter().find(|(of, _)| *of == band).map_or(0, |(_, of)| of.start);
+        cut.bands.push((band, floor.max(log.head().0)..log.durable().0));
+    }
+    for (name, schedule) in
+        state.timetable(runtime.meta.id).into_iter().flat_map(|of| &of.schedules)
+    {
+        let (queue, name, schedule) = (cut.record.name.clone(), name.clone(), (**schedule).clone());
+        cut.schedules.push(Record::Schedule(Box::new(backup::Scheduled { queue, name, schedule })));
+    }
+    cut.record.next_id = next.0;
+    cut
 }
 
-pub(super) fn pin(shard: &mut Shard<impl Sink>, queue: QueueId) -> Result<Arc<Pin>, Fault> {
+pub(super) fn pin(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    pin: &Arc<Pin>,
+) -> Result<Box<Cut>, Fault> {
     let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get_mut(&queue))
     else {
         return Err(shard.no_queue(queue));
@@ -81,88 +77,74 @@ pub(super) fn pin(shard: &mut Shard<impl Sink>, queue: QueueId) -> Result<Arc<Pi
     }
     let mut results = shard.shared.outcomes.all_kept(queue)?;
     results.extend(shard.shared.traces.all_kept(queue)?);
-    let pin = new_pin((&shard.state, state), runtime, results, shard.time.stamp());
-    runtime.pin = Arc::downgrade(&pin);
-    Ok(pin)
+    let cut = begin_cut((&shard.state, state), runtime, results, shard.time.stamp());
+    pin.advance(&cut, &Bookmark::default());
+    runtime.pin = Arc::downgrade(pin);
+    Ok(Box::new(cut))
 }
 
-pub(super) fn cut(shard: &Shard<impl Sink>, queue: QueueId, pin: Arc<Pin>) -> Result<Cut, Fault> {
+pub(super) fn cut(shard: &Shard<impl Sink>, queue: QueueId, cut: Cut) -> Result<Saved, Fault> {
     let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
     // Another node may have led the shard in between.
-    if runtime.pin.as_ptr() != Arc::as_ptr(&pin) {
+    if runtime.pin.strong_count() == 0 {
         return Err(elsewhere());
     }
-    Ok(new_cut(pin, (&shard.state, runtime), shard.next_seq(queue), &shard.side_log, &shard.store))
+    let cut = end_cut(cut, (&shard.state, runtime), shard.next_seq(queue));
+    Ok(Saved { cut: Arc::new(cut), logs: Some(open(shard, queue)?) })
 }
 
-/// All queues of a shard that has no owner.
-pub(crate) fn salvage(loaded: LoadedShard, results: &[Entry], now: Stamp) -> Vec<(QueueId, Cut)> {
-    let (contents, store) = loaded.into_contents();
-    let cut = |(id, runtime): (&QueueId, &Runtime)| {
-        let results = results.iter().filter(|of| of.outcome.queue == *id).cloned().collect();
-        let pin = new_pin((&contents.state, contents.state.queue(*id)?), runtime, results, now);
-        Some((
-            *id,
-            new_cut(
-                pin,
-                (&contents.state, runtime),
-                *contents.next_seq.get(id)?,
-                &contents.side_log,
-                &store,
-            ),
-        ))
-    };
-    let mut cuts: Vec<_> = contents.queues.iter().filter_map(cut).collect();
-    cuts.sort_unstable_by_key(|(id, _)| *id);
-    cuts
+pub(super) fn open(shard: &Shard<impl Sink>, queue: QueueId) -> Result<Arc<dyn Records>, Fault> {
+    let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
+    Ok(logs(runtime, &shard.side_log, &shard.store))
+}
+
+pub(super) fn logs(runtime: &Runtime, side: &Log, store: &Store) -> Arc<dyn Records> {
+    Arc::new(Logs {
+        sources: Sources::new(runtime, side),
+        side: side.clone(),
+        store: store.clone(),
+    })
 }
 
 #[derive(Debug)]
-struct Reading {
-    pin: Arc<Pin>,
+struct Logs {
     sources: Sources,
+    side: Log,
     store: Store,
-    /// Those that are left.
-    schedules: BTreeMap<QueueName, Box<Schedule>>,
-    /// The bands that are left. The last one is being read.
-    ends: Ends,
-    position: Offset,
-    /// How many results are written.
-    results: usize,
 }
 
-/// Where records go.
+/// Where the records of a cut go.
 struct Output<'a> {
+    cut: &'a Cut,
     bytes: &'a mut Vec<u8>,
-    count: &'a mut Count,
-    damage: &'a mut Option<String>,
+    at: &'a mut Bookmark,
 }
 
 impl Output<'_> {
-    fn put(&mut self, pin: &Pin, place: Place, mut stored: StoredMessage, payload: &[u8]) {
-        let known = pin.unfinished.known.get(&place);
+    fn put(&mut self, place: Place, mut stored: StoredMessage, payload: &[u8]) {
+        let known = self.cut.unfinished.known.get(&place);
         stored.content.ttl_ms.take_if(|_| known.is_some_and(|of| of.is_redriven));
         // One that was run before its time must not wait again.
         if known.is_some_and(|of| of.is_ready && of.progress.attempts == 0) {
-            let waited_ms = pin.at_ms.saturating_sub(stored.published_ms).max(1);
+            let waited_ms = self.cut.at_ms.saturating_sub(stored.published_ms).max(1);
             stored.content.delay_ms = stored.content.delay_ms.min(waited_ms);
         }
         let state = known.map(|of| of.progress.clone()).unwrap_or_default();
-        let message = Message::new(pin.record.name.clone(), stored, state);
+        let message = Message::new(self.cut.record.name.clone(), stored, state);
         backup::put(self.bytes, &Record::Message(Box::new(message)), payload);
-        self.count.messages += 1;
+        self.at.count.messages += 1;
     }
 
     fn note(&mut self, damage: impl ToString) {
-        self.damage.get_or_insert_with(|| damage.to_string());
+        self.at.damage.get_or_insert_with(|| damage.to_string());
     }
 }
 
-impl Reading {
+impl Logs {
     /// The next messages before the cursor, each from where it is.
-    fn read_known(&mut self, cursor: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
-        let (pin, mut bytes) = (&self.pin, 0);
-        let known = pin.unfinished.known.range(Place { offset: self.position, ..cursor }..cursor);
+    fn read_known(&self, cursor: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
+        let (cut, offset, mut bytes) = (out.cut, Offset(out.at.position), 0);
+        let known = cut.unfinished.known.range(Place { offset, ..cursor }..cursor);
         let known = known.take_while(|(_, of)| {
             let fits = bytes < CHUNK;
             bytes += of.bytes as usize + 100;
@@ -170,15 +152,15 @@ impl Reading {
         });
         let wanted = |(place, of): (&Place, &Known)| Wanted::new(of.seq, *place, of.relocated);
         let wanted = Vec::from_iter(known.map(wanted));
-        self.position = wanted.last().map_or(cursor.offset, |last| last.place.offset.plus(1));
+        out.at.position = wanted.last().map_or(cursor.offset.0, |last| last.place.offset.0 + 1);
         let read = read_places(&self.sources, wanted);
         for mut found in read.found {
             let payload = std::mem::take(&mut found.message.content.payload);
-            out.put(pin, found.place, found.message, &payload);
+            out.put(found.place, found.message, &payload);
         }
         for lost in read.lost {
             // Its loss is known, and was reported as its death.
-            let dead = pin.unfinished.known.get(&lost.place).and_then(|of| of.progress.dead);
+            let dead = cut.unfinished.known.get(&lost.place).and_then(|of| of.progress.dead);
             if dead.is_none_or(|dead| dead.reason != DeadReason::Unreadable) {
                 out.note(format_args!("message {} cannot be read", lost.seq));
             }
@@ -187,17 +169,20 @@ impl Reading {
     }
 
     /// The next messages from the cursor on, in the order of their log.
-    fn read_log(&mut self, end: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
-        let (pin, from) = (&self.pin, std::mem::replace(&mut self.position, end.offset));
+    fn read_log(&self, end: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
+        let (cut, from) = (out.cut, std::mem::replace(&mut out.at.position, end.offset.0));
         let Some(log) = self.sources.log(end.band) else { return Ok(()) };
-        let mut reader = log.read_past_gap(from)?;
+        let mut reader = log.read_past_gap(Offset(from))?;
         while reader.position() < end.offset && out.bytes.len() < CHUNK {
             let read = reader.next_with(|offset, millis, record| {
                 let place = Place { offset, ..end };
-                if place < end && !pin.unfinished.is_finished(place) {
+                if place < end && !cut.unfinished.is_finished(place) {
                     match message::decode(record.headers, Bytes::new(), millis) {
-                        Ok((_, stored)) => out.put(pin, place, stored, record.payload),
+                        Ok((_, stored)) => out.put(place, stored, record.payload),
                         Err(BadMessage::Stub) => {}
+                        // What salvage puts in the place of a record.
+                        Err(_) if record.headers.is_empty() => out
+                            .note(format_args!("{}, record {offset}: no copy has it", log.name())),
                         Err(why) => {
                             out.note(format_args!("{}, record {offset}: {why}", log.name()))
                         }
@@ -208,82 +193,52 @@ impl Reading {
                 return Err(ReadError::Beyond { wanted: end.offset, end: reader.position() });
             }
         }
-        self.position = reader.position();
+        out.at.position = reader.position().0;
         Ok(())
     }
 }
 
-impl Records for Reading {
-    fn read(
-        &mut self,
-        bytes: &mut Vec<u8>,
-        count: &mut Count,
-        damage: &mut Option<String>,
-    ) -> Result<bool, Fault> {
-        while let Some((name, schedule)) = self.schedules.pop_first() {
-            let (queue, schedule) = (self.pin.record.name.clone(), *schedule);
-            let saved = backup::Scheduled { queue, name, schedule };
-            backup::put(bytes, &Record::Schedule(Box::new(saved)), &[]);
-            if bytes.len() >= CHUNK {
-                return Ok(true);
+impl Records for Logs {
+    fn read(&self, cut: &Cut, at: &mut Bookmark, bytes: &mut Vec<u8>) -> Result<(), Fault> {
+        let mut out = Output { cut, bytes, at };
+        while out.bytes.len() < CHUNK && !out.at.is_at_end {
+            if let Some(schedule) = cut.schedules.get(out.at.schedules) {
+                backup::put(out.bytes, schedule, &[]);
+                out.at.schedules += 1;
+            } else if let Some((band, range)) = cut.bands.get(out.at.bands).cloned() {
+                let cursor = cut.unfinished.cursor(band);
+                let read = match out.at.position < cursor.0 {
+                    true => self.read_known(Place { band, offset: cursor }, &mut out),
+                    false => self.read_log(Place { band, offset: Offset(range.end) }, &mut out),
+                };
+                if out.at.position >= range.end {
+                    (out.at.bands, out.at.position) = (out.at.bands + 1, 0);
+                }
+                match read {
+                    Err(ReadError::Stopped(Stopped::Closed)) => return Err(stopping()),
+                    Err(why) => out.note(why),
+                    Ok(()) if self.sources.log(band).is_none() => out.note("a log is not open"),
+                    Ok(()) => {}
+                }
+            } else if let Some((record, payload)) = cut.results.get(out.at.results) {
+                backup::put(out.bytes, record, payload.as_deref().unwrap_or_default().as_bytes());
+                out.at.results += 1;
+                out.at.count.results += u64::from(matches!(record, Record::Result(_)));
+            } else {
+                out.at.is_at_end = true;
             }
         }
-        let mut out = Output { bytes, count, damage };
-        if let Some(&(band, end)) = self.ends.last() {
-            let cursor = self.pin.unfinished.cursor(band);
-            let read = match self.position < cursor {
-                true => self.read_known(Place { band, offset: cursor }, &mut out),
-                false => self.read_log(Place { band, offset: end }, &mut out),
-            };
-            self.pin.advance(band, self.position);
-            if self.position >= end {
-                self.pin.advance(band, Offset(u64::MAX));
-                self.ends.pop();
-                self.position = Offset(0);
-            }
-            match read {
-                Err(ReadError::Stopped(Stopped::Closed)) => return Err(stopping()),
-                Err(why) => out.note(why),
-                Ok(()) => {}
-            }
-        }
-        while self.ends.is_empty()
-            && out.bytes.len() < CHUNK
-            && let Some(entry) = self.pin.results.get(self.results)
-        {
-            let result = entry.result.as_deref().unwrap_or_default().as_bytes();
-            backup::put(out.bytes, &entry.saved(&self.pin.record.name), result);
-            self.results += 1;
-            out.count.results += u64::from(!entry.is_trace());
-        }
-        // The next leader knows of no pin.
-        match self.store.is_deposed() {
-            true => Err(elsewhere()),
-            false => Ok(!self.ends.is_empty() || self.results < self.pin.results.len()),
-        }
+        // Its logs cannot be read any more, and that is no damage.
+        if self.store.is_deposed() { Err(elsewhere()) } else { Ok(()) }
     }
-}
 
-/// A queue of which only the settings are left.
-pub(crate) fn lost(meta: &QueueEntry, why: String) -> (QueueId, Cut) {
-    let record = backup::Queue {
-        name: meta.name.clone(),
-        settings: meta.config().with_restoring(None),
-        paused: false,
-        held_until_ms: None,
-        next_id: 1,
-        bytes: 0,
-    };
-    (meta.id, Cut { record, rest: Box::new(()), count: Count::default(), damage: Some(why) })
-}
+    fn lacks(&self, cut: &Cut, at: &Bookmark) -> bool {
+        let head = |band| self.sources.log(band).map_or(0, |log| log.head().0);
+        self.side.head().0 > cut.side_floor
+            || cut.left(at).any(|(band, range)| range.start < head(band).min(range.end))
+    }
 
-impl Records for () {
-    fn read(
-        &mut self,
-        _: &mut Vec<u8>,
-        _: &mut Count,
-        _: &mut Option<String>,
-    ) -> Result<bool, Fault> {
-        Ok(false)
+    fn store(&self) -> &Store {
+        &self.store
     }
 }

@@ -1,21 +1,27 @@
 //! The steps by which a queue is saved and restored.
 
 use super::ReplyTo;
-use crate::api::{Band, Fault, StoredMessage};
-use crate::backup::{self, Count, Progress};
+use crate::api::{Band, Fault, QueueId, StoredMessage};
+use crate::backup::{self, Count, Progress, Record};
+use crate::logs::Store;
 use crate::outcome::Entry;
 use crate::state::Unfinished;
 use plimsoll::Offset;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 #[derive(Debug)]
 pub(crate) enum BackupStep {
     /// Copies the queue's state, and frees nothing that it names or that comes later. Answered when that state is durable.
-    Pin(ReplyTo<Arc<Pin>>),
-    /// Notes where the queue's logs end.
-    Cut(Arc<Pin>, ReplyTo<Cut>),
+    Pin(Arc<Pin>, ReplyTo<Box<Cut>>),
+    /// Adds to that copy where the queue's logs end.
+    Cut(Box<Cut>, ReplyTo<Saved>),
+    /// Gives the logs, for a cut that an earlier leader has made.
+    Open(ReplyTo<Arc<dyn Records>>),
     /// Stores a part of the backup with this name. Answered with `false` while its log cannot take it yet.
     Restore(String, Box<Batch>, ReplyTo<bool>),
 }
@@ -23,25 +29,23 @@ pub(crate) enum BackupStep {
 impl BackupStep {
     pub(in crate::owner) fn refuse(self, fault: Fault) {
         match self {
-            Self::Pin(answer) => drop(answer.send(Err(fault))),
+            Self::Open(answer) => drop(answer.send(Err(fault))),
+            Self::Pin(_, answer) => drop(answer.send(Err(fault))),
             Self::Cut(_, answer) => drop(answer.send(Err(fault))),
             Self::Restore(.., answer) => drop(answer.send(Err(fault))),
         }
     }
 }
 
-/// Keeps a queue's records for a backup, until it is dropped.
-#[derive(Debug)]
+/// The pins of one backup. Every node has them, so that they hold for whichever leads next.
+pub(crate) type Pins = Mutex<BTreeMap<QueueId, Arc<Pin>>>;
+
+/// Keeps a queue's records for a backup, until it is dropped. A new one keeps all.
+#[derive(Debug, Default)]
 pub(crate) struct Pin {
-    pub(in crate::owner) unfinished: Unfinished,
-    /// When it was made, Unix milliseconds.
-    pub(in crate::owner) at_ms: u64,
-    /// Traces too.
-    pub(in crate::owner) results: Vec<Entry>,
-    pub(in crate::owner) record: backup::Queue,
     /// From where on each band is kept, by its number, and the side log.
-    pub(in crate::owner) floors: [AtomicU64; 3 * Band::COUNT],
-    pub(in crate::owner) side_floor: Offset,
+    floors: [AtomicU64; 3 * Band::COUNT],
+    side_floor: AtomicU64,
     /// The owner sets it while it could free space, but for this.
     pub(crate) keeps_space: AtomicBool,
 }
@@ -51,9 +55,17 @@ impl Pin {
         Offset(self.floors[usize::from(band.get())].load(Ordering::Acquire))
     }
 
-    /// What is before `to` has been read.
-    pub(in crate::owner) fn advance(&self, band: Band, to: Offset) {
-        self.floors[usize::from(band.get())].fetch_max(to.0, Ordering::Release);
+    pub(in crate::owner) fn side_floor(&self) -> Offset {
+        Offset(self.side_floor.load(Ordering::Acquire))
+    }
+
+    /// Lets go of what a reader at this bookmark does not need.
+    pub(crate) fn advance(&self, cut: &Cut, at: &Bookmark) {
+        for band in Band::all() {
+            let floor = cut.left(at).find(|(of, _)| *of == band).map_or(u64::MAX, |of| of.1.start);
+            self.floors[usize::from(band.get())].fetch_max(floor, Ordering::Release);
+        }
+        self.side_floor.store(cut.side_floor, Ordering::Release);
         self.keeps_space.store(false, Ordering::Relaxed);
     }
 
@@ -62,26 +74,67 @@ impl Pin {
     }
 }
 
-/// A queue as it goes into a backup.
-#[derive(Debug)]
+/// A queue as it goes into a backup. With the logs of any replica it gives the same records.
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Cut {
     pub(crate) record: backup::Queue,
-    pub(crate) rest: Box<dyn Records>,
-    /// Of the records so far.
-    pub(crate) count: Count,
+    pub(in crate::owner) unfinished: Unfinished,
+    /// When it was pinned, Unix milliseconds.
+    pub(in crate::owner) at_ms: u64,
+    pub(in crate::owner) schedules: Vec<Record>,
+    /// The offsets that it needs of each band's log, in the order of the file.
+    pub(in crate::owner) bands: Vec<(Band, Range<u64>)>,
+    pub(in crate::owner) side_floor: u64,
+    /// With their payloads. Traces too.
+    pub(in crate::owner) results: Vec<(Record, Option<Arc<str>>)>,
     /// Why some of its messages are missing.
     pub(crate) damage: Option<String>,
 }
 
-/// The messages and results of a queue.
-pub(crate) trait Records: fmt::Debug + Send {
-    /// Appends some of them, and says whether more follow. Blocks.
-    fn read(
-        &mut self,
-        out: &mut Vec<u8>,
-        count: &mut Count,
-        damage: &mut Option<String>,
-    ) -> Result<bool, Fault>;
+impl Cut {
+    /// What is still needed of its bands.
+    pub(in crate::owner) fn left(&self, at: &Bookmark) -> impl Iterator<Item = (Band, Range<u64>)> {
+        let (rest, mut position) = (self.bands.iter().skip(at.bands), at.position);
+        rest.map(move |(band, of)| (*band, of.start.max(std::mem::take(&mut position))..of.end))
+    }
+
+    /// Whether its own record is all that it has.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bands.iter().all(|(_, range)| range.is_empty())
+            && self.unfinished.known.is_empty()
+            && self.schedules.is_empty()
+            && self.results.is_empty()
+    }
+}
+
+/// How much of a cut has been read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Bookmark {
+    pub(in crate::owner) schedules: usize,
+    pub(in crate::owner) bands: usize,
+    /// In the next band.
+    pub(in crate::owner) position: u64,
+    pub(in crate::owner) results: usize,
+    pub(crate) count: Count,
+    /// Why some of its messages are missing.
+    pub(crate) damage: Option<String>,
+    pub(crate) is_at_end: bool,
+}
+
+/// A cut on one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Saved {
+    pub(crate) cut: Arc<Cut>,
+    pub(crate) logs: Option<Arc<dyn Records>>,
+}
+
+/// The logs of a queue, for one term of its leader.
+pub(crate) trait Records: fmt::Debug + Send + Sync {
+    /// Appends some records, and moves the bookmark. Blocks.
+    fn read(&self, cut: &Cut, at: &mut Bookmark, out: &mut Vec<u8>) -> Result<(), Fault>;
+    /// Whether a leader that knew of no pin has freed records after this bookmark.
+    fn lacks(&self, cut: &Cut, at: &Bookmark) -> bool;
+    fn store(&self) -> &Store;
 }
 
 /// Records of one queue.

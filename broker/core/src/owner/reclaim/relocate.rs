@@ -275,9 +275,9 @@ impl Reclaimer {
                 let first =
                     shard.state.queues().filter_map(|(_, queue)| queue.kept_relocated().next());
                 let floor = first.map(|one| one.at).min().unwrap_or(log.durable());
-                let mut pins = shard.queues.values().filter_map(|runtime| runtime.pin.upgrade());
+                let mut pins = shard.queues.keys().filter_map(|id| shard.shared.registry.pin(*id));
                 if floor >= second
-                    && let Some(pin) = pins.find(|pin| pin.side_floor < floor)
+                    && let Some(pin) = pins.find(|pin| pin.side_floor() < floor)
                 {
                     pin.note_kept_space();
                     return false;

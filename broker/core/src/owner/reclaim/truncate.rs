@@ -105,7 +105,7 @@ impl Reclaimer {
             for (&band, lane) in &runtime.lanes {
                 let kept = runtime.expected_from(band).min(dead_letters.keep_from(queue, band));
                 let kept = kept.min(shard.state.marked_from(queue, band));
-                let (needed, pin) = (state.floor(band).min(kept), runtime.pin.upgrade());
+                let (needed, pin) = (state.floor(band).min(kept), shard.shared.registry.pin(queue));
                 let floor = pin.as_ref().map_or(needed, |pin| needed.min(pin.floor(band)));
                 let progress = self.truncation.logs.entry((queue, band)).or_default();
                 if progress.must_wait(now) {

@@ -34,7 +34,7 @@ pub(crate) use registry::{Listed, Registry};
 pub use shared::ShardLog;
 pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, Shared};
-pub(super) use side_log::{unwrap_relocated, wrap_relocated};
+pub(super) use side_log::{relocated_from, unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
 
 use super::command::Tally;

@@ -9,14 +9,14 @@ use crate::boot::Time;
 use crate::catalogue::QueueEntry;
 use crate::logs;
 use crate::name::QueueName;
-use crate::owner::command::Handle;
+use crate::owner::command::{Handle, Pin, Pins};
 use crate::script::{Failing, Pool, QueueScript};
 use crate::state::Queue;
 use crate::task::lock;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 /// A queue as everybody may see it.
 #[derive(Debug)]
@@ -221,9 +221,16 @@ pub(crate) struct Registry {
     out_of_space: Mutex<Vec<u8>>,
     pub(crate) scripts: Arc<Pool>,
     pub(crate) holders: super::holders::Holders,
+    /// Those of the backup that runs.
+    pub(crate) pins: Mutex<Weak<Pins>>,
 }
 
 impl Registry {
+    pub(in crate::owner) fn pin(&self, id: QueueId) -> Option<Arc<Pin>> {
+        let pins = lock(&self.pins).upgrade()?;
+        lock(&pins).get(&id).cloned()
+    }
+
     fn read(&self) -> std::sync::RwLockReadGuard<'_, Queues> {
         self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }

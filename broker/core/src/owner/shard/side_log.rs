@@ -1,8 +1,8 @@
 //! The records of the side log: copies of messages, each with whose it is.
 
-use crate::api::QueueId;
+use crate::api::{Band, QueueId};
 use crate::event::Place;
-use plimsoll::Record;
+use plimsoll::{Offset, Record};
 
 /// What stands before the payload of a copy: queue, band, offset, and when it was published.
 const HEAD_LEN: usize = 25;
@@ -15,6 +15,13 @@ pub(crate) fn wrap_relocated(queue: QueueId, place: Place, record: &Record) -> V
     payload.extend(record.millis.to_le_bytes());
     payload.extend(&record.payload);
     payload
+}
+
+/// Whose copy it is.
+pub(crate) fn relocated_from(copy: &Record) -> Option<(QueueId, Place)> {
+    let number = |at: usize| Some(u64::from_le_bytes(*copy.payload.get(at..)?.first_chunk()?));
+    let band = Band::stored(*copy.payload.get(8)?)?;
+    Some((QueueId(number(0)?), Place { band, offset: Offset(number(9)?) }))
 }
 
 /// The record as it was in its queue's log, if the copy is of that place.

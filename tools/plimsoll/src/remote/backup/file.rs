@@ -1,17 +1,15 @@
 //! The file of a backup, read and written. Both verify it, and show progress.
 
+use super::temporary::Unnamed;
+use super::writer::Writer;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use indicatif::{ProgressBar, ProgressFinish};
 use plimsoll_broker::backup::{BadBackup, CHUNK, Frame, Summary, Verifier};
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use tempfile::{NamedTempFile, TempPath};
-
-/// A file that is saved is synced after so many bytes. One large sync at the end would hold up a broker on the same disk.
-const SYNC_EVERY: u64 = 8 << 20;
+use std::path::Path;
 
 pub(super) fn is_stream(path: &Path) -> bool {
     path == Path::new("-")
@@ -114,12 +112,13 @@ fn damaged(name: &str, bad: BadBackup) -> Failure {
 /// A backup that is written.
 pub(super) struct Output {
     name: String,
-    file: File,
-    /// Where it is until it is whole, and where it goes then. None for a pipe or a device.
-    rename: Option<(TempPath, PathBuf)>,
+    writer: Writer,
+    /// None for a pipe or a device.
+    unnamed: Option<Unnamed>,
     verifier: Verifier,
     progress: ProgressBar,
-    unsynced: u64,
+    /// The broker has given up for a cause that has probably passed.
+    pub(super) is_worth_repeating: bool,
 }
 
 /// The directory of a file.
@@ -128,7 +127,7 @@ pub(super) fn parent(path: &Path) -> &Path {
 }
 
 impl Output {
-    pub(super) fn create(path: &Path, as_json: bool) -> Result<Self, Failure> {
+    pub(super) fn create(path: &Path, rate: Option<u64>, as_json: bool) -> Result<Self, Failure> {
         if is_stream(path) && io::stdout().is_terminal() {
             return Err(Failure::usage("a backup is not text: name a file, or use a pipe"));
         }
@@ -140,52 +139,44 @@ impl Output {
             } else if path.metadata().is_ok_and(|of| !of.is_file()) {
                 return Ok((File::options().write(true).open(path)?, None));
             }
-            // A link stays a link. Only the owner can read the new file.
-            let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-            let (file, temporary) =
-                NamedTempFile::with_suffix_in(".partial", parent(&path))?.into_parts();
-            Ok((file, Some((temporary, path))))
+            // A link stays a link.
+            let unnamed = Unnamed::new(path.canonicalize().unwrap_or_else(|_| path.to_owned()))?;
+            Ok((unnamed.file.try_clone()?, Some(unnamed)))
         };
-        let (file, rename) =
-            open().map_err(|error: io::Error| Failure::io("write", &name, &error))?;
-        Ok(Self {
-            name,
-            file,
-            rename,
-            verifier: Verifier::default(),
-            progress: progress(None, as_json),
-            unsynced: 0,
-        })
+        let failed = |error: io::Error| Failure::io("write", &name, &error);
+        let (file, unnamed) = open().map_err(failed)?;
+        let writer = Writer::start(file, rate).map_err(failed)?;
+        let (verifier, progress) = (Verifier::default(), progress(None, as_json));
+        Ok(Self { name, writer, unnamed, verifier, progress, is_worth_repeating: false })
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        let failed = |error| Failure::io("write", &self.name, &error);
-        self.verifier.push(bytes);
-        while self.verifier.next_frame().map_err(|bad| refusal("the new backup", bad))?.is_some() {}
-        self.file.write_all(bytes).map_err(failed)?;
-        self.progress.inc(bytes.len() as u64);
-        self.unsynced += bytes.len() as u64;
-        if self.rename.is_some() && self.unsynced >= SYNC_EVERY {
-            self.unsynced = 0;
-            self.file.sync_data().map_err(failed)?;
-        }
-        Ok(())
+    /// Whether nobody has seen any of its bytes.
+    pub(super) fn can_be_repeated(&self) -> bool {
+        self.unnamed.is_some() || self.progress.position() == 0
+    }
+
+    pub(super) fn write(
+        &mut self,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Result<(), Failure> {
+        let mut refuse = |bad| {
+            self.is_worth_repeating = matches!(&bad, BadBackup::Failed(of) if of.has_passed());
+            refusal("the new backup", bad)
+        };
+        self.verifier.push(bytes.as_ref());
+        while self.verifier.next_frame().map_err(&mut refuse)?.is_some() {}
+        self.progress.inc(bytes.as_ref().len() as u64);
+        self.writer.write(Box::new(bytes)).map_err(|error| Failure::io("write", &self.name, &error))
     }
 
     /// Gives the file its name, if it is whole. A mistyped `prefix` must not replace a good backup with an empty one.
-    pub(super) fn finish(self, prefix: &str) -> Result<Summary, Failure> {
+    pub(super) fn finish(mut self, prefix: &str) -> Result<Summary, Failure> {
         let summary = self.verifier.finish().map_err(|bad| refusal("the new backup", bad))?;
         if summary.queues == 0 && !prefix.is_empty() {
             return Err(Failure::usage(format!("no queue begins with {prefix:?}")));
         }
-        if let Some((temporary, path)) = self.rename {
-            let keep = || {
-                self.file.sync_all()?;
-                temporary.persist(&path)?;
-                File::open(parent(&path))?.sync_all()
-            };
-            keep().map_err(|error: io::Error| Failure::io("write", &self.name, &error))?;
-        }
+        let kept = self.writer.finish().and_then(|()| self.unnamed.map_or(Ok(()), Unnamed::keep));
+        kept.map_err(|error| Failure::io("write", &self.name, &error))?;
         Ok(summary)
     }
 }

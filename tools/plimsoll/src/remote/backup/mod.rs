@@ -1,15 +1,19 @@
 //! `plimsoll backup`: saves, verifies and restores the queues of a broker or a cluster.
 
+mod copy;
 mod file;
 mod restore;
 mod salvage;
+mod save;
+mod temporary;
+mod writer;
 
 use crate::output;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, size};
 use crate::remote;
 use clap::Subcommand;
-use file::{Input, Output};
+use file::Input;
 use plimsoll_broker::backup::Summary;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -25,18 +29,7 @@ Examples:
   plimsoll backup verify monday.backup
   plimsoll backup restore monday.backup --url http://127.0.0.1:7282")]
 pub(crate) enum Command {
-    /// Save a backup of a running broker or cluster
-    #[command(after_help = "Example:\n  plimsoll backup save - | zstd > monday.backup.zst")]
-    Save {
-        /// The file, or - for standard output; an old file is replaced only by a whole new one
-        file: PathBuf,
-        /// Only the queues whose names begin like this, and no tokens, limits or rates
-        #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-        queue: String,
-        /// Save what can be read of damaged queues, and name them in the file
-        #[arg(long)]
-        skip_damaged: bool,
-    },
+    Save(save::Save),
     /// Check every byte of a backup, without a broker; exits with 1 if it is damaged or cut off
     #[command(after_help = "Example:\n  plimsoll backup verify monday.backup")]
     Verify {
@@ -52,17 +45,8 @@ pub(crate) type Backup = remote::Group<Command>;
 impl Backup {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
         match &self.command {
-            Command::Save { file, queue, skip_damaged } => {
-                let mut output = Output::create(file, as_json)?;
-                remote::run(self.remote.client(), async |client| {
-                    let mut backup = client.backup(queue, *skip_damaged).await?;
-                    while let Some(bytes) = backup.chunk().await? {
-                        output.write(&bytes)?;
-                    }
-                    Ok(())
-                })?;
-                let (text, json) = report("saved", &output.finish(queue)?);
-                tell(file, if as_json { json.to_string() } else { text })
+            Command::Save(save) => {
+                remote::run(self.remote.client(), async |client| save.run(client, as_json).await)
             }
             Command::Verify { file } => {
                 let summary = Input::open(file, as_json)?.verify(|_| ())?;

@@ -10,7 +10,7 @@ use plimsoll_broker::api::Band;
 use plimsoll_broker::backup::{CHUNK, Frame, Record, Summary};
 use plimsoll_broker::name::QueueName;
 use plimsoll_broker::routing::{Change, Routing};
-use plimsoll_client::{Advice, Client};
+use plimsoll_client::{Advice, Client, Error};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,6 +72,7 @@ struct Plan {
     admin: Vec<u8>,
     queues: Vec<(QueueName, Vec<u8>)>,
     routing: Vec<Change>,
+    needs_tokens: bool,
     bytes: u64,
     largest: usize,
     messages: u64,
@@ -87,7 +88,9 @@ impl Plan {
                 self.shift_ms =
                     if options.shift_times { now_ms.saturating_sub(head.created_ms) } else { 0 };
             }
-            Some(Record::Admin(_)) if options.queue.is_empty() => self.admin = frame.bytes.to_vec(),
+            Some(Record::Admin(admin)) if options.queue.is_empty() => {
+                (self.admin, self.needs_tokens) = (frame.bytes.to_vec(), admin.needs_tokens);
+            }
             Some(Record::Routing(routing)) => {
                 let all = routing.clone().additions();
                 self.routing.extend(all.filter(|of| of.is_within(&options.queue)));
@@ -127,27 +130,33 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Repeats a step for as long as the broker has no room, and for a while after other trouble that may pass.
     async fn step(
         &self,
         step: &str,
         query: &[(&str, String)],
         records: &[u8],
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, Error> {
         let query = [query, &[("backup", self.plan.name.clone())]].concat();
+        self.repeat(|| self.client.restore_step(step, &query, Some(records.to_vec().into()))).await
+    }
+
+    /// Repeats a request for as long as the broker has no room, and for a while after other trouble that may pass.
+    async fn repeat<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        request: impl Fn() -> F,
+    ) -> Result<T, Error> {
         let (mut until, mut has_told) = (Instant::now() + RETRY_FOR, false);
         loop {
-            let error =
-                match self.client.restore_step(step, &query, Some(records.to_vec().into())).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(error) => error,
-                };
+            let error = match request().await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            // Before the check, a wrong address is more likely than a restart.
+            let is_broker = self.is_stored.is_some() || error.code().is_some();
             match error.advice() {
                 Advice::Wait => until = Instant::now() + RETRY_FOR,
-                // Before the check, a wrong address is more likely than a restart.
-                Advice::Retry | Advice::Unknown
-                    if Instant::now() < until && self.is_stored.is_some() => {}
-                _ => return Err(error.into()),
+                Advice::Retry | Advice::Unknown if Instant::now() < until && is_broker => {}
+                _ => return Err(error),
             }
             if !std::mem::replace(&mut has_told, true) {
                 output::note(format_args!("the restore waits: {error}"));
@@ -255,17 +264,53 @@ impl Sender<'_> {
         let summary = input.finish()?;
         self.flush().await?;
         for queue in self.deleted.iter().filter(|_| self.is_stored == Some(false)) {
-            self.client.queue(queue.as_str()).delete().await?;
+            self.delete(queue).await?;
         }
         self.store_routing().await?;
         Ok(summary)
+    }
+
+    async fn delete(&self, queue: &QueueName) -> Result<(), Error> {
+        let queue = self.client.queue(queue.as_str());
+        match self.repeat(|| queue.delete()).await {
+            Err(error) if error.code() != Some("QUEUE_NOT_FOUND") => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Says whether the broker has the tokens, limits and rates of the backup.
+    async fn finish(&self) -> Result<bool, Failure> {
+        // From version 0.3 on, a cluster takes the tokens and serves the queues in one step.
+        let view = self.repeat(|| self.client.cluster()).await?;
+        let is_earlier =
+            |node: &Value| node["version"].as_str().is_none_or(|of| of.starts_with("0.2."));
+        let is_atomic = !view["node"].is_null()
+            && view["nodes"].as_array().is_some_and(|all| !all.iter().any(is_earlier));
+        let (query, tries) = ([("backup", self.plan.name.clone())], std::cell::Cell::new(0));
+        let finish = || {
+            tries.set(tries.get() + 1);
+            self.client.restore_step("/finish", &query, Some(self.plan.admin.clone().into()))
+        };
+        match self.repeat(finish).await {
+            // Those tokens have ended this login, so the try whose response was lost has got that far.
+            Err(error) if error.status() == Some(401) && self.plan.needs_tokens => {
+                let hint = "; run the same command again with a token of the backup";
+                if is_atomic && tries.get() > 1 {
+                    Ok(true)
+                } else {
+                    Err(Failure::from(error).and(hint))
+                }
+            }
+            answer => Ok(answer?["admin"] == true),
+        }
     }
 
     async fn store_routing(&self) -> Result<(), Failure> {
         let is_left = |of: &&Change| of.queue().is_none_or(|queue| !self.deleted.contains(queue));
         let all = Vec::from_iter(self.plan.routing.iter().filter(is_left).cloned());
         for some in all.chunks(50) {
-            self.client.add_routing(&json!(Routing::from_iter(some.iter().cloned()))).await?;
+            let routing = json!(Routing::from_iter(some.iter().cloned()));
+            self.repeat(|| self.client.add_routing(&routing)).await?;
         }
         Ok(())
     }
@@ -305,7 +350,7 @@ impl Restore {
             // A stream shows its damage only when it gets there.
             Err(failure) if failure.exit() == Exit::Damage => {
                 for (queue, _) in &sender.plan.queues {
-                    client.queue(queue.as_str()).delete().await?;
+                    sender.delete(queue).await?;
                 }
                 return Err(failure.and("; nothing was restored"));
             }
@@ -314,8 +359,7 @@ impl Restore {
                     .and("; run the same command again to go on, or with --abort to give up"));
             }
         };
-        let answer = sender.step("/finish", &[], &sender.plan.admin).await?;
-        self.report(&sender, &summary, Some(answer["admin"] == true), as_json)
+        self.report(&sender, &summary, Some(sender.finish().await?), as_json)
     }
 
     /// `has_admin` is none after a dry run.

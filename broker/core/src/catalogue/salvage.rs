@@ -1,0 +1,55 @@
+//! A catalogue from the records that are left of it.
+
+use super::{Catalogue, Format, Id, QueueEntry, QueueMeta, Record};
+use crate::api::{QueueId, QueueSettings};
+use crate::name::QueueName;
+
+impl Catalogue {
+    /// Takes each record whether or not it fits the ones before.
+    pub(crate) fn salvage(shards: u8, records: impl Iterator<Item = Record>) -> Option<Self> {
+        let (broker, receipt_key) = (Id([0; 16]), [0; 16]);
+        let mut all =
+            Self::new(Format { broker, shards, receipt_key, directories: vec![broker] }).ok()?;
+        for record in records {
+            let (known, newer) = record.parts();
+            match known.clone() {
+                Record::Format(format) | Record::Begin { format, .. } => all.format = format,
+                Record::Queue(meta) => all.force(QueueEntry::new(meta, newer).ok()?),
+                Record::Declare { id, name, settings, revision, at_ms: changed_ms } => {
+                    let meta =
+                        QueueMeta { id, name, settings, revision, created_ms: 0, changed_ms };
+                    all.force(QueueEntry::new(meta, newer).ok()?);
+                }
+                Record::Carried(change) => drop(all.apply(&Record::Admin(change))),
+                other => drop(all.apply(&other)),
+            }
+        }
+        Some(all)
+    }
+
+    /// Lists a queue of which only messages are left.
+    pub(crate) fn adopt(&mut self, id: QueueId) -> Option<QueueName> {
+        let mut names = (0..)
+            .map_while(|nth| QueueName::new(&format!("salvaged{}-{}", "-".repeat(nth), id.0)).ok());
+        let name = names.find(|name| self.get(name).is_none())?;
+        let settings = QueueSettings::default();
+        let meta = QueueMeta {
+            id,
+            name: name.clone(),
+            settings,
+            revision: 1,
+            created_ms: 0,
+            changed_ms: 0,
+        };
+        self.force(QueueEntry::new(meta, None).ok()?);
+        Some(name)
+    }
+
+    fn force(&mut self, queue: QueueEntry) {
+        let (id, name) = (queue.id, queue.name.clone());
+        if let Some(replaced) = self.by_name.insert(name.clone(), queue) {
+            self.names.remove(&replaced.id);
+        }
+        self.names.insert(id, name);
+    }
+}
