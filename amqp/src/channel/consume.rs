@@ -16,7 +16,9 @@ use plimsoll_broker_core::name::{ConsumerName, QueueName};
 use plimsoll_broker_core::routing::{Host, QueueFlags};
 use plimsoll_broker_core::service::{Error, Operation};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -186,7 +188,11 @@ impl Source {
             concurrency: None,
         };
         match link.caller.receive(&self.queue, ask, self.throttles.clone()).await {
-            Ok(received) => Fetched::Stored(received),
+            Ok(mut received) => {
+                // This renews what has run out during a slow commit. The verdict is taken when they are sent.
+                poll_fn(|context| received.hand_off.poll_allowed(context)).await;
+                Fetched::Stored(received)
+            }
             Err(error) => Fetched::Failed(error),
         }
     }
@@ -441,9 +447,11 @@ impl Channel {
                 Vec::new()
             }
             Fetched::Stored(mut received) => {
-                // This node's are undone when the rest is dropped.
+                // The rest is undone when it is dropped.
                 if !received.hand_off.is_final() {
-                    received.messages.truncate(max);
+                    let verdict =
+                        received.hand_off.poll_allowed(&mut Context::from_waker(Waker::noop()));
+                    received.messages.truncate(if verdict == Poll::Ready(true) { max } else { 0 });
                     received.hand_off.done_first(received.messages.len());
                 }
                 let lent = |one: Delivered| Lent {

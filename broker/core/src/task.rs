@@ -19,6 +19,12 @@ pub(crate) fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> Boxed<'
     Boxed(Mutex::new(Box::pin(work)))
 }
 
+impl<T> std::fmt::Debug for Boxed<'_, T> {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.write_str("Boxed")
+    }
+}
+
 impl<T> Future for Boxed<'_, T> {
     type Output = T;
 

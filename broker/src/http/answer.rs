@@ -185,7 +185,9 @@ impl Body for AnswerBody {
         if let Some(hand_off) = &mut self.part.hand_off
             && !ready!(hand_off.poll_allowed(cx))
         {
-            return Poll::Ready(Some(Err(io::Error::other("the queue has another owner"))));
+            return Poll::Ready(Some(Err(io::Error::other(
+                "the deliveries were not passed on in time",
+            ))));
         }
         Poll::Ready(Some(Ok(Frame::data(self.part.take_piece()))))
     }

@@ -53,6 +53,8 @@ pub(super) struct Staged {
     /// How many batches were proposed, and how many of them are applied.
     proposed: u64,
     confirmed: u64,
+    /// How many more were applied after the term had ended.
+    pub(super) applied_late: u64,
     /// Of all that are not applied.
     bytes: usize,
     /// Each with the number of the batch that it waits for.
@@ -117,6 +119,25 @@ impl Lead {
     /// Waits until it is over.
     pub async fn ended(&self) {
         let _ = self.0.ended.subscribe().wait_for(|ended| *ended).await;
+    }
+
+    /// After its end: waits until this copy knows whether all that it has proposed is committed. False if it cannot know.
+    #[doc(hidden)]
+    pub async fn has_committed_all(&self) -> bool {
+        let is_last = |of: &Self| Arc::ptr_eq(&of.0, &self.0);
+        loop {
+            let mirror = self.0.mirror.upgrade();
+            let is_open =
+                mirror.is_some_and(|of| of.state().last_lead.as_ref().is_some_and(is_last));
+            let has_all = {
+                let staged = self.staged();
+                staged.confirmed + staged.applied_late == staged.proposed
+            };
+            if has_all || !is_open {
+                return has_all;
+            }
+            sleep(TICK / 2).await;
+        }
     }
 
     /// Whether a majority still follows it, after this call. A leader that is cut off hears of its successor only seconds later.

@@ -107,6 +107,8 @@ struct State {
     /// Its files are to be deleted.
     is_retired: bool,
     lead: Option<Lead>,
+    /// One that has ended, while the next entry may still be one of its own.
+    last_lead: Option<Lead>,
     is_fetching: bool,
     fetched_bytes: u64,
     write_trouble: Option<String>,
@@ -200,6 +202,7 @@ impl Mirror {
     fn end_lead(&self, state: &mut State) {
         if let Some(lead) = state.lead.take() {
             lead.end();
+            state.last_lead = Some(lead);
             self.leads.send_replace(None);
         }
     }
@@ -358,6 +361,7 @@ impl Replica {
     fn replace(&self, list: &Bytes, keeps: bool) -> Result<Option<u64>, String> {
         let (mut logs, (mirror, mut state)) = (Logs::new(List::decode(list)?), self.needed()?);
         mirror.end_lead(&mut state);
+        state.last_lead = None;
         let mut old = state.logs.take().filter(|_| keeps).unwrap_or_default();
         let needed = logs
             .take_tails(|name| old.all.remove(name), |name| state.written_to(name))
@@ -411,6 +415,8 @@ impl Machine for Replica {
         if let Some(lead) = &state.lead {
             lead.confirm(data.len());
         }
+        state.last_lead.take_if(|lead| lead.term() != at.term);
+        state.last_lead.iter().for_each(|lead| lead.staged().applied_late += 1);
         Ok(())
     }
 
@@ -499,7 +505,7 @@ impl Machine for Replica {
         mirror.end_lead(&mut state);
         (state.logs, state.target, state.is_retired) = (None, None, true);
         (state.written, state.refused, state.write_trouble) = (state.applied, None, None);
-        (state.fetch_trouble, state.failure) = (None, None);
+        (state.fetch_trouble, state.failure, state.last_lead) = (None, None, None);
         mirror.write.notify_one();
         state.locals.is_empty()
     }

@@ -52,8 +52,15 @@ pub(super) struct Arrived {
     _held: Held,
 }
 
-/// Why addresses cannot be reached.
-pub(super) type Failures = Arc<Mutex<BTreeMap<String, String>>>;
+/// Why addresses cannot be reached, and who was looked for there: a new node may have the address of a lost one.
+pub(super) type Failures = Arc<Mutex<BTreeMap<(String, Wanted), String>>>;
+
+/// The failure at an address, for one node or for any.
+pub(super) fn failure(all: &Failures, address: &str, wanted: Option<Wanted>) -> Option<String> {
+    let all = all.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_it = |(at, of): &(String, Wanted)| at == address && wanted.is_none_or(|one| one == *of);
+    all.iter().find(|(key, _)| is_it(key)).map(|(_, why)| why.clone())
+}
 
 #[derive(Debug)]
 struct Link {
@@ -154,14 +161,14 @@ async fn carry(
     let note = |why: Option<io::Error>| {
         let mut failures = failures.lock().unwrap_or_else(PoisonError::into_inner);
         match why {
-            Some(why) if failures.insert(address.clone(), why.to_string()).is_none() => {
+            Some(why) if failures.insert((address.clone(), wanted), why.to_string()).is_none() => {
                 // A node is listed a moment before it hears its welcome.
                 if !why.get_ref().is_some_and(|of| of.is::<NotJoined>()) {
                     tracing::warn!(?address, why = why.to_string(), "a node cannot be reached");
                 }
             }
             Some(_) => {}
-            None => _ = failures.remove(&address),
+            None => _ = failures.remove(&(address.clone(), wanted)),
         }
     };
     let (mut stream, mut batch, mut renew_at) = (None, Vec::new(), None);

@@ -28,7 +28,6 @@ use links::{Failures, Links};
 use plimsoll::Node;
 use plimsoll::clock::{Clock, SystemClock};
 use plimsoll::fs::{FileSystem, OsFileSystem};
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -237,7 +236,14 @@ impl<M: Machine + Send + 'static> Running<M> {
     /// Why frames do not get to an address, if the last try has failed.
     #[must_use]
     pub fn failure(&self, address: &str) -> Option<String> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner).get(address).cloned()
+        links::failure(&self.failures, address, None)
+    }
+
+    /// Whether that is so for the frames to one node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fails_to_reach(&self, node: NodeId, address: &str) -> bool {
+        links::failure(&self.failures, address, Some(Wanted::Node(node))).is_some()
     }
 
     /// Why it has ended by itself: its directory is a copy, or it has founded a second cluster.

@@ -2,13 +2,12 @@
 
 use super::dial::Dialer;
 use super::greeting::{Greeter, Run, Runs, Wanted};
-use super::links::{Arrived, Links};
+use super::links::{Arrived, Links, failure};
 use super::{Options, StartError, on_disk, random};
 use crate::disk::{read_last, write_last};
 use crate::identity::Identity;
 use crate::planted::{self, Fault};
 use plimsoll::Node;
-use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{interval, sleep};
@@ -117,9 +116,8 @@ pub(super) async fn take(
                 contacts(may).iter().for_each(|to| links.send(to, &ask));
             }
             () = &mut end, if !options.join.is_empty() => {
-                let failures = links.failures.lock().unwrap_or_else(PoisonError::into_inner);
                 let silent = format!("no answer; it must reach {own}, and a majority of its nodes");
-                let said = |to: &String| format!("{to}: {}", failures.get(to).unwrap_or(&silent));
+                let said = |to: &String| format!("{to}: {}", failure(&links.failures, to, None).as_ref().unwrap_or(&silent));
                 return Err(StartError::Unanswered(Vec::from_iter(contacts(may).iter().map(said)).join("; ")));
             }
         }

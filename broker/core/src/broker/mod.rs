@@ -3,6 +3,8 @@
 mod attention;
 mod audit;
 pub(crate) mod backup;
+pub(crate) mod backup_file;
+mod backup_session;
 mod catalogue;
 mod cluster;
 mod dead;
@@ -37,7 +39,7 @@ pub(crate) use catalogue::RoutingError;
 pub use cluster::ClusterOptions;
 #[cfg(test)]
 pub(crate) use cluster::NodeMethod;
-pub(crate) use cluster::{CatchingUp, Cluster, Route, Section};
+pub(crate) use cluster::{CatchingUp, Cluster, Route, Section, Terms};
 pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
 pub use options::BrokerOptions;
 pub use outcome::Standing;

@@ -23,14 +23,14 @@ mod stop;
 mod tick;
 mod timetable;
 
-pub(crate) use backup::{lost, salvage};
+pub(crate) use backup::{lost, mend_events, pad_logs, salvage};
 pub(crate) use command::{
-    BackupStep, Batch, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held, Inbox,
-    Movable, Pin, ReplyTo, Select, ShardCommand, Step, Taken, ThrottleCommand, Waiting, Which,
-    Wish, elsewhere, stopping,
+    BackupStep, Batch, Bookmark, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held,
+    Inbox, Movable, Pins, ReplyTo, Saved, Select, ShardCommand, Step, Taken, ThrottleCommand,
+    Waiting, Which, Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
-pub(crate) use command::{ScheduleCommand, Shown};
+pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;

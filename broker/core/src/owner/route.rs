@@ -148,6 +148,11 @@ impl Owner {
                 publishes.follow_up(shard, deliveries, next);
                 shard.answer_when_durable(answer, Ok(()));
             }
+            Command::Undo(leased, answer) => {
+                let next = deliveries.undo(shard, leased);
+                shard.answer_when_durable(answer, Ok(()));
+                publishes.follow_up(shard, deliveries, next);
+            }
             Command::Pause(queue, paused, answer) => {
                 let next = deliver::pause(shard, queue, paused, answer);
                 publishes.follow_up(shard, deliveries, next);

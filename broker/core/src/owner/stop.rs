@@ -5,7 +5,7 @@ use super::command::{Inbox, elsewhere, stopping};
 use super::shard::{Mode, STOP_MAX};
 use crate::logs;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 /// How long an owner that is deposed waits for reads. Its writes end at once.
 const LEAVE_MAX: Duration = Duration::from_millis(500);
@@ -61,8 +61,6 @@ impl Owner {
         shard.shared.grantor.ledger().forget(&shard.state.history, is_own);
         observer.withdraw(shard);
         reclaimer.withdraw(shard);
-        // What becomes of this owner's handoffs says nothing of the next one's.
-        (self.inbox.hand, self.inbox.handed) = mpsc::unbounded_channel();
         Some(self.inbox)
     }
 }

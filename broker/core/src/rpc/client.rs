@@ -12,7 +12,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 use tokio::io::AsyncWrite;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
 /// Why a call has no reply.
@@ -35,10 +35,14 @@ pub(crate) enum Reply {
 /// All who need a connection while it is being opened wait for the same attempt.
 type Connecting = Shared<BoxFuture<'static, Result<Arc<Connection>, Failed>>>;
 
+/// Takes the replies whose callers have left.
+pub(crate) type Unread = mpsc::UnboundedSender<(Peer, Packet)>;
+
 /// Calls other nodes.
 #[derive(Debug)]
 pub(crate) struct Client {
     network: Box<dyn Network>,
+    unread: Unread,
     connections: Mutex<BTreeMap<(u32, Lane), (Peer, Connecting)>>,
 }
 
@@ -50,8 +54,10 @@ struct Connection {
 }
 
 /// What calls share with the task of their connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Link {
+    peer: Peer,
+    unread: Unread,
     state: Mutex<State>,
     has_output: Notify,
     silence: Silence,
@@ -79,8 +85,8 @@ pub(crate) struct Call {
 }
 
 impl Client {
-    pub(crate) fn new(network: impl Network + 'static) -> Self {
-        Self { network: Box::new(network), connections: Mutex::default() }
+    pub(crate) fn new(network: impl Network + 'static, unread: Unread) -> Self {
+        Self { network: Box::new(network), unread, connections: Mutex::default() }
     }
 
     async fn connection(&self, peer: &Peer, lane: Lane) -> Result<Arc<Connection>, Failed> {
@@ -91,8 +97,9 @@ impl Client {
                 Some((_, Some(Ok(open)))) if open.link.is_healthy() => return Ok(Arc::clone(open)),
                 Some((connecting, None)) => connecting.clone(),
                 _ => {
+                    let (to, unread) = (peer.clone(), self.unread.clone());
                     let open = self.network.connect(peer).map(|io| match io {
-                        Ok(io) => Ok(Connection::start(io)),
+                        Ok(io) => Ok(Connection::start(io, to, unread)),
                         Err(why) => Err(Failed::NotDone(why.to_string())),
                     });
                     let connecting = open.boxed().shared();
@@ -150,8 +157,9 @@ impl Client {
 }
 
 impl Connection {
-    fn start(io: Box<dyn Io>) -> Arc<Self> {
-        let link = Arc::new(Link::default());
+    fn start(io: Box<dyn Io>, peer: Peer, unread: Unread) -> Arc<Self> {
+        let (state, has_output, silence) = Default::default();
+        let link = Arc::new(Link { peer, unread, state, has_output, silence });
         let task = spawn(Arc::clone(&link).run(io)).abort_handle();
         Arc::new(Self { link, task })
     }
@@ -194,6 +202,14 @@ impl Link {
         if let Some((frames, waker)) = lock(&self.state).inboxes.get_mut(&frame.id) {
             frames.push_back(frame);
             waker.take().into_iter().for_each(Waker::wake);
+        } else {
+            self.discard(frame);
+        }
+    }
+
+    fn discard(&self, frame: Frame) {
+        if matches!(frame.kind, Kind::Item | Kind::Last) {
+            let _ = self.unread.send((self.peer.clone(), frame.packet));
         }
     }
 
@@ -274,9 +290,10 @@ impl Drop for Call {
     fn drop(&mut self) {
         let link = &self.connection.link;
         let mut state = lock(&link.state);
-        state.inboxes.remove(&self.id);
+        let (unread, _) = state.inboxes.remove(&self.id).unwrap_or_default();
         let is_running = !self.has_ended && state.unsent.remove(&self.id).is_none();
         drop(state);
+        unread.into_iter().for_each(|frame| link.discard(frame));
         if is_running {
             link.signal(Kind::Cancel, self.id);
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::io::AsyncWrite;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 /// How many items a call may send that its caller has not taken. With two, one is made while the other travels.
@@ -23,6 +23,7 @@ pub(crate) struct Responder {
     id: u64,
     output: mpsc::UnboundedSender<Output>,
     window: Arc<Semaphore>,
+    silences: watch::Receiver<()>,
     has_ended: bool,
 }
 
@@ -62,6 +63,12 @@ impl Responder {
         let _ = self.output.send((refusal(self.id, why.into()), None));
     }
 
+    /// Ends once the caller's node has been silent for seconds, or its connection has ended. It may outlive the call.
+    pub(crate) fn silence(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut silences = self.silences.clone();
+        async move { _ = silences.changed().await }
+    }
+
     /// Waits until the caller has room for an item.
     pub(crate) async fn ready(&self) {
         let _ = self.window.acquire().await;
@@ -99,10 +106,21 @@ impl Drop for Responder {
 pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
     let ((from, to), (output, outputs)) = (tokio::io::split(io), mpsc::unbounded_channel());
     let (calls, silence) = (Calls::default(), Silence::default());
+    let silences = watch::Sender::new(());
+    let ping = || {
+        silences.send_if_modified(|()| silence.is_suspect() && !planted!("silent_node_served"));
+        let _ = output.send((Frame::empty(Kind::Ping, 0), None));
+    };
     let take = |Frame { kind, id, packet }| match kind {
         Kind::Call => {
             let (output, window) = (output.clone(), Arc::new(Semaphore::new(WINDOW)));
-            let responder = Responder { id, output, window: Arc::clone(&window), has_ended: false };
+            let responder = Responder {
+                id,
+                output,
+                window: Arc::clone(&window),
+                silences: silences.subscribe(),
+                has_ended: false,
+            };
             let task = tokio::spawn(Arc::clone(&handler).handle(packet, responder)).abort_handle();
             lock(&calls).insert(id, Running { task, window });
         }
@@ -115,7 +133,7 @@ pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
         biased;
         Err(why) = frame::read(from, &silence, take) => why,
         Err(why) = write(to, outputs, &calls) => why,
-        why = silence.watch(|| drop(output.send((Frame::empty(Kind::Ping, 0), None)))) => why,
+        why = silence.watch(ping) => why,
     };
     match why.kind() {
         io::ErrorKind::InvalidData => tracing::warn!(%why, "a node sent what this one cannot read"),

@@ -57,7 +57,11 @@ impl Handler for Node {
 
 fn pair() -> (Client, Peer, Arc<Node>) {
     let node = Arc::new(Node::default());
-    (Client::new(Arc::clone(&node)), Peer { node: 2, address: "two".into() }, node)
+    (
+        Client::new(Arc::clone(&node), tokio::sync::mpsc::unbounded_channel().0),
+        Peer { node: 2, address: "two".into() },
+        node,
+    )
 }
 
 fn ask(what: &str, millis: u64) -> Packet {

@@ -6,11 +6,12 @@ use super::methods;
 use super::serve::unless_deposed;
 use super::{Caller, Error, ErrorKind, Operation};
 use crate::api::{
-    Declaration, Delivered, HoldScope, NoMessages, RETRY_DELAY_MAX, Receive, Settled, Verb, bounds,
+    Declaration, Delivered, Fault, HoldScope, NoMessages, RETRY_DELAY_MAX, Receive, Settled, Verb,
+    bounds,
 };
-use crate::broker::{Credit, Handoff, Received};
+use crate::broker::{Credit, Handoff, Received, Terms};
 use crate::name::QueueName;
-use crate::rpc::{Guard, Method, Packet};
+use crate::rpc::{Guard, Method, Packet, Responder};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::future::poll_fn;
@@ -25,11 +26,22 @@ pub(super) struct Deliveries {
     messages: Vec<Delivered>,
     why: Option<NoMessages>,
     ends_in: Option<Duration>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    handoff: Option<Terms>,
+}
+
+/// Follows the arguments of a receive or a subscription: the calling node keeps to [`Terms`]. Earlier versions neither send nor read it.
+pub(super) const TAKES_TERMS: &[u8] = b"terms";
+
+/// A consumer on another node.
+pub(super) struct Remote<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) responder: &'a Responder,
+    takes_terms: bool,
 }
 
 impl Caller {
     /// Waits for messages and leases them, after it has declared the throttles. Dropping the future undoes what it was about to get.
-    /// The deliveries of another node are final: their leases began when that node sent them.
     pub fn receive<'a>(
         &'a self,
         queue: &'a QueueName,
@@ -40,12 +52,14 @@ impl Caller {
             self.check(Operation::Consume, Some(queue))?;
             let (target, request) = (Target::Queue(queue), (ask, declaration));
             if !self.is_local(target) {
-                let arguments =
-                    |packet: &mut Packet| methods::Receive::put_request(packet, &request);
+                let arguments = |packet: &mut Packet| {
+                    methods::Receive::put_request(packet, &request);
+                    packet.push(TAKES_TERMS);
+                };
                 let forward =
                     self.forward(target, (methods::Receive::NAME, Effect::Receive), &arguments);
                 if let Some(mut reply) = Box::pin(forward).await? {
-                    return reply.deliveries();
+                    return Box::pin(reply.deliveries(self)).await;
                 }
             }
             let (local, (ask, declaration)) = (self.local(queue), request);
@@ -53,15 +67,49 @@ impl Caller {
             self.until_ended(local.receive(ask, None, declaration.map(Arc::new))).await
         })
     }
+}
 
-    /// Deliveries as a reply to another node. They are handed off when the connection takes them, and undone if it never does.
+impl<'a> Remote<'a> {
+    /// `rest` is what follows the call's arguments.
+    pub(super) fn new(caller: &'a Caller, responder: &'a Responder, rest: &Packet) -> Self {
+        let takes_terms = rest.peek() == Some(TAKES_TERMS) && !planted!("forwarded_is_final");
+        Self { caller, responder, takes_terms }
+    }
+
+    /// A node that is silent gets no deliveries.
+    pub(super) async fn unless_silent<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        const WHY: &str = "the queue's leader has not heard from this node for seconds";
+        tokio::select! {
+            biased;
+            () = self.responder.silence() => Err(Fault::Unavailable(WHY.into()).into()),
+            done = work => done,
+        }
+    }
+
+    /// Deliveries as a reply. They are offered or handed off when the connection takes them, and undone if it never does.
     pub(super) async fn pack(&self, received: Received) -> Result<(Packet, Guard), Error> {
         let Received { mut messages, why, ends_in, hand_off: mut handoff } = received;
+        let terms = handoff.leased().filter(|_| self.takes_terms);
+        let terms = terms.map(|(of, is_offer)| Terms { of: of.clone(), is_offer });
+        let is_offer = terms.as_ref().is_some_and(|terms| terms.is_offer);
         let take = |of: &mut Delivered| std::mem::take(&mut of.message.content.payload);
         let payloads: Vec<_> = messages.iter_mut().map(take).collect();
-        let mut packet = methods::Receive::reply(&Ok(Deliveries { messages, why, ends_in }));
+        let mut packet =
+            methods::Receive::reply(&Ok(Deliveries { messages, why, ends_in, handoff: terms }));
         payloads.into_iter().for_each(|payload| packet.push(payload));
-        let hold = self.hold_response(packet.size()).await?;
+        let hold = self.caller.hold_response(packet.size()).await?;
+        if let Some(cluster) = self.caller.broker().cluster().filter(|_| is_offer).cloned() {
+            let silence = self.responder.silence();
+            let guard = move || {
+                drop(hold);
+                cluster.offer(handoff, silence);
+                Ok(())
+            };
+            return Ok((packet, Box::new(guard)));
+        }
         if !poll_fn(|context| handoff.poll_allowed(context)).await {
             return Err(Error::new(ErrorKind::NotLeader, "the queue has another owner"));
         }
@@ -79,13 +127,30 @@ impl Caller {
 }
 
 impl Forwarded {
-    pub(super) fn deliveries(&mut self) -> Result<Received, Error> {
-        let Deliveries { mut messages, why, ends_in } =
+    /// Fails, and gives them back, if they cannot be passed on in time.
+    pub(super) async fn deliveries(&mut self, caller: &Caller) -> Result<Received, Error> {
+        let Deliveries { mut messages, why, ends_in, handoff } =
             self.result(methods::Receive::take_reply)?;
+        let mut hand_off = Handoff::none();
+        if let Some((terms, cluster)) = handoff.zip(caller.broker().cluster()) {
+            let node = self.leader.node;
+            let late = || {
+                let why = format!(
+                    "messages from the queue's leader, node {node}, could not be passed on in time, and were given back"
+                );
+                Fault::Unavailable(why.into())
+            };
+            hand_off = cluster.relay(self.leader.clone(), terms).ok_or_else(late)?;
+            // After a pause their leases may be over, and other workers may have them.
+            if cluster.has_just_paused() || !poll_fn(|context| hand_off.poll_allowed(context)).await
+            {
+                return Err(late().into());
+            }
+        }
         for Delivered { message, .. } in &mut messages {
             message.content.payload = self.packet.take().map_err(|why| self.unreadable(&why))?;
         }
-        Ok(Received { messages, why, ends_in, hand_off: Handoff::none() })
+        Ok(Received { messages, why, ends_in, hand_off })
     }
 }
 
@@ -94,9 +159,12 @@ pub(super) async fn serve(
     caller: &Caller,
     queue: &QueueName,
     mut call: Packet,
+    responder: &Responder,
 ) -> io::Result<(Packet, Option<Guard>)> {
     let (ask, declaration) = methods::Receive::take_request(&mut call)?;
-    match async { caller.pack(caller.receive(queue, ask, declaration).await?).await }.await {
+    let remote = Remote::new(caller, responder, &call);
+    let packed = async { remote.pack(caller.receive(queue, ask, declaration).await?).await };
+    match remote.unless_silent(packed).await {
         Ok((packet, guard)) => Ok((packet, Some(guard))),
         Err(error) => Ok((methods::Receive::reply(&unless_deposed(Err(error))?), None)),
     }

@@ -48,7 +48,7 @@ impl Service {
         let packet = match ClientMethod::named(&method) {
             Some(ClientMethod::Publish) => publish::serve(&caller, queue()?, call).await?,
             Some(ClientMethod::Receive) => {
-                return Box::pin(consume::serve(&caller, queue()?, call)).await;
+                return Box::pin(consume::serve(&caller, queue()?, call, responder)).await;
             }
             Some(ClientMethod::Subscribe) => {
                 Box::pin(subscribe::serve(&caller, queue()?, call, responder)).await?

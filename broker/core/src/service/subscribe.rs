@@ -1,5 +1,6 @@
 //! Push consumers. The loop runs on the queue's leader, and another node only passes its deliveries on.
 
+use super::consume::{Remote, TAKES_TERMS};
 use super::forward::{Effect, Forwarded, REPLACED, Target};
 use super::methods;
 use super::serve::unless_deposed;
@@ -103,10 +104,13 @@ impl Caller {
                 let said = format!("credit is {}; 1 to {CREDIT_MAX} are allowed", request.credit);
                 return Err(Error::invalid(said));
             }
-            let arguments = |packet: &mut Packet| methods::Subscribe::put_request(packet, &request);
+            let arguments = |packet: &mut Packet| {
+                methods::Subscribe::put_request(packet, &request);
+                packet.push(TAKES_TERMS);
+            };
             let method = (methods::Subscribe::NAME, Effect::Write);
             if let Some(mut reply) = self.forward(Target::Queue(queue), method, &arguments).await? {
-                let first = reply.deliveries()?;
+                let first = reply.deliveries(self).await?;
                 let ended = || io::Error::other("the subscription has no stream");
                 let call = reply.rest.take().ok_or_else(|| reply.unreadable(&ended()))?;
                 let source = Source::Remote(reply, call);
@@ -148,7 +152,7 @@ impl Subscription {
                     biased;
                     () = sink.closed() => return None,
                     error = caller.ended() => Err(error),
-                    ended = pass_on(sink, first, reply, call) => ended,
+                    ended = pass_on(&caller, sink, first, reply, call) => ended,
                     () = cluster.replaced(shard, &leader) => Err(cut_off(leader.node, REPLACED)),
                 }
             }
@@ -162,6 +166,7 @@ fn cut_off(node: u32, why: &str) -> Error {
 }
 
 async fn pass_on(
+    caller: &Caller,
     sink: &impl Sink,
     first: Received,
     mut reply: Forwarded,
@@ -179,7 +184,7 @@ async fn pass_on(
             }
             Err(why) => return Err(cut_off(reply.leader.node, &why.to_string())),
         }
-        sink.send(reply.deliveries()?).await?;
+        sink.send(reply.deliveries(caller).await?).await?;
     }
 }
 
@@ -240,19 +245,13 @@ impl Pump {
     }
 }
 
-/// A consumer on another node.
-struct Remote<'a> {
-    caller: &'a Caller,
-    responder: &'a Responder,
-}
-
 impl Sink for Remote<'_> {
     async fn ready(&self) {
         self.responder.ready().await;
     }
 
     async fn send(&self, received: Received) -> Result<(), Error> {
-        let (packet, guard) = self.caller.pack(received).await?;
+        let (packet, guard) = self.pack(received).await?;
         self.responder.item(packet, Some(guard)).await;
         Ok(())
     }
@@ -274,12 +273,10 @@ pub(super) async fn serve(
     mut call: Packet,
     responder: &Responder,
 ) -> io::Result<Packet> {
-    let (request, sink) =
-        (methods::Subscribe::take_request(&mut call)?, Remote { caller, responder });
-    let end = match caller.subscribe(queue, request).await {
-        Ok(subscription) => subscription.run(&sink).await,
-        Err(error) => Some(End::Failed(error)),
-    };
+    let request = methods::Subscribe::take_request(&mut call)?;
+    let sink = Remote::new(caller, responder, &call);
+    let run = async { Ok(caller.subscribe(queue, request).await?.run(&sink).await) };
+    let end = sink.unless_silent(run).await.unwrap_or_else(|error| Some(End::Failed(error)));
     let end = unless_deposed(match end {
         Some(End::Failed(error)) => Err(error),
         end => Ok(end),

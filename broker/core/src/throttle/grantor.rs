@@ -147,11 +147,11 @@ impl Tokens {
         Some(Arc::downgrade(self.0.as_mut()?.watched.get_or_insert_default()))
     }
 
-    /// Whether their deliveries may still be handed over.
-    pub(crate) fn are_valid(&self) -> bool {
-        let Some(Granted { grantor, tokens, .. }) = self.0.as_deref() else { return true };
-        let (ledger, now) = (grantor.ledger(), grantor.time.boot_us());
-        tokens.iter().all(|(_, token)| ledger.is_valid(*token, now))
+    /// Their deliveries must be handed over before this time.
+    pub(crate) fn deadline(&self) -> u64 {
+        let Some(Granted { grantor, tokens, .. }) = self.0.as_deref() else { return u64::MAX };
+        let ledger = grantor.ledger();
+        tokens.iter().map(|(_, token)| ledger.deadline(*token)).min().unwrap_or(u64::MAX)
     }
 
     /// Their deliveries are handed over now.

@@ -123,7 +123,7 @@ impl World {
     fn hand_over(&mut self, at: usize, is_taken: bool) {
         let node = &mut self.nodes[at];
         let Some((_, token)) = node.pending.pop() else { return };
-        if is_taken && node.ledger.is_valid(token, self.now) {
+        if is_taken && self.now < node.ledger.deadline(token) {
             node.ledger.spend(token, self.now);
             self.handoffs.push(self.now);
         } else {

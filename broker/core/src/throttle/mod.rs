@@ -35,7 +35,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 pub(crate) const HANDOFF_US: u64 = 1_000_000;
 
 /// What a time grows by if it is counted on several machines, whose clocks may each be wrong by 500 ppm.
-const fn drift(us: u64) -> u64 {
+pub(crate) const fn drift(us: u64) -> u64 {
     us.div_ceil(999)
 }
 

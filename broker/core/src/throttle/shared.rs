@@ -148,8 +148,8 @@ impl Ledger {
         Ok(tokens)
     }
 
-    /// Whether a pending token may still be spent. A gather counts those of a throttle that was local for a limited time, too.
-    pub(super) fn is_valid(&self, token: Token, now: u64) -> bool {
+    /// A pending token must be spent before this time. A gather counts those of a throttle that was local for a limited time, too.
+    pub(super) fn deadline(&self, token: Token) -> u64 {
         let deadline = match token.source {
             Source::Local(_) => {
                 self.shared.get(&token.bucket.throttle).map_or(u64::MAX, |since| since + HANDOFF_US)
@@ -159,7 +159,7 @@ impl Ledger {
                 renewed.unwrap_or(lease.deadline)
             }
         };
-        now < deadline || planted!("late_handoff")
+        if planted!("late_handoff") { u64::MAX } else { deadline }
     }
 
     fn shared_queues(&self, of: u8) -> impl Iterator<Item = QueueId> {

@@ -119,7 +119,14 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
 
 pub(super) async fn extend(mut call: Call<'_>) -> Given {
     let ExtendRequest { receipts: many, receipt: one, lease_ms } = call.json().await?;
-    settled(&call, Verb::Extend(Duration::from_millis(lease_ms)), receipts(many, one)?).await
+    let (lease, receipts) = (Duration::from_millis(lease_ms), receipts(many, one)?);
+    let begun = tokio::time::Instant::now();
+    let answer = settled(&call, Verb::Extend(lease), receipts.clone()).await?;
+    // After a pause of a node the new lease may be over too. Its worker must not hear `done` while another one has the message.
+    if begun.elapsed() >= lease {
+        return settled(&call, Verb::Extend(lease), receipts).await;
+    }
+    Ok(answer)
 }
 
 async fn settled(call: &Call<'_>, verb: Verb, (receipts, single): (Vec<String>, bool)) -> Given {

@@ -1,6 +1,7 @@
 //! Brokers as a cluster, as their users see it. The cluster lab has partitions, full and hung disks, and load.
 
 mod faults;
+mod forwarding;
 mod keys;
 pub(crate) mod nodes;
 mod placement;

@@ -1,8 +1,9 @@
 //! The calls that nodes make for themselves, and the connections that carry the [RPC](crate::rpc).
 
 use super::legacy::{self, Versions};
-use super::{Cluster, courier, lending, lock, reserve, tallies};
+use super::{Cluster, courier, handoffs, lending, lock, reserve, tallies};
 use crate::api::QueueId;
+use crate::owner::Leased;
 use crate::rpc::{self, Handler, Io, Network, Packet, Peer, Responder, methods};
 use crate::{
     rates,
@@ -23,6 +24,9 @@ methods! { NodeMethod:
     Transfer = "transfer", (QueueId, courier::Question) => Result<courier::Answer, courier::Failure>;
     /// With a shard's number. Each [question](lending::ask) has its own type of reply.
     Lending = "lending", (u8, lending::Question) => Packet;
+    /// For how many microseconds offered deliveries may be passed on. None for no limit.
+    Permit = "permit", handoffs::Progress => Option<u64>;
+    Undo = "undo", Leased => ();
     Tally = "tally", rates::Cursor => rates::Tally;
     Reserve = "reserve", () => (Vec<(u8, Claim)>, Option<Shares>);
 }
@@ -56,6 +60,12 @@ impl Handler for Cluster {
         match call.peek().and_then(NodeMethod::named) {
             Some(NodeMethod::Transfer) => Box::pin(courier::serve(self, call, responder)),
             Some(NodeMethod::Lending) => Box::pin(lending::serve(self, call, responder)),
+            Some(NodeMethod::Permit) => {
+                // At once, so that the words about one offer keep their order.
+                handoffs::serve_permit(&self, call, responder);
+                Box::pin(async {})
+            }
+            Some(NodeMethod::Undo) => Box::pin(handoffs::serve_undo(self, call, responder)),
             Some(NodeMethod::Tally) => Box::pin(tallies::serve(self, call, responder)),
             Some(NodeMethod::Reserve) => Box::pin(async move { reserve::serve(&self, responder) }),
             None => match lock(&self.service).as_ref().and_then(Weak::upgrade) {

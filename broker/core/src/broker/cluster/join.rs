@@ -200,18 +200,20 @@ pub(in crate::broker) async fn join(
     let (running, visits) =
         Running::start_with(engine, listener, options, make).await.map_err(data)?;
     let ((requests, legacy_connections), versions) = (mpsc::channel(64), Versions::default());
+    let ((work, to_do), (unread, replies)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let cluster = Arc::new(Cluster {
         running: running.clone(),
         mirrors: mirrors.clone(),
         inner: Default::default(),
         account: Default::default(),
         routes: watch::Sender::default(),
-        rpc: rpc::Client::new(Dialer(running.clone(), versions.clone())),
+        rpc: rpc::Client::new(Dialer(running.clone(), versions.clone()), unread),
         service: Mutex::default(),
         versions,
         legacy_connections: Mutex::new(Some(legacy_connections)),
         barrier: Default::default(),
         claims: Default::default(),
+        handoffs: super::handoffs::Handoffs::new(work),
         following: super::settings::Following::new(broker),
         lending: Mutex::default(),
         concerns: Mutex::default(),
@@ -219,6 +221,7 @@ pub(in crate::broker) async fn join(
         tasks: Mutex::default(),
     });
     lock(&cluster.tasks).spawn(calls::accept(visits, Arc::clone(&cluster), requests));
+    lock(&cluster.tasks).spawn(super::handoffs::run(Arc::clone(&cluster), to_do, replies));
     lock(&cluster.tasks).spawn(async move { mirrors.run(&running).await });
     match settle(&cluster, keeper, &claims).await {
         Ok(()) => Ok(cluster),

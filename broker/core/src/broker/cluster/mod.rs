@@ -4,6 +4,7 @@ mod calls;
 mod catalogue;
 mod claims;
 mod courier;
+mod handoffs;
 mod join;
 mod legacy;
 pub(super) mod lending;
@@ -18,6 +19,7 @@ mod tallies;
 #[cfg(test)]
 pub(crate) use calls::NodeMethod;
 pub use courier::parse_question;
+pub(crate) use handoffs::Terms;
 pub(super) use join::{MARK, join, layout, not_alone};
 pub(crate) use routes::Route;
 pub(crate) use settings::Section;
@@ -99,6 +101,7 @@ pub(crate) struct Cluster {
     /// When the last barrier that has passed was begun. Held while one is under way.
     barrier: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     claims: claims::Known,
+    handoffs: handoffs::Handoffs,
     pub(super) following: settings::Following,
     lending: Mutex<Option<Arc<lending::Lending>>>,
     /// What needs attention.
@@ -190,6 +193,7 @@ impl Cluster {
     /// After the owners have ended.
     pub(super) fn stop(&self) -> Boxed<'_, ()> {
         boxed(async move {
+            self.handoffs.finish().await;
             let mut tasks = std::mem::take(&mut *lock(&self.tasks));
             tasks.shutdown().await;
             self.rpc.close();

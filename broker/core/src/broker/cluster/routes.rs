@@ -66,6 +66,8 @@ pub(super) struct Routes {
     is_current: bool,
     /// When the routes were last compared with the cluster.
     checked: Option<Instant>,
+    /// When this node last noticed that it had stood still.
+    resumed: Option<Instant>,
     /// Why it will never serve again.
     pub(super) broken: Option<Fault>,
     /// Why it is cut off from a node that runs.
@@ -130,10 +132,10 @@ fn answering(view: &View) -> impl Iterator<Item = NodeId> {
     answering.map(|of| of.copy.node)
 }
 
-/// One of those that this node does not reach. `fails` tells that of an address.
-fn unreached(view: &View, fails: impl Fn(&str) -> bool) -> Option<NodeId> {
+/// One of those that this node does not reach. `fails` tells that of a node at its address.
+fn unreached(view: &View, fails: impl Fn(NodeId, &str) -> bool) -> Option<NodeId> {
     answering(view).find(|node| {
-        view.nodes.get(node).is_some_and(|of| of.label.is_none() || fails(&of.about.address))
+        view.nodes.get(node).is_some_and(|of| of.label.is_none() || fails(*node, &of.about.address))
     })
 }
 
@@ -154,7 +156,11 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
                 tracing::warn!("copies on node {node} are out of sync");
             }
             logged = out_of_sync;
-            let unreached = unreached(&view, |address| cluster.running.failure(address).is_some());
+            let unreached = unreached(&view, |node, address| {
+                cluster.running.fails_to_reach(node, address)
+                    || planted!("address_taken_for_node")
+                        && cluster.running.failure(address).is_some()
+            });
             let unreached = unreached.filter(|_| !planted!("broken_link_ignored"));
             whole_at = if unreached.is_some() { whole_at } else { Instant::now() };
             let cut = unreached.filter(|_| whole_at.elapsed() >= BROKEN_AFTER);
@@ -170,6 +176,7 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             cluster.routes.send_if_modified(|routes| {
                 let has_paused = routes.has_paused();
                 routes.is_current &= !has_paused;
+                routes.resumed = has_paused.then(Instant::now).or(routes.resumed);
                 // These two change no route, so they wake nobody.
                 (routes.stalled, routes.checked) = (stalled, Some(Instant::now()));
                 has_paused
@@ -219,6 +226,13 @@ impl Cluster {
     /// Until when a request that comes at this moment waits for its route.
     pub(crate) fn deadline() -> Instant {
         Instant::now() + WAIT
+    }
+
+    /// What this node reads from its connections now may have waited there for seconds.
+    pub(crate) fn has_just_paused(&self) -> bool {
+        let routes = self.routes.borrow();
+        routes.has_paused()
+            || !routes.is_current && routes.resumed.is_some_and(|at| at.elapsed() < TICK)
     }
 
     pub(super) fn stalled(&self) -> Vec<u32> {

@@ -89,6 +89,7 @@ pub(super) async fn run(
                 leasing.shutdown().await;
                 let Some(back) = back else { return };
                 inbox = back;
+                cluster.finish_handoffs(lead, inbox.take_handoffs());
             }
             Err(_) if lead.has_ended() => {}
             Err(error) => {

@@ -26,6 +26,7 @@ impl Command {
             | Self::Fail(..)
             | Self::AckWithResult(..)
             | Self::TakeBack(..)
+            | Self::Undo(..)
             | Self::Throttle(_, ThrottleCommand::Nack(..))
             | Self::Purge(..)
             | Self::PurgeDead(..)

@@ -60,6 +60,13 @@ impl Inbox {
         (handle, Self { commands, declared, stop, handed, hand, tally })
     }
 
+    /// After an owner's end: gives what becomes of its handoffs, which the next owner must not take for its own.
+    pub(crate) fn take_handoffs(&mut self) -> mpsc::UnboundedReceiver<HandoffOutcome> {
+        let (hand, handed) = mpsc::unbounded_channel();
+        self.hand = hand;
+        std::mem::replace(&mut self.handed, handed)
+    }
+
     /// Answers for a shard that is not this node's, until `work` is done. None if the broker stops first.
     pub(crate) async fn stand_in<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);

@@ -10,11 +10,12 @@ mod search;
 mod throttle;
 mod transfer;
 
-pub(crate) use backup::{BackupStep, Batch, Cut, Pin, Records};
+pub(crate) use backup::{BackupStep, Batch, Bookmark, Cut, Pin, Pins, Records, Saved};
 pub(crate) use credit::Credit;
 pub(super) use credit::TakenCredit;
-pub(super) use handoff::Deadline;
+pub(super) use handoff::{Deadline, InTransit};
 pub use handoff::{Handoff, Received};
+pub(crate) use handoff::{Leased, Relay};
 pub(super) use inbox::Tally;
 pub(crate) use inbox::{Handle, Inbox};
 pub(super) use schedule::Replaced;
@@ -30,7 +31,7 @@ use crate::api::{
     Purged, QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage, Verb,
 };
 use crate::catalogue::QueueEntry;
-use crate::event::{DeliveryId, Place};
+use crate::event::Place;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
@@ -70,6 +71,8 @@ pub(crate) enum Command {
     Survey(ReplyTo<()>),
     One(QueueId, Seq, Deed),
     TakeBack(QueueId, Arc<Credit>, Range<u64>, ReplyTo<()>),
+    /// Deliveries that another node, or an earlier leader, has not passed on.
+    Undo(Leased, ReplyTo<()>),
     Pause(QueueId, bool, ReplyTo<Paused>),
     Transfer(QueueId, Step),
     /// The arrivals whose sender may have forgotten them, by number.
@@ -112,6 +115,7 @@ impl Command {
             | Self::WhenDurable(queue, _)
             | Self::One(queue, ..)
             | Self::TakeBack(queue, ..)
+            | Self::Undo(Leased { queue, .. }, _)
             | Self::Pause(queue, ..)
             | Self::Transfer(queue, _) => Some(*queue),
             Self::Show(..) | Self::Explain(..) | Self::Consumers(..) => None,
@@ -136,9 +140,10 @@ impl Command {
             | Self::PurgeDead(.., answer)
             | Self::RemoveMoved(.., answer) => no(answer, fault),
             Self::One(_, _, deed) => deed.refuse(fault),
-            Self::TakeBack(.., answer) | Self::WhenDurable(_, answer) | Self::Survey(answer) => {
-                no(answer, fault)
-            }
+            Self::TakeBack(.., answer)
+            | Self::Undo(_, answer)
+            | Self::WhenDurable(_, answer)
+            | Self::Survey(answer) => no(answer, fault),
             Self::Pause(_, _, answer) => no(answer, fault),
             Self::Transfer(_, step) => step.refuse(fault),
             Self::Overdue(answer) => no(answer, fault),
@@ -165,13 +170,16 @@ pub(crate) enum Change {
 /// What became of deliveries on their way to their receiver. Never refused and never waits: a receiver that is gone must
 /// not keep its messages.
 #[derive(Debug)]
-pub(crate) struct HandoffOutcome {
-    pub(crate) queue: QueueId,
-    pub(crate) items: Vec<DeliveryId>,
-    /// The lease begins now; else the deliveries are undone.
-    pub(crate) lease_ms: Option<u64>,
-    /// When their lease was written, in boot time.
-    pub(crate) leased_ms: u64,
+pub(crate) enum HandoffOutcome {
+    /// Their lease begins now. It was written at the boot time `leased_ms`.
+    Done {
+        of: Leased,
+        lease_ms: u64,
+        leased_ms: u64,
+    },
+    Undone(Leased),
+    /// Nobody has got them, and their event may or may not be committed.
+    InDoubt(Leased),
 }
 
 /// What a deletion says of a queue that held nothing, or was not there.

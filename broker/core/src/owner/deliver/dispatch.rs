@@ -6,11 +6,12 @@ use super::receivers::Waiter;
 use super::{Deliveries, Sink};
 use crate::api::{Declaration, Delivered, Delivery, Fault, NoMessages, QueueId, Receive};
 use crate::event::{DeliveredItem, DeliveryId, Event};
-use crate::owner::command::{Credit, Deadline, Handoff, Received, ReplyTo};
+use crate::owner::command::{Credit, Deadline, Handoff, InTransit, Leased, Received, ReplyTo};
 use crate::owner::shard::{Loaded, Shard, Then, not_written, until_ms};
 use crate::state::Queue;
 use crate::throttle::Tokens;
 use plimsoll::Offset;
+use plimsoll_cluster::mirror::Lead;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,6 +150,8 @@ impl Deliveries {
                 lease,
             });
         }
+        let has_last_attempt =
+            delivered.iter().any(|of| runtime.meta.settings.is_exhausted(of.attempts));
         shard.note_excerpts(queue, delivered.iter().map(|of| &of.message));
         let count = items.len() as u64;
         shard.count(queue, |totals| totals.delivered += count);
@@ -163,17 +166,32 @@ impl Deliveries {
             items,
         };
         let answer = waiter.answer;
-        let hand = self.hand.clone();
-        let lead = shard.store.lead().filter(|_| tokens.buckets().next().is_some());
-        let deadline = lead.map(|lead| Deadline::new(lead, &shard.time));
+        let (lead, is_throttled) = (shard.store.lead(), tokens.buckets().next().is_some());
+        let transit = InTransit {
+            owner: self.hand.clone(),
+            rest: Leased { queue, items: ids, term: lead.filter(|_| fast).map(Lead::term) },
+            handed: 0,
+            lease_ms,
+            leased_ms: at.boot_ms,
+            has_last_attempt,
+            tokens,
+            deadline: lead.filter(|_| is_throttled).map(|lead| Deadline::new(lead, &shard.time)),
+        };
         let then: Then = Box::new(move |durable| {
-            let result = durable.map(|_| {
+            let _ = answer.send(match durable {
                 // From here on the guard answers for them, also if nobody is there to take it.
-                let hand_off =
-                    Handoff::new(hand, queue, ids, lease_ms, at.boot_ms, tokens, deadline);
-                Received { messages: delivered, why: None, ends_in: None, hand_off }
+                Ok(_) => Ok(Received {
+                    messages: delivered,
+                    why: None,
+                    ends_in: None,
+                    hand_off: transit.begin(),
+                }),
+                Err(fault @ Fault::Unknown(_)) => {
+                    transit.doubt();
+                    Err(fault)
+                }
+                Err(fault) => Err(fault),
             });
-            let _ = answer.send(result);
         });
         let (at_once, durable) = if fast { (Some(then), None) } else { (None, Some(then)) };
         shard.event(event, durable);

@@ -3,11 +3,12 @@
 use super::prefetch::adapts;
 use super::{Deliveries, FollowUp, Sink};
 use crate::api::{QueueId, SETTLE_MAX};
-use crate::event::{DeadReason, DeliveryId, End, Event, Note};
+use crate::event::{DeadReason, DeliveryId, End, Event, Note, ThrottleEvent};
 use crate::name::ConsumerName;
-use crate::owner::command::{Credit, HandoffOutcome};
-use crate::owner::shard::Shard;
+use crate::owner::command::{Credit, HandoffOutcome, Leased};
+use crate::owner::shard::{Shard, Then};
 use crate::state::{HANDOFF_MS, Queue, Standing};
+use plimsoll_cluster::mirror::Lead;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -30,19 +31,17 @@ impl Deliveries {
         shard: &mut Shard<impl Sink>,
         handed: HandoffOutcome,
     ) -> FollowUp {
-        let HandoffOutcome { queue, mut items, lease_ms, leased_ms } = handed;
+        let (Leased { queue, mut items, .. }, lease_ms, leased_ms) = match handed {
+            HandoffOutcome::Done { of, lease_ms, leased_ms } => (of, lease_ms, leased_ms),
+            HandoffOutcome::Undone(leased) => return self.undo(shard, leased),
+            HandoffOutcome::InDoubt(_) => return FollowUp::Nothing,
+        };
         let at = shard.time.stamp();
-        let Some(state) = shard.state.queue_mut(queue) else { return FollowUp::Nothing };
-        // What was delivered again since, or settled by a receipt that got through, is not this delivery's any more.
+        let Some(state) = shard.state.queue(queue) else { return FollowUp::Nothing };
         let is_late = at.boot_ms.saturating_sub(leased_ms) >= HANDOFF_MS;
-        if lease_ms.is_none() || is_late {
+        if is_late {
             items.retain(|id| state.check(id) == Standing::InFlight);
         }
-        let Some(lease_ms) = lease_ms else {
-            drop(state);
-            return self.undo(shard, queue, &items);
-        };
-        drop(state);
         let until_ms = at.boot_ms.saturating_add(lease_ms);
         if is_late && !items.is_empty() {
             // The lease as it was written ends before the one that was handed out: a restart would deliver too early.
@@ -65,25 +64,41 @@ impl Deliveries {
         numbers: &Range<u64>,
     ) -> FollowUp {
         let items = self.receivers(queue).map(|of| of.of_stream(credit, numbers));
-        self.undo(shard, queue, &items.unwrap_or_default())
+        let term = shard.store.lead().map(Lead::term);
+        self.undo(shard, Leased { queue, items: items.unwrap_or_default(), term })
     }
 
     /// Takes deliveries back, with their attempts.
-    fn undo(
-        &mut self,
-        shard: &mut Shard<impl Sink>,
-        queue: QueueId,
-        items: &[DeliveryId],
-    ) -> FollowUp {
+    pub(crate) fn undo(&mut self, shard: &mut Shard<impl Sink>, leased: Leased) -> FollowUp {
+        let Leased { queue, mut items, term } = leased;
+        let own_term = shard.store.lead().map(Lead::term);
+        let state = shard.state.queue(queue).filter(|_| term.is_none() || term == own_term);
+        // What was delivered again since, or settled by a receipt that got through, is not this delivery's any more.
+        items.retain(|id| match state.map(|state| state.check(id)) {
+            Some(Standing::InFlight) => true,
+            Some(Standing::Late) => own_term.is_some(),
+            _ => false,
+        });
         let Some(receivers) = self.receivers(queue).filter(|_| !items.is_empty()) else {
             return FollowUp::Nothing;
         };
-        receivers.give_credit_back(items);
+        receivers.give_credit_back(&items);
         shard.stats.undone += items.len() as u64;
         // No larger than the event of an ack: a full disk has only small files.
-        for some in items.chunks(SETTLE_MAX) {
-            let (end, note) = (End::Undone, Note::default());
-            shard.event(Event::Ended { queue, end, note, items: some.to_vec() }, None);
+        for items in items.chunks(SETTLE_MAX).map(<[_]>::to_vec) {
+            if own_term.is_none() {
+                let (end, note) = (End::Undone, Note::default());
+                shard.event(Event::Ended { queue, end, note, items }, None);
+                continue;
+            }
+            let (hand, change) = (self.hand.clone(), ThrottleEvent::Excused(items.clone()));
+            // If this term ends first, the next leader is told.
+            let then: Then = Box::new(move |durable| {
+                if durable.is_err() {
+                    let _ = hand.send(HandoffOutcome::Undone(Leased { queue, items, term }));
+                }
+            });
+            shard.event(Event::Throttle { queue, change }, Some(then));
         }
         shard.touch(queue);
         FollowUp::Dispatch(queue)

@@ -129,7 +129,11 @@ impl Nodes {
     }
 
     pub(crate) fn reload(&self, node: usize) {
-        self.running[node - 1].as_ref().unwrap().signal(Signal::SIGHUP);
+        self.signal(node, Signal::SIGHUP);
+    }
+
+    pub(crate) fn signal(&self, node: usize, signal: Signal) {
+        self.running[node - 1].as_ref().unwrap().signal(signal);
     }
 
     pub(crate) fn stop(&mut self, node: usize) -> Run {
