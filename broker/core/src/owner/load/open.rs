@@ -83,6 +83,9 @@ impl Loader {
         let (digests, window_ms) = (shard.dedup.digests(), shard.layout.key_window_ms);
         let notes = self.notes(shard, queue, band);
         let lane = shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
+        // The load has read none of its keys.
+        let known =
+            if lane.is_some_and(|lane| lane.unseen) { plimsoll::Offset::ZERO } else { known };
         let unmoved = lane.map(|lane| lane.unmoved.clone()).unwrap_or_default();
         let events = shard.journal.log().clone();
         let work = shard.block(move || {
@@ -93,8 +96,8 @@ impl Loader {
             let from = keys_since(&log.own, &time, window_ms).max(known);
             let has_all_keys = published_keys(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.to_owned(), entry, millis));
-            });
-            Ok(OpenedLog { last: last_head(&log), log, noted, waiting, keys, has_all_keys })
+            })?;
+            Ok(OpenedLog { last: last_head(&log)?, log, noted, waiting, keys, has_all_keys })
         });
         shard.spawn(async move {
             if let Some(pause) = pause {

@@ -176,9 +176,24 @@ pub(crate) fn load(
             ));
             unmoved.add((id, band), &young);
             let log = own.map(|own| LaneLog::new(band, own, young.clone(), events.clone()));
-            let (found, log) = match log
-                .and_then(|log| Ok((find_waiting(&log, band, from, time)?, log)))
-            {
+            let read = |log: LaneLog| {
+                let now = time.stamp();
+                let saved_to =
+                    saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
+                let keys_from = keys_since(&log.own, time, layout.key_window_ms).max(saved_to);
+                let has_all = published_keys(
+                    &log,
+                    band,
+                    dedup.digests(),
+                    keys_from,
+                    |key, entry, millis| {
+                        dedup.restore_message(id, key, entry, millis, &now);
+                    },
+                )?;
+                dedup.lacks_some |= !has_all;
+                Ok((find_waiting(&log, band, from, time)?, last_head(&log)?, log))
+            };
+            let (found, last, log) = match log.and_then(read) {
                 Ok(opened) => opened,
                 Err(error) => {
                     tracing::error!(queue = %runtime.meta.name, %error, "a queue's log cannot be opened");
@@ -198,17 +213,8 @@ pub(crate) fn load(
                 runtime.refuse(why, there());
                 break;
             }
-            next = next.max(confirm_log(&mut state, id, band, &log, last_head(&log), &side_log));
+            next = next.max(confirm_log(&mut state, id, band, &log, last, &side_log));
             restore_waiting(&mut state, id, band, found);
-            let now = time.stamp();
-            let saved_to =
-                saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
-            let keys_from = keys_since(&log.own, time, layout.key_window_ms).max(saved_to);
-            let has_all =
-                published_keys(&log, band, dedup.digests(), keys_from, |key, entry, millis| {
-                    dedup.restore_message(id, key, entry, millis, &now);
-                });
-            dedup.lacks_some |= !has_all;
             let total = state.queue(id).map_or(0, |queue| confirmed_bytes(queue, band));
             runtime.lanes.insert(band, Lane::new(LaneState::Open(log), total));
         }
@@ -460,15 +466,26 @@ fn replay(
     Ok((replay.finish(), young, snapshots))
 }
 
-/// The head of a log's last message; none if its last segment holds none, or it cannot be read.
-pub(super) fn last_head(log: &LaneLog) -> Option<message::MessageHead> {
-    let last = Offset(log.durable().0.checked_sub(1)?);
-    let mut reader = log.read_from(last).ok()?;
-    let head = reader.next_with(|_, _, found| message::decode_head(found.headers).ok()).ok()??;
-    if head.is_none() {
-        tracing::error!(log = %log.name(), offset = last.0, "the last record is not a message");
+/// Fails if another replica may have what this one cannot read. Without it, a retried publish would be stored twice, or a message's
+/// number be given again. Only a sole replica reports damage as such.
+fn check_lost(log: &LaneLog, error: &ReadError) -> Result<(), LoadError> {
+    let is_lost = matches!(error, ReadError::Damaged(_) | ReadError::Gone { .. });
+    if is_lost || matches!(log.own, Log::Local(_)) || planted!("leads_without_keys") {
+        return Ok(());
     }
-    head
+    Err(LoadError::Read { log: log.name().clone(), error: error.clone() })
+}
+
+/// The head of a log's last message; none if its last segment holds none, or it is lost.
+pub(super) fn last_head(log: &LaneLog) -> Result<Option<message::MessageHead>, LoadError> {
+    let Some(last) = log.durable().0.checked_sub(1) else { return Ok(None) };
+    let head = log.read_from(Offset(last)).and_then(|mut reader| {
+        reader.next_with(|_, _, found| message::decode_head(found.headers).ok())
+    });
+    if matches!(head, Ok(Some(None))) {
+        tracing::error!(log = %log.name(), offset = last, "the last record is not a message");
+    }
+    head.map(Option::flatten).or_else(|error| check_lost(log, &error).map(|()| None))
 }
 
 /// Gives the offsets before which queues' logs have no other keys, as far as that was noted.
@@ -559,14 +576,14 @@ fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str
     Some((key, DedupEntry::of(digests, &message, place)))
 }
 
-/// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some cannot be read. Blocks.
+/// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some are lost. Blocks.
 pub(super) fn published_keys(
     log: &LaneLog,
     band: Band,
     digests: Digests,
     from: Offset,
     mut each: impl FnMut(&str, DedupEntry, u64),
-) -> bool {
+) -> Result<bool, LoadError> {
     let result = (|| -> Result<(), ReadError> {
         let (mut reader, end) = (log.read_past_gap(from)?, log.own.durable());
         let mut take = |offset, millis, record: NewRecord<'_>| {
@@ -578,9 +595,10 @@ pub(super) fn published_keys(
         Ok(())
     })();
     if let Err(error) = &result {
+        check_lost(log, error)?;
         tracing::error!(log = %log.name(), %error, "idempotency keys of this log are lost");
     }
-    result.is_ok()
+    Ok(result.is_ok())
 }
 
 /// The parts in which a load reads the dedup log, until it has more keys than the index keeps. In a cluster that log has all keys in the

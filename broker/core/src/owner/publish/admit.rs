@@ -483,6 +483,10 @@ fn log_for(
     let Some(runtime) = shard.queues.get_mut(&queue) else {
         return Some(Err(shard.no_queue(queue)));
     };
+    // A log that this replica cannot read may have the key, and the highest number.
+    if let Some(fault) = shard.store.lead().and_then(|_| runtime.unknown()) {
+        return Some(Err(fault));
+    }
     match runtime.lanes.get(&band) {
         Some(lane) if lane.busy => None,
         Some(Lane { log: LaneState::Open(log), .. }) => match log.own.stopped() {
