@@ -30,15 +30,15 @@ pub(super) type Delivered = Result<Delivery, Error>;
 /// What a subscription, its task and its deliveries share.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    waits: Mutex<Option<String>>,
+    waits: Mutex<Option<Result<String, String>>>,
     pub(super) is_dropped: AtomicBool,
     /// Locked for writing while a stream is open.
     streaming: RwLock<()>,
 }
 
 impl Shared {
-    /// Why nothing came of late.
-    pub(super) fn waits(&self) -> MutexGuard<'_, Option<String>> {
+    /// Why nothing came of late: the broker's reason, or an error.
+    pub(super) fn waits(&self) -> MutexGuard<'_, Option<Result<String, String>>> {
         crate::lock(&self.waits)
     }
 }
@@ -162,7 +162,7 @@ impl Feed {
             }
             // A proxy's page for maintenance may ask for an hour, and the broker be back in a minute.
             let wait = self.backoff.next(error.hint(), fastrand::f64()).min(PAUSE_MAX);
-            *self.shared.waits() = Some(error.to_string());
+            *self.shared.waits() = Some(Err(error.to_string()));
             self.while_wanted(sleep(wait)).await;
         }
         self.early.into_iter().map(Ok).for_each(unread);
@@ -195,7 +195,7 @@ impl Feed {
 
     fn heard(&mut self, reason: Option<String>) {
         self.backoff.reset();
-        *self.shared.waits() = reason;
+        *self.shared.waits() = reason.map(Ok);
     }
 
     async fn receive(&mut self, first: OwnedSemaphorePermit) -> Result<(), Error> {

@@ -148,7 +148,14 @@ impl Subscription {
     /// the broker.
     #[must_use]
     pub fn waits_for(&self) -> Option<String> {
-        self.shared.waits().clone()
+        self.shared.waits().clone().map(|(Ok(why) | Err(why))| why)
+    }
+
+    /// The same, if it is an error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trouble(&self) -> Option<String> {
+        self.shared.waits().clone()?.err()
     }
 }
 

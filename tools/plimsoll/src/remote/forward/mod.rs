@@ -110,8 +110,7 @@ impl Forward {
                     None => break,
                 },
                 _ = looks.tick() => {
-                    // Ordinary reasons, such as `empty`, are one word.
-                    let now = messages.waits_for().filter(|reason| reason.contains(' '));
+                    let now = messages.trouble();
                     if let (None, Some(reason)) = (&trouble, &now) {
                         output::note(format_args!("{}: {reason}; trying again", self.queue));
                     }
