@@ -34,6 +34,18 @@ class Node(Case):
         """
         self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
 
+    def test_close_waits_for_earlier_publishes_and_not_for_later_ones(self):
+        source = f"""
+            import {{ Client }} from 'plimsoll-client'
+            const client = new Client()
+            const queue = client.queue({json.dumps(self.queue)})
+            let [count, closedAt] = [0, undefined]
+            const run = async () => {{ for (; count < 200; count++) await queue.publish('a') }}
+            await Promise.all([run(), client.close().then(() => new Promise(setImmediate)).then(() => {{ closedAt = count }})])
+            process.exit(closedAt > 0 && closedAt < 100 ? 0 : 1)
+        """
+        self.assertEqual(self.program(self.file(source, ".mjs")).exit_code(), 0)
+
     def test_a_map_of_headers_is_taken_and_a_log_that_throws_does_no_harm(self):
         self.proxy(messages=[(503, {}, b"")])
         source = f"""

@@ -39,21 +39,29 @@ export interface Route {
  * An item's timeout begins with its first try. The wait before that counts only while the items ahead of it all fail.
  */
 export class Batcher {
-  readonly ended: Promise<void>
   readonly #route: Route
   readonly #allowance: Allowance
   readonly #items = new Fifo<Item>()
+  readonly #pending = new Set<Promise<unknown>>()
   #most = ITEMS_MAX
   #failingSinceMs?: number
 
   constructor(route: Route) {
     this.#route = route
     this.#allowance = route.allowance ?? new Allowance()
-    this.ended = this.#run()
+    void this.#run()
   }
 
   add(text: string, size: number): Promise<unknown> {
-    return new Promise((finish) => this.#items.push({ text, size, addedMs: now(), finish }))
+    const result = new Promise((finish) => this.#items.push({ text, size, addedMs: now(), finish }))
+    this.#pending.add(result)
+    void result.then(() => this.#pending.delete(result))
+    return result
+  }
+
+  /** Waits for the items that it has now. Later ones may keep it running. */
+  async flush(): Promise<void> {
+    await Promise.all(this.#pending)
   }
 
   async #run(): Promise<void> {

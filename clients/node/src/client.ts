@@ -82,7 +82,7 @@ export class Client {
 
   /** Waits for the publishes in progress, and closes the idle connections. */
   async close(): Promise<void> {
-    await Promise.all([...this.#shared.batchers.values()].map(({ ended }) => ended))
+    await Promise.all([...this.#shared.batchers.values()].map((batcher) => batcher.flush()))
     this.#shared.transport.close()
   }
 }
