@@ -12,8 +12,6 @@ pub(crate) enum Finder {
     Seed(u64),
     /// This check outside the simulator, which switches it on too.
     Check(&'static str),
-    /// No run is known to.
-    Unknown,
 }
 
 /// Each with the scene and the flags that suit it best. A name is a [`Fault`] of the cluster, or a `planted!` of the broker.
@@ -33,6 +31,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("no_gather", "handovers", Seed(1)),
     ("handover_goes_on", "storm,handovers --faults crash,drain", Seed(1)),
     ("mode_without_barrier", "handovers", Seed(2)),
+    ("successor_frees_pinned", "outage --features backups --faults crash", Seed(1)),
     ("not_found_writes", "stale-names", Seed(1)),
     ("schedule_mark_ignored", "due-times", Seed(2)),
     ("unique_keys_not_read", "storm --features unique --faults crash", Seed(1)),
@@ -42,6 +41,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("RemovedFileNotNoticed", "bit-rot", Seed(1)),
     ("FailureOutlivesDamage", "damaged-files", Check("planted_faults_of_damage_are_found")),
     ("broken_link_ignored", "broken-link", Seed(1)),
+    ("SlowLeaderStays", "slow-leader", Seed(1)),
     ("OldDirectoryWelcome", "lost-disk", Seed(3)),
     (
         "longest_window_counts",
@@ -51,7 +51,12 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("RepairedCopyVotesAtOnce", "lost-entries", Check("clusterlab mutants")),
     ("deletion_not_fenced", "handovers", Seed(2)),
     ("gather_skips_silent", "storm --features throttles --faults partition,pause,crash", Seed(30)),
-    ("no_leader_check", "storm --features throttles", Unknown),
+    ("forwarded_is_final", "forwarding", Seed(2)),
+    ("silent_node_served", "forwarding", Seed(4)),
+    ("unsent_delivery_counts", "forwarding", Seed(1)),
+    ("leads_without_keys", "damaged-leader", Seed(1)),
+    ("address_taken_for_node", "lost-disk", Seed(2)),
+    ("no_leader_check", "old-lender", Seed(1)),
 ];
 
 static OF_CLUSTER: OnceLock<Fault> = OnceLock::new();

@@ -43,14 +43,15 @@ impl Plan {
         let scenes = subset(chance, |scene| match scene {
             Scene::Storm => 2,
             Scene::Outage => 6,
+            Scene::OldLender => 100,
             _ => 20,
         });
         let features = subset(chance, |of| if of == Feature::Load { 2 } else { 3 });
         let faults = subset(chance, |of| if of == Fault::Crash { 2 } else { 3 });
         if self.scenes.is_empty() {
             self.scenes = scenes;
-            // It wants leaders that stay, and they still move for a while after other faults.
-            self.scenes.sort_by_key(|of| *of != Scene::ClockSteps);
+            // After other faults, leaders still move for a while, and nodes are on probation.
+            self.scenes.sort_by_key(|of| (*of != Scene::ClockSteps, *of != Scene::SlowLeader));
         }
         if self.faults.is_empty() {
             self.faults = faults;

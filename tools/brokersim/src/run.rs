@@ -89,6 +89,9 @@ async fn play(args: &Args, mut chance: Rng) {
     let (plan, mut settings) = (args.plan.clone().complete(chance), Settings::new(chance));
     settings.names |= plan.scenes.contains(&Scene::StaleNames);
     settings.nodes = if plan.small { 3 } else { settings.nodes };
+    if plan.scenes.contains(&Scene::OldLender) {
+        settings.nodes = 5;
+    }
     say!("{} {settings:?}", plan.flags());
     if plan.features.contains(&Feature::Tokens) {
         tokens::require();

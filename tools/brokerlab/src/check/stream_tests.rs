@@ -124,6 +124,17 @@ fn a_stream_that_ends_explains_as_many_out_of_turn_as_it_had_credit() {
 }
 
 #[test]
+fn a_failed_receive_explains_as_many_as_it_asked_for_and_only_in_a_cluster() {
+    for (is_cluster, max, breaches) in [(true, 2, 0), (true, 1, 1), (false, 2, 2)] {
+        let mut story = Story::new();
+        story.0.is_cluster = is_cluster;
+        let (asked, stream) = (story.0.asking(0, story.0.now_ms), story.open(3));
+        story.bring(stream, &[2, 0, 1]).step().receive_failed(asked, max);
+        story.found(&vec![Breach::Order; breaches]);
+    }
+}
+
+#[test]
 fn a_stream_explains_nothing_before_or_after_its_time() {
     let mut story = Story::new();
     story.leave(5);

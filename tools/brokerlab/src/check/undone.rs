@@ -2,12 +2,13 @@
 //!
 //! A stream that ends may have been assigned messages that it never sent. They come again with no attempt counted. Meanwhile they were in
 //! flight: others overtook them, and purges and drops spared them. A client may see that before the stream's end, so it is judged last.
+//! In a cluster, a receive that fails does the same: its node gives back what it has not passed on.
 
 use super::{Asked, Breach, Checker};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
-/// Of a queue that has had streams.
+/// Of a queue that has had streams, or is in a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Undone {
     unused: Vec<Unused>,
@@ -43,6 +44,9 @@ impl Checker {
     pub(super) fn out_of_turn(&mut self, queue: u8, slot: u64, breach: Breach, what: String) {
         let during_ms = u64::from(self.known(slot).sent_ms)..=self.now_ms;
         let queue = &mut self.queues[usize::from(queue)];
+        if self.is_cluster {
+            queue.undone.get_or_insert_default();
+        }
         // A deletion does not spare what is in flight.
         match queue.undone.as_mut().filter(|_| !queue.rules.reborn) {
             Some(undone) => drop(undone.late.insert(slot, Late { breach, what, during_ms })),
@@ -55,6 +59,13 @@ impl Checker {
         let Some(oldest) = credit.front() else { return };
         let undone = self.queues[usize::from(oldest.queue)].undone.get_or_insert_default();
         undone.unused.push(Unused { credit: credit.len(), during_ms: oldest.ms..=self.now_ms });
+    }
+
+    /// A receive of up to `max` messages has failed.
+    pub fn receive_failed(&mut self, asked: Asked, max: usize) {
+        if self.is_cluster {
+            self.may_undo(&vec![asked; max].into());
+        }
     }
 
     /// Each message out of turn needs a stream that may have held it, and these streams need enough credit for all.

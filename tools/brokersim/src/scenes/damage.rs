@@ -1,9 +1,12 @@
 //! Files of one node are damaged, cut, emptied or removed. Nothing confirmed is lost, and the node repairs itself.
 
+use crate::clients::declare;
 use crate::clients::queues::{BACKLOG, Queues};
-use crate::cluster::{Cluster, items};
+use crate::cluster::{Cluster, client, items};
 use crate::node::Node;
-use crate::wait::{self, until};
+use crate::os::BALANCER;
+use crate::wait::{self, done, until};
+use brokerlab::client::Publish;
 use fastrand::Rng;
 use plimsoll::fs::FileSystem;
 use std::collections::BTreeMap;
@@ -134,23 +137,56 @@ pub(super) async fn while_running(cluster: &Cluster, backlog: &Queues, chance: &
         return;
     }
     let start = brokerlab::content::payload(backlog.load.run, slot, 0);
-    let find = || {
-        let at = |file: PathBuf| {
-            let bytes = victim.disk.files.cached(&file).unwrap();
-            Some((file, bytes.windows(start.len()).position(|bytes| bytes == start)?))
-        };
-        logs(victim, QUEUES).into_iter().flatten().find_map(at)
-    };
-    let is_there = async || {
-        wait::millis(1_000).await;
-        find().ok_or(format!("machine {} lacks message {slot}", victim.machine))
-    };
-    let (file, at) = until("a replica writes its messages", 30, is_there).await;
+    let (file, at) = written("a replica writes its messages", 30, victim, &start).await;
     Harm::pick(chance).strike(victim, &file, at);
     if chance.bool() {
         backlog.consume(0, false, chance);
         wait::millis(3_000).await;
     } else {
-        until("a damaged file is repaired", 60, is_there).await;
+        written("a damaged file is repaired", 60, victim, &start).await;
+    }
+}
+
+/// Waits until a queue's file has these bytes, and says where.
+async fn written(what: &str, seconds: u64, node: &Node, wanted: &[u8]) -> (PathBuf, usize) {
+    let at = |file: PathBuf| {
+        let bytes = node.disk.files.cached(&file).unwrap();
+        Some((file, bytes.windows(wanted.len()).position(|bytes| bytes == wanted)?))
+    };
+    until(what, seconds, async || {
+        wait::millis(1_000).await;
+        let found = logs(node, QUEUES).into_iter().flatten().find_map(at);
+        found.ok_or(format!("machine {} lacks a message", node.machine))
+    })
+    .await
+}
+
+/// A message is damaged on both followers, so one of them must lead without its idempotency key. A retry is still stored once.
+pub(super) async fn of_successors(cluster: &Cluster, chance: &mut Rng) {
+    const QUEUE: &str = "retried";
+    const PAYLOAD: &str = "a publish that is retried";
+    declare(QUEUE, serde_json::json!({})).await;
+    let job = Publish { payload: PAYLOAD.into(), key: Some("key".into()), ..Publish::default() };
+    let publish = async || done(client(BALANCER).publish(QUEUE, &job).await);
+    until("a message is published", 30, publish).await;
+    let shard = &cluster.healthy().await["shards"][super::service::shard_of(QUEUE).await];
+    let mut places = Vec::new();
+    for copy in items(&shard["copies"]).filter(|copy| copy["node"] != shard["owner"]) {
+        let node = cluster.numbered(&copy["node"]).unwrap();
+        places.push((
+            node,
+            written("a replica writes its messages", 30, node, PAYLOAD.as_bytes()).await,
+        ));
+    }
+    let leader = cluster.numbered(&shard["owner"]).unwrap();
+    leader.crash(chance);
+    places.iter().for_each(|(node, (file, at))| Harm::Flipped.strike(node, file, *at));
+    let (retried, ()) = tokio::join!(until("a retry is answered", 60, publish), async {
+        wait::millis(chance.u64(2_000..7_000)).await;
+        leader.start();
+    });
+    assert!(retried.duplicate, "a retried publish is stored twice");
+    for (node, _) in places {
+        written("a damaged file is repaired", 60, node, PAYLOAD.as_bytes()).await;
     }
 }

@@ -1,8 +1,8 @@
 //! A name leads to another node, or a machine no longer has the directory that the others know.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, client};
 use crate::os;
-use crate::wait;
+use crate::wait::{self, done, until};
 use fastrand::Rng;
 use std::time::Duration;
 
@@ -40,4 +40,13 @@ pub(super) async fn lost_disk(cluster: &Cluster, chance: &mut Rng) {
     }
     wait::millis(chance.u64(..3_000)).await;
     cluster.replace(node).await;
+    // The new node has the address at which the old one is not reached.
+    wait::millis(6_000).await;
+    for node in &cluster.nodes {
+        until("a node that was replaced is not taken for its successor", 15, async || {
+            let alerts = done(client(node.machine).get("/api/v1/attention").await)?.to_string();
+            if alerts.contains("though other nodes do") { Err(alerts) } else { Ok(()) }
+        })
+        .await;
+    }
 }

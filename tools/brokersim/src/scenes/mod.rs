@@ -1,9 +1,12 @@
 //! The faults of a run. Each scene begins on a healthy cluster, and undoes its faults before it ends.
 
 mod damage;
+mod forwarding;
 mod full_disks;
 mod identity;
+mod old_lender;
 mod service;
+mod slow;
 pub(crate) mod storm;
 mod witness;
 
@@ -38,12 +41,20 @@ pub(crate) enum Scene {
     DueTimes,
     /// The wall clock of one node after the other is set an hour ahead, and an hour behind
     ClockSteps,
+    /// Workers wait at a node that is paused or cut off, or whose leader hands over
+    Forwarding,
+    /// Only damaged replicas can take over, and a publish is retried
+    DamagedLeader,
+    /// The disk, the link or the processor of a leader becomes slow
+    SlowLeader,
+    /// A lender of shared throttles runs again after it was replaced; always with five nodes
+    OldLender,
 }
 
 impl Scene {
-    /// The manual allows a replica with a damaged queue, or with a clock far ahead, to store a retried publish twice.
+    /// The manual allows a replica whose clock is far ahead to store a retried publish twice.
     pub(crate) fn keeps_keys(self) -> bool {
-        !matches!(self, Self::DamagedFiles | Self::ClockSteps)
+        self != Self::ClockSteps
     }
 
     /// What it makes no sense without. The others bring their own requests, or check only that the cluster heals.
@@ -79,6 +90,10 @@ impl Scene {
                 }
             }
             Self::ClockSteps => service::clock_steps(cluster).await,
+            Self::SlowLeader => slow::play(cluster, chance).await,
+            Self::Forwarding => forwarding::play(cluster, chance).await,
+            Self::DamagedLeader => damage::of_successors(cluster, chance).await,
+            Self::OldLender => old_lender::play(cluster, chance).await,
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }
     }

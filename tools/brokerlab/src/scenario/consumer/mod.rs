@@ -147,6 +147,7 @@ impl Consumer {
             }
             failed => {
                 check_answer(&self.load, queue, "a receive", &failed);
+                self.load.check().receive_failed(asked, ask.max);
                 sleep(Duration::from_millis(20)).await;
                 Vec::new()
             }
