@@ -3,7 +3,7 @@
 
 Usage: benches/features/show-backup.py PROGRAM DIR [GIB [RATE...]]
 
-The defaults are 2 GiB, and 20MiB and 50MiB a second. DIR needs four times that much space.
+The defaults are 2 GiB, and 5MiB and 20MiB a second. DIR needs four times that much space.
 """
 
 import contextlib
@@ -114,4 +114,4 @@ def main(program: str, where: str, gib: float, rates: list[str]) -> None:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(dir=sys.argv[2]) as scratch:
-        main(sys.argv[1], scratch, float(sys.argv[3]) if sys.argv[3:] else 2, sys.argv[4:] or ["20MiB", "50MiB"])
+        main(sys.argv[1], scratch, float(sys.argv[3]) if sys.argv[3:] else 2, sys.argv[4:] or ["5MiB", "20MiB"])

@@ -186,24 +186,29 @@ pub struct Deleted {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Failed {
-    /// `disk` or `storage`.
+    /// `disk`, `storage` or `interrupted`.
     pub reason: String,
     pub message: String,
 }
 
 impl Failed {
-    /// Format 1 has no field for it.
-    const TRY_ANEW: &str = "; a new backup may succeed";
+    const INTERRUPTED: &str = "interrupted";
 
     pub(crate) fn try_anew(self) -> Self {
-        Self { message: self.message + Self::TRY_ANEW, ..self }
+        if self.reason == "disk" {
+            return self;
+        }
+        Self {
+            reason: Self::INTERRUPTED.into(),
+            message: self.message + "; a new backup may succeed",
+        }
     }
 
     /// Whether its cause has probably passed.
     #[doc(hidden)]
     #[must_use]
     pub fn has_passed(&self) -> bool {
-        self.message.ends_with(Self::TRY_ANEW)
+        self.reason == Self::INTERRUPTED
     }
 }
 

@@ -3,7 +3,7 @@
 //! All queues of all nodes are pinned before any is cut. So the file has every message that was unfinished at one moment in between.
 //! Transfers between queues wait from the first pin until after the last cut, so that no dead letter is saved twice.
 
-use super::backup::{AT_ONCE, BRIEF, FINAL, Question, Reply, failed, failed_in, shard_of, step};
+use super::backup::{AT_ONCE, BRIEF, Question, Reply, failed, failed_in, shard_of, step};
 use super::backup_file::{Export, put_deleted};
 use super::{Broker, in_time};
 use crate::api::{Fault, QueueId};
@@ -203,8 +203,7 @@ impl Session {
             });
             if let Some(read) = unless_deleted(broker, (id, &name), read.await.map_err(failed)?)? {
                 let why = "a leader that had not heard of the backup has freed messages";
-                let (out, to) =
-                    read.ok_or_else(|| failed_in(&name, why).because(FINAL).try_anew())?;
+                let (out, to) = read.ok_or_else(|| failed_in(&name, why).try_anew())?;
                 if to.is_at_end && to.damage.is_none() {
                     self.cuts.remove(&id);
                 }

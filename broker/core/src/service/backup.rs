@@ -49,7 +49,8 @@ impl Backup {
         let (end, mut last) = (boxed(self.collector.end()).await, Vec::new());
         if let Err(why) = read {
             tracing::warn!(why = why.message, "a backup has failed");
-            let why = if why.reason == "disk" { why } else { failed(why.message) };
+            let why =
+                if why.reason == "disk" || why.has_passed() { why } else { failed(why.message) };
             backup::put(&mut last, &Record::Failed(why), &[]);
         } else {
             let messages = end.counts.values().map(|count| count.messages).sum();

@@ -130,7 +130,8 @@ fn a_failed_receive_explains_as_many_as_it_asked_for_and_only_in_a_cluster() {
         story.0.is_cluster = is_cluster;
         let (asked, stream) = (story.0.asking(0, story.0.now_ms), story.open(3));
         story.bring(stream, &[2, 0, 1]).step().receive_failed(asked, max);
-        story.found(&vec![Breach::Order; breaches]);
+        story.0.finish_streams();
+        assert_eq!(story.0.count(Breach::Order), breaches);
     }
 }
 

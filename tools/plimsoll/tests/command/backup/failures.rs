@@ -17,9 +17,14 @@ fn fill(url: &str) {
 
 #[cfg(target_os = "linux")]
 fn until_it_writes(child: &Child) {
+    use std::os::unix::fs::MetadataExt;
     until("a part of the file", || {
         let mut open = std::fs::read_dir(format!("/proc/{}/fd", child.id())).unwrap().flatten();
-        open.any(|of| of.path().metadata().is_ok_and(|of| of.is_file() && of.len() > 100_000))
+        // Libraries are open for a moment too, and others may read those.
+        let is_it = |of: std::fs::Metadata| {
+            of.is_file() && of.len() > 100_000 && of.mode() & 0o777 == 0o600
+        };
+        open.any(|of| of.path().metadata().is_ok_and(is_it))
     });
 }
 
