@@ -35,7 +35,8 @@ pub(super) fn put_deleted(out: &mut Vec<u8>, queue: QueueName, at: &mut Bookmark
 /// Enters a queue that has been read into the last record.
 pub(crate) fn close(end: &mut End, queue: &QueueName, at: Bookmark) {
     end.counts.extend((at.count != Count::default()).then(|| (queue.clone(), at.count)));
-    end.damaged.extend(at.damage.map(|why| (queue.clone(), why)));
+    let more = (at.more_damage > 0).then(|| format!(" (and {} more)", at.more_damage));
+    end.damaged.extend(at.damage.map(|why| (queue.clone(), why + &more.unwrap_or_default())));
 }
 
 /// The records of some queues, in the order of a file.

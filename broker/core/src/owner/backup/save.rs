@@ -136,6 +136,7 @@ impl Output<'_> {
     }
 
     fn note(&mut self, damage: impl ToString) {
+        self.at.more_damage += u64::from(self.at.damage.is_some());
         self.at.damage.get_or_insert_with(|| damage.to_string());
     }
 }

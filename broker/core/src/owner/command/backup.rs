@@ -118,6 +118,8 @@ pub(crate) struct Bookmark {
     pub(crate) count: Count,
     /// Why some of its messages are missing.
     pub(crate) damage: Option<String>,
+    /// In how many further places.
+    pub(crate) more_damage: u64,
     pub(crate) is_at_end: bool,
 }
 

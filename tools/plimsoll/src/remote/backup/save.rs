@@ -29,7 +29,7 @@ pub(crate) struct Save {
     /// Save what can be read of damaged queues, and name them in the file
     #[arg(long)]
     skip_damaged: bool,
-    /// At most so many bytes a second, such as 20MiB, so that the broker's clients are not slowed
+    /// At most so many bytes a second, such as 5MiB, so that the broker's clients are slowed less
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     max_rate: Option<u64>,
 }
