@@ -17,8 +17,6 @@ use tokio::sync::mpsc;
 
 /// At most so much at once: what the connection has taken and not sent is bounded by it.
 const PIECE: usize = 16 << 10;
-/// The same for a download, which holds no deliveries and nothing of the budget.
-const DOWNLOAD_PIECE: usize = 256 << 10;
 
 /// Deliveries on their way; see [`Handoff`](crate::broker::Handoff).
 pub(super) trait PendingHandoff: Send {
@@ -114,13 +112,6 @@ impl Sequel {
         let _ = self.parts.send(Part::new(body.into(), None, Hold::default(), &self.peer)).await;
     }
 
-    /// The same with fewer system calls, for the only backup that runs.
-    pub(super) async fn send_download(&self, body: Bytes) {
-        let mut part = Part::new(body, None, Hold::default(), &self.peer);
-        part.piece = DOWNLOAD_PIECE;
-        let _ = self.parts.send(part).await;
-    }
-
     /// Sends a part with messages, which end at `ends`. Each is handed over with its own last byte, since a client may act on it before
     /// it reads the next. If the client leaves, the other deliveries are undone.
     pub(super) async fn hand_over(
@@ -214,7 +205,6 @@ impl Body for AnswerBody {
 /// Bytes of an answer that are there at once; of most answers all.
 pub(super) struct Part {
     left: Bytes,
-    piece: usize,
     /// Where the messages of a stream's part end. The last end is its length.
     ends: Vec<usize>,
     hand_off: Option<Box<dyn PendingHandoff>>,
@@ -230,8 +220,7 @@ impl Part {
         hold: Hold,
         peer: &Arc<Peer>,
     ) -> Self {
-        let mut this =
-            Self { left: body, piece: PIECE, ends: Vec::new(), hand_off, hold, watched: None };
+        let mut this = Self { left: body, ends: Vec::new(), hand_off, hold, watched: None };
         if this.left.is_empty() {
             this.end();
         } else {
@@ -241,7 +230,7 @@ impl Part {
     }
 
     fn take_piece(&mut self) -> Bytes {
-        let piece = self.left.split_to(self.left.len().min(self.piece));
+        let piece = self.left.split_to(self.left.len().min(PIECE));
         if self.left.is_empty() {
             self.end();
         } else {

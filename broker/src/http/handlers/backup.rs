@@ -30,7 +30,7 @@ pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
         while sequel.taken().await
             && let Some(bytes) = backup.next().await
         {
-            sequel.send_download(bytes).await;
+            sequel.send(bytes.into()).await;
         }
     });
     Ok(answer)
