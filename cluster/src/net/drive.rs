@@ -68,7 +68,7 @@ impl<M: Machine> Driver<M> {
                 () = &mut timer => {
                     // Tokio's own clock stands still while the machine sleeps.
                     let now = SystemClock.elapsed();
-                    self.member.tick(now, Label::from(&self.jobs.engine.pressure()));
+                    self.member.tick(now, label(&self.jobs.engine));
                     timer.set(tokio::time::sleep(self.member.next_tick().saturating_sub(now)));
                 }
             }
@@ -155,4 +155,16 @@ impl<M: Machine> Driver<M> {
             }
         }
     }
+}
+
+/// The engine counts deleted files as free for some seconds, even if another program has taken their space. Leaders must know at once
+/// that their writes take this node's reserve.
+fn label(engine: &plimsoll::Node) -> Label {
+    let mut pressure = engine.pressure();
+    for disk in pressure.disks.iter_mut().filter(|disk| disk.level == plimsoll::Level::Hard) {
+        if disk.released > 0 && disk.free.saturating_sub(disk.released) < disk.thresholds.reserve {
+            disk.level = plimsoll::Level::Reserve;
+        }
+    }
+    Label::from(&pressure)
 }

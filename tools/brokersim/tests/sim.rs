@@ -43,6 +43,21 @@ fn case_k1_steps_of_a_wall_clock_change_no_leader_and_end_no_lease() {
     assert_eq!(code, Some(0), "{said}");
 }
 
+/// The backups begin with a purge, whose space the other program then takes.
+#[test]
+fn a_replica_that_fills_just_after_a_deletion_keeps_its_reserve() {
+    let arguments = [
+        "run",
+        "9000464",
+        "--scene",
+        "full-disks",
+        "--features",
+        "throttles,results,tokens,backups",
+    ];
+    let Some((code, said)) = brokersim("a_replica_that_fills", &arguments) else { return };
+    assert_eq!(code, Some(0), "{said}");
+}
+
 #[test]
 fn a_node_that_is_behind_refuses_no_new_token_and_takes_no_revoked_one() {
     for fault in ["slow-disk", "hanging-disk", "partition", "pause"] {

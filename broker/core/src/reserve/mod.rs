@@ -76,10 +76,6 @@ impl Account {
         lock(&self.state).peers.is_some_and(|of| of.is_low)
     }
 
-    pub(crate) fn is_peer_full(&self) -> bool {
-        lock(&self.state).peers.is_some_and(|of| of.is_full)
-    }
-
     pub(crate) fn set_peers(&self, shares: Option<Shares>) {
         lock(&self.state).peers = shares;
     }

@@ -117,14 +117,6 @@ impl<D: Sink> Shard<D> {
         }
     }
 
-    /// The same while any node says that it is full. Its level may hide that, since it counts deleted files as free for a while.
-    pub(crate) fn admit_schedule(&mut self, class: Class, bytes: u64) -> Result<(), Fault> {
-        if self.shared.account.is_peer_full() && !self.journal.log().has_full_follower() {
-            self.shared.account.admit_for_follower(class, bytes)?;
-        }
-        self.admit(class, bytes)
-    }
-
     /// Whether any queue holds ready messages back for lack of space.
     pub(crate) fn refuses_workers(&self) -> bool {
         let waits =

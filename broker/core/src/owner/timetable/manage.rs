@@ -129,7 +129,7 @@ impl Timetables {
         let new = Schedule { definition, tenant, progress };
         if old.as_ref() != Some(&new) {
             let change = Change::Set(name.clone(), Box::new(new));
-            shard.admit_schedule(Class::of_schedule(&change), change.encode().len() as u64)?;
+            shard.admit(Class::of_schedule(&change), change.encode().len() as u64)?;
             self.change(shard, queue, name, change);
         }
         let shown = self.show(shard, queue, name, NEXT).ok_or_else(|| shard.no_queue(queue))?;
