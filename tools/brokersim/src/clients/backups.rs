@@ -101,12 +101,16 @@ async fn outlive_a_leader(cluster: &Cluster, chance: &mut Rng) {
 /// When each fault was last seen, by the machines that may be to blame.
 type Struck = RefCell<BTreeMap<[usize; 2], Instant>>;
 
+fn note_faults(cluster: &Cluster, struck: &Struck) {
+    let unwell = cluster.nodes.iter().filter(|of| !of.is_well()).map(|of| [of.machine; 2]);
+    let cuts = os::with(|os| os.net.cuts.clone()).into_iter();
+    let cuts = cuts.map(|(Cut::Packets(from, to) | Cut::Connections(from, to))| [from, to]);
+    struck.borrow_mut().extend(unwell.chain(cuts).map(|fault| (fault, Instant::now())));
+}
+
 async fn watch(cluster: Rc<Cluster>, struck: Rc<Struck>) {
     loop {
-        let unwell = cluster.nodes.iter().filter(|of| !of.is_well()).map(|of| [of.machine; 2]);
-        let cuts = os::with(|os| os.net.cuts.clone()).into_iter();
-        let cuts = cuts.map(|(Cut::Packets(from, to) | Cut::Connections(from, to))| [from, to]);
-        struck.borrow_mut().extend(unwell.chain(cuts).map(|fault| (fault, Instant::now())));
+        note_faults(&cluster, &struck);
         wait::millis(50).await;
     }
 }
@@ -155,6 +159,7 @@ async fn keep_saving(
     loop {
         let (machine, begun) = (cluster.shuffled(&mut chance)[0].machine, Instant::now());
         let saved = save(machine, finished.get()).await;
+        note_faults(&cluster, &struck);
         // The command begins again after a lost connection.
         if let Err(why) = &saved
             && !why.starts_with(LOST)
