@@ -59,6 +59,7 @@ pub(crate) struct State {
     /// The manual says that it may end with an error now. Otherwise that is a violation.
     pub(crate) may_fail: bool,
     is_claimed: bool,
+    is_stopping: bool,
     stop: Arc<Notify>,
 }
 
@@ -83,7 +84,7 @@ impl Node {
     pub(crate) fn is_well(&self) -> bool {
         let is_up = {
             let state = self.state();
-            state.is_running && !state.is_claimed && !state.may_fail
+            state.is_running && !state.is_stopping && !state.is_claimed && !state.may_fail
         };
         is_up && self.disk.is_well() && os::with(|os| os.machines[self.machine].is_well())
     }
@@ -103,7 +104,7 @@ impl Node {
         {
             let mut state = self.state();
             assert!(!state.is_running);
-            (state.is_running, state.stop) = (true, stop.clone());
+            (state.is_running, state.is_stopping, state.stop) = (true, false, stop.clone());
         }
         self.disk.files.process_death();
         os::spawn(self.machine, move || {
@@ -169,6 +170,7 @@ impl Node {
     /// `SIGTERM`, and waits for the end.
     pub(crate) async fn stop(&self) {
         say!("machine {} is stopped", self.machine);
+        self.state().is_stopping = true;
         self.state().stop.notify_one();
         self.ended("the broker stops").await;
     }
