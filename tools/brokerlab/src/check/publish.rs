@@ -101,7 +101,10 @@ impl Checker {
     /// It had no definite answer: it may be there, or not.
     pub fn unknown(&mut self, slot: u64) {
         self.seen.unknown += u64::from(!self.known(slot).is(UNKNOWN));
-        self.known(slot).stored_ms = self.now_as_kept();
+        // In a cluster it may still be on its way to the leader, or wait there for a majority.
+        if !self.is_cluster {
+            self.known(slot).stored_ms = self.now_as_kept();
+        }
         self.set(slot, UNKNOWN, 0);
     }
 

@@ -61,7 +61,7 @@ impl Checker {
         undone.unused.push(Unused { credit: credit.len(), during_ms: oldest.ms..=self.now_ms });
     }
 
-    /// A receive of up to `max` messages has failed.
+    /// A receive of up to `max` messages was sent, and has failed.
     pub fn receive_failed(&mut self, asked: Asked, max: usize) {
         if self.is_cluster {
             self.may_undo(&vec![asked; max].into());

@@ -148,6 +148,8 @@ pub struct Conn {
     pub patience: Duration,
     /// How often it was opened.
     pub opened: u64,
+    /// How many HTTP requests never left.
+    pub unsent: u64,
 }
 
 impl Conn {
@@ -155,7 +157,7 @@ impl Conn {
     #[must_use]
     pub fn new(addr: SocketAddr, wire: Wire) -> Self {
         let patience = Duration::from_secs(90);
-        Self { addr, wire, sender: None, binary: [None, None], patience, opened: 0 }
+        Self { addr, wire, sender: None, binary: [None, None], patience, opened: 0, unsent: 0 }
     }
 
     /// Where it goes.
@@ -178,7 +180,7 @@ impl Conn {
             Wire::Binary => Some(self.open_binary(false).await?),
             Wire::H1 | Wire::H2 => None,
         };
-        Ok(Self { addr, wire, sender, binary: [numbered, None], patience, opened: 0 })
+        Ok(Self { addr, wire, sender, binary: [numbered, None], patience, opened: 0, unsent: 0 })
     }
 
     async fn open_binary(&mut self, publishes: bool) -> Result<Arc<Binary>, Fail> {
@@ -278,6 +280,7 @@ impl Conn {
                 break;
             }
         }
+        self.unsent += u64::from(matches!(said, Fail::NotSent(_)));
         Err(said)
     }
 

@@ -131,7 +131,7 @@ impl Consumer {
             concurrency: None,
         };
         let mut asked = self.load.check().asking(queue, self.load.now_ms());
-        let sent = Instant::now();
+        let (sent, unsent) = (Instant::now(), self.client.conn.unsent);
         let messages = match self.client.receive(self.load.queue(queue), &ask).await {
             Answer::Done((messages, reason)) => {
                 if messages.is_empty() && reason.is_none() {
@@ -147,7 +147,11 @@ impl Consumer {
             }
             failed => {
                 check_answer(&self.load, queue, "a receive", &failed);
-                self.load.check().receive_failed(asked, ask.max);
+                if matches!(failed, Answer::NotDone(_) | Answer::Unknown(_))
+                    && self.client.conn.unsent == unsent
+                {
+                    self.load.check().receive_failed(asked, ask.max);
+                }
                 sleep(Duration::from_millis(20)).await;
                 Vec::new()
             }
