@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// How long a request waits for a leader and its result.
 const WAIT: Duration = Duration::from_secs(5);
+/// How long a leader that was replaced has to decline a request.
+const WAIT_FOR_DECLINE: Duration = Duration::from_secs(1);
 /// The most requests that wait.
 const WAITING_MAX: usize = 1_024;
 /// The number of commands whose result nobody waits for.
@@ -86,6 +88,16 @@ struct Waiting {
     until: Duration,
     /// When it may be sent. None once a leader may have it.
     due: Option<Duration>,
+    /// The term and the time of its last sending.
+    sent: (u64, Duration),
+}
+
+impl Waiting {
+    /// Had its leader committed it, it would have been applied before any entry of a later term.
+    fn is_lost(&self, applied_term: u64, now: Duration) -> bool {
+        let (term, at) = self.sent;
+        self.due.is_none() && applied_term > term && now >= at + WAIT_FOR_DECLINE
+    }
 }
 
 #[derive(Debug)]
@@ -117,7 +129,8 @@ impl<M: Machine> Member<M> {
             return Err(RequestError::Unavailable);
         }
         *last += 1;
-        waiting.insert(*last, Waiting { command, until: now + WAIT, due: Some(now) });
+        waiting
+            .insert(*last, Waiting { command, until: now + WAIT, due: Some(now), sent: (0, now) });
         Ok(Request(*last))
     }
 
@@ -167,12 +180,12 @@ impl<M: Machine> Member<M> {
     }
 
     pub(super) fn send_requests(&mut self) {
-        let now = self.context.now;
+        let (now, term) = (self.context.now, self.meta.group().map_or(0, |group| group.term()));
         let is_due = |waiting: &Waiting| waiting.due.is_some_and(|due| due <= now);
         let all = self.requests.waiting.iter().filter(|(_, waiting)| is_due(waiting));
         for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
             let Some(waiting) = self.requests.waiting.get_mut(&number) else { continue };
-            waiting.due = None;
+            (waiting.due, waiting.sent) = (None, (term, now));
             let command = waiting.command.clone();
             if !self.pass_on(number, command) {
                 self.requests.declined(number, now);
@@ -194,7 +207,9 @@ impl<M: Machine> Member<M> {
     }
 
     fn give_up(&mut self, now: Duration) {
-        for (number, waiting) in self.requests.waiting.extract_if(.., |_, of| of.until <= now) {
+        let term = self.meta.group().map_or(0, |group| group.applied().term);
+        let is_over = |of: &Waiting| of.until <= now || of.is_lost(term, now);
+        for (number, waiting) in self.requests.waiting.extract_if(.., |_, of| is_over(of)) {
             let error = if waiting.due.is_some() {
                 RequestError::Unavailable
             } else {

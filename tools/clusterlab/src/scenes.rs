@@ -41,6 +41,7 @@ pub(crate) const ALL: &[(&str, Scene)] = &[
     ("a crash spreads its shards", a_crash_spreads_its_shards),
     ("the leader leaves", |seed| takeover(seed, |world, at| set_role(world, at, Role::Leaving))),
     ("one of three is left", one_of_three),
+    ("a request to a dead leader", a_request_to_a_dead_leader),
     ("a lost node is replaced", replacement),
     ("one disk fills up", one_disk_fills_up),
     ("most disks are nearly full", most_disks_are_nearly_full),
@@ -123,6 +124,21 @@ fn one_of_three(seed: u64) -> Option<Duration> {
     assert!(view.groups.is_empty() && world.member(last).leader(SHARD).is_none());
     world.heal();
     world.settle();
+    None
+}
+
+fn a_request_to_a_dead_leader(seed: u64) -> Option<Duration> {
+    let mut world = cluster(seed, &[""; 3], 0);
+    world.run_for(SECOND);
+    let dead = world.host_of(world.member(0).view().groups[&GroupId::Meta].leader);
+    let (asks, terms) = ((dead + 1) % 3, world.oracle.terms());
+    world.crash(dead);
+    world.put(asks, "a");
+    while world.oracle.terms() == terms {
+        world.run_for(TICK);
+    }
+    world.run_for(SECOND);
+    assert_eq!(world.users.last_decision, Some(Err(RequestError::Unknown)));
     None
 }
 
