@@ -6,9 +6,10 @@
 use super::STEPS_MAX;
 use super::lines::{Lines, Seat, Stage, Tier};
 use super::runs::Runs;
+use super::table::Table;
 use crate::api::Band;
 use crate::event::{BucketId, Place};
-use crate::throttle::{Buckets, ByHash, HANDOFF_US, Label, Mixer, shrink};
+use crate::throttle::{Buckets, HANDOFF_US, Label, Mixer};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::hash::{Hash, Hasher};
@@ -184,9 +185,9 @@ pub(crate) struct Held {
 
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    classes: ByHash<Box<Class>>,
+    classes: Table<Box<Class>>,
     order: Lines,
-    lines: ByHash<Line>,
+    lines: Table<Line>,
     timers: BTreeSet<(u64, u64)>,
     /// Timers that are all due, since any bucket may have room. None of the sets is empty.
     called: Vec<BTreeSet<(u64, u64)>>,
@@ -201,7 +202,7 @@ pub(crate) struct Index {
 impl Index {
     pub(super) fn add(&mut self, one: &Candidate) {
         let id = one.class();
-        let class = match self.classes.get_mut(&id) {
+        let class = match self.classes.get_mut(id) {
             Some(_) if one.is_single => return,
             Some(class) => {
                 if !one.knows_buckets() && *class.buckets != *one.buckets() {
@@ -220,13 +221,13 @@ impl Index {
                     first: one.place.offset,
                     class: id,
                 });
-                self.classes.entry(id).or_insert(Box::new(Class::new(one)))
+                self.classes.get_or_insert_with(id, || Box::new(Class::new(one)))
             }
         };
         self.unclassified += u64::from(class.is_unclassified);
         let band = self.bands.entry(class.band).or_default();
         band.all += 1;
-        let Some(line) = self.lines.get_mut(&class.line) else {
+        let Some(line) = self.lines.get_mut(class.line) else {
             band.hopeful += 1;
             return;
         };
@@ -239,16 +240,16 @@ impl Index {
 
     /// Older messages of its class are here.
     pub(super) fn has_class(&self, of: &Candidate) -> bool {
-        self.classes.contains_key(&of.class())
+        self.classes.contains_key(of.class())
     }
 
     /// The messages of its class that are here.
     pub(super) fn class_len(&self, of: &Candidate) -> u64 {
-        self.classes.get(&of.class()).map_or(0, |class| class.offsets.len())
+        self.classes.get(of.class()).map_or(0, |class| class.offsets.len())
     }
 
     pub(super) fn has_single(&self, place: Place) -> bool {
-        self.classes.contains_key(&mix(place))
+        self.classes.contains_key(mix(place))
     }
 
     /// The first message of the first ready class. [`Self::pop`] and [`Self::park`] are about this one.
@@ -258,13 +259,13 @@ impl Index {
             self.woken += 1;
             self.wake(line);
         }
-        Some(self.classes.get(&self.order.first(READY)?.class)?.first())
+        Some(self.classes.get(self.order.first(READY)?.class)?.first())
     }
 
     /// Wakes a class that waits at a bucket of the first one, and goes before it. Says whether there was one. A bucket can have
     /// room before its line has heard of that.
     pub(super) fn wake_earlier(&mut self, first: &Candidate) -> bool {
-        let mut lines = first.buckets().iter().filter(|hash| self.lines.contains_key(hash));
+        let mut lines = first.buckets().iter().filter(|hash| self.lines.contains_key(**hash));
         let earlier = lines.find(|line| self.order.goes_before(**line, READY)).copied();
         earlier.map(|line| self.wake(line)).is_some()
     }
@@ -272,7 +273,7 @@ impl Index {
     /// Removes the first message. If it `is_served`, its flow has had a turn.
     pub(super) fn pop(&mut self, is_served: bool) {
         let Some(seat) = self.order.first(READY) else { return };
-        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        let Some(class) = self.classes.get_mut(seat.class) else { return };
         if class.offsets.len() == 1 {
             self.order.pop(READY);
         }
@@ -291,8 +292,7 @@ impl Index {
             self.offset_bytes += class.offsets.bytes();
             self.order.advance(seat, class.offsets.first());
         } else {
-            self.classes.remove(&seat.class);
-            shrink(&mut self.classes);
+            self.classes.remove(seat.class);
             self.order.leave(seat.flow);
         }
         if !planted!("baton_dropped") {
@@ -303,7 +303,7 @@ impl Index {
     /// The first class waits.
     pub(super) fn park(&mut self, at: Obstacle) {
         let Some(seat) = self.order.pop(READY) else { return };
-        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        let Some(class) = self.classes.get_mut(seat.class) else { return };
         let len = class.offsets.len();
         self.bands.entry(class.band).or_default().hopeful -= len;
         let held = self.held.entry(at.throttle).or_default();
@@ -311,7 +311,7 @@ impl Index {
         if !at.is_asked {
             held.limited += len - std::mem::replace(&mut class.limited, len);
         }
-        let line = self.lines.entry(at.line).or_insert(Line {
+        let line = self.lines.get_or_insert_with(at.line, || Line {
             throttle: at.throttle,
             messages: 0,
             timer: None,
@@ -331,12 +331,12 @@ impl Index {
 
     /// The first class of a line is ready again.
     pub(super) fn wake(&mut self, id: u64) {
-        let Some(line) = self.lines.get_mut(&id) else { return };
+        let Some(line) = self.lines.get_mut(id) else { return };
         if let Some(at) = line.timer.take() {
             self.timers.remove(&(at, id));
         }
         let Some(seat) = self.order.pop(id) else { return };
-        let Some(class) = self.classes.get_mut(&seat.class) else { return };
+        let Some(class) = self.classes.get_mut(seat.class) else { return };
         let len = class.offsets.len();
         (class.line, class.woken_from) = (READY, id);
         self.order.push(Seat { line: READY, ..seat });
@@ -344,8 +344,7 @@ impl Index {
         self.held.entry(line.throttle).or_default().waiting -= len;
         line.messages -= len;
         if line.messages == 0 {
-            self.lines.remove(&id);
-            shrink(&mut self.lines);
+            self.lines.remove(id);
         }
         if planted!("all_woken") {
             self.wake(id);
@@ -362,7 +361,7 @@ impl Index {
         {
             self.woken += 1;
             self.called.pop_if(|rest| rest.is_empty());
-            if self.lines.get(&id).is_some_and(|line| line.timer == Some(at)) {
+            if self.lines.get(id).is_some_and(|line| line.timer == Some(at)) {
                 self.wake(id);
             }
         }
@@ -378,7 +377,7 @@ impl Index {
     }
 
     /// How many classes it has.
-    pub(super) fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.classes.len()
     }
 
@@ -386,8 +385,8 @@ impl Index {
         self.bands.get(&band).copied().unwrap_or_default()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.classes.is_empty()
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.classes.len() == 0
     }
 
     pub(crate) const fn unclassified(&self) -> u64 {
@@ -405,7 +404,7 @@ impl Index {
     }
 
     pub(crate) fn waiting_at(&self, bucket: BucketId) -> u64 {
-        self.lines.get(&bucket.hash).map_or(0, |line| line.messages)
+        self.lines.get(bucket.hash).map_or(0, |line| line.messages)
     }
 
     pub(crate) fn waiting_in_all(&self, throttle: u64) -> u64 {
@@ -428,7 +427,7 @@ impl Index {
 
     /// The first message that waits at a bucket.
     pub(crate) fn first_at(&mut self, hash: u64) -> Option<Place> {
-        Some(self.classes.get(&self.order.first(hash)?.class)?.first().place)
+        Some(self.classes.get(self.order.first(hash)?.class)?.first().place)
     }
 
     /// About what it takes.

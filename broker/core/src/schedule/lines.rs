@@ -4,8 +4,9 @@
 //! the flow's tag ahead by the inverse of its weight, and the lowest tag is next. The flows of a tenant divide its weight, so
 //! more keys give it no more turns.
 
+use super::table::Table;
 use crate::api::Band;
-use crate::throttle::{ByHash, shrink};
+use crate::throttle::ByHash;
 use plimsoll::Offset;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -85,7 +86,7 @@ pub(super) struct Seat {
 /// All lines share two ordered sets, because most have only one class.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    flows: ByHash<Flow>,
+    flows: Table<Flow>,
     /// For each tenant the sum of the weights of its flows.
     tenants: ByHash<u64>,
     turns: BTreeSet<Turn>,
@@ -105,12 +106,12 @@ impl Lines {
             let tag = tier.clock().map_or(0, |clock| self.clocks[clock] + new.step(&self.tenants));
             Flow { tag, ..new }
         };
-        self.flows.entry(flow).or_insert_with(new).classes += 1;
+        self.flows.get_or_insert_with(flow, new).classes += 1;
     }
 
     /// A flow has one class less, which is in no line.
     pub(super) fn leave(&mut self, flow: u64) {
-        let Some(of) = self.flows.get_mut(&flow) else { return };
+        let Some(of) = self.flows.get_mut(flow) else { return };
         of.classes -= 1;
         if of.classes > 0 {
             return;
@@ -123,15 +124,14 @@ impl Lines {
                 self.tenants.remove(&tenant);
             }
         }
-        self.flows.remove(&flow);
-        shrink(&mut self.flows);
+        self.flows.remove(flow);
     }
 
     /// A flow has had its turn.
     pub(super) fn serve(&mut self, flow: u64) {
         // A single flow takes turns with nobody.
         if self.flows.len() > 1
-            && let Some(of) = self.flows.get_mut(&flow)
+            && let Some(of) = self.flows.get_mut(flow)
             && let Some(clock) = of.tier.clock()
         {
             self.clocks[clock] = self.clocks[clock].max(of.tag);
@@ -146,7 +146,7 @@ impl Lines {
 
     pub(super) fn push(&mut self, seat: Seat) {
         let Seat { line, flow, first, .. } = seat;
-        if let (None, Some(of)) = (self.seat(line, flow), self.flows.get(&flow)) {
+        if let (None, Some(of)) = (self.seat(line, flow), self.flows.get(flow)) {
             self.turns.insert(Turn { line, tier: of.tier, tag: of.tag, oldest: first, flow });
         }
         self.seats.insert(seat);
@@ -156,7 +156,7 @@ impl Lines {
         let from = Turn { line, tier: Tier::FIRST, tag: 0, oldest: Offset(0), flow: 0 };
         loop {
             let turn = *self.turns.range(from..).next().filter(|turn| turn.line == line)?;
-            let (tag, seat) = (self.flows.get(&turn.flow)?.tag, self.seat(line, turn.flow)?);
+            let (tag, seat) = (self.flows.get(turn.flow)?.tag, self.seat(line, turn.flow)?);
             if tag == turn.tag {
                 return Some((turn, seat));
             }

@@ -11,6 +11,7 @@ mod lines;
 mod runs;
 mod slots;
 mod sweep;
+mod table;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,8 @@ use std::sync::Arc;
 /// Between two breaks, a schedule passes over at most so many classes, and wakes as many lines by their timers. One look adds
 /// at most as many classes.
 const STEPS_MAX: usize = 1_024;
+/// The most changed messages that are looked up at once. At a start, each one that was ever delivered has changed.
+const CHANGES_MAX: usize = 4_096;
 
 /// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
 /// [`Schedule::discard`].
@@ -68,6 +71,8 @@ pub(crate) struct Schedule {
     groups: Groups,
     slots: Slots,
     fronts: BTreeMap<Band, Front>,
+    /// Changes that are not followed yet. Any of them may hold back another message, so nothing is picked meanwhile.
+    changed: VecDeque<Place>,
     /// Messages that came back or are due. Their records must be read before they join the index.
     unread: BTreeMap<Tier, VecDeque<Place>>,
     picked: HashSet<Place, Mixed>,
@@ -113,6 +118,7 @@ impl Schedule {
             groups: Groups::default(),
             slots: Slots::default(),
             fronts: BTreeMap::new(),
+            changed: VecDeque::new(),
             unread: BTreeMap::new(),
             picked: HashSet::default(),
             receivable: 0,
@@ -132,12 +138,12 @@ impl Schedule {
 
     /// Other tasks should run, and then it is to [resume](Self::resume). It says so early, so that small jobs are never cut short.
     pub(crate) fn wants_break(&self) -> bool {
-        self.passed.max(self.index.woken) >= STEPS_MAX / 2
+        self.passed.max(self.index.woken) >= STEPS_MAX / 2 || !self.changed.is_empty()
     }
 
     /// Until then it may miss messages that can go.
     pub(crate) fn is_behind(&self) -> bool {
-        self.passed.max(self.index.woken) >= STEPS_MAX
+        self.passed.max(self.index.woken) >= STEPS_MAX || !self.changed.is_empty()
     }
 
     pub(crate) const fn resume(&mut self) {
@@ -150,6 +156,13 @@ impl Schedule {
         entries.sort_unstable();
         entries.dedup();
         entries.retain(|place| !self.picked.contains(place));
+        if entries.len() > CHANGES_MAX || !self.changed.is_empty() {
+            self.changed.extend(entries);
+            entries = self.changed.drain(..self.changed.len().min(CHANGES_MAX)).collect();
+            if self.changed.is_empty() {
+                self.changed.shrink_to_fit();
+            }
+        }
         for place in entries {
             let phase = state.phase(place);
             let group = self.groups.group_of(place);
@@ -248,7 +261,7 @@ impl Schedule {
     /// Parks classes until the first one can go.
     fn next_indexed(&mut self, state: &Queue, now: u64) -> Option<Candidate> {
         let mut woken = (None, 0);
-        while self.passed < STEPS_MAX {
+        while self.passed < STEPS_MAX && self.changed.is_empty() {
             let one = self.index.first(now)?;
             if self.is_stale(state, &one) {
                 self.index.pop(false);

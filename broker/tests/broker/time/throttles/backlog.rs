@@ -160,3 +160,17 @@ async fn a_receive_finds_its_message_behind_more_full_buckets_than_one_turn_pass
     scene.publish("c").await;
     assert_eq!(scene.all().await, "c");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduler_that_starts_in_several_steps_lets_nothing_overtake() {
+    let settings = json!({ "ordering_key": [{ "header": "customer" }], "max_queue_depth": 0 });
+    let mut scene = Scene::with(settings, |_| ()).await;
+    scene.publish_all((0..9_000).map(|nth| of(&format!("{nth}x0"))).collect()).await;
+    let mut leased = 0;
+    while leased < 9_000 {
+        leased += scene.take(100).await.len();
+    }
+    scene.publish("8999x1 9000x0").await;
+    scene.crash().await;
+    assert_eq!(scene.all().await, "9000x0");
+}
