@@ -168,7 +168,9 @@ impl Caller {
         self.check_serving(Operation::Administer).await?;
         match change {
             ClusterChange::Leave(node) => self.cluster_view().await.check_leave(node)?,
-            ClusterChange::Move { to, .. } => self.cluster_view().await.check_move(to)?,
+            ClusterChange::Move { shard, to, .. } => {
+                self.cluster_view().await.check_move(shard, to)?;
+            }
             ClusterChange::Drain(_) | ClusterChange::Activate(_) => {}
         }
         self.actor().does(self.broker().change_cluster(change)).await?;

@@ -39,6 +39,6 @@ pub(super) const fn change_node(
 pub(super) const MOVE_COPY: Route = change_node(
     "/api/v1/cluster/move",
     Endpoint::MoveCopy,
-    "Moves a shard's replica to another node, which must be up. Moving a new replica back cancels its move.",
+    "Moves a shard's replica to another node, which must be up. Moving a new replica back cancels its move, also while its source is down.",
 )
 .body(&[json(schema!(MoveRequest))]);

@@ -40,6 +40,9 @@ pub struct ClusterView {
     #[doc(hidden)]
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The highest number that a node has had, even if it has left.
+    #[doc(hidden)]
+    pub last_node: Option<u32>,
 }
 
 /// The Raft group that holds the nodes, the catalogue, and the placement of replicas.
@@ -251,6 +254,7 @@ fn status(member: &Member<Replica>, view: &View) -> ClusterView {
             .map(|shard| shard_status(member, view, ShardId(shard)))
             .collect(),
         warnings: Vec::new(),
+        last_node: member.meta().nodes.last_key_value().map(|(id, _)| id.0),
     };
     let zones: BTreeSet<_> = status
         .nodes
@@ -286,9 +290,12 @@ impl ClusterView {
         Some(format!("zone {zone} holds a majority, so its loss would stop {what}"))
     }
 
-    /// Refuses a move that could not end.
-    pub(crate) fn check_move(&self, to: u32) -> Result<(), Fault> {
-        match self.nodes.iter().any(|of| of.node == to && of.level.is_none()) {
+    /// Refuses a move that could not end. A cancellation needs nothing from the outgoing copy while that still votes.
+    pub(crate) fn check_move(&self, shard: u32, to: u32) -> Result<(), Fault> {
+        let mut copies =
+            self.shards.iter().filter(|of| of.shard == shard).flat_map(|of| &of.copies);
+        let cancels = copies.any(|of| of.node == to && of.outgoing && of.voter);
+        match !cancels && self.nodes.iter().any(|of| of.node == to && of.level.is_none()) {
             true => {
                 Err(Fault::Invalid(format!("node {to} is silent, so it cannot take a copy").into()))
             }
@@ -501,5 +508,24 @@ impl Broker {
         }
         self.inner.audit.note(Action::Cluster, None, &said);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_node_gets_no_copy_but_may_keep_one_that_still_votes() {
+        for (outgoing, voter) in [(true, true), (true, false), (false, true)] {
+            let copies = vec![CopyStatus { node: 1, outgoing, voter, ..CopyStatus::default() }];
+            let view = ClusterView {
+                nodes: vec![NodeStatus { node: 1, ..NodeStatus::default() }],
+                shards: vec![ShardStatus { copies, ..ShardStatus::default() }],
+                ..ClusterView::default()
+            };
+            assert_eq!(view.check_move(0, 1).is_ok(), outgoing && voter);
+            assert!(view.check_move(1, 1).is_err());
+        }
     }
 }

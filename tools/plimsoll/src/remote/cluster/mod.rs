@@ -82,7 +82,7 @@ pub(crate) enum Command {
         /// The node that has the copy
         #[arg(long, value_name = "NODE")]
         from: u32,
-        /// An active node that is up, and has no copy of that shard or the outgoing one
+        /// An active node that is up and has no copy of that shard; to cancel, the node with the outgoing copy
         #[arg(long, value_name = "NODE")]
         to: u32,
         #[command(flatten)]
@@ -103,7 +103,7 @@ pub(crate) struct Join {
 
 impl Command {
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
-        let (remote, change, said) = match self {
+        let (remote, change, mut said) = match self {
             Self::Demo(demo) => return demo.run(as_json),
             Self::Join(join) => {
                 let mut serve = join.serve.clone();
@@ -148,10 +148,15 @@ impl Command {
             ),
         };
         let view = remote::run(remote.client(), async |client| {
+            // Only for the words and the exit code: the broker decides.
+            let before = client.cluster().await?;
+            if let Self::Move { shard, to, .. } = *self
+                && is_outgoing(&before, shard, to)
+            {
+                said = format!("the move of shard {shard} from node {to} is cancelled");
+            }
             let view = client.change_cluster(change).await.map_err(|error| {
-                // Only the text tells: the code is the same for a node that has left, and the view lists neither.
-                let is_missing =
-                    error.status() == Some(400) && error.to_string().contains("there is no ");
+                let is_missing = error.status() == Some(400) && self.names_nothing(&before);
                 if is_missing { Failure::new(Exit::Io, error.to_string()) } else { error.into() }
             })?;
             match *self {
@@ -161,6 +166,25 @@ impl Command {
         })?;
         output::line(if as_json { view.to_string() } else { said })
     }
+
+    /// Whether it names a node or a shard that the cluster has never had.
+    fn names_nothing(&self, view: &Value) -> bool {
+        let listed = status::all(&view["nodes"]).map(|of| &of["node"]);
+        let last = listed.chain([&view["last_node"]]).filter_map(Value::as_u64).max();
+        let is_unknown = |node: u32| last.is_some_and(|last| node == 0 || u64::from(node) > last);
+        match *self {
+            Self::Drain { node, .. } | Self::Leave { node, .. } => is_unknown(node),
+            Self::Move { shard, to, .. } => {
+                is_unknown(to) || (last.is_some() && view["shards"][shard as usize].is_null())
+            }
+            _ => false,
+        }
+    }
+}
+
+fn is_outgoing(view: &Value, shard: u32, node: u32) -> bool {
+    status::all(&view["shards"][shard as usize]["copies"])
+        .any(|of| of["node"] == node && of["outgoing"] == true)
 }
 
 /// Waits until the cluster is whole. The node that is asked may still be starting.
