@@ -43,6 +43,13 @@ impl Queue {
         Self { client, name: name.into() }
     }
 
+    /// The fields that this broker knows of a type in its `/openapi.json`, as an object. None if it does not say.
+    #[doc(hidden)]
+    pub async fn known_fields(&self, schema: &str) -> Option<serde_json::Value> {
+        let all: serde_json::Value = self.client.get("/openapi.json").await.ok()?.read().ok()?;
+        all["components"]["schemas"][schema].get("properties").cloned()
+    }
+
     /// Its name.
     #[must_use]
     pub fn name(&self) -> &str {

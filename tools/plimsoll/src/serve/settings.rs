@@ -15,7 +15,7 @@ pub(crate) use cluster::ClusterSettings;
 pub(crate) use flags::BrokerFlags;
 use plimsoll::{Limits, NodeOptions};
 use plimsoll_broker::json;
-use serde::{Deserialize, Deserializer};
+use serde::Deserializer;
 use serde_json::{Map, Value};
 pub(crate) use show::ShowSettings;
 use std::fmt::Display;
@@ -117,8 +117,8 @@ fn from_toml(path: &Path, text: &str) -> Result<Sections, Failure> {
         wrong(path, format_args!("line {line}: {}{hint}", error.message())).with("line", line)
     })?;
     let others = others(path, all.keys())?;
-    let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
-    let limits = limits.map_err(|error| refused(path, error.message()))?;
+    let limits =
+        all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), |of| read(path, of))?;
     let all = serde_json::to_value(all).and_then(serde_json::from_value);
     Ok(Sections { limits, all: all.map_err(|error| wrong(path, error))?, others })
 }
@@ -130,14 +130,21 @@ fn from_json(path: &Path, text: &str) -> Result<Sections, Failure> {
         wrong(path, what).with("line", error.line())
     })?;
     let others = others(path, all.keys())?;
-    let limits = all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), read);
-    let limits = limits.map_err(|error| refused(path, error.to_string().trim_end()))?;
+    let limits =
+        all.get(LIMITS).cloned().map_or_else(|| Ok(Limits::default()), |of| read(path, of))?;
     Ok(Sections { limits, all, others })
 }
 
-/// By the trait, whose errors begin with the field's path: there is a function of that name which the trait is made of.
-fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Limits, D::Error> {
-    <Limits as Deserialize>::deserialize(from)
+fn read<'de>(path: &Path, from: impl Deserializer<'de>) -> Result<Limits, Failure> {
+    serde_path_to_error::deserialize(from).map_err(|error| {
+        let field = match error.path().iter().next() {
+            Some(_) => format!("{LIMITS}.{}", error.path()),
+            None => LIMITS.to_owned(),
+        };
+        // TOML names the field once more in a second line.
+        wrong(path, error.inner().to_string().lines().next().unwrap_or_default())
+            .with("field", field)
+    })
 }
 
 /// Stricter than [`json::nearest`], because this refuses a file.
@@ -167,14 +174,6 @@ fn others<'a>(
         return Err(wrong(path, what).with("field", *name));
     }
     Ok(others.into_iter().map(str::to_owned).collect())
-}
-
-/// An error that begins with the field's path.
-fn refused(path: &Path, message: &str) -> Failure {
-    // TOML names the field once more in a second line.
-    let message = message.lines().next().unwrap_or_default();
-    let field = message.split_once(": ").map_or("limits", |(field, _)| field);
-    wrong(path, message).with("field", field)
 }
 
 #[cfg(test)]

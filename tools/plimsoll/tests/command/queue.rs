@@ -113,9 +113,12 @@ fn dead_messages_go_back_in_as_many_requests_as_that_takes() {
     assert_eq!(purged.text(), "deleted 3 messages of letters; 1 in flight\n");
     run("purge letters --only-dead --dead --yes").exits(2);
     // As a broker of version 0.1.0 answers.
-    let older = scripted(|_, _| {
-        let why = "the body is not what is expected: unknown field `to`, expected `ids` or `all`";
-        (400, json!({"code": "INVALID_REQUEST", "message": why}).to_string())
+    let older = scripted(|what, _| match what {
+        "GET /openapi.json" => {
+            let schemas = json!({"Purge": {"properties": {"dead": {}}}, "Redrive": {"properties": {"ids": {}}}});
+            (200, json!({"components": {"schemas": schemas}}).to_string())
+        }
+        _ => (400, json!({"code": "INVALID_REQUEST", "message": "in any words"}).to_string()),
     });
     for line in ["purge letters --only-dead --yes", "redrive letters --all --to review"] {
         let told = support::run(&format!("queue --http1 --url {older} {line}"), Path::new(""));

@@ -86,7 +86,12 @@ impl Purge {
             }
         }
         let purged = match self.only_dead {
-            true => queue.purge_dead().await.map_err(|error| needs("--only-dead", error))?,
+            true => match queue.purge_dead().await {
+                Ok(purged) => purged,
+                Err(error) => {
+                    return Err(needs(&queue, "--only-dead", ["Purge", "only"], error).await);
+                }
+            },
             false => queue.purge(self.dead).await?,
         };
         if as_json {

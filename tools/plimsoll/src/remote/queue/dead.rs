@@ -194,10 +194,12 @@ impl Redrive {
     ) -> Result<(), Failure> {
         loop {
             let moved = queue.redrive_to(ids, self.to.as_deref()).await;
-            let moved = moved.map_err(|error| match self.to {
-                Some(_) => needs("--to", error),
-                None => without(error),
-            })?;
+            let moved = match moved {
+                Err(error) if self.to.is_some() => {
+                    return Err(needs(queue, "--to", ["Redrive", "to"], error).await);
+                }
+                moved => moved.map_err(without)?,
+            };
             // Without progress another request would change nothing.
             let goes_on = moved.more && moved.redriven > 0;
             sum.redriven += moved.redriven;

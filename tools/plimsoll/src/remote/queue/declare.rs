@@ -8,7 +8,7 @@ use crate::storage::encoding;
 use clap::Args;
 use plimsoll::Size;
 use plimsoll_broker::api::SCRIPT_MAX;
-use plimsoll_client::{Client, Declared, Error, QueueSettings};
+use plimsoll_client::{Client, Declared, Error, Queue, QueueSettings};
 use serde_json::{Map, Value, json};
 
 /// Declare a queue, or change the settings of one
@@ -48,7 +48,10 @@ impl Declare {
         } else {
             queue.declare_json(&named).await
         };
-        let mut declared = declared.map_err(|error| refused(error, &named))?;
+        let mut declared = match declared {
+            Ok(declared) => declared,
+            Err(error) => return Err(refused(&queue, error, &named).await),
+        };
         if as_json {
             let mut all = json!(declared);
             all["settings"] = merged(&declared.settings, &declared.other_settings);
@@ -74,29 +77,22 @@ pub(crate) fn warn(declared: &Declared) {
     }
 }
 
-fn refused(error: Error, named: &Map<String, Value>) -> Failure {
-    let said = error.to_string();
-    named.keys().find_map(|name| unknown(name, &said)).unwrap_or_else(|| {
-        let exists = error.code() == Some("QUEUE_EXISTS");
-        Failure::from(error).and(if exists { "; --change gives it others" } else { "" })
-    })
+async fn refused(queue: &Queue, error: Error, named: &Map<String, Value>) -> Failure {
+    // A broker of another version has other settings.
+    if error.code() == Some("INVALID_REQUEST")
+        && let Some(known) = queue.known_fields("QueueSettings").await
+        && let Some(name) = named.keys().find(|name| known.get(name).is_none())
+    {
+        return unknown(name, &known);
+    }
+    let exists = error.code() == Some("QUEUE_EXISTS");
+    Failure::from(error).and(if exists { "; --change gives it others" } else { "" })
 }
 
-/// The failure for a misspelt setting, if the broker said that it does not know this one. Only its text tells: a wrong value
-/// has the same code, and a broker of another version has other settings.
-fn unknown(name: &str, said: &str) -> Option<Failure> {
-    let message = format!("there is no setting {name:?}");
-    if !said.contains(&message) && !said.contains(&format!("unknown field `{name}`")) {
-        return None;
-    }
-    let defaults = json!(QueueSettings::default());
-    let hint = said.split_once("did you mean ").and_then(|(_, rest)| rest.split_once('?'));
-    // Only the broker can suggest a newer setting.
-    let newer =
-        hint.map(|(name, _)| name.trim_matches('`')).filter(|name| defaults.get(name).is_none());
-    let meant = newer.or_else(|| near(name, &defaults));
-    let meant = meant.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
-    Some(Failure::usage(message + &meant).with("field", name))
+fn unknown(name: &str, known: &Value) -> Failure {
+    let meant =
+        near(name, known).map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
+    Failure::usage(format!("there is no setting {name:?}{meant}")).with("field", name)
 }
 
 /// The settings of the command line. Those that this program knows are checked; the broker checks the others.
@@ -219,16 +215,17 @@ mod tests {
 
     #[test]
     fn a_setting_that_the_broker_does_not_know_gets_a_suggestion() {
-        for (name, said, hint) in [
-            ("lease", "there is no setting \"lease\"", "; did you mean `lease_ms`?"),
-            ("ttl", "unknown field `ttl`, expected `a`", "; did you mean `message_ttl_ms`?"),
-            ("nwe", "unknown field `nwe`; did you mean `new`?", "; did you mean `new`?"),
-            ("colour", "unknown field `colour`, expected `a`", ""),
+        let mut known = json!(QueueSettings::default());
+        known["new"] = json!({});
+        for (name, hint) in [
+            ("lease", "; did you mean `lease_ms`?"),
+            ("ttl", "; did you mean `message_ttl_ms`?"),
+            ("neww", "; did you mean `new`?"),
+            ("colour", ""),
         ] {
             let expected = format!("there is no setting {name:?}{hint}");
-            assert_eq!(unknown(name, said).unwrap().message(), expected);
+            assert_eq!(unknown(name, &known).message(), expected);
         }
-        assert!(unknown("new", "new: expected a string").is_none());
     }
 
     #[test]

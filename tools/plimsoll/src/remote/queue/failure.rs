@@ -1,16 +1,20 @@
 //! Errors of the client as the command tells them.
 
 use crate::output::failure::{Exit, Failure};
-use plimsoll_client::{Advice, Error};
+use plimsoll_client::{Advice, Error, Queue};
 
 /// Follows the refusal of a payload that was not sent.
 pub(super) const LARGER: &str = "; --payload-max allows more, up to the setting broker.payload_max";
 
 /// The error of a request that this option needs: an older broker refuses the whole request for a field that it does not know.
-/// Only its text tells that from a wrong value.
-pub(super) fn needs(option: &str, error: Error) -> Failure {
-    let is_old =
-        error.code() == Some("INVALID_REQUEST") && error.to_string().contains("unknown field");
+pub(super) async fn needs(
+    queue: &Queue,
+    option: &str,
+    [schema, field]: [&str; 2],
+    error: Error,
+) -> Failure {
+    let is_old = error.code() == Some("INVALID_REQUEST")
+        && queue.known_fields(schema).await.is_some_and(|known| known.get(field).is_none());
     match is_old {
         true => {
             Failure::new(Exit::Io, format!("the broker is too old for {option}; nothing was done"))

@@ -236,7 +236,7 @@ fn limits(from: &mut Layers) -> Result<Limits, Failure> {
             *path.split('.').fold(&mut all, |of, name| &mut of[name]) = value.clone();
             let why =
                 |error: serde_json::Error| error.to_string().replacen(&format!("{path}: "), "", 1);
-            Ok((super::read(&all["limits"]).map_err(why)?, value))
+            Ok((Deserialize::deserialize(&all["limits"]).map_err(why)?, value))
         };
         limits = from.take(&path, default.clone(), read)?.unwrap_or(limits);
     }
