@@ -54,12 +54,16 @@ class Operators(Case):
         self.assertEqual(self.command("definitions", "export"), exported)
         self.assertEqual(self.command("definitions", "apply", file), "nothing differs\n")
         self.assert_dead_letters_move()
+        (channel := self.channel()).queue_declare("hidden", exclusive=True)
+        channel.exchange_declare("transient")
         for routing, said in [
+            ({"bindings": [{"source": "amq.topic", "destination": {"queue": "hidden"}}]}, "hides the stored queue"),
+            ({"exchanges": {"transient": {"durable": True}}}, "cannot be changed"),
             ({"exchanges": {"shop/failed": {"durable": True}}}, "cannot be changed"),
             ({"bindings": [{"source": "none", "destination": {"queue": "shop/work"}}]}, "its exchange is not in the file"),
             ({"bindings": [{"source": "amq.topic", "destination": {"queue": "none"}}]}, "its queue is not in the file"),
         ]:
-            file.write_text(json.dumps({"amqp": routing}))
+            file.write_text(json.dumps({"amqp": routing, "queues": {"hidden": {}}}))
             self.assertIn(said, self.command("definitions", "apply", file, code=2))
 
     def test_flower_and_keda_read_their_queues(self):

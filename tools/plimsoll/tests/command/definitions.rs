@@ -111,7 +111,30 @@ fn a_wrong_file_changes_nothing_and_only_prune_deletes() {
         (r#"},"queue":{}"#, "", "did you mean `queues`?"),
         (r#"},"limits":{"disk":{"hard":{"share":"50%"}}}"#, "", "limits.disk"),
         (r#"},"rates":{"default_tier":"none"}"#, "", "there is no tier"),
-        (r#"},"rates":{"default_tier":null}"#, "", "expected a number or text"),
+        (r#"},"rates":{"default_tier":[]}"#, "", "expected a number, text or null"),
+        (r#"},"rates":{"default":null}"#, "", "there is no setting rates.default"),
+        (
+            r#"},"rates":{"node.burst":1,"node":{"burst":2}}"#,
+            "",
+            "rates.node.burst: it is in the file twice",
+        ),
+        (
+            "},\"schedules\":{\"a\":{},\n\"a\":{}}",
+            "",
+            "line 2: schedules.a: it is in the file twice",
+        ),
+        (
+            r#","z":{"fairness_weights":{"a":1,"\u0061":2}}}"#,
+            "",
+            "queues.z.fairness_weights.a: it is",
+        ),
+        (r#"},"amqp":[]"#, "--prune", "amqp: expected a JSON object"),
+        (r#"},"amqp":{"bindings":[{"source":""}]}"#, "", "bindings.0.source: the default exchange"),
+        (
+            r#"},"amqp":{"bindings":[{"source":"amq.match","destination":{"queue":"a"},"arguments":{"x-match":1}}]}"#,
+            "",
+            "x-match: expected",
+        ),
         (r#"},"tokens":[{"rights":[]}]"#, "--tokens", "token 1: "),
     ] {
         let file = format!(r#"{{"queues":{{"a":{{}}{rest}}}"#);
@@ -141,4 +164,43 @@ fn tokens_are_exported_and_created_only_on_request() {
         (&export("--tokens")["tokens"], &export("")["tokens"]),
         (&file["tokens"], &Value::Null)
     );
+    let revoke = |file: Value| broker.apply(file, &format!("--tokens --revoke {admin}"));
+    assert_eq!(revoke(json!({})).exits(0).text(), "nothing differs\n");
+    revoke(json!({ "tokens": [] })).exits(2).says(&["none with the right admin"]);
+    revoke(json!({ "tokens": [file["tokens"][1]] })).exits(0);
+    assert_eq!(export("--tokens")["tokens"], json!([file["tokens"][1]]));
+}
+
+#[test]
+fn all_that_is_set_can_be_removed_but_not_by_a_missing_section() {
+    let broker = Broker::new();
+    let file = json!({
+        "amqp": { "exchanges": { "e": { "durable": true } }, "bindings": [{ "source": "e", "destination": { "queue": "a" } }] },
+        "limits": { "pool": { "budget_cap": "3GiB" } },
+        "queues": { "a": { "webhook": { "sender": "github", "secret": "s" }, "fairness_weights": { "a": 2 }, "delay_header": "eta" } },
+        "rates": { "default_tier": "pro", "demote_for": "1m", "tenants": { "a.b": "pro" }, "tiers": { "pro": { "per_second": 99 } } },
+        "schedules": { "a": { "yearly": { "cron": "0 3 1 6 *" } } },
+    });
+    broker.apply(&file, "").exits(0);
+    for part in [
+        json!({}),
+        json!({ "amqp": {} }),
+        json!({ "amqp": { "bindings": file["amqp"]["bindings"] } }),
+    ] {
+        assert_eq!(broker.apply(part, "--prune").exits(0).text(), "nothing differs\n");
+    }
+    broker
+        .apply(json!({ "rates": { "tiers": { "pro": null } } }), "")
+        .exits(2)
+        .says(&["there is no tier", "nothing was changed"]);
+    let none = json!({
+        "amqp": { "exchanges": {}, "bindings": [] },
+        "limits": { "pool": null },
+        "queues": { "a": {} },
+        "rates": { "default_tier": null, "demote_for": null, "tenants": { "a.b": null }, "tiers": { "pro": null } },
+        "schedules": {},
+    });
+    broker.apply(&none, "--prune").exits(0);
+    assert_eq!(broker.export(), json!({ "limits": {}, "queues": { "a": {} }, "rates": {} }));
+    assert_eq!(broker.apply(&none, "--prune").exits(0).text(), "nothing differs\n");
 }

@@ -3,6 +3,7 @@
 mod plan;
 mod routing;
 mod schedules;
+mod shape;
 
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -49,12 +50,15 @@ pub(crate) struct Apply {
     /// Change nothing; the exit code is 1 if something differs
     #[arg(long)]
     dry_run: bool,
-    /// Delete the queues that the file does not name; they must be empty. If it has schedules or exchanges, delete all others
+    /// Delete the queues, schedules, exchanges and bindings that their section of the file does not name. Queues must be empty; a section that the file lacks deletes nothing
     #[arg(long)]
     prune: bool,
     /// Create the file's tokens that the broker lacks, and print their texts
     #[arg(long)]
     tokens: bool,
+    /// Revoke the tokens that the file's section of tokens does not have
+    #[arg(long, requires = "tokens")]
+    revoke: bool,
 }
 
 pub(crate) type Definitions = remote::Group<Command>;
@@ -119,7 +123,7 @@ async fn export(client: &Client, with_tokens: bool) -> Result<(), Failure> {
     if !schedules.is_empty() {
         file["schedules"] = json!(schedules);
     }
-    let routing = routing::fetch(client).await?;
+    let routing = routing::fetch(client, true).await?;
     if routing != Default::default() {
         file["amqp"] = json!(routing);
     }
@@ -144,26 +148,40 @@ impl Apply {
         let mut steps = Vec::new();
         // A token without the right admin can apply a file of queues.
         if !file.limits.is_empty() || !file.rates.is_empty() {
-            let live = client.settings().await?.into_iter().filter(|of| of.source == "live");
-            let live = Vec::from_iter(live.map(|of| of.name));
+            let settings = client.settings().await?;
             let now = json!({ "limits": client.limits().await?, "rates": client.rates().await? });
-            steps = file.plan_settings(&now, &live).map_err(wrong)?;
+            steps = file.plan_settings(&now, &settings).map_err(wrong)?;
         }
         let now = queues(client).await?;
-        steps.extend(file.plan_queues(&now, self.prune).map_err(wrong)?);
-        let stays = |of: &str| file.queues.contains_key(of) || !self.prune && now.contains_key(of);
+        let prunes = |section| self.prune && file.has(section);
+        steps.extend(file.plan_queues(&now, prunes("/queues")).map_err(wrong)?);
+        let stays =
+            |of: &str| file.queues.contains_key(of) || !prunes("/queues") && now.contains_key(of);
         if let Some(wanted) = &file.amqp {
-            let there = routing::fetch(client).await?;
-            steps.extend(routing::plan(wanted, &there, self.prune, stays).map_err(wrong)?);
+            let (durable, all) =
+                (routing::fetch(client, true).await?, routing::fetch(client, false).await?);
+            let prune = ["/amqp/exchanges", "/amqp/bindings"].map(prunes);
+            steps.extend(routing::plan(wanted, (&durable, &all), prune, stays).map_err(wrong)?);
+            for name in durable.queues.keys().filter(|of| !wanted.queues.contains_key(*of)) {
+                if prunes("/amqp/queues") && stays(name.as_str()) {
+                    output::note(format_args!(
+                        "queue {:?} keeps its flags: they go only with the queue",
+                        name.as_str()
+                    ));
+                }
+            }
         }
         if let Some(wanted) = &file.schedules {
             let there = schedules::fetch(client).await?;
             steps.extend(schedules::plan(wanted, &there, self.prune, stays).map_err(wrong)?);
         }
         if self.tokens {
-            let mut tokens = file.tokens;
+            let mut tokens = file.tokens.clone();
             tokens.retain(is_valid);
-            steps.extend(plan::tokens(tokens, grants(client).await?));
+            steps.extend(plan::tokens(tokens.clone(), grants(client).await?));
+            if self.revoke && file.has("/tokens") {
+                steps.extend(plan::revocations(&tokens, client.tokens().await?).map_err(wrong)?);
+            }
         } else if !file.tokens.is_empty() {
             output::note("the file's tokens are passed over without --tokens");
         }
@@ -219,6 +237,7 @@ async fn take(
         Change::Schedule(name, None) => drop(queue.delete_schedule(name).await?),
         Change::Routing(true, routing) => client.add_routing(routing).await?,
         Change::Routing(false, routing) => client.remove_routing(routing).await?,
+        Change::Revoke(id) => drop(client.revoke_token(id).await?),
         Change::Token(grant) => {
             let made = client.create_token(grant).await?;
             if made.first {

@@ -8,7 +8,7 @@ use plimsoll_broker::api::{QueueConfig, Rates, Webhook};
 use plimsoll_broker::json::{self, leaves};
 use plimsoll_broker::name::QueueName;
 use plimsoll_broker::routing::Routing;
-use plimsoll_client::Grant;
+use plimsoll_client::{Grant, Setting, Token};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
@@ -25,6 +25,8 @@ pub(super) struct File {
     pub(super) limits: Map<String, Value>,
     pub(super) rates: Map<String, Value>,
     pub(super) tokens: Vec<Grant>,
+    /// As it is written.
+    whole: Value,
 }
 
 /// A queue that the broker has.
@@ -42,6 +44,8 @@ pub(super) enum Change {
     Update(Value, u64),
     Delete,
     Token(Grant),
+    /// The token with this id.
+    Revoke(String),
     /// Sets a schedule of a queue, or deletes it.
     Schedule(String, Option<Value>),
     /// Adds an exchange, a binding or the flags of a queue, or else removes it.
@@ -57,6 +61,7 @@ impl Change {
             Self::Delete | Self::Schedule(_, None) | Self::Routing(false, _) => "delete",
             Self::Schedule(..) => "set",
             Self::Token(_) => "create",
+            Self::Revoke(_) => "revoke",
         }
     }
 }
@@ -76,6 +81,7 @@ impl fmt::Display for Step {
             Change::Schedule(name, _) => {
                 write!(f, "{} schedule {name:?} of queue {:?}", self.change.action(), self.name)
             }
+            Change::Revoke(id) => write!(f, "revoke token {id}"),
             Change::Keep(_) | Change::Token(_) | Change::Routing(..) => {
                 write!(f, "{} {}", self.change.action(), self.name)
             }
@@ -84,10 +90,30 @@ impl fmt::Display for Step {
     }
 }
 
-/// The place of a setting such as `limits.disk.clear`. Only the names of tenants may have dots.
+/// Of the name of a setting, such as `limits.disk.clear`. Only the names of tenants may have dots.
+fn parts(name: &str) -> impl Iterator<Item = &str> {
+    name.splitn(if name.starts_with("rates.tenants.") { 3 } else { usize::MAX }, '.')
+}
+
+/// Whether one setting is the other, or contains it.
+fn overlap(one: &str, other: &str) -> bool {
+    parts(one).zip(parts(other)).all(|(one, other)| one == other)
+}
+
+/// The value in force of a setting that a file removes. None for a tier or a tenant that is gone already.
+fn removable<'a>(now: &'a Value, name: &str) -> Result<Option<&'a Value>, String> {
+    let found = parts(name).try_fold(now, |of, part| of.get(part));
+    match Vec::from_iter(parts(name))[..] {
+        ["rates", "tiers" | "tenants", _] => Ok(found),
+        ["rates", "tiers", _, _] => {
+            Err(format!("{name}: write 0 for no limit, or null for the whole tier"))
+        }
+        _ => found.map(Some).ok_or_else(|| format!("there is no setting {name}")),
+    }
+}
+
 pub(super) fn place<'a>(all: &'a mut Value, name: &str) -> &'a mut Value {
-    let parts = if name.starts_with("rates.tenants.") { 3 } else { usize::MAX };
-    name.splitn(parts, '.').fold(all, |of, part| {
+    parts(name).fold(all, |of, part| {
         if !of.is_object() {
             *of = json!({});
         }
@@ -151,6 +177,8 @@ impl File {
             }
             serde_json::from_str(text).map_err(|error| json::told(text.as_bytes(), &error))
         }
+        let whole = object(text)?;
+        super::shape::check(text)?;
         let Written { queues: pairs, schedules, amqp, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
         let mut queues = BTreeMap::new();
@@ -161,9 +189,8 @@ impl File {
             settings.check().map_err(|error| wrong(error.to_string()))?;
             if settings.restoring.is_some() {
                 return Err(wrong("only the broker sets restoring".to_owned()));
-            } else if queues.insert(name.to_string(), all_of(&settings)).is_some() {
-                return Err(wrong("it is in the file twice".to_owned()));
             }
+            queues.insert(name.to_string(), all_of(&settings));
         }
         for (queue, all) in schedules.iter().flatten() {
             for (name, definition) in all {
@@ -177,31 +204,68 @@ impl File {
             grant.check_fields().map_err(|error| format!("token {number}: {error}"))?;
         }
         let tokens = serde_json::from_value(json!(tokens)).map_err(|error| error.to_string())?;
-        Ok(Self { queues, schedules, amqp, limits, rates, tokens })
+        Ok(Self { queues, schedules, amqp, limits, rates, tokens, whole })
     }
 
-    /// `now` has the limits and rates in force. Those named in `live` would not outlast a restart.
-    pub(super) fn plan_settings(&self, now: &Value, live: &[String]) -> Result<Vec<Step>, String> {
+    /// Whether it has a section such as `/amqp/bindings`. One that it lacks prunes nothing.
+    pub(super) fn has(&self, section: &str) -> bool {
+        self.whole.pointer(section).is_some_and(|of| !of.is_null())
+    }
+
+    /// `now` has the limits and rates in force, and `settings` says where each comes from.
+    pub(super) fn plan_settings(
+        &self,
+        now: &Value,
+        settings: &[Setting],
+    ) -> Result<Vec<Step>, String> {
+        let sources = BTreeMap::from_iter(settings.iter().map(|of| (&*of.name, &*of.source)));
+        let source = |name: &str| sources.get(name).copied();
         let (file, mut new) = (json!({ "limits": self.limits, "rates": self.rates }), now.clone());
         let named = [leaves("limits", &file["limits"]), leaves("rates", &file["rates"])].concat();
         // A tier without settings has no leaves.
         for (tier, _) in fields(&file["rates"]["tiers"])
-            .filter(|(tier, _)| now["rates"]["tiers"].get(tier).is_none())
+            .filter(|(tier, of)| !of.is_null() && now["rates"]["tiers"].get(tier).is_none())
         {
             new["rates"]["tiers"][tier] = json!({});
         }
+        // A name with dots says the same as nested objects.
+        let mut names = Vec::from_iter(named.iter().map(|of| &of.0));
+        names.sort_by(|one, other| parts(one).cmp(parts(other)));
+        if let Some(two) = names.windows(2).find(|two| overlap(two[0], two[1])) {
+            return Err(format!("{}: it is in the file twice", two[0]));
+        }
+        // Those that are null, and that the broker has a change of; each with its value.
+        let mut removed = Vec::new();
         for (name, value) in &named {
-            if value.is_null() || value.is_array() {
-                return Err(format!("{name}: expected a number or text"));
+            if value.is_array() {
+                return Err(format!("{name}: expected a number, text or null"));
             } else if name == "limits.memory.limit" {
                 return Err(format!("{name} can only be set at the start"));
+            } else if !value.is_null() {
+                *place(&mut new, name) = (*value).clone();
+            } else if let Some(was) = removable(now, name)? {
+                let is_changed =
+                    |of: &(String, &Value)| matches!(source(&of.0), Some("kept" | "live"));
+                let all = leaves(name, was);
+                removed.extend(all.iter().any(is_changed).then_some((name, was)));
+                // Otherwise the broker's own settings have it too, and it stays.
+                if name.starts_with("rates.") && all.iter().all(is_changed) {
+                    let path = Vec::from_iter(parts(name));
+                    let parent =
+                        path[..path.len() - 1].iter().fold(&mut new, |of, part| &mut of[part]);
+                    if let Value::Object(parent) = parent {
+                        parent.remove(path[path.len() - 1]);
+                    }
+                }
             }
-            *place(&mut new, name) = (*value).clone();
         }
         // Read and written again, so that 1024MiB is 1GiB.
         let limits: Limits =
             serde_json::from_value(new["limits"].take()).map_err(|error| error.to_string())?;
-        limits.check().map_err(|error| error.to_string())?;
+        // Only the broker knows what a removed limit goes back to. It checks the first step itself.
+        if !removed.iter().any(|of| of.0.starts_with("limits.")) {
+            limits.check().map_err(|error| error.to_string())?;
+        }
         let text = new["rates"].to_string();
         let rates: Rates = serde_json::from_str(&text)
             .map_err(|error| format!("rates: {}", json::told(text.as_bytes(), &error)))?;
@@ -211,10 +275,17 @@ impl File {
             let (mut patch, mut differs) = (json!({}), Vec::new());
             for (name, value) in leaves(section, &new) {
                 let was = old.get(&name).copied().unwrap_or(&Value::Null);
-                if was != value || live.contains(&name) && named.iter().any(|of| of.0 == name) {
+                // A live value would not outlast a restart.
+                let is_due = was != value
+                    || source(&name) == Some("live") && named.iter().any(|of| of.0 == name);
+                if is_due && !removed.iter().any(|of| overlap(of.0, &name)) {
                     *place(&mut patch, &name) = value.clone();
                     differs.push((name, was.clone(), value.clone()));
                 }
+            }
+            for (name, was) in removed.iter().filter(|of| overlap(of.0, section)) {
+                *place(&mut patch, name) = Value::Null;
+                differs.push(((*name).clone(), (*was).clone(), Value::Null));
             }
             let change = Change::Keep(patch.get_mut(section)?.take());
             Some(Step { change, name: section.to_owned(), differs })
@@ -277,8 +348,15 @@ impl File {
                 }
                 Some(_) if differs.is_empty() => continue,
                 Some(old) => {
-                    match ["data_dir", "ordering_key", "unique_key"]
+                    let read = |of: &Value| {
+                        QueueConfig::deserialize(json!({ "unique_key": of["unique_key"] })).ok()
+                    };
+                    let may = read(&before)
+                        .zip(read(settings))
+                        .is_some_and(|(was, new)| was.may_get_unique_key(&new.unique_key));
+                    match ["data_dir", "ordering_key"]
                         .into_iter()
+                        .chain((!may).then_some("unique_key"))
                         .find(|of| is_changed(of))
                     {
                         Some(fixed) => return wrong(&format!("{fixed} cannot be changed")),
@@ -316,7 +394,7 @@ const LETTERS: &str = "dead_letter_queue";
 fn patched((name, was, now): &(String, Value, Value)) -> (String, Value) {
     let mut value = now.clone();
     fields(was)
-        .filter(|(key, _)| now.get(key).is_none())
+        .filter(|(key, _)| now.is_object() && now.get(key).is_none())
         .for_each(|(key, _)| value[key] = Value::Null);
     (name.clone(), value)
 }
@@ -326,10 +404,29 @@ pub(super) fn tokens(mut wanted: Vec<Grant>, mut now: Vec<Grant>) -> Vec<Step> {
     wanted.retain(|grant| {
         now.iter().position(|of| of == grant).map(|at| now.swap_remove(at)).is_none()
     });
-    wanted.sort_by_key(|grant| !grant.rights.iter().any(|right| right == "admin"));
+    wanted.sort_by_key(|grant| !is_admin(grant));
     let step = |grant: Grant| {
         let differs = differences(&Value::Null, &written(&grant));
         Step { change: Change::Token(grant), name: "token".to_owned(), differs }
     };
     wanted.into_iter().map(step).collect()
+}
+
+fn is_admin(grant: &Grant) -> bool {
+    grant.rights.iter().any(|right| right == "admin")
+}
+
+/// Revokes the tokens whose grants are not `wanted`. Admins come last, because the command may be using one of them.
+pub(super) fn revocations(wanted: &[Grant], mut now: Vec<Token>) -> Result<Vec<Step>, String> {
+    now.retain(|of| !wanted.contains(&of.grant));
+    now.sort_by_key(|of| is_admin(&of.grant));
+    if now.iter().any(|of| is_admin(&of.grant)) && !wanted.iter().any(is_admin) {
+        return Err("tokens: --revoke would leave none with the right admin".to_owned());
+    }
+    let step = |token: Token| {
+        let differs = differences(&Value::Null, &written(&token.grant));
+        let differs = differs.into_iter().map(|(name, none, was)| (name, was, none)).collect();
+        Step { change: Change::Revoke(token.id), name: "token".to_owned(), differs }
+    };
+    Ok(now.into_iter().map(step).collect())
 }

@@ -7,9 +7,8 @@ use plimsoll_broker::routing::{self, Destination, Routing, built_in};
 use plimsoll_client::Client;
 use serde_json::json;
 
-/// What the broker keeps through a restart.
-pub(super) async fn fetch(client: &Client) -> Result<Routing, Failure> {
-    match client.routing(true).await {
+pub(super) async fn fetch(client: &Client, only_durable: bool) -> Result<Routing, Failure> {
+    match client.routing(only_durable).await {
         // An earlier version.
         Err(error) if error.code() == Some("NOT_FOUND") => Ok(Routing::default()),
         answer => crate::remote::amqp::read(&answer?),
@@ -31,16 +30,17 @@ fn step(is_added: bool, change: routing::Change) -> Step {
 }
 
 /// Additions come first, so that no message lacks a route in between. `stays` says whether a queue exists after the file is applied.
+/// `now` is what the broker keeps through a restart, and `all` has the rest too.
 pub(super) fn plan(
     wanted: &Routing,
-    now: &Routing,
-    prune: bool,
+    (now, all): (&Routing, &Routing),
+    [prunes_exchanges, prunes_bindings]: [bool; 2],
     stays: impl Fn(&str) -> bool,
 ) -> Result<Vec<Step>, String> {
     wanted.check().map_err(|why| format!("amqp: {why}"))?;
     let exists = |name: &QueueName| {
         wanted.exchanges.contains_key(name)
-            || !prune && now.exchanges.contains_key(name)
+            || !prunes_exchanges && now.exchanges.contains_key(name)
             || built_in(name.as_str()).is_some()
     };
     let mut steps = Vec::new();
@@ -49,9 +49,24 @@ pub(super) fn plan(
             _ if change.queue().is_some_and(|name| !stays(name.as_str())) => {
                 (None, Some("its queue is not in the file"))
             }
+            _ if change
+                .queue()
+                .and_then(|name| all.queues.get(name))
+                .is_some_and(|of| of.in_memory) =>
+            {
+                (
+                    None,
+                    Some(
+                        "a client of AMQP has a queue of that name in memory, such as an exclusive one, which hides the stored queue",
+                    ),
+                )
+            }
+            routing::Change::Bind(of) if !has_valid_match(of) && !now.bindings.contains(of) => {
+                (None, Some("x-match: expected all, any, all-with-x or any-with-x"))
+            }
             routing::Change::Exchange(_, of) if !of.durable => (None, Some("it must be durable")),
             routing::Change::Exchange(name, of) => {
-                let old = now.exchanges.get(name).cloned().or_else(|| built_in(name.as_str()));
+                let old = all.exchanges.get(name).cloned().or_else(|| built_in(name.as_str()));
                 (old.map(|old| old == *of), None)
             }
             routing::Change::Queue(name, of) => (now.queues.get(name).map(|old| old == of), None),
@@ -70,11 +85,14 @@ pub(super) fn plan(
             None => steps.extend(is_same.is_none().then_some(step)),
         }
     }
-    if prune {
-        let mut others = Routing { queues: Default::default(), ..now.clone() };
-        others.exchanges.retain(|name, _| !wanted.exchanges.contains_key(name));
-        others.bindings.retain(|binding| !wanted.bindings.contains(binding));
-        steps.extend(others.additions().map(|change| step(false, change)));
-    }
+    let mut others = Routing { queues: Default::default(), ..now.clone() };
+    others.exchanges.retain(|name, _| prunes_exchanges && !wanted.exchanges.contains_key(name));
+    others.bindings.retain(|binding| prunes_bindings && !wanted.bindings.contains(binding));
+    steps.extend(others.additions().map(|change| step(false, change)));
     Ok(steps)
+}
+
+fn has_valid_match(binding: &routing::Binding) -> bool {
+    let mode = binding.arguments.0.get("x-match");
+    mode.is_none_or(|of| matches!(of.as_str(), Some("all" | "any" | "all-with-x" | "any-with-x")))
 }
