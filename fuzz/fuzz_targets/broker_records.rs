@@ -160,9 +160,12 @@ fn check_message(input: Message, change: Change) {
 /// The lines of a text as the headers of a webhook. Nothing passes without the secret.
 fn check_webhook(text: &str) {
     let header = |name: &str| text.lines().cycle().nth(name.len());
-    for sender in ["github", "stripe", "slack", "standard"] {
-        let hook = format!(r#"{{"sender":"{sender}","secret":"AAAA"}}"#);
+    let shared = ["github", "stripe", "slack", "standard"].map(|sender| (sender, "AAAA"));
+    let public = ("standard", "whpk_11qYAYKxCrfVS/7TyWQHOg7hcvPapiMlrwIaaPcHURo=");
+    for (sender, secret) in shared.into_iter().chain([public]) {
+        let hook = format!(r#"{{"sender":"{sender}","secret":"{secret}"}}"#);
         let hook = serde_json::from_str(&hook).unwrap();
+        assert!(!webhook::is_probe(&hook, &header, text.as_bytes()) || sender == "slack");
         assert!(webhook::verify(&hook, &header, text.as_bytes(), 0).is_err());
     }
 }

@@ -31,3 +31,4 @@ mod steps;
 mod time;
 mod transfer;
 mod unique;
+mod webhook_ids;

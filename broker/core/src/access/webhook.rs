@@ -1,14 +1,17 @@
 //! Whether a webhook is signed by its sender, and what it is. Pure.
 
-use crate::api::{Webhook, WebhookSender as Sender};
+use crate::api::{Webhook, WebhookKey, WebhookSender as Sender};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
+use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::Deserialize;
 
 /// The most signatures of a request that are tried. A sender has one for each of its secrets.
 const SIGNATURES_MAX: usize = 16;
+/// The same with a public key, where each one costs a pass over the body.
+const ASYMMETRIC_MAX: usize = 4;
 /// A longer id would not fit an idempotency key.
 const ID_MAX: usize = 200;
 
@@ -31,6 +34,7 @@ struct Claim<'a> {
     seconds: Option<&'a str>,
     id: Option<&'a str>,
     signatures: Vec<Vec<u8>>,
+    asymmetric: Vec<Vec<u8>>,
 }
 
 /// The fields of a body that matter, where it is JSON.
@@ -72,19 +76,42 @@ fn claim(sender: Sender, headers: Headers<'_>) -> Result<Claim<'_>, String> {
             (format!("v0:{time}:"), Some(time), None, needed("x-slack-signature")?, "v0=")
         }
         Sender::Standard => {
-            let (id, time) = (needed("webhook-id")?, needed("webhook-timestamp")?);
+            let [id, time, list] = match headers("webhook-signature").is_none()
+                && headers("svix-signature").is_some()
+            {
+                true => ["svix-id", "svix-timestamp", "svix-signature"],
+                false => ["webhook-id", "webhook-timestamp", "webhook-signature"],
+            };
+            let (id, time) = (needed(id)?, needed(time)?);
             // Or the signed text could be split in another place.
             if id.contains('.') {
-                return Err("the header webhook-id has a full stop".into());
+                return Err("the id of the delivery has a full stop".into());
             }
-            (format!("{id}.{time}."), Some(time), Some(id), needed("webhook-signature")?, "v1,")
+            (format!("{id}.{time}."), Some(time), Some(id), needed(list)?, "v1,")
         }
     };
     let is_standard = sender == Sender::Standard;
     let decode = |text| if is_standard { STANDARD.decode(text).ok() } else { hex(text) };
     let items = list.split(if is_standard { ' ' } else { ',' });
-    let signatures = items.filter_map(|item| decode(item.strip_prefix(scheme)?));
-    Ok(Claim { prefix, seconds, id, signatures: signatures.take(SIGNATURES_MAX).collect() })
+    let of = |scheme: &str, max| -> Vec<_> {
+        items.clone().filter_map(|item| decode(item.strip_prefix(scheme)?)).take(max).collect()
+    };
+    Ok(Claim {
+        prefix,
+        seconds,
+        id,
+        signatures: of(scheme, SIGNATURES_MAX),
+        asymmetric: of("v1a,", ASYMMETRIC_MAX),
+    })
+}
+
+/// Whether Slack only checks the certificate of a slash command's address. It wants 200, and need not sign that request.
+#[must_use]
+pub fn is_probe(hook: &Webhook, headers: Headers<'_>, body: &[u8]) -> bool {
+    hook.sender == Sender::Slack
+        // The text of an event in JSON may have anything.
+        && headers("content-type").is_some_and(|of| of.starts_with("application/x-www-form-urlencoded"))
+        && body.split(|byte| *byte == b'&').any(|field| field == b"ssl_check=1")
 }
 
 /// Checks a request at the Unix time `now_ms`.
@@ -97,13 +124,18 @@ pub fn verify(
     body: &[u8],
     now_ms: u64,
 ) -> Result<Signed, String> {
-    let Claim { prefix, seconds, id, signatures } = claim(hook.sender, headers)?;
+    let Claim { prefix, seconds, id, signatures, asymmetric } = claim(hook.sender, headers)?;
     let text = [prefix.as_bytes(), body].concat();
-    let is_signed = |key: Vec<u8>| {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
-        // `verify` compares in constant time. Over the short tag, many signatures cost little more than one.
-        let wanted = hmac::sign(&key, hmac::sign(&key, &text).as_ref());
-        signatures.iter().any(|given| hmac::verify(&key, given, wanted.as_ref()).is_ok())
+    let is_signed = |key| match key {
+        WebhookKey::Public(key) => asymmetric
+            .iter()
+            .any(|given| UnparsedPublicKey::new(&ED25519, key).verify(&text, given).is_ok()),
+        WebhookKey::Shared(key) => {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+            // `verify` compares in constant time. Over the short tag, many signatures cost little more than one.
+            let wanted = hmac::sign(&key, hmac::sign(&key, &text).as_ref());
+            signatures.iter().any(|given| hmac::verify(&key, given, wanted.as_ref()).is_ok())
+        }
     };
     if !hook.keys().any(is_signed) {
         return Err("no signature matches the body and the queue's secret".into());
@@ -130,9 +162,13 @@ pub fn verify(
         },
         Sender::Github | Sender::Standard => id.map(str::to_owned),
     };
-    // Without an id, as in a slash command of Slack, only the very same request is a repeat.
-    let id = id.filter(|id| (1..=ID_MAX).contains(&id.len()));
-    Ok(Signed::Event(id.unwrap_or_else(|| URL_SAFE_NO_PAD.encode(digest(&SHA256, &text)))))
+    let hash = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes));
+    Ok(Signed::Event(match id {
+        Some(id) if id.len() > ID_MAX => hash(id.as_bytes()),
+        Some(id) if !id.is_empty() => id,
+        // As in a slash command of Slack. Only the very same request is a repeat.
+        _ => hash(&text),
+    }))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ pub struct AttentionItem {
     #[serde(deserialize_with = "super::label")]
     pub reason: Label,
     /// `soft`, `hard` or `reserve` for a disk or memory. `hard` for whatever else refuses publishes, a catalogue that cannot be
-    /// written, and an expired certificate. `soft` for what holds messages up, and for other trouble with a certificate, the admin token
+    /// written, and an expired certificate. `soft` for what holds messages up, for refused webhooks, and for other trouble with a certificate, the admin token
     /// or settings. `ok` for everything else.
     #[serde(deserialize_with = "super::label")]
     pub level: Label,

@@ -10,6 +10,8 @@ use std::fmt;
 
 /// Stands for a secret wherever settings are shown.
 const HIDDEN: &str = "(hidden)";
+/// Begins a public key of Standard Webhooks.
+const PUBLIC: &str = "whpk_";
 
 /// Who may post to a queue without a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,28 @@ pub struct Webhook {
     /// How far a signed timestamp may be from the broker's clock, in milliseconds, 1,000 to 86,400,000.
     #[serde(default = "tolerance_ms")]
     pub tolerance_ms: u64,
+    /// How long the queue remembers the ids of deliveries and its other idempotency keys, in milliseconds, up to 604,800,000 (a week).
+    /// `broker.key_window` is the default, and the least.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remember_ms: Option<u64>,
+    /// Only the service sets it, and it is never shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub(crate) set_by: Option<WebhookSetter>,
+}
+
+/// The token that has set a webhook. Its tenant pays, even when the token has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WebhookSetter {
+    pub(crate) token: u64,
+    pub(crate) tenant: Option<String>,
+    pub(crate) tier: Option<String>,
+}
+
+/// What checks a signature. A public key must never serve as a shared one, because anybody could sign with it.
+pub(crate) enum WebhookKey {
+    Shared(Vec<u8>),
+    Public([u8; 32]),
 }
 
 const fn per_second() -> u32 {
@@ -55,7 +79,7 @@ pub enum WebhookSender {
     Stripe,
     /// With the header `X-Slack-Signature`.
     Slack,
-    /// Standard Webhooks, with the header `webhook-signature`.
+    /// Standard Webhooks or Svix, with the header `webhook-signature` or `svix-signature`.
     Standard,
 }
 
@@ -83,24 +107,50 @@ impl Webhook {
         [&self.secret].into_iter().chain(&self.previous_secret).map(|secret| secret.0.as_str())
     }
 
-    fn key(&self, secret: &str) -> Option<Vec<u8>> {
-        let encoded = secret.strip_prefix("whsec_").unwrap_or(secret).trim_end_matches('=');
-        let key = match self.sender {
+    fn key(&self, secret: &str) -> Option<WebhookKey> {
+        let decode = |text: &str| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok();
+        let key = match (self.sender, secret.strip_prefix(PUBLIC)) {
             // Everybody knows this text.
             _ if secret == HIDDEN => None,
-            WebhookSender::Standard => STANDARD_NO_PAD.decode(encoded).ok(),
+            (WebhookSender::Standard, Some(key)) => {
+                return decode(key)?.try_into().ok().map(WebhookKey::Public);
+            }
+            (WebhookSender::Standard, None) => {
+                decode(secret.strip_prefix("whsec_").unwrap_or(secret))
+            }
             _ => Some(secret.into()),
         };
-        key.filter(|key| !key.is_empty())
+        key.filter(|key| !key.is_empty()).map(WebhookKey::Shared)
     }
 
-    /// What requests may be signed with.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
+    /// What requests are checked with.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = WebhookKey> {
         self.secrets().filter_map(|secret| self.key(secret))
     }
 
-    /// Replaces the secrets by a fixed text.
+    /// Whose share of a common bound it uses.
+    pub(crate) fn tenant(&self) -> Option<String> {
+        let by = self.set_by.as_ref()?;
+        Some(by.tenant.clone().unwrap_or_else(|| format!("token:{:016x}", by.token)))
+    }
+
+    /// The cluster's format from which all nodes read what [`Webhook::newer_part`] names.
+    pub(crate) const NEWER_FORMAT: u32 = 3;
+
+    /// What it has that earlier versions cannot read.
+    pub(crate) fn newer_part(&self) -> Option<&'static str> {
+        let is_public = self.keys().any(|key| matches!(key, WebhookKey::Public(_)));
+        let all = [
+            ("remember_ms", self.remember_ms.is_some()),
+            ("a public key", is_public),
+            ("a tenant", self.set_by.is_some()),
+        ];
+        all.into_iter().find_map(|(part, has)| has.then_some(part))
+    }
+
+    /// Replaces the secrets by a fixed text, and leaves out who has set it.
     pub fn hide(&mut self) {
+        self.set_by = None;
         let all = [&mut self.secret].into_iter().chain(&mut self.previous_secret);
         all.for_each(|secret| HIDDEN.clone_into(&mut secret.0));
     }
@@ -128,7 +178,9 @@ impl Webhook {
         if self.secrets().any(|of| !(1..=512).contains(&of.len()) || of.trim() != of) {
             Err("a secret has 1 to 512 bytes, and no white space at its ends")
         } else if self.secrets().any(|of| of != HIDDEN && self.key(of).is_none()) {
-            Err("a secret of Standard Webhooks is base64, with whsec_ before it or not")
+            Err(
+                "a secret of Standard Webhooks is base64, with whsec_ before it or not; a public key is whpk_ and 32 bytes as base64",
+            )
         } else if self.headers.len() > 16
             || !self.headers.iter().all(is_name)
             || !self.headers.iter().enumerate().all(is_first)
@@ -138,6 +190,8 @@ impl Webhook {
             Err("per_second may be 1 to 1000000")
         } else if !(1_000..=86_400_000).contains(&self.tolerance_ms) {
             Err("tolerance_ms may be 1000 to 86400000")
+        } else if self.remember_ms > Some(604_800_000) {
+            Err("remember_ms may be at most 604800000")
         } else {
             Ok(())
         }

@@ -7,9 +7,12 @@
 //!
 //! An entry's truth is the message's own record. When that is freed while the entry lives, the entry is *carried*: written to the
 //! shard's dedup log first.
+//!
+//! A queue with `webhook.remember_ms` has a longer window. Its entries are *long*, and are kept apart from the others.
 
 mod carry;
 mod digest;
+mod long;
 pub(crate) mod saved;
 mod store;
 #[cfg(test)]
@@ -20,9 +23,10 @@ pub use carry::{BadEntries, CarriedEntries, CarriedEntry, RECORD_MAX, VERSION, d
 pub use digest::Digests;
 pub use store::ENTRY_BYTES;
 
-use crate::api::{Band, ByQueue, QueueId, Seq, StoredMessage};
+use crate::api::{Band, ByQueue, QueueId, QueueSettings, Seq, StoredMessage};
 use crate::boot;
 use crate::event::{Place, Stamp};
+use long::{Long, Window};
 use plimsoll::Offset;
 use store::{Entry, KeyState, Store};
 
@@ -75,6 +79,7 @@ pub enum Look {
 pub struct DedupIndex {
     digests: Digests,
     store: Store,
+    long: Long,
     window_ms: u64,
     max_bytes: usize,
     dropped: u64,
@@ -94,12 +99,63 @@ impl DedupIndex {
         Self {
             digests,
             store: Store::default(),
+            long: Long::default(),
             window_ms,
             max_bytes,
             dropped: 0,
             newest: ByQueue::default(),
             lacks_some: false,
         }
+    }
+
+    /// Takes a queue's settings. If its window changes, its entries keep their ages.
+    pub(crate) fn configure(&mut self, queue: QueueId, settings: &QueueSettings) {
+        let window = Window::of(settings).filter(|of| of.ms > self.window_ms);
+        let (old_ms, new_ms) =
+            (self.window_ms(queue), window.as_ref().map_or(self.window_ms, |of| of.ms));
+        let mut entries = Vec::new();
+        if old_ms != new_ms {
+            entries.extend(self.store(queue).iter().filter(|of| of.queue == queue));
+            entries.iter().for_each(|of| self.store_mut(queue).remove(of.id));
+            self.newest.remove(&queue);
+        }
+        self.long.windows.remove(&queue);
+        self.long.windows.extend(window.map(|of| (queue, of)));
+        // In any other order, each would search its band's list.
+        entries.sort_unstable_by_key(|of| match of.state {
+            KeyState::Stored { mark, .. } => mark.place.offset,
+            KeyState::Claimed => Offset::ZERO,
+        });
+        for entry in entries {
+            match entry.state {
+                KeyState::Stored { mark, carried, expires } => {
+                    let expires = expires.saturating_add(new_ms).saturating_sub(old_ms);
+                    self.put(entry.id, queue, mark, carried, expires);
+                }
+                KeyState::Claimed => self.store_mut(queue).insert(entry),
+            }
+        }
+    }
+
+    pub(crate) fn window_ms(&self, queue: QueueId) -> u64 {
+        self.long.windows.get(&queue).map_or(self.window_ms, |of| of.ms)
+    }
+
+    /// The longest window, if any queue has a long one.
+    pub(crate) fn long_window_ms(&self) -> Option<u64> {
+        self.long.windows.values().map(|of| of.ms).max()
+    }
+
+    pub(crate) fn is_long(&self, queue: QueueId) -> bool {
+        self.long.windows.contains_key(&queue)
+    }
+
+    fn store(&self, queue: QueueId) -> &Store {
+        if self.is_long(queue) { &self.long.store } else { &self.store }
+    }
+
+    fn store_mut(&mut self, queue: QueueId) -> &mut Store {
+        if self.is_long(queue) { &mut self.long.store } else { &mut self.store }
     }
 
     /// Changes how much memory they may take; what is over it leaves with the next entry.
@@ -116,7 +172,7 @@ impl DedupIndex {
     /// What a publish with this key and content meets. `now` is boot time in milliseconds, here as everywhere.
     #[must_use]
     pub fn look(&self, queue: QueueId, key: &str, content: u64, now: u64) -> Look {
-        match self.store.get(self.digests.key(queue, key)).map(|entry| entry.state) {
+        match self.store(queue).get(self.digests.key(queue, key)).map(|entry| entry.state) {
             Some(KeyState::Claimed) => Look::InProgress,
             // Not swept yet, but over all the same: the window is what was promised, not the sweep.
             Some(KeyState::Stored { expires, .. }) if expires <= now => Look::New,
@@ -132,14 +188,14 @@ impl DedupIndex {
     /// [`DedupIndex::stored`].
     pub fn claim(&mut self, queue: QueueId, key: &str) {
         let id = self.digests.key(queue, key);
-        self.store.insert(Entry { id, queue, state: KeyState::Claimed });
+        self.store_mut(queue).insert(Entry { id, queue, state: KeyState::Claimed });
     }
 
     /// Gives a claim back: the publish was refused, and the key is as new. Changes nothing for a key that is not claimed.
     pub fn release(&mut self, queue: QueueId, key: &str) {
         let id = self.digests.key(queue, key);
-        if self.store.get(id).is_some_and(|entry| entry.state == KeyState::Claimed) {
-            self.store.remove(id);
+        if self.store(queue).get(id).is_some_and(|entry| entry.state == KeyState::Claimed) {
+            self.store_mut(queue).remove(id);
         }
     }
 
@@ -150,13 +206,14 @@ impl DedupIndex {
             queue,
             mark,
             false,
-            now.saturating_add(self.window_ms),
+            now.saturating_add(self.window_ms(queue)),
         );
     }
 
     /// Forgets the entries whose time is over.
     pub fn expire(&mut self, now: u64) {
         self.store.expire(now);
+        self.long.store.expire(now);
         self.newest.retain(|_, expires| *expires > now);
     }
 
@@ -169,12 +226,13 @@ impl DedupIndex {
     /// When the next entry's time is over, if there is one: [`DedupIndex::expire`] need not be called before.
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
-        self.store.next_expiry()
+        self.store.next_expiry().into_iter().chain(self.long.store.next_expiry()).min()
     }
 
     /// Forgets what belongs to a queue that is deleted, claims too. Looks at all entries.
     pub fn remove_queue(&mut self, queue: QueueId) {
-        self.store.remove_queue(queue);
+        self.store_mut(queue).remove_queue(queue);
+        self.long.windows.remove(&queue);
         self.newest.remove(&queue);
     }
 
@@ -182,24 +240,32 @@ impl DedupIndex {
     /// to be written there, see [`encode`], before the log is freed up to there.
     #[must_use]
     pub fn carry(&self, queue: QueueId, band: Band, before: Offset, now: u64) -> Vec<CarriedEntry> {
-        let live = |entry: Entry| match entry.state {
-            KeyState::Stored { mark, expires, .. } if expires > now => {
-                let age_ms = self.window_ms.saturating_sub(expires - now);
-                Some(CarriedEntry { id: entry.id, queue, mark, age_ms })
-            }
-            _ => None,
-        };
-        self.store.uncarried(queue, band, before).filter_map(live).collect()
+        let window_ms = self.window_ms(queue);
+        self.store(queue)
+            .uncarried(queue, band, before)
+            .filter_map(|of| live(of, window_ms, now))
+            .collect()
+    }
+
+    /// All long entries. They outlast the files of the dedup log, so they are written again before those are freed.
+    pub(crate) fn carry_long(&self, now: u64) -> Vec<CarriedEntry> {
+        self.long.store.iter().filter_map(|of| live(of, self.window_ms(of.queue), now)).collect()
+    }
+
+    pub(crate) const fn long_len(&self) -> usize {
+        self.long.store.marks()
     }
 
     /// These are durable in the dedup log, and need not be carried again.
     pub fn carried(&mut self, marks: &[CarriedEntry]) {
-        marks.iter().for_each(|carried| self.store.set_carried(carried.id, carried.mark.seq));
+        marks.iter().for_each(|carried| {
+            self.store_mut(carried.queue).set_carried(carried.id, carried.mark.seq)
+        });
     }
 
     /// At load: an entry from the dedup log, see [`decode`]; `at` is its record's stamp. Not for queues that are deleted.
     pub fn restore_carried(&mut self, at: &Stamp, carried: &CarriedEntry, now: &Stamp) {
-        let passed = boot::elapsed_ms(at, now, self.window_ms);
+        let passed = boot::elapsed_ms(at, now, self.window_ms(carried.queue));
         let age = carried.age_ms.saturating_add(passed);
         self.restore(carried.id, carried.queue, carried.mark, true, age, now);
     }
@@ -215,7 +281,7 @@ impl DedupIndex {
         now: &Stamp,
     ) {
         let at = Stamp { boot: boot::UNKNOWN, boot_ms: 0, wall_ms: published_ms };
-        let age = boot::elapsed_ms(&at, now, self.window_ms);
+        let age = boot::elapsed_ms(&at, now, self.window_ms(queue));
         self.restore(self.digests.key(queue, key), queue, mark, false, age, now);
     }
 
@@ -228,12 +294,12 @@ impl DedupIndex {
         age: u64,
         now: &Stamp,
     ) {
-        let left = self.window_ms.saturating_sub(age);
+        let left = self.window_ms(queue).saturating_sub(age);
         if left == 0 {
             return;
         }
         if let Some(KeyState::Stored { mark: old, carried: was, .. }) =
-            self.store.get(id).map(|entry| entry.state)
+            self.store(queue).get(id).map(|entry| entry.state)
         {
             // A key whose time was over may have been used again: the later message is the one that counts. Of one message
             // that is found twice, what was carried knows its age better, as it has a boot time.
@@ -245,9 +311,16 @@ impl DedupIndex {
     }
 
     fn put(&mut self, id: u128, queue: QueueId, mark: DedupEntry, carried: bool, expires: u64) {
-        self.store.insert(Entry { id, queue, state: KeyState::Stored { mark, carried, expires } });
+        self.store_mut(queue).insert(Entry {
+            id,
+            queue,
+            state: KeyState::Stored { mark, carried, expires },
+        });
         let newest = self.newest.entry(queue).or_default();
         *newest = expires.max(*newest);
+        if self.is_long(queue) {
+            self.dropped += self.long.trim(long::KEPT);
+        }
         while self.store.cost() > self.max_bytes && self.store.remove_oldest() {
             self.dropped += 1;
         }
@@ -262,18 +335,29 @@ impl DedupIndex {
     /// How many entries there are, without claims.
     #[must_use]
     pub const fn len(&self) -> usize {
-        self.store.marks()
+        self.store.marks() + self.long_len()
     }
 
     /// There is no entry.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.store.marks() == 0
+        self.len() == 0
     }
 
-    /// Bytes of memory that it takes now, what is reserved included.
+    /// Bytes of memory that it takes now, what is reserved included. Long entries do not count, as they have their own bound.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.store.bytes()
+    }
+}
+
+/// An entry as the dedup log has it, unless its time is over.
+const fn live(entry: Entry, window_ms: u64, now: u64) -> Option<CarriedEntry> {
+    match entry.state {
+        KeyState::Stored { mark, expires, .. } if expires > now => {
+            let age_ms = window_ms.saturating_sub(expires - now);
+            Some(CarriedEntry { id: entry.id, queue: entry.queue, mark, age_ms })
+        }
+        _ => None,
     }
 }

@@ -143,6 +143,10 @@ impl Store {
         Some(self.slots[self.find(id)?].entry())
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = Entry> {
+        self.slots.iter().map(Slot::entry)
+    }
+
     fn find(&self, id: u128) -> Option<usize> {
         let (low, high) = halves(id);
         let is =

@@ -2,6 +2,7 @@
 
 mod cost;
 mod life;
+mod long;
 mod model;
 mod stored;
 

@@ -2,6 +2,7 @@
 //!
 //! A node knows only its own, and they are noted only when one happens.
 
+use super::refused_webhooks::RefusedWebhooks;
 use super::{Error, Service, lock};
 use crate::activity::Figures;
 use crate::api::{AttentionItem, Explained, Label, Waits};
@@ -18,6 +19,7 @@ const ENTRIES_MAX: usize = 1_000;
 
 pub(super) const CONNECTIONS: Label = "connections";
 pub(super) const RATE_LIMITED: Label = "rate_limited";
+pub(super) const WEBHOOK: Label = "webhook";
 
 #[derive(Debug)]
 struct Entry {
@@ -36,15 +38,16 @@ struct Entry {
 pub(super) struct Lately {
     entries: Mutex<BTreeMap<(Option<QueueName>, Label), Entry>>,
     no_connection_since_ms: Mutex<Option<u64>>,
+    pub(super) webhooks: Mutex<RefusedWebhooks>,
 }
 
 /// One kind of refusal, as a node tells it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Refusing {
     /// None for connections, and where the request was refused before its queues were read.
-    queue: Option<QueueName>,
-    since_ms: u64,
-    waits: Waits,
+    pub(super) queue: Option<QueueName>,
+    pub(super) since_ms: u64,
+    pub(super) waits: Waits,
 }
 
 impl Refusing {
@@ -59,7 +62,9 @@ impl Refusing {
     pub(super) fn into_alert(self) -> AttentionItem {
         let (Waits { reason, detail, .. }, since_ms) = (self.waits, self.since_ms);
         let queue = self.queue.map(|name| name.as_str().to_owned());
-        AttentionItem { reason, level: "hard", device: None, queue, since_ms, detail }
+        // Any stranger can have a webhook refused.
+        let level = if reason == WEBHOOK { "soft" } else { "hard" };
+        AttentionItem { reason, level, device: None, queue, since_ms, detail }
     }
 }
 
@@ -88,6 +93,11 @@ fn leaves_no_trace(error: &Error) -> bool {
     error.refusal.is_some_and(|of| of.reason == RATE_LIMITED) || setting() == Some("max_bytes")
 }
 
+/// The hint would be out of date when somebody reads it.
+pub(super) fn without_hint(message: &str) -> &str {
+    message.rsplit_once("; try again").map_or(message, |of| of.0)
+}
+
 impl Service {
     /// Notes the error of a publish, if it belongs here.
     pub(super) fn note_error(&self, queue: Option<&QueueName>, error: &Error) {
@@ -110,12 +120,10 @@ impl Service {
         let before = entries.remove(&key).filter(|of| of.lasts(key.1, now, rates_revision));
         let (since_ms, counted, until) =
             before.map_or((time.wall_ms(), 0, now), |of| (of.since_ms, of.count, of.until));
-        // The hint would be out of date when somebody reads it.
-        let why = error.message.rsplit_once("; try again").map_or(&*error.message, |of| of.0);
         let entry = Entry {
             since_ms,
             count: counted + 1,
-            why: why.to_owned(),
+            why: without_hint(&error.message).to_owned(),
             retry_at: now + refusal.retry_after,
             until: until.max(now + refusal.retry_after.max(SHOWN_FOR)),
             rates_revision,
@@ -130,6 +138,7 @@ impl Service {
             entry.lasts(reason, now, revision)
                 && queue.as_ref().is_none_or(|name| self.broker.totals_of(name).is_ok())
         });
+        self.forget_refused_webhooks(now);
         let mut since = lock(&self.lately.no_connection_since_ms);
         let is_short = self.options.connections.left_for_publishers() == 0;
         *since = is_short.then(|| since.unwrap_or_else(|| self.broker.time().wall_ms()));
@@ -149,6 +158,7 @@ impl Service {
             Refusing { queue: queue.clone(), since_ms: entry.since_ms, waits }
         };
         let mut all: Vec<_> = lock(&self.lately.entries).iter().map(told).collect();
+        all.extend(self.refused_webhooks(&node, now));
         if let Some(since_ms) = *lock(&self.lately.no_connection_since_ms) {
             let (open, max) = (self.options.connections.open(), self.options.connections.max());
             let detail = format!(

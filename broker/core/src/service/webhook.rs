@@ -2,9 +2,11 @@
 
 use super::caller::Local;
 use super::{Caller, Error, ErrorKind, Hold, Operation, Refusal, Service};
-use crate::access::webhook::{Headers, Signed, verify};
-use crate::access::{Grant, Right};
-use crate::api::{FaultKind, NewMessage, Webhook, WebhookSender};
+use crate::access::webhook::{Headers, Signed, is_probe, verify};
+use crate::access::{Digest, Grant, Right};
+use crate::api::{
+    Fault, FaultKind, NewMessage, QueueConfig, Webhook, WebhookSender, WebhookSetter,
+};
 use crate::name::QueueName;
 use bytes::Bytes;
 use std::net::IpAddr;
@@ -29,12 +31,16 @@ impl Service {
         client: IpAddr,
     ) -> Result<Unverified<'a>, Error> {
         let grant = Grant { prefix: queue.as_str().to_owned(), ..Grant::new([Right::Publish]) };
-        let caller = Caller::new(self, self.keyring.vouched(grant, None), client);
+        let mut caller = Caller::new(self, self.keyring.vouched(grant.clone(), None), client);
         // A node that was cut off may know a secret that has been replaced.
         caller.check_serving(Operation::Publish).await.map_err(|error| caller.conceal(error))?;
         let why = "no queue takes webhooks at this address";
         let hook = self.broker.webhook(queue);
         let hook = hook.ok_or_else(|| Error::new(ErrorKind::Fault(FaultKind::NoQueue), why))?;
+        if let Some(WebhookSetter { token, tenant, tier }) = hook.set_by.clone() {
+            let grant = Grant { tenant, tier, ..grant };
+            caller.principal = self.keyring.vouched(grant, Some(Digest::with_number(token)));
+        }
         Ok(Unverified { caller: caller.without_suggestions(), queue, hook })
     }
 }
@@ -44,6 +50,13 @@ impl Unverified<'_> {
     #[must_use]
     pub fn conceal(&self, error: Error) -> Error {
         self.caller.conceal(error)
+    }
+
+    /// Whether the sender only tests the address, and wants an empty answer. It has proved nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_probe(&self, headers: Headers<'_>, body: &[u8]) -> bool {
+        is_probe(&self.hook, headers, body)
     }
 
     /// Checks the signature, and stores the body. Returns the text for the sender.
@@ -91,6 +104,32 @@ impl Unverified<'_> {
 }
 
 impl Local<'_> {
+    /// Completes a webhook that is about to be stored. Whoever sets or changes one can publish through it, and so pays for it.
+    pub(super) async fn complete_webhook(&self, settings: &mut QueueConfig) -> Result<(), Error> {
+        let (Some(hook), old) = (&mut settings.webhook, self.broker.webhook(self.name)) else {
+            return Ok(());
+        };
+        hook.unhide(old.as_deref())
+            .map_err(|why| Fault::Invalid(format!("webhook: {why}").into()))?;
+        hook.set_by = old.as_ref().and_then(|old| old.set_by.clone());
+        if old.as_deref() == Some(&**hook) {
+            return Ok(());
+        } else if !self.grant.has(Right::Publish) {
+            return Err(Error::forbidden("setting or changing a webhook needs the right publish"));
+        }
+        let Grant { tenant, tier, .. } = self.grant.clone();
+        // An operator who changes a tenant's secret does not take its bill over.
+        let is_operator = self.grant.has(Right::Admin) && tenant.is_none() && tier.is_none();
+        let can_store = match self.broker.cluster() {
+            Some(cluster) => cluster.format().await >= Webhook::NEWER_FORMAT,
+            None => true,
+        };
+        if let Some(digest) = self.caller.principal.digest.filter(|_| can_store && !is_operator) {
+            hook.set_by = Some(WebhookSetter { token: digest.number(), tenant, tier });
+        }
+        Ok(())
+    }
+
     pub(super) async fn take_webhook_turn(&self) -> Result<(), Error> {
         self.broker.take_webhook_turn(self.name).map_err(|retry_after| {
             let (kind, why) = (

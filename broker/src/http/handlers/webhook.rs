@@ -1,15 +1,55 @@
 //! Webhooks. They have no login, so they are no [`Call`](super::Call).
 
 use super::{Given, publish};
+use crate::api::FaultKind;
 use crate::http::answer::Answer;
 use crate::http::body::{self, RequestBody, Takes};
+use crate::http::error::{Code, Problem};
 use crate::http::front::Front;
 use crate::http::link::Link;
+use crate::http::path;
+use crate::http::route::{Endpoint, Found};
 use crate::http::watch::Peer;
 use crate::name::QueueName;
 use http::request::Parts;
 
+const TEXT: &str = "text/plain; charset=utf-8";
+
 pub(in crate::http) async fn take(
+    (front, peer, link): (&Front, &Peer, &Link),
+    queue: &QueueName,
+    parts: &Parts,
+    body: &mut RequestBody,
+) -> Given {
+    store((front, peer, link), queue, parts, body).await.inspect_err(|problem| {
+        // The messages of these have a tenant's name, or the node's figures.
+        let why = match problem.code {
+            Code::Fault(FaultKind::RateLimited) => {
+                "they exceed webhook.per_second, or a rate or quota"
+            }
+            Code::Connections => "no connection was left",
+            _ => &problem.message,
+        };
+        front.service.note_refused_webhook(queue, problem.code.status(), why);
+    })
+}
+
+/// Notes a request that was refused for its `Host`, if it is a webhook.
+pub(in crate::http) fn note_wrong_host(
+    front: Option<&Front>,
+    found: &Found<'_>,
+    problem: &Problem,
+) {
+    if let (Some(front), Found::Route(route, named)) = (front, found)
+        && route.endpoint == Endpoint::Webhook
+        && let Some(Ok(queue)) = named.queue.map(path::queue_name)
+    {
+        let why = "their header Host has a name that is not in broker.hosts";
+        front.service.note_refused_webhook(&queue, problem.code.status(), why);
+    }
+}
+
+async fn store(
     (front, peer, link): (&Front, &Peer, &Link),
     queue: &QueueName,
     parts: &Parts,
@@ -19,10 +59,18 @@ pub(in crate::http) async fn take(
     let webhook = front.service.webhook(queue, front.client(link, parts)).await?;
     let (takes, conceal) =
         (Takes::Payload(front.service.bounds().payload_max), |of| webhook.conceal(of));
-    let (body, hold) =
-        body::read(body, takes, (&front.webhooks, &conceal), &front.common.timers).await?;
+    let (body, hold) = body::read(
+        body,
+        takes,
+        (&front.webhooks, &Some(queue.as_str().into()), &conceal),
+        &front.common.timers,
+    )
+    .await?;
     let header = |name: &str| std::str::from_utf8(parts.headers.get(name)?.as_bytes()).ok();
+    if webhook.is_probe(&header, &body) {
+        return Ok(Answer::typed(TEXT, String::new()));
+    }
     let text = webhook.take(&header, body, hold).await?;
     link.seat.leave();
-    Ok(Answer::typed("text/plain; charset=utf-8", text))
+    Ok(Answer::typed(TEXT, text))
 }

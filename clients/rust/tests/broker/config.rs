@@ -12,6 +12,7 @@ fn full() -> QueueConfig {
     let mut hook = Webhook::new("github", "first-secret");
     hook.previous_secret = Some("second-secret".into());
     (hook.per_second, hook.tolerance_ms) = (Some(7), Some(2_000));
+    hook.remember_ms = Some(259_200_000);
     let mut config = QueueConfig::default();
     config.max_attempts = 3;
     config.throttles = vec![QueueThrottle::from(throttle).only("task", ["mail"])];

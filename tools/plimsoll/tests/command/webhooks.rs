@@ -5,7 +5,10 @@ use crate::forward::{Forwarding, counts};
 use crate::support::scripted::{response, verbatim};
 use crate::support::served::Running;
 use crate::support::{Dir, run, until};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
+use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::mpsc::channel;
@@ -104,9 +107,99 @@ fn a_signature_stands_for_a_token_and_nothing_shows_the_secret() {
     for age in [0, 9] {
         assert_eq!(slack(age, r#"{"event_id":"Ev1"}"#).has(200).text(), "");
     }
+    for (kind, status) in [("x-www-form-urlencoded", 200), ("json", 403)] {
+        ask(
+            url,
+            &format!("POST /webhook/jobs\nContent-Type: application/{kind}"),
+            "ssl_check=1&token=t",
+        )
+        .has(status);
+    }
     assert_eq!(admin("GET /queue/jobs", "").json()["messages"]["ready"], 2);
     admin("PATCH /queue/jobs", r#"{"webhook":null}"#).has(200);
     slack(0, "{}").has(404);
+}
+
+#[test]
+fn svix_s_names_and_public_keys_are_taken() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+    let public = format!("whpk_{}", STANDARD.encode(pair.public_key()));
+    let hook = json!({ "sender": "standard", "secret": STANDARD.encode(SECRET), "previous_secret": public });
+    ask(broker.url(), "PUT /queue/jobs", &json!({ "webhook": hook }).to_string()).has(201);
+    let post = |brand: &str, id: &str, age: u64, key: Option<&[u8]>, body| {
+        let time = UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
+        let text = format!("{id}.{time}.a").into_bytes();
+        let signature = match key.map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)) {
+            Some(key) => format!("v1,{}", STANDARD.encode(hmac::sign(&key, &text))),
+            None => format!("v1a,{}", STANDARD.encode(pair.sign(&text))),
+        };
+        let head = format!(
+            "{brand}-id: {id}\r\n{brand}-timestamp: {time}\r\n{brand}-signature: {signature}"
+        );
+        ask(broker.url(), &format!("POST /webhook/jobs\n{head}"), body)
+    };
+    for id in [1, 200, 201].map(|len| "m".repeat(len)) {
+        assert_eq!(post("svix", &id, 9, Some(SECRET.as_bytes()), "a").text(), "stored\n");
+        assert_eq!(post("webhook", &id, 0, None, "a").text(), "repeated\n");
+    }
+    post("svix", "n", 0, None, "b").has(403);
+    post("svix", "n", 0, Some(pair.public_key().as_ref()), "a").has(403);
+}
+
+#[test]
+fn whoever_sets_a_webhook_must_be_a_publisher_and_pays_and_hears_of_refusals() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let url = broker.url();
+    ask(url, "PATCH /rates?keep=true", r#"{"tiers":{"two":{"messages_per_day":2}}}"#).has(200);
+    let admin = ask(url, "POST /tokens", r#"{"rights":["admin"]}"#).has(201).json();
+    let by = |token: &Value, line: &str, body: Value| {
+        let line = format!("{line}\nAuthorization: Bearer {}", token["token"].as_str().unwrap());
+        ask(url, &line, &if body.is_null() { String::new() } else { body.to_string() })
+    };
+    let declarer = by(&admin, "POST /tokens", json!({ "rights": ["declare"] })).json();
+    for tenant in [Some("acme"), None] {
+        let grant = json!({ "rights": ["declare", "publish"], "tenant": tenant, "tier": "two" });
+        let setter = by(&admin, "POST /tokens", grant).json();
+        by(&declarer, "PUT /queue/jobs", settings("github", 99)).has(403);
+        assert!(
+            !by(&setter, "PUT /queue/jobs", settings("github", 99))
+                .has(201)
+                .text()
+                .contains("set_by")
+        );
+        by(&declarer, "PUT /queue/jobs", settings("github", 99)).has(200);
+        by(&declarer, "PATCH /queue/jobs", json!({ "webhook": { "secret": "mine" } })).has(403);
+        // None of these changes who pays.
+        by(
+            &declarer,
+            "PATCH /queue/jobs",
+            json!({ "max_attempts": 3, "webhook": { "set_by": { "token": 1 } } }),
+        )
+        .has(200);
+        by(&admin, "PATCH /queue/jobs", json!({ "webhook": { "per_second": 98 } })).has(200);
+        assert!(by(&setter, "POST /queue/jobs/messages", json!(1)).status < 300);
+        by(&admin, &format!("DELETE /tokens/{}", setter["id"].as_str().unwrap()), Value::Null)
+            .has(200);
+        for (secret, body, status) in
+            [(SECRET, "a", 200), (SECRET, "b", 429), (SECRET, "a", 200), ("old", "c", 403)]
+        {
+            ask(url, &github(secret, body), body).has(status);
+        }
+        let explain = || by(&declarer, "GET /queue/jobs/explain", Value::Null).text().to_owned();
+        for told in [&explain(), by(&admin, "GET /attention", Value::Null).text()] {
+            assert!(
+                told.contains("1 webhook with 429") && told.contains("no signature matches"),
+                "{told}"
+            );
+        }
+        assert!(!explain().contains("acme"));
+        by(&declarer, "PATCH /queue/jobs", json!({ "webhook": null })).has(200);
+        assert!(!explain().contains("webhook"));
+        by(&admin, "DELETE /queue/jobs", Value::Null).has(200);
+    }
 }
 
 /// Part of another test, because a cluster takes seconds to form.
@@ -124,6 +217,12 @@ pub(crate) fn every_node_takes_them_at_one_rate_and_with_a_new_secret(nodes: &No
         let refused =
             until("the rate is used up", || Some(post(node, "new")).filter(|of| of.status == 429));
         assert_eq!(refused.header("retry-after"), Some("1"));
+    }
+    for line in ["GET /queue/hooks/explain", "GET /attention"] {
+        until("one node tells what each has refused", || {
+            let told = nodes.ask(1, line, "");
+            told.text().matches("with 403").count() == nodes.alive().count()
+        });
     }
     assert_eq!(nodes.drain(1, "hooks"), ["a"]);
 }

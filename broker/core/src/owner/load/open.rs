@@ -80,7 +80,7 @@ impl Loader {
         let range = shard.state.queue(queue).and_then(|state| state.band(band));
         let (cursor, known) =
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
-        let (digests, window_ms) = (shard.dedup.digests(), shard.layout.key_window_ms);
+        let (digests, window_ms) = (shard.dedup.digests(), shard.dedup.window_ms(queue));
         let notes = self.notes(shard, queue, band);
         let lane = shard.queues.get(&queue).and_then(|runtime| runtime.lanes.get(&band));
         // The load has read none of its keys.

@@ -128,6 +128,7 @@ pub(crate) fn load(
         }
     }
     let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
+    listed.iter().for_each(|(meta, _)| dedup.configure(meta.id, &meta.settings));
     let (mut state, mut young, Snapshots { whole: snapshot_at, unfinished }) =
         replay(&events, &listed, time, &mut dedup)?;
     let (Files { fs, dir, .. }, name) = (&high_water.files, events.name().as_str());
@@ -180,7 +181,7 @@ pub(crate) fn load(
                 let now = time.stamp();
                 let saved_to =
                     saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
-                let keys_from = keys_since(&log.own, time, layout.key_window_ms).max(saved_to);
+                let keys_from = keys_since(&log.own, time, dedup.window_ms(id)).max(saved_to);
                 let has_all = published_keys(
                     &log,
                     band,
@@ -496,7 +497,13 @@ fn restore_carried(
 ) -> Result<BTreeMap<(QueueId, Band), Offset>, LoadError> {
     let read = |error| LoadError::Read { log: log.name().clone(), error };
     let (now, mut saved, mut count) = (time.stamp(), BTreeMap::new(), 0);
+    let has_long = dedup.long_window_ms().is_some();
     for part in dedup_parts(log) {
+        // Long entries may be in any file.
+        let has_enough = count >= DEDUP_READ;
+        if has_enough && !has_long {
+            break;
+        }
         let reader = match log.read_from(part.start) {
             // A repair has declared the first records lost.
             Err(ReadError::Gone { next, .. }) => log.read_from(next),
@@ -512,20 +519,19 @@ fn restore_carried(
             }
             match dedup::decode(&record.payload) {
                 Ok(found) => {
-                    count += found.marks.len() as u64;
-                    found
-                        .marks
-                        .iter()
-                        .for_each(|entry| dedup.restore_carried(&found.at, entry, &now))
+                    for entry in &found.marks {
+                        let is_long = dedup.is_long(entry.queue);
+                        count += u64::from(!is_long);
+                        if is_long || !has_enough {
+                            dedup.restore_carried(&found.at, entry, &now);
+                        }
+                    }
                 }
                 // Dedup entries guard against doubles only; a bad one must not keep the shard from starting.
                 Err(error) => {
                     tracing::error!(log = %log.name(), offset = record.offset.0, %error, "a record of idempotency keys cannot be read and is skipped")
                 }
             }
-        }
-        if count >= DEDUP_READ {
-            break;
         }
     }
     Ok(saved)

@@ -2,8 +2,11 @@
 
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId};
-use crate::dedup::{self, CarriedEntry};
+use crate::dedup::{self, CarriedEntry, ENTRY_LEN};
+use crate::event::Stamp;
+use crate::logs::Log;
 use crate::owner::shard::{Shard, append_copy};
+use crate::reserve::{Account, Class};
 use plimsoll::{NewRecord, Offset};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,6 +22,8 @@ pub(super) struct DedupLog {
     old_at: Duration,
     /// The dedup log is being freed.
     frees: bool,
+    /// It was freed on a full disk, without a copy of the long entries.
+    lacks_long: bool,
     /// Where the dedup log ended, and when: the last window's, one every few seconds.
     ends: VecDeque<(Duration, Offset)>,
     /// Keys are saved when publishes have stored so many bytes. The first time is at once: what the last owner has not saved must not
@@ -71,21 +76,49 @@ impl Reclaimer {
         while keys.ends.front().is_some_and(|(then, _)| now.saturating_sub(*then) > window) {
             to = keys.ends.pop_front().map(|(_, end)| end);
         }
-        let Some(to) = to.filter(|_| shard.dedup_log.segments().len() > 1) else { return };
-        let log = shard.dedup_log.clone();
-        keys.frees = true;
-        let work = shard.block(move || log.truncate_before(to));
-        shard.spawn(async move {
-            if let Some(Err(error)) = work.await {
-                tracing::warn!(%error, "old idempotency keys cannot be deleted");
-            }
-            Done::DedupFreed
-        });
+        if let Some(to) = to {
+            self.free_dedup(shard, to);
+        }
     }
 
-    pub(super) fn dedup_freed(&mut self) {
-        self.keys.frees = false;
+    /// Frees the files before `to`, after a copy of the long entries. A full disk gets its files even if that does not fit.
+    fn free_dedup(&mut self, shard: &mut Shard<impl Sink>, to: Offset) {
+        let (log, account) = (shard.dedup_log.clone(), shard.shared.account.clone());
+        let files = log.segments();
+        let freed: u64 =
+            files.windows(2).filter(|two| two[1].base <= to).map(|two| two[0].capacity).sum();
+        let copied = (shard.dedup.long_len() * ENTRY_LEN) as u64;
+        let (is_full, lacked) = (shard.funds.is_any_disk_full(), self.keys.lacks_long);
+        // Or it would copy its own copy in every window.
+        let is_due = files.len() > 1 && freed >= 2 * copied || lacked && !is_full;
+        if !is_due {
+            return;
+        }
+        let at = shard.time.stamp();
+        let fits = copied == 0 || shard.funds.balance.allows(Class::Copy, copied, log.room());
+        let entries = fits.then(|| shard.dedup.carry_long(at.boot_ms));
+        self.keys.frees = true;
+        let work = shard.block(move || {
+            let is_copied = entries.is_some_and(|all| write(&account, &log, &at, &all).is_ok());
+            if (is_copied || is_full)
+                && let Err(error) = log.truncate_before(to)
+            {
+                tracing::warn!(%error, "old idempotency keys cannot be deleted");
+            }
+            !is_copied && (is_full || lacked)
+        });
+        shard.spawn(async move { Done::DedupFreed(work.await.unwrap_or(lacked)) });
     }
+
+    pub(super) fn dedup_freed(&mut self, lacks_long: bool) {
+        (self.keys.frees, self.keys.lacks_long) = (false, lacks_long);
+    }
+}
+
+/// Blocks.
+fn write(account: &Account, log: &Log, at: &Stamp, entries: &[CarriedEntry]) -> Result<(), String> {
+    let records = dedup::encode(at, entries);
+    records.iter().try_for_each(|of| append_copy(account, log, &[NewRecord::new(of)]).map(drop))
 }
 
 /// Writes dedup entries to the dedup log; the truncation follows in a later turn.
@@ -98,10 +131,7 @@ pub(super) fn carry(
     let (log, account) = (shard.dedup_log.clone(), shard.shared.account.clone());
     let at = shard.time.stamp();
     let work = shard.block(move || {
-        let records = dedup::encode(&at, &entries);
-        let result = records
-            .iter()
-            .try_for_each(|of| append_copy(&account, &log, &[NewRecord::new(of)]).map(drop));
+        let result = write(&account, &log, &at, &entries);
         (entries, result)
     });
     shard.spawn(async move {

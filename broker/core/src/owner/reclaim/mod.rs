@@ -27,7 +27,8 @@ use truncate::Truncation;
 pub(super) enum Done {
     Truncated(QueueId, Band),
     DedupCarried(Box<Carried>),
-    DedupFreed,
+    /// And whether the log lacks long entries now.
+    DedupFreed(bool),
     EventsFreed,
     KeysSaved(Vec<CarriedEntry>),
     Copied(Box<Copied>),
@@ -75,7 +76,7 @@ impl Reclaimer {
         match done {
             Done::Truncated(queue, band) => self.truncated(shard, queue, band),
             Done::DedupCarried(carried) => self.dedup_carried(shard, *carried),
-            Done::DedupFreed => self.dedup_freed(),
+            Done::DedupFreed(lacks_long) => self.dedup_freed(lacks_long),
             Done::EventsFreed => self.events_freed(shard),
             Done::KeysSaved(entries) => self.keys_saved(shard, &entries),
             Done::Copied(copied) => self.copied_to_side_log(shard, *copied),

@@ -202,7 +202,8 @@ impl Reclaimer {
             return;
         }
         let boot_ms = shard.time.boot_ms();
-        shard.state.forget_buried(boot_ms.saturating_sub(shard.layout.key_window_ms), |queue| {
+        let window_ms = shard.dedup.long_window_ms().unwrap_or(shard.layout.key_window_ms);
+        shard.state.forget_buried(boot_ms.saturating_sub(window_ms), |queue| {
             // The keys of a log that is not open are unknown.
             shard.dedup.has_recent_keys(queue, boot_ms)
                 || shard.queues.get(&queue).is_some_and(|runtime| runtime.lacks_a_log())

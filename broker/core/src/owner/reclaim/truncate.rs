@@ -21,7 +21,7 @@ const TRUNCATIONS_MAX: usize = 4;
 /// In a cluster, finished messages are truncated before the copies write them to the queue's log, if that saves so many bytes. Each copy
 /// then has to begin a new log, which takes several syncs.
 const WORTH_SKIPPING: u64 = 256 << 10;
-/// How long a log without a message must be quiet before its last file is given up as well. Then no idempotency key is in it.
+/// How long a log without a message must be quiet before its last file is given up as well. Its idempotency keys have usually ended by then.
 const QUIET: Duration = Duration::from_secs(10 * 60);
 /// The same while space runs short.
 const QUIET_PRESSED: Duration = Duration::from_secs(2);

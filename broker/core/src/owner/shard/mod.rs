@@ -230,6 +230,7 @@ impl<D: Sink> Shard<D> {
     /// A queue is new, or has other settings.
     pub(super) fn declare(&mut self, meta: QueueEntry) {
         self.state.add(meta.id, &meta.settings);
+        self.dedup.configure(meta.id, &meta.settings);
         match self.queues.get_mut(&meta.id) {
             Some(runtime) => runtime.meta = meta,
             None => drop(self.queues.insert(meta.id, Runtime::new(meta))),

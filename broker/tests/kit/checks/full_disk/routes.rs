@@ -28,7 +28,7 @@ pub(super) fn binding(queue: &str, nth: usize) -> Value {
 pub(super) fn prepare(run: &mut Run, queue: &str) -> String {
     let [short, dying, slow] = ["short", "dying", "slow"].map(|of| format!("{queue}-{of}"));
     let small = json!({ "payload": "x" });
-    let webhook = json!({ "sender": "github", "secret": SECRET });
+    let webhook = json!({ "sender": "github", "secret": SECRET, "remember_ms": 259_200_000 });
     run.declare(queue, json!({ "webhook": webhook, "throttles": throttles(queue) }));
     run.publish(queue, &vec![small.clone(); 12]);
     run.declare(
