@@ -3,7 +3,7 @@
 use broker_tests::common::{self, name};
 use broker_tests::scene::{DAY, Scene, of, texts};
 use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
-use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Verb};
+use plimsoll_broker::api::{Band, NewMessage, QueueSettings, Seq, Verb};
 use plimsoll_broker::broker::{BrokerOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -126,8 +126,8 @@ async fn a_redrive_leaves_dead_what_would_be_a_second_of_its_key() {
         if crashes {
             scene.crash().await;
         }
-        let done = scene.broker.redrive(&scene.queue, None).await.unwrap();
-        assert_eq!((done.redriven, done.dead), (2, 2));
+        let done = scene.broker.redrive_to(&scene.queue, None, None).await.unwrap();
+        assert_eq!((done.redriven, done.dead, done.stay[0].messages), (2, 2, 2));
         assert_eq!(ids(&scene, "a3 b3 c3").await, "=1 =5 =3");
         assert_eq!(scene.all().await, "a1 c1 b2");
     }
@@ -214,6 +214,14 @@ async fn settings_that_cannot_work_are_refused() {
     let changed = scene.broker.declare(&scene.queue, QueueSettings::default(), Some(1)).await;
     assert!(changed.unwrap_err().to_string().contains("unique_key cannot be changed"));
     for (settings, field) in [
+        (
+            json!({ "unique_key": ["fairness_key"], "when_duplicate": "debounce", "max_in_flight_per_key": 2 }),
+            "max_in_flight_per_key",
+        ),
+        (
+            json!({ "unique_key": [{ "header": "a" }], "when_duplicate": "debounce", "ordering_key": ["fairness_key"] }),
+            "when_duplicate",
+        ),
         (json!({ "unique_key": ["fairness_key"], "max_queue_depth": 0 }), "max_queue_depth"),
         (json!({ "unique_key": ["fairness_key"], "max_delayed": 2_000_001 }), "max_delayed"),
         (
@@ -224,4 +232,97 @@ async fn settings_that_cannot_work_are_refused() {
         let settings: QueueSettings = serde_json::from_value(settings).unwrap();
         assert_eq!(settings.check().unwrap_err().field, field);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_debounce_runs_the_last_change_after_the_one_in_flight_however_that_ends() {
+    for (crashes, order) in
+        [(false, json!([])), (true, json!([])), (true, json!([{ "header": "customer" }]))]
+    {
+        let settings =
+            json!({ "when_duplicate": "debounce", "ordering_key": order, "delivery": "fast" });
+        let mut scene = unique(settings).await;
+        scene.publish("a1 b1 c1 d1 e1 f1").await;
+        let got = scene.take(6).await;
+        assert_eq!(ids(&scene, "a2 a3 b2 c2 d2 e2 f2 g1").await, "7 8 9 10 11 12 13 14");
+        if crashes {
+            scene.crash().await;
+        }
+        let other = scene.take(9).await;
+        assert_eq!(texts(&other), "g1");
+        scene.settle(Verb::Ack, &other).await;
+        scene.broker.cancel(&scene.queue, Seq(12)).await.unwrap();
+        let ends = [
+            (Verb::Ack, "a3"),
+            (Verb::Nack, "b2"),
+            (Verb::NackAfter(DAY), "c2"),
+            (Verb::Reject, "d2"),
+            (Verb::Nack, "e1"),
+        ];
+        for ((verb, next), running) in ends.into_iter().zip(got.chunks(1)) {
+            scene.settle(verb, running).await;
+            if next == "d2" {
+                assert_eq!(scene.broker.redrive(&scene.queue, None).await.unwrap().redriven, 0);
+            }
+            let after = scene.take(9).await;
+            assert_eq!(texts(&after), next);
+            scene.settle(Verb::Ack, &after).await;
+        }
+        // The lease of f1 ends.
+        assert_eq!(scene.after(DAY * 2).await, "f2");
+        scene.crash().await;
+        assert_eq!((scene.all().await, stored(&scene).await), (String::new(), 1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_tenant_has_its_own_keys() {
+    let from = |tenant: &str, text: &str| {
+        let mut message =
+            NewMessage { tenant: Some(tenant.into()), key: Some(text.into()), ..of(text) };
+        message.headers.push(("plimsoll-tenant".into(), "acme".into()));
+        message
+    };
+    for (settings, repeat, at_once) in [
+        (json!({}), "=2", 3),
+        (json!({ "when_duplicate": "debounce" }), "4", 3),
+        (json!({ "when_duplicate": "debounce", "tenant_fairness": false }), "4", 3),
+        (
+            json!({ "when_duplicate": "replace", "ordering_key": [{ "header": "customer" }] }),
+            "4",
+            1,
+        ),
+    ] {
+        let mut scene = unique(settings).await;
+        assert_eq!(
+            send(&scene, vec![from("acme", "a1"), from("globex", "a2"), of("a3")]).await,
+            "1 2 3"
+        );
+        assert_eq!(send(&scene, vec![from("globex", "a4")]).await, repeat);
+        scene.crash().await;
+        assert_eq!(send(&scene, vec![from("acme", "a1")]).await, "=1");
+        assert_eq!((scene.take(9).await.len(), stored(&scene).await), (at_once, 3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_message_is_dropped_on_its_way_to_a_dead_letter_queue_or_back() {
+    let letters = unique(json!({})).await;
+    let mut pages = letters.clone();
+    pages.queue = name("pages");
+    let settings = json!({ "unique_key": [{ "header": "customer" }], "when_duplicate": "debounce", "dead_letter_queue": "unique" });
+    pages
+        .broker
+        .declare(&pages.queue, serde_json::from_value(settings).unwrap(), None)
+        .await
+        .unwrap();
+    // More than move at once: a repeat does not stop those behind it.
+    for texts in ["a1", "a2", "a3", &"7 ".repeat(300)] {
+        pages.publish(texts).await;
+        pages.settle(Verb::Reject, &pages.take(300).await).await;
+    }
+    until("all letters arrive", async || stored(&letters).await == 303).await;
+    let done = letters.broker.redrive_to(&letters.queue, None, None).await.unwrap();
+    assert_eq!((done.redriven, done.stay[0].messages), (301, 2));
+    assert_eq!((stored(&pages).await, letters.all().await), (301, "a2 a3".to_owned()));
 }

@@ -54,7 +54,7 @@ impl QueueSettings {
         {
             all.push("when_ordering_key_missing has no effect without an ordering_key".to_owned());
         }
-        if self.when_duplicate == WhenDuplicate::Replace && self.unique_key.is_empty() {
+        if self.when_duplicate != WhenDuplicate::Keep && self.unique_key.is_empty() {
             all.push("when_duplicate has no effect without a unique_key".to_owned());
         }
         if self.max_in_flight_per_key == 0 && !self.concurrency_key.is_empty() {

@@ -131,7 +131,7 @@ pub struct Moved {
     pub redriven: u64,
     /// Messages that are still dead in this queue.
     pub dead: u64,
-    /// Messages that could not move to another queue, by reason. They stay in this queue.
+    /// Messages that could not move to another queue, or whose unique key is taken, by reason. They stay in this queue.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stay: Vec<Stay>,
     /// Time ran out before all messages were handled: ask again to move the rest.

@@ -73,6 +73,9 @@ pub enum Fault {
     /// The idempotency key was used for another content. 409.
     #[error("the idempotency key was used for other content, in message {0}")]
     KeyReused(Seq),
+    /// A redrive leaves a message where it is, because it would be a repeat.
+    #[error("an unfinished message has the same unique key; redrive again when that one is done")]
+    UniqueKeyTaken,
     /// A payload over the limit. 413.
     #[error("the payload has {len} bytes, at most {max} are allowed")]
     PayloadTooLarge {
@@ -192,7 +195,7 @@ impl Fault {
             Self::MessageInFlight { .. } => FaultKind::MessageInFlight,
             Self::OtherSettings { .. } => FaultKind::OtherSettings,
             Self::OtherRevision { .. } => FaultKind::OtherRevision,
-            Self::KeyReused(_) => FaultKind::KeyReused,
+            Self::KeyReused(_) | Self::UniqueKeyTaken => FaultKind::KeyReused,
             Self::PayloadTooLarge { .. }
             | Self::LargerThanQueue { .. }
             | Self::LargerThanQuota { .. } => FaultKind::PayloadTooLarge,

@@ -10,6 +10,7 @@ mod config;
 mod contradictions;
 mod dead;
 mod fault;
+mod find;
 mod label;
 mod message;
 mod queue;
@@ -20,6 +21,7 @@ mod serial;
 mod setting;
 mod throttle;
 mod totals;
+mod unique;
 mod webhook;
 
 pub use attention::AttentionItem;
@@ -27,13 +29,15 @@ pub use attributes::Attributes;
 pub use audit::{AuditEntry, Audited};
 pub use band::{Band, Turn};
 pub(crate) use by_queue::ByQueue;
-#[doc(hidden)]
 pub use config::{ExtraSettings, QueueConfig};
 pub use dead::DeadFilter;
 pub use dead::{
     DeadLetter, DeadMessage, DeadMessages, DeadPage, DeadReason, Moved, Redriven, Stay,
 };
 pub use fault::{Fault, FaultKind, Full};
+#[doc(hidden)]
+pub use find::{Fit, Hit, Hits, MessageWaits, Query, job_name};
+pub(crate) use find::{JOB_HEADERS, job_header};
 pub use label::Label;
 pub(crate) use label::label;
 pub use message::{Cancelled, MessageState, MessageView};
@@ -60,7 +64,10 @@ pub use throttle::{
     ThrottleConflict, ThrottleView,
 };
 pub use totals::QueueTotals;
+#[doc(hidden)]
+pub(crate) use unique::TENANT_HEADER;
 pub use webhook::{Webhook, WebhookSecret, WebhookSender};
+pub(crate) use webhook::{WebhookKey, WebhookSetter};
 // An import, not a type: programs that import its variants need that.
 #[doc(hidden)]
 pub use NoMessages as Why;
@@ -332,7 +339,7 @@ pub enum NoMessages {
     Throttled,
     /// The ready messages wait for earlier ones with their ordering key.
     Ordered,
-    /// The keys of the ready messages have as many in flight as `max_in_flight_per_key` allows.
+    /// The keys of the ready messages have as many in flight as `max_in_flight_per_key` or `debounce` allows.
     KeyInFlightCap,
 }
 

@@ -73,7 +73,7 @@ pub struct QueueSettings {
     /// Lets signed webhooks in without a token. Left out if it takes none.
     #[serde(deserialize_with = "webhook", skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Box<Webhook>>,
-    /// No two unfinished messages have the same values for these parts. Fixed when it is declared. Left out if there are none.
+    /// A message is a repeat if an unfinished one of its tenant has the same values for these parts. Fixed when it is declared. Left out if there are none.
     #[serde(skip_serializing_if = "is_default")]
     pub unique_key: Vec<KeyPart>,
     /// What a publish does whose unique key is taken. Left out if it is `keep`.
@@ -85,7 +85,8 @@ pub struct QueueSettings {
     /// The parts of the concurrency key. Left out if there are none: then it is the fairness key.
     #[serde(skip_serializing_if = "is_default")]
     pub concurrency_key: Vec<KeyPart>,
-    /// A message without a delay is not delivered before the RFC 3339 time in this header, such as Celery's `eta`. Left out if there is none.
+    /// A message without a delay is not delivered before the RFC 3339 time in this header, such as Celery's `eta`. A publish with
+    /// another text there, such as a time without an offset, is refused, except over AMQP. Left out if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_header: Option<String>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.
@@ -202,6 +203,8 @@ pub enum WhenDuplicate {
     Keep,
     /// It replaces that message, unless that is in flight.
     Replace,
+    /// It replaces that message, or is delivered after it if that is in flight. So the last one always runs.
+    Debounce,
 }
 
 /// A setting that is out of its bounds.
@@ -280,14 +283,7 @@ impl QueueSettings {
         KeyPart::check_all(&self.ordering_key).or_else(|why| refuse("ordering_key", why))?;
         KeyPart::check_all(&self.unique_key).or_else(|why| refuse("unique_key", why))?;
         KeyPart::check_all(&self.concurrency_key).or_else(|why| refuse("concurrency_key", why))?;
-        // Each key takes memory.
-        for (field, max) in
-            [("max_queue_depth", self.max_queue_depth), ("max_delayed", self.max_delayed)]
-        {
-            if !self.unique_key.is_empty() && !(1..=2_000_000).contains(&max) {
-                return refuse(field, "1 to 2000000 are allowed with a unique_key");
-            }
-        }
+        self.check_unique()?;
         if self.max_in_flight_per_key > 100_000 {
             return refuse("max_in_flight_per_key", "0 to 100000 are allowed");
         }

@@ -11,6 +11,7 @@ mod dead;
 mod failure;
 mod filter;
 mod limits;
+mod look_up;
 mod message;
 mod options;
 mod outcome;
@@ -41,7 +42,7 @@ pub use cluster::ClusterOptions;
 pub(crate) use cluster::NodeMethod;
 pub(crate) use cluster::{CatchingUp, Cluster, Route, Section, Terms};
 pub use cluster::{ClusterChange, ClusterView, CopyStatus, NodeStatus, ShardStatus};
-pub use options::BrokerOptions;
+pub use options::{BrokerOptions, ExtraOptions};
 pub use outcome::Standing;
 pub use restore::{RestoreNeeds, RestorePart};
 pub use salvage::{Salvage, SalvagedShard};
@@ -103,6 +104,7 @@ struct Inner {
     bootstrap_failure: Mutex<Option<crate::api::AttentionItem>>,
     bounds: Bounds,
     answer_max: Duration,
+    extra: ExtraOptions,
     time: Time,
     audit: Audit,
     results: outcome::Results,
@@ -128,6 +130,14 @@ pub struct Broker {
     inner: Arc<Inner>,
 }
 
+impl Inner {
+    fn begin_retention(&self) {
+        if let Some(ms) = self.extra.retention_ms() {
+            self.registry.retention_ms.get_or_init(|| ms);
+        }
+    }
+}
+
 impl Broker {
     /// Queues that cannot be read or written, by name: why, and since when in Unix milliseconds. How many messages they hold is
     /// not known. Reads memory only and never waits.
@@ -145,7 +155,7 @@ impl Broker {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
-        Self::begin(options, None).await
+        Self::begin(options, ExtraOptions::default(), None).await
     }
 
     /// The same as a node of a cluster. Its calls then work for the queues that this node owns; a [service](crate::service) forwards
@@ -157,18 +167,33 @@ impl Broker {
         options: BrokerOptions,
         cluster: ClusterOptions,
     ) -> Result<Self, StartError> {
-        Self::begin(options, Some(cluster)).await
+        Self::begin(options, ExtraOptions::default(), Some(cluster)).await
+    }
+
+    /// Either of those, with further options.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_with(
+        options: BrokerOptions,
+        extra: ExtraOptions,
+        cluster: Option<ClusterOptions>,
+    ) -> Result<Self, StartError> {
+        Self::begin(options, extra, cluster).await
     }
 
     fn begin(
         options: BrokerOptions,
+        extra: ExtraOptions,
         cluster: Option<ClusterOptions>,
     ) -> Boxed<'static, Result<Self, StartError>> {
         boxed(async move {
-            let broker = Self { inner: Arc::new(start::start(options, cluster).await?) };
+            let broker = Self { inner: Arc::new(start::start(options, extra, cluster).await?) };
             broker.inner.settings.apply_kept_limits().await;
             if let Some(cluster) = broker.cluster() {
                 cluster.begin(&broker, &broker.inner.catalogue.lock().await.log);
+            } else {
+                broker.inner.begin_retention();
             }
             Ok(broker)
         })
@@ -332,7 +357,7 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
-        self.declare_with(name, (settings, None), if_match).await
+        self.declare_with(name, (settings, None), if_match, "").await
     }
 
     /// The same. The queue keeps its extra settings unless they are given.
@@ -341,8 +366,9 @@ impl Broker {
         name: &'a QueueName,
         settings: (QueueSettings, Option<ExtraSettings>),
         if_match: Option<u64>,
+        prefix: &str,
     ) -> Boxed<'a, Result<Declared, Fault>> {
-        let (name, by) = (name.clone(), catalogue::Declarer::Client);
+        let (name, by) = (name.clone(), catalogue::Declarer::Client(prefix.len()));
         self.change(move |store| store.declare(name.clone(), settings.clone(), if_match, by))
     }
 

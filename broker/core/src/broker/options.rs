@@ -11,6 +11,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The options that [`BrokerOptions`] has no field for.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExtraOptions {
+    /// Ready and dead messages of all queues go when they have not changed for so long, at least a second. None by default.
+    pub retention: Option<Duration>,
+}
+
+impl ExtraOptions {
+    pub(super) fn retention_ms(&self) -> Option<u64> {
+        self.retention.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1_000))
+    }
+}
+
 /// How a broker is started.
 #[derive(Clone, Debug)]
 pub struct BrokerOptions {

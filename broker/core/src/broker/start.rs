@@ -8,7 +8,7 @@ use super::owners::Owners;
 use super::settings::Settings;
 use super::survey::Activity;
 use super::transfer::Transfers;
-use super::{BrokerOptions, Inner, ShardLog, StartError, Writers};
+use super::{BrokerOptions, ExtraOptions, Inner, ShardLog, StartError, Writers};
 use crate::activity::Histogram;
 use crate::api::{Band, QueueId};
 use crate::audit::Audit;
@@ -395,6 +395,7 @@ fn sweep(
 
 pub(super) async fn start(
     options: BrokerOptions,
+    extra: ExtraOptions,
     cluster: Option<ClusterOptions>,
 ) -> Result<Inner, StartError> {
     if cluster.is_some() && options.data.len() > 1 {
@@ -432,6 +433,7 @@ pub(super) async fn start(
     let memory =
         usize::try_from(first.pressure().memory.limit).unwrap_or(usize::MAX).max(MEMORY_MIN);
     let grantor = Grantor::new(format.receipt_key, memory / 8, time.clone(), cluster.is_some());
+    grantor.set_tenancy(Arc::clone(&registry.tenancy));
     let index_budget = Budget::new(options.index_bytes.unwrap_or(memory / 3));
     let results_max = options.results_max.and_then(|max| usize::try_from(max).ok());
     let results_max = results_max.unwrap_or(RESULTS_MAX.min(memory / 16));
@@ -482,6 +484,7 @@ pub(super) async fn start(
             outcomes: Arc::clone(&outcomes),
             traces: Arc::clone(&traces),
             waits: Arc::clone(&waits),
+            limiter: Arc::clone(&settings.limiter),
             grantor: Arc::clone(&grantor),
             index_budget: index_budget.share(),
         });
@@ -561,6 +564,7 @@ pub(super) async fn start(
     );
     let courier = cluster.clone().map(|of| of as _);
     Ok(Inner {
+        extra,
         catalogue: catalogue.into(),
         transfers: Transfers::start(Arc::clone(&registry), courier, time.clone()),
         writers: Writers {

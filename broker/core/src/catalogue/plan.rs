@@ -75,11 +75,11 @@ impl Catalogue {
                 "data_dir cannot be changed: it is fixed when the queue is declared".to_owned(),
             ));
         }
-        for (field, is, asked) in [
-            ("ordering_key", &queue.settings.ordering_key, &settings.ordering_key),
-            ("unique_key", &queue.settings.unique_key, &settings.unique_key),
+        for (field, is_allowed) in [
+            ("ordering_key", queue.settings.ordering_key == settings.ordering_key),
+            ("unique_key", queue.settings.may_get_unique_key(&settings.unique_key)),
         ] {
-            if is != asked {
+            if !is_allowed {
                 return Err(invalid(format!(
                     "{field} cannot be changed: it is fixed when the queue is declared"
                 )));

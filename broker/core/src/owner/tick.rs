@@ -59,6 +59,7 @@ impl Owner {
                 deliveries.forget_ahead(shard, queue, now);
             }
         }
+        deliveries.apply_retention(shard);
         self.timetables.tick(shard);
         observer.report_events_trouble(shard, now);
         loader.note_ends(shard, now);

@@ -61,9 +61,14 @@ impl Queue {
             }
             Event::Removed { at_ms, reason, keep, next_seq, items, .. } => {
                 self.next_seq = self.next_seq.max(next_seq.0);
+                let mut places = items.iter().map(|item| item.id.place);
+                let takes_due = places.any(|of| of.band.turn() == Turn::Due && !self.was_taken(of));
                 for item in items {
                     let dead = keep.then_some(*at_ms);
                     self.remove(item, *reason, dead, finished);
+                }
+                if takes_due {
+                    self.tidy_due();
                 }
             }
             Event::SetAside { first, items, .. } => self.relocate(*first, items),
@@ -170,9 +175,6 @@ impl Queue {
         }
         if id.attempt > 0 || !self.take_fresh(item) {
             return;
-        }
-        if id.place.band.turn() == Turn::Due {
-            self.tidy_due();
         }
         if let Some(at_ms) = dead {
             let tracked = Tracked::new(id.seq, bytes, State::Dead(reason));

@@ -21,6 +21,7 @@ mod queue;
 mod redrive;
 mod relocated;
 mod replay;
+mod retention;
 mod retry;
 mod search;
 mod settle;

@@ -3,6 +3,7 @@
 use super::index::Index;
 use super::pacing::Pacing;
 use super::relocated::Relocated;
+use super::retention::Seen;
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
 use super::unordered::Unordered;
@@ -125,6 +126,8 @@ pub struct Queue {
     /// only.
     pub(super) keyed_last: u16,
     pub(super) pacing: Option<Box<Pacing>>,
+    /// Empty unless the broker has a retention.
+    pub(super) seen: BTreeMap<Place, Seen>,
 }
 
 /// All places of a band.

@@ -63,6 +63,7 @@ impl Queue {
     pub(super) fn redriven(&mut self, id: &DeliveryId) {
         if self.entry(id).is_some_and(|tracked| matches!(tracked.state, State::Dead(_))) {
             self.update(id.place, Tracked::redrive);
+            self.seen.remove(&id.place);
         }
     }
 

@@ -5,7 +5,7 @@ use super::offsets::Bits;
 use super::queue::{BandState, Finished, How, Queue};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
-use super::{Frame, Shard};
+use super::{Frame, Shard, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
@@ -51,7 +51,7 @@ const SMALL_PART: usize = 4 << 10;
 /// How much a snapshot holds, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Detail {
-    /// Without retry times, times of first deliveries, consumers' names and finished messages.
+    /// Without retry times, times of first deliveries and last changes, consumers' names and finished messages.
     Least,
     /// Without error texts.
     Times,
@@ -153,6 +153,11 @@ impl Shard {
                 to.item.push(TRANSFER);
                 codec::put_transfer(&mut to.item, *other, ends, items);
                 to.end_item();
+            }
+            if detail > Detail::Least {
+                for body in queue.seen_snapshot() {
+                    to.put_more(retention::KIND, *id, body);
+                }
             }
             queue.pacing_snapshot().iter().for_each(|event| to.put_throttle(*id, event));
             for change in self.timetable(*id).into_iter().flat_map(|of| of.snapshot()) {
@@ -319,6 +324,10 @@ impl Load<'_> {
                         continue;
                     }
                     let mut body = Reader::new(bytes);
+                    if kind == retention::KIND {
+                        self.queue(&from)?.restore_seen(body)?;
+                        continue;
+                    }
                     if !ThrottleEvent::KINDS.contains(&kind) {
                         self.newer.push(id);
                         continue;

@@ -2,7 +2,7 @@
 
 use crate::api::{
     ActiveThrottle, Band, Fault, KeyPart, Missing, NewMessage, OrderingKeyMissing, QueueSettings,
-    THROTTLES_MAX, Throttle,
+    TENANT_HEADER, THROTTLES_MAX, Throttle,
 };
 use crate::event::BucketId;
 use crate::message::Properties;
@@ -101,7 +101,9 @@ pub(crate) struct Rules {
     ordering: Vec<KeyPart>,
     /// `max_in_flight_per_key`, and that key.
     pub(crate) per_key: u32,
-    concurrency: Vec<KeyPart>,
+    pub(crate) concurrency: Vec<KeyPart>,
+    /// Set if that key is the unique key of a debounce, which each tenant has for itself.
+    tenant_header: Option<KeyPart>,
     weights: BTreeMap<String, u16>,
 }
 
@@ -119,6 +121,8 @@ impl Rules {
             let only = of.only.as_ref()?;
             Some((id(&of.name), (KeyPart::Header(only.header.clone()), only.is.clone())))
         });
+        // An ordering key keeps a repeat behind the message in flight anyway.
+        let debounces = settings.debounces() && settings.ordering_key.is_empty();
         Self {
             secret,
             only: only.collect_tree(),
@@ -127,8 +131,10 @@ impl Rules {
                 .map(|of| (id(&of.throttle.name), of.throttle.clone()))
                 .collect(),
             ordering: settings.ordering_key.clone(),
-            per_key: settings.max_in_flight_per_key,
+            per_key: if debounces { 1 } else { settings.max_in_flight_per_key },
+            tenant_header: debounces.then(|| KeyPart::Header(TENANT_HEADER.to_owned())),
             concurrency: match settings.concurrency_key.as_slice() {
+                _ if debounces => settings.unique_key.clone(),
                 [] => vec![KeyPart::FairnessKey],
                 parts => parts.to_vec(),
             },
@@ -143,6 +149,7 @@ impl Rules {
         }
         self.weights == other.weights
             && (self.per_key, &self.concurrency) == (other.per_key, &other.concurrency)
+            && self.tenant_header == other.tenant_header
             && self.only == other.only
             && self.throttles.iter().map(shape).eq(other.throttles.iter().map(shape))
     }
@@ -205,7 +212,11 @@ impl Rules {
         if self.per_key > 0
             && let Some(values) = values(&self.concurrency)
         {
-            label.slot = hash(&self.secret, &["concurrency"], &values);
+            label.slot =
+                match self.tenant_header.as_ref().and_then(|of| tenant.or_else(|| value(of))) {
+                    Some(tenant) => hash(&self.secret, &["unique", tenant], &values),
+                    None => hash(&self.secret, &["concurrency"], &values),
+                };
         }
         if let Some(key) = value(&KeyPart::FairnessKey) {
             label.flow = hash(&self.secret, &["fairness"], &[key]);

@@ -2,6 +2,7 @@
 
 mod delays;
 mod leases;
+mod retention;
 mod retries;
 mod schedules;
 mod throttles;

@@ -33,7 +33,7 @@ pub struct QueueConfig {
     pub throttles: Vec<QueueThrottle>,
     /// Lets signed webhooks in without a token.
     pub webhook: Option<Webhook>,
-    /// No two unfinished messages have the same key. It is fixed when the queue is declared.
+    /// A message is a repeat if an unfinished one of its tenant has the same key. It is fixed when the queue is declared.
     pub unique_key: Vec<Key>,
     /// What a publish does whose unique key is taken.
     pub when_duplicate: WhenDuplicate,
@@ -78,6 +78,8 @@ pub enum WhenDuplicate {
     Keep,
     /// It replaces that message, unless that is in flight.
     Replace,
+    /// It replaces that message, or is delivered after it if that is in flight. So the last one always runs.
+    Debounce,
 }
 
 /// A throttle in a queue's settings. It never lapses.
@@ -144,6 +146,9 @@ pub struct Webhook {
     /// How far a signed timestamp may be from the broker's clock, in milliseconds; none for the broker's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerance_ms: Option<u64>,
+    /// How long the ids of deliveries are remembered, in milliseconds, up to a week; none for the broker's window of idempotency keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remember_ms: Option<u64>,
     /// Fields of a later broker, which a change must give back.
     #[serde(flatten)]
     unknown: Map<String, Value>,
@@ -160,6 +165,7 @@ impl Webhook {
             headers: Vec::new(),
             per_second: None,
             tolerance_ms: None,
+            remember_ms: None,
             unknown: Map::new(),
         }
     }

@@ -1,4 +1,5 @@
-//! A queue with a unique key: no key has two unfinished messages, and the last one of each is delivered.
+//! A queue with a unique key: no key has two unfinished messages, and the last one of each is delivered. A debounce stores
+//! every repeat, and delivers it only after the message in flight.
 
 use super::{declare, is_empty, number, receipts, receive};
 use crate::cluster::client;
@@ -9,14 +10,19 @@ use fastrand::Rng;
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::task::spawn_local;
+use tokio::time::Instant;
 
 const QUEUE: &str = "unique";
 const KEYS: usize = 3;
+const LEASE_MS: u64 = 1_500;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unique {
-    replaces: bool,
+    mode: &'static str,
+    /// For each key the message whose lease certainly runs, and until when.
+    leased: RefCell<[Option<(u64, Instant)>; KEYS]>,
     /// For each key the newest id that a publish got.
     newest: RefCell<[Option<u64>; KEYS]>,
     /// The same that an ack was sent for.
@@ -27,17 +33,19 @@ pub(crate) struct Unique {
 
 impl Unique {
     pub(crate) async fn start(chance: &mut Rng) -> Rc<Self> {
-        let replaces = chance.bool();
-        let mode = if replaces { "replace" } else { "keep" };
+        let mode = ["keep", "replace", "debounce"][chance.usize(..3)];
         let settings = json!({
             "unique_key": ["fairness_key"], "when_duplicate": mode, "max_queue_depth": 100, "max_delayed": 100,
         });
         declare(QUEUE, settings).await;
-        let unique = Rc::new(Self { replaces, publishers: KEYS.into(), ..Self::default() });
+        let unique = Rc::new(Self { mode, publishers: KEYS.into(), ..Self::default() });
         for key in 0..KEYS {
             spawn_local(unique.clone().publish(key, chance.fork()));
         }
-        spawn_local(unique.clone().work(chance.fork()));
+        // Only a second worker could get a repeat while the first has its key.
+        for _ in 0..=u8::from(mode == "debounce") {
+            spawn_local(unique.clone().work(chance.fork()));
+        }
         unique
     }
 
@@ -58,7 +66,13 @@ impl Unique {
                     stored.id
                 );
                 assert!(
-                    self.replaces || old == Some(stored.id) || old <= self.acked.borrow()[key],
+                    self.mode != "debounce" || old < Some(stored.id),
+                    "a change with unique key {key} is dropped"
+                );
+                assert!(
+                    self.mode != "keep"
+                        || old == Some(stored.id)
+                        || old <= self.acked.borrow()[key],
                     "messages {old:?} and {} have unique key {key}",
                     stored.id
                 );
@@ -72,21 +86,33 @@ impl Unique {
         let mut client = client(BALANCER);
         loop {
             let newest = *self.newest.borrow();
-            let messages = receive(&mut client, QUEUE, 4, 1_500).await;
+            let until = Instant::now() + Duration::from_millis(LEASE_MS);
+            let messages = receive(&mut client, QUEUE, 4, LEASE_MS).await;
             for message in &messages {
                 let (id, key) = (message.id, number(message));
                 assert!(
                     newest[key] <= Some(id),
                     "message {id} comes after a newer one took unique key {key}"
                 );
+                // A response that was long on its way may be older than the other worker's.
+                if Instant::now() < until {
+                    let other = self.leased.borrow_mut()[key].replace((id, until));
+                    assert!(
+                        other.is_none_or(|(_, end)| end <= Instant::now()),
+                        "message {id} runs beside {other:?} with unique key {key}"
+                    );
+                }
             }
             wait::millis(chance.u64(..1_000)).await;
             if messages.is_empty() {
                 continue;
             }
             let verb = if chance.u8(..4) == 0 { "nack" } else { "ack" };
-            for message in messages.iter().filter(|_| verb == "ack") {
-                self.acked.borrow_mut()[number(message)] = Some(message.id);
+            for message in &messages {
+                let key = number(message);
+                self.leased.borrow_mut()[key].take_if(|lease| *lease == (message.id, until));
+                let acked = &mut self.acked.borrow_mut()[key];
+                *acked = (*acked).max((verb == "ack").then_some(message.id));
             }
             // If this fails, the lease ends.
             let _ = done(client.settle(QUEUE, verb, &receipts(&messages)).await);

@@ -20,7 +20,7 @@ use crate::storage::store;
 use crate::{output, signals};
 use clap::Args;
 use plimsoll::pressure::DiskReading;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, StartError};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions, StartError};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listen, ListenError, Listener, Server};
 use plimsoll_dashboard::Dashboard;
@@ -264,14 +264,15 @@ async fn cluster_options(
 
 async fn open(
     options: BrokerOptions,
+    extra: ExtraOptions,
     cluster: Option<ClusterOptions>,
     signal: &Notify,
 ) -> Result<Broker, StartError> {
-    let Some(cluster) = cluster else { return Broker::start(options).await };
-    // It may wait long for other nodes, and can end at any step.
+    let is_node = cluster.is_some();
+    // A node may wait long for the others, and can end at any step.
     tokio::select! {
-        started = Box::pin(Broker::start_in_cluster(options, cluster)) => started,
-        () = signal.notified() => Err(StartError::Data("interrupted before the cluster had answered".into())),
+        started = Box::pin(Broker::start_with(options, extra, cluster)) => started,
+        () = signal.notified(), if is_node => Err(StartError::Data("interrupted before the cluster had answered".into())),
     }
 }
 
@@ -322,8 +323,16 @@ async fn serve(
     event_loop: EventLoop,
 ) -> Result<(), Failure> {
     let mut secrets = Secrets::read(&mut settings)?;
-    let BrokerSettings { broker: options, http, mut access, speaks_amqp, cluster, shown, .. } =
-        settings;
+    let BrokerSettings {
+        broker: options,
+        extra,
+        http,
+        mut access,
+        speaks_amqp,
+        cluster,
+        shown,
+        ..
+    } = settings;
     let mut speaks_amqp = speaks_amqp.into_iter();
     let for_amqp =
         Vec::from_iter(access.listen.extract_if(.., |_| speaks_amqp.next() == Some(true)));
@@ -339,7 +348,7 @@ async fn serve(
     let holders = Holders::new(&local_url(&addresses), &options.data);
     let crashed = Holders::any_unfinished(&options.data);
     let began = Instant::now();
-    let opening = open(options.clone(), cluster, &signal);
+    let opening = open(options.clone(), extra.clone(), cluster, &signal);
     let (mut broker, mut server) =
         start(listener.clone().showing(shown.clone()), opening, &secrets, &for_amqp).await?;
     event_loop.commit_for(broker.nodes());
@@ -371,7 +380,7 @@ async fn serve(
             let _ = timeout(LAST_WAIT, tokio::spawn(amqp::stop_both(server, amqp))).await;
             broker.stop().await;
             // A founder waits for nobody, so a signal can wait for it.
-            Broker::start_in_cluster(options.clone(), wanted.options).await
+            Broker::start_with(options.clone(), extra.clone(), Some(wanted.options)).await
         };
         (broker, server) = match start(next, reopening, &secrets, &[]).await {
             Ok((node, server)) => {
@@ -379,7 +388,7 @@ async fn serve(
                 (node, server)
             }
             Err(failure) => {
-                let opening = Broker::start(options.clone());
+                let opening = Broker::start_with(options.clone(), extra.clone(), None);
                 let alone =
                     start(listener.clone().showing(shown.clone()), opening, &secrets, &[]).await?;
                 reload::tell_refusal(&alone.0, &failure);

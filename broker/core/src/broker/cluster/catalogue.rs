@@ -155,6 +155,16 @@ impl Replication for Cluster {
             if settings.max_attempts == 0 {
                 self.check_upgraded("max_attempts can be 0").await?;
             }
+            if let Some(part) = settings.webhook.as_ref().and_then(|of| of.newer_part())
+                && self.format().await < crate::api::Webhook::NEWER_FORMAT
+            {
+                return Err(super::claims::needs_upgrade(&format!("a webhook can have {part}")));
+            }
+            if settings.when_duplicate == crate::api::WhenDuplicate::Debounce
+                && self.format().await < 3
+            {
+                return Err(needs_upgrade("when_duplicate can be debounce"));
+            }
             self.check_extra(&settings.extra).await
         })
     }

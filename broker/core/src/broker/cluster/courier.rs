@@ -65,9 +65,15 @@ pub(super) enum Answer {
 /// A fault, as far as a transfer tells them apart.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Failure {
-    TooLarge { queue: String, len: u64, max: u64 },
+    TooLarge {
+        queue: String,
+        len: u64,
+        max: u64,
+    },
     Unknown(String),
     NotDone(String),
+    /// From format 3 on.
+    UniqueKeyTaken,
 }
 
 impl From<Fault> for Failure {
@@ -88,6 +94,7 @@ impl From<Failure> for Fault {
             Failure::TooLarge { queue, len, max } => crate::name::QueueName::new(&queue)
                 .map_or_else(Self::from, |queue| Self::LargerThanQueue { queue, len, max }),
             Failure::Unknown(why) => Self::Unknown(why.into()),
+            Failure::UniqueKeyTaken => Self::UniqueKeyTaken,
             Failure::NotDone(why) => Self::Unavailable(why.into()),
         }
     }
@@ -285,7 +292,12 @@ impl Cluster {
                 let mut copies = copies.into_iter().map(unpack).collect::<Result<Vec<_>, _>>()?;
                 listed.classify(&mut copies, &inner.time).await?;
                 let all = step(&listed, |to| Step::Arrive(Offset(number), copies, to)).await?;
-                Answer::Stored(all.into_iter().map(|one| Ok(one.map(drop)?)).collect())
+                let format = self.format().await;
+                let failure = |fault| match fault {
+                    Fault::UniqueKeyTaken if format >= 3 => Failure::UniqueKeyTaken,
+                    other => other.into(),
+                };
+                Answer::Stored(all.into_iter().map(|one| one.map(drop).map_err(failure)).collect())
             }
             Question::Find(of) => {
                 let found = step(&listed, |to| Step::Find(of.from(), of.ends(), to)).await?;

@@ -106,7 +106,12 @@ pub(super) async fn run(cluster: Arc<Cluster>, inner: Arc<Inner>) {
             cluster.follow_settings(&inner).await;
         }
     };
-    tokio::join!(note_start, follow);
+    let retain = async {
+        // Earlier versions refuse a queue whose snapshot has the times of its messages.
+        cluster.reaches_format(3).await;
+        inner.begin_retention();
+    };
+    tokio::join!(note_start, follow, retain);
 }
 
 impl Cluster {
@@ -154,7 +159,10 @@ impl Cluster {
             let mut new = old.clone();
             // Before any change of this node, which its own start must not end.
             if !*has_started {
-                new.note_start(self.node(), &self.following.digests);
+                let mut digests = self.following.digests.clone();
+                digests
+                    .insert("broker.retention".to_owned(), inner.extra.retention_ms().unwrap_or(0));
+                new.note_start(self.node(), &digests);
             }
             change(&mut new, members)?;
             if new == old {

@@ -58,7 +58,7 @@ impl Redrive {
                 let _asking = audit.asking(Action::Redrive, back.name.as_str());
                 ask(&source.owner, |answer| Command::Redrive(source.id, ids, answer)).await
             }
-            false => Ok(Redriven::default()),
+            false => Ok((Redriven::default(), 0)),
         };
         let page = ask(&source.owner, |answer| Command::Dead(source.id, None, 1, answer)).await;
         // A refusal would say that nothing was done.
@@ -68,7 +68,11 @@ impl Redrive {
         };
         done.dead = page.map_err(cut)?.total;
         match own {
-            Ok(own) => done.redriven += own.redriven,
+            Ok((own, messages)) => {
+                done.redriven += own.redriven;
+                let why = Fault::UniqueKeyTaken.to_string();
+                done.stay.extend((messages > 0).then_some(Stay { messages, why }));
+            }
             Err(fault) if moved == 0 || matches!(fault, Fault::Unknown(_)) => return Err(fault),
             Err(fault) => {
                 done.stay.push(Stay { messages: done.dead, why: reason(&fault, &back.prefix) })
@@ -163,8 +167,8 @@ impl Back {
             self.stays(given.missed, "they were delivered or finished meanwhile");
             for fault in given.refused {
                 self.stays(1, &reason(&fault, &self.prefix));
-                // One that is too large says nothing of the others.
-                if !matches!(fault, Fault::LargerThanQueue { .. }) {
+                // One that is too large, or a repeat, says nothing of the others.
+                if !matches!(fault, Fault::LargerThanQueue { .. } | Fault::UniqueKeyTaken) {
                     self.refuse.insert(name.clone(), fault);
                 }
             }

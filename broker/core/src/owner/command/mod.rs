@@ -20,7 +20,7 @@ pub(super) use inbox::Tally;
 pub(crate) use inbox::{Handle, Inbox};
 pub(super) use schedule::Replaced;
 pub(crate) use schedule::{ScheduleCommand, Shown};
-pub(crate) use search::{Scanned, Window, Wish};
+pub(crate) use search::{Position, Scanned, Window, Wish};
 pub(crate) use throttle::{Select, ShardCommand, ThrottleCommand, Waiting};
 pub(super) use transfer::Page;
 pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
@@ -59,7 +59,7 @@ pub(crate) enum Command {
     Peek(QueueId, usize, ReplyTo<Vec<StoredMessage>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
-    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<Redriven>),
+    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
     Purge(QueueId, bool, ReplyTo<Purged>),
     /// All dead messages, or those with these sorted numbers.
     PurgeDead(QueueId, Option<Vec<Seq>>, ReplyTo<Purged>),
@@ -194,6 +194,8 @@ pub(crate) enum Deed {
     Cancel(ReplyTo<Cancelled>),
     /// Ends its wait, and says where it stood.
     RunNow(ReplyTo<FoundState>),
+    /// None unless it is ready.
+    Locate(ReplyTo<Option<Position>>),
 }
 
 impl Deed {
@@ -201,6 +203,7 @@ impl Deed {
         match self {
             Self::Look(answer) => no(answer, fault),
             Self::RunNow(answer) => no(answer, fault),
+            Self::Locate(answer) => no(answer, fault),
             Self::Cancel(answer) => no(answer, fault),
         }
     }

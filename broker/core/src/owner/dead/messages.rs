@@ -53,14 +53,14 @@ pub(crate) fn list(
 }
 
 /// Makes dead messages ready again, as many as the strict limits have room for: dead ones did not count. One whose unique key is
-/// taken stays dead.
+/// taken stays dead, and the answer counts those.
 pub(crate) fn redrive(
     shard: &mut Shard<impl Sink>,
     publishes: &mut Publishes,
     deliveries: &mut Deliveries,
     queue: QueueId,
     ids: Option<BTreeSet<Seq>>,
-    answer: ReplyTo<Redriven>,
+    answer: ReplyTo<(Redriven, u64)>,
 ) {
     if shard.mode != Mode::Running {
         let why = "the event log failed and is being read again; nothing was done";
@@ -79,7 +79,9 @@ pub(crate) fn redrive(
         }
         Err(fault) => return drop(answer.send(Err(fault))),
     }
-    let ids = publishes.redrivable(shard, queue, ids.as_ref()).or(ids);
+    publishes.drop_superseded(shard, deliveries, queue);
+    let (free, taken) = publishes.redrivable(shard, queue, ids.as_ref()).unzip();
+    let ids = free.or(ids);
     let (Some(state), true) = (shard.state.queue(queue), shard.queues.contains_key(&queue)) else {
         let _ = answer.send(Err(shard.no_queue(queue)));
         return;
@@ -97,7 +99,7 @@ pub(crate) fn redrive(
         return;
     }
     let dead = state.counts().dead - redriven;
-    let done = Redriven { redriven, dead };
+    let done = (Redriven { redriven, dead }, taken.unwrap_or(0));
     let last = events.pop();
     for event in events {
         shard.event(event, None);

@@ -27,7 +27,7 @@ pub(super) enum Done {
     /// Dead messages that cannot be read for good.
     Unmovable(QueueId, Vec<Wanted>),
     /// A redrive has waited for unique keys.
-    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<Redriven>),
+    Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
 }
 
 /// The loop's completion type, as this part needs it.

@@ -110,6 +110,7 @@ impl Deliveries {
         let fast = runtime.meta.settings.delivery == Delivery::Fast
             && tokens.buckets().next().is_none()
             && runtime.meta.settings.max_in_flight_per_key == 0
+            && !runtime.meta.settings.debounces()
             && !runtime.is_ordered();
         let lease =
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));

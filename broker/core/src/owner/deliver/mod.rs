@@ -14,9 +14,11 @@ mod prefetch;
 mod promote;
 mod read;
 mod receivers;
+mod retention;
 mod retry;
 mod settle;
 mod share;
+mod target;
 
 pub(super) use control::pause;
 pub(super) use dispatch::ends_in;
@@ -31,6 +33,7 @@ use keys::Keys;
 use pacing::{Paced, Pacing};
 use promote::Promoted;
 use receivers::Receivers;
+use retention::{Outdated, Round, SteadyClock};
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 
@@ -40,6 +43,7 @@ pub(super) enum Done {
     Paced(QueueId, Box<pacing::Read>),
     Promoted(QueueId, Option<Box<Promoted>>),
     Swept(QueueId, Swept),
+    Outdated(QueueId, Outdated),
 }
 
 /// The loop's completion type, as this part needs it.
@@ -63,6 +67,8 @@ pub(super) enum FollowUp {
 pub(super) struct Deliveries {
     queues: ByQueue<Delivering>,
     paced: Paced,
+    round: Round,
+    clock: SteadyClock,
     /// Where handoffs say what became of them.
     hand: mpsc::UnboundedSender<HandoffOutcome>,
     /// The boot time of the last tick.
@@ -76,6 +82,7 @@ pub(super) struct Deliveries {
 struct Delivering {
     receivers: Receivers,
     pacing: Option<Box<Pacing>>,
+    cause: Option<Box<target::Cause>>,
     /// Of the bands that take turns by key.
     keys: BTreeMap<Band, Keys>,
     /// Expired messages are being looked for; publishes that found the queue full wait.
@@ -111,17 +118,26 @@ impl Deliveries {
         hand: mpsc::UnboundedSender<HandoffOutcome>,
     ) -> Self {
         let queues = queues.map(|queue| (queue, Delivering::default())).collect();
-        Self { queues, paced: Paced::default(), hand, ticked_ms: None, grace_ms: 0 }
+        Self {
+            queues,
+            paced: Paced::default(),
+            round: Round::default(),
+            clock: SteadyClock::default(),
+            hand,
+            ticked_ms: None,
+            grace_ms: 0,
+        }
     }
 
     /// After the shard was loaded again: whoever waited still does. All that was read or scheduled is forgotten.
     pub(super) fn reset(&mut self) {
-        let Self { queues, paced, hand: _, ticked_ms: _, grace_ms: _ } = self;
+        let Self { queues, paced, round, clock: _, hand: _, ticked_ms: _, grace_ms: _ } = self;
         for own in queues.values_mut() {
             let receivers = std::mem::take(own).receivers;
             own.receivers.go_on_from(receivers);
         }
         paced.reset();
+        *round = Round::default();
     }
 
     /// A queue is new, or has other settings.
@@ -139,6 +155,7 @@ impl Deliveries {
             Done::Read(read) => self.read_done(shard, *read),
             Done::Paced(queue, read) => self.paced_read(shard, queue, *read),
             Done::Promoted(queue, read) => self.promoted(shard, queue, read.map(|read| *read)),
+            Done::Outdated(queue, found) => self.outdated(shard, queue, found),
             Done::Swept(queue, swept) => self.swept(shard, queue, swept),
         }
     }

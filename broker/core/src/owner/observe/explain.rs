@@ -151,6 +151,7 @@ fn explained(
     if let Some(detail) = events.filter(|_| is_told) {
         explained.receive.push(Waits { reason: "storage", detail, ends_in: None });
     }
+    explained.receive.extend(deliveries.waits_for_target(shard, queue));
     match explained.would {
         Some(_) if unknown => {}
         Some(NoMessages::Storage) if is_told => {}
@@ -223,7 +224,7 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
             "the ready messages wait for earlier ones with their ordering key".to_owned()
         }
         NoMessages::KeyInFlightCap => {
-            "the keys of the ready messages have as many in flight as max_in_flight_per_key allows"
+            "the keys of the ready messages have as many in flight as max_in_flight_per_key or debounce allows"
                 .to_owned()
         }
         NoMessages::Paused => "the queue is paused until it is resumed".to_owned(),
@@ -231,7 +232,7 @@ fn sentence(why: NoMessages, counts: &Counts, max_in_flight: u32) -> String {
             format!("{} are in flight of at most {max_in_flight} (max_in_flight)", counts.in_flight)
         }
         NoMessages::NodeInFlightCap => {
-            "as many messages are in flight as the broker allows".to_owned()
+            "as many messages are in flight as the broker allows, in all or for this tenant".to_owned()
         }
         NoMessages::Concurrency => "this consumer holds as many as it asked for".to_owned(),
         NoMessages::Storage => "the disk is full, and the reserve has no room for more retries, dead messages or throttle keys; \

@@ -5,7 +5,7 @@ use super::job::{Chunk, Job, Part, Pick};
 use super::overflow::go_on_when_durable;
 use super::sharing::stage_shared;
 use super::stored::Append;
-use super::unique::{Unique, Verdict};
+use super::unique::{Unique, Verdict, move_tenant_to_header};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
 use crate::api::{
@@ -63,13 +63,21 @@ impl Publishes {
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         queue: QueueId,
-        (mut messages, hashes, exemptions): (Vec<NewMessage>, Vec<u64>, Exemptions),
+        (mut messages, mut hashes, exemptions): (Vec<NewMessage>, Vec<u64>, Exemptions),
         held: Held,
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
         let runtime = shard.queues.get(&queue);
         // All messages of an ordering key must go to one log, whoever publishes them.
         if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
+            let is_unique = runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty());
+            if is_unique && messages.iter().any(|of| of.tenant.is_some()) {
+                // They must cover the new header, as those do that a start computes.
+                hashes.clear();
+                if let Err(fault) = messages.iter_mut().try_for_each(move_tenant_to_header) {
+                    return drop(answer.send(Err(fault)));
+                }
+            }
             messages.iter_mut().for_each(|message| message.tenant = None);
         }
         if let Some(header) = runtime.and_then(|of| of.meta.settings.delay_header.as_deref()) {
@@ -78,7 +86,10 @@ impl Publishes {
                 of.delay_ms == 0 && of.dead_letter.is_none() && of.moved_from.is_none()
             };
             for one in messages.iter_mut().filter(is_new) {
-                one.delay_ms = message::delay_until(one, header, wall_ms).unwrap_or(0);
+                match message::delay_until(one, header, wall_ms) {
+                    Ok(delay_ms) => one.delay_ms = delay_ms,
+                    Err(fault) => return drop(answer.send(Err(fault))),
+                }
             }
         }
         let check =
@@ -564,6 +575,10 @@ fn look_ahead(
             Some(Verdict::Repeat(first)) => {
                 shard.stats.duplicates += 1;
                 job.answers[at] = Some(Ok(first));
+                continue;
+            }
+            Some(Verdict::Taken) => {
+                job.answers[at] = Some(Err(Fault::UniqueKeyTaken));
                 continue;
             }
             Some(Verdict::Waits(key)) if picks.is_empty() => return Upcoming::Waits(key.name()),

@@ -127,8 +127,11 @@ impl Publishes {
     ) {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
         if shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
-            // Where keys cannot be read, what there is goes out.
-            let _ = self.knows_unique(shard, queue);
+            if shard.queues.get(&queue).is_some_and(|of| !of.meta.settings.unique_key.is_empty()) {
+                // Where keys cannot be read, what there is goes out.
+                let _ = self.knows_unique(shard, queue);
+                self.drop_superseded(shard, deliveries, queue);
+            }
             deliveries.serve(shard, queue);
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct Announcer {
     result: Option<Arc<str>>,
     /// The stack trace of the failure that is being settled.
     trace: Option<Arc<str>>,
+    /// Why the broker itself ends messages.
+    why: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -80,6 +82,13 @@ impl<D: Sink> Shard<D> {
     /// The next ack has this result for its publisher.
     pub(crate) fn set_result(&mut self, result: Option<Arc<str>>) {
         self.announcer.result = result;
+    }
+
+    /// The messages that `end` finishes get this as the error of their outcomes.
+    pub(crate) fn because(&mut self, why: &'static str, end: impl FnOnce(&mut Self)) {
+        self.announcer.why = Some(why);
+        end(self);
+        self.announcer.why = None;
     }
 
     /// The next nack or rejection has this stack trace.
@@ -164,7 +173,8 @@ impl<D: Sink> Shard<D> {
         else {
             return;
         };
-        let (entry, error) = (self.journal.pushed() + 1, error.map(Arc::from));
+        let (entry, error) =
+            (self.journal.pushed() + 1, error.or(self.announcer.why).map(Arc::from));
         let Announcer { pending, result, .. } = &mut self.announcer;
         each_delivery(event, |id| {
             let (attempts, holder, is_dead) = state.last_attempt(id.place);

@@ -16,7 +16,7 @@ use crate::task::lock;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 
 /// A queue as everybody may see it.
 #[derive(Debug)]
@@ -220,7 +220,10 @@ pub(crate) struct Registry {
     /// The shards that deliver nothing for lack of space. Each data directory has its own, so a number may be here twice.
     out_of_space: Mutex<Vec<u8>>,
     pub(crate) scripts: Arc<Pool>,
+    pub(crate) tenancy: Arc<crate::share::Tenancy>,
     pub(crate) holders: super::holders::Holders,
+    /// The retention for all queues, once it applies.
+    pub(crate) retention_ms: OnceLock<u64>,
     /// Those of the backup that runs.
     pub(crate) pins: Mutex<Weak<Pins>>,
 }
@@ -265,6 +268,19 @@ impl Registry {
 
     pub(crate) fn len(&self) -> usize {
         self.read().by_name.len()
+    }
+
+    /// How many more messages the tenant of a queue may have in flight, if the queue has so many and so many are `free`.
+    #[cold]
+    pub(crate) fn room_in_flight(&self, queue: &QueueName, in_flight: u64, free: u64) -> u64 {
+        let Some(prefix) = self.tenancy.prefix_of(queue.as_str()) else { return free };
+        let queues = self.read();
+        let own = queues.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let others = own
+            .take_while(|(name, _)| name.as_str().starts_with(prefix))
+            .filter(|(name, _)| *name != queue);
+        let others: u64 = others.map(|(_, of)| of.in_flight.load(Ordering::Relaxed)).sum();
+        crate::share::room(in_flight + others, free)
     }
 
     pub(crate) fn count_by_shard(&self) -> [usize; logs::SHARDS as usize] {

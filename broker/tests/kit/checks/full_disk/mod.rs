@@ -69,10 +69,12 @@ fn play(run: &mut Run) {
         backlogs.iter_mut().for_each(|of| of.retry(run));
         run.end_delays();
     }
-    for queue in ["timed", "flood", "purged"] {
+    for queue in ["timed", "flood", "purged", "forgotten"] {
         run.declare(queue, json!({}));
     }
     run.publish("purged", &vec![json!({ "payload": "x".repeat(1_000) }); 200]);
+    run.publish("forgotten", &vec![json!({ "payload": "x" }); 200]);
+    let running = debounce(run);
     for work in Work::ALL {
         let most =
             if matches!(work, Work::Schedule) { run.scale.schedules } else { run.scale.records };
@@ -90,22 +92,49 @@ fn play(run: &mut Run) {
         backlogs.iter_mut().for_each(|of| of.retry(run));
         run.end_delays();
     }
+    run.phase = "full: debounce";
+    end_debounce(run, &running);
     run.phase = "full: each route";
     routes::play(run, "late", &token);
     run.phase = "full: purge";
     assert_eq!(run.must("POST /queue/purged/purge", json!({})).json()["purged"], 200);
     run.phase = "full: drain";
     backlogs.iter_mut().for_each(|of| of.drain(run));
+    run.phase = "full: retention";
+    run.end_retention();
+    until("the retention", || run.count("forgotten", "ready") == 0);
 
     run.phase = "with room again";
     run.crash();
     run.free_disk();
-    for queue in backlogs.iter().map(|of| of.queue.as_str()).chain(["purged"]) {
+    for queue in backlogs.iter().map(|of| of.queue.as_str()).chain(["purged", "debounced"]) {
         let left = ["ready", "delayed", "in_flight"].map(|state| run.count(queue, state));
         assert_eq!(left, [0; 3], "finished messages of {queue} are back");
     }
     until("a publish", || run.send("POST /queue/purged/messages", "", "x").status == 201);
     coverage::require_routes(run);
+}
+
+/// Gives messages in flight, behind each of which a repeat waits.
+fn debounce(run: &mut Run) -> Vec<Value> {
+    run.declare(
+        "debounced",
+        json!({ "unique_key": ["fairness_key"], "when_duplicate": "debounce" }),
+    );
+    let changes = |text| ["a", "b"].map(|key| json!({ "payload": text, "fairness_key": key }));
+    run.publish("debounced", &changes("first"));
+    let running = [run.receive("debounced", 1), run.receive("debounced", 1)].concat();
+    run.publish("debounced", &changes("last"));
+    running
+}
+
+fn end_debounce(run: &mut Run, running: &[Value]) {
+    for (verb, first) in ["ack", "nack"].into_iter().zip(running.chunks(1)) {
+        run.settle("debounced", verb, first, json!({}));
+        let next = run.receive("debounced", 9);
+        assert!(next.len() == 1 && next[0]["payload"] == "last", "after {verb}: {next:?}");
+        run.settle("debounced", "ack", &next, json!({}));
+    }
 }
 
 /// The kinds of new work.

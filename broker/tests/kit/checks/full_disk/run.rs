@@ -8,7 +8,7 @@ use plimsoll::clock::Clock as _;
 use plimsoll::fs::FileSystem;
 use plimsoll::fs::sim::{Seeded, SimFileSystem};
 use plimsoll::{Level, Log, LogName, LogOptions, Node, Size};
-use plimsoll_broker::broker::{Broker, BrokerOptions, ShardLog};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ExtraOptions, ShardLog};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::BufReader;
@@ -20,6 +20,7 @@ use testkit::until;
 use tokio::runtime::Handle;
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
+const RETENTION: Duration = Duration::from_hours(100);
 pub(super) const LINES: &str = "Content-Type: application/x-ndjson\r\n";
 
 pub(super) struct Run {
@@ -43,7 +44,10 @@ pub(super) struct Run {
 
 async fn serve(fs: &SimFileSystem, mut options: BrokerOptions) -> Served {
     options.fs = Some(Arc::new(fs.process()));
-    Served::over(Broker::start(options).await.unwrap(), tempfile::tempdir().unwrap(), |_| {})
+    let mut extra = ExtraOptions::default();
+    extra.retention = Some(RETENTION);
+    let broker = Broker::start_with(options, extra, None).await.unwrap();
+    Served::over(broker, tempfile::tempdir().unwrap(), |_| {})
 }
 
 impl Run {
@@ -187,6 +191,10 @@ impl Run {
     /// Makes all retries and schedules due.
     pub(super) fn end_delays(&self) {
         self.clock.advance(Duration::from_millis(2 * HOUR_MS));
+    }
+
+    pub(super) fn end_retention(&self) {
+        self.clock.advance(RETENTION);
     }
 
     /// Sends a request for a whole path, and leaves its response unread.

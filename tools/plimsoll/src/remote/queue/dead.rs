@@ -6,7 +6,7 @@ use super::messages;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
 use crate::output::numbers::{count, size, thousands, whole};
-use crate::output::table::{self, Cell, Lean};
+use crate::output::table::{Cell, Lean};
 use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_client::{Client, Dead as Letter, DeadPage, Error, Queue, Stay};
@@ -60,7 +60,7 @@ impl Dead {
         if as_json {
             return output::line(json!(page));
         }
-        print(&page)?;
+        print(&queue, &page).await?;
         if page.total == 0 { elsewhere(&queue).await } else { Ok(()) }
     }
 }
@@ -92,7 +92,10 @@ fn without(error: Error) -> Failure {
     Failure::from(error).and(advice)
 }
 
-fn print(page: &DeadPage) -> Result<(), Failure> {
+async fn print(queue: &Queue, page: &DeadPage) -> Result<(), Failure> {
+    let ids: Vec<_> =
+        page.dead.iter().filter(|of| of.reason != "unreadable").map(|of| of.id).collect();
+    let found = super::search::look_up(queue, &ids).await;
     let columns = [
         ("ID", Lean::Right),
         ("DIED", Lean::Left),
@@ -111,7 +114,8 @@ fn print(page: &DeadPage) -> Result<(), Failure> {
             Cell::new(letter.error.as_deref().map_or("-".into(), printable)),
         ]
     };
-    table::print(&columns, page.dead.iter().map(row))?;
+    let job = |letter: &Letter| found.get(&letter.id)?.job.as_deref();
+    super::search::print_jobs(&columns, page.dead.iter().map(|of| (job(of), row(of))))?;
     let more = page.next.map(|next| format!("; --after {next} shows more"));
     let total = count(page.total, "dead message");
     output::line(format_args!("{total} in all{}", more.unwrap_or_default()))
@@ -122,7 +126,7 @@ fn print(page: &DeadPage) -> Result<(), Failure> {
 /// Makes dead messages ready again; their attempts start anew. If a queue has a dead-letter queue, its dead messages are there:
 /// name that one, and they go back to the queue that they died in.
 ///
-/// Exit code 3 if some of them could not move, for example to a queue that is full.
+/// Exit code 3 if some of them could not move, for example to a queue that is full, or because their unique key is taken.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -25,7 +25,7 @@ Examples:
   plimsoll queue declare jobs --change on_enqueue=@classify.lua
   plimsoll queue declare jobs --change 'fairness_weights={\"acme\":3}'
   plimsoll queue declare jobs --change max_in_flight_per_key=3
-  plimsoll queue declare reindex 'unique_key=[{\"header\":\"page\"}]' when_duplicate=replace
+  plimsoll queue declare reindex 'unique_key=[{\"header\":\"page\"}]' when_duplicate=debounce
   plimsoll queue declare pushes webhook=@github.json
   plimsoll queue declare bookings 'ordering_key=[{\"header\":\"account\"}]'")]
 pub(crate) struct Declare {

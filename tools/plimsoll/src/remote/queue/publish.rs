@@ -83,8 +83,8 @@ struct About {
     fairness_key: Option<String>,
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
+    let (name, value) = super::input::split_header(text)?;
     // Nobody means a space at the end of a name: who writes `NAME = VALUE` writes it on both sides.
     let value = if name.ends_with(' ') { value.trim_start() } else { value };
     Ok((name.trim().to_owned(), value.to_owned()))
@@ -156,9 +156,9 @@ impl Publish {
         input: &mut Input,
         as_json: bool,
     ) -> Result<(), Failure> {
-        let mut stored = 0;
-        let with_stored = |failure: Failure, stored: u64| {
-            failure.and(format_args!("; {} stored", are(stored))).with("stored", stored)
+        let mut stored = Stored::default();
+        let with_stored = |failure: Failure, stored: Stored| {
+            failure.and(format_args!("; {}", stored.said(""))).with("stored", stored.all)
         };
         loop {
             let batch = input.next(|payload| self.about.message(payload));
@@ -167,7 +167,8 @@ impl Publish {
             for (line, result) in lines.iter().zip(queue.publish_all(messages).await) {
                 match result {
                     Ok(published) => {
-                        stored += 1;
+                        stored.all += 1;
+                        stored.repeats += u64::from(published.duplicate);
                         if as_json {
                             let mut told = told(&published);
                             told["line"] = (*line).into();
@@ -188,10 +189,30 @@ impl Publish {
                 None => {}
                 Some(Ok(())) if as_json => return Ok(()),
                 Some(Ok(())) => {
-                    return output::line(format_args!("{} stored in {}", are(stored), self.queue));
+                    return output::line(stored.said(&format!(" in {}", self.queue)));
                 }
                 Some(Err(failure)) => return Err(with_stored(failure, stored)),
             }
+        }
+    }
+}
+
+/// How many lines the broker has confirmed.
+#[derive(Clone, Copy, Default)]
+struct Stored {
+    all: u64,
+    repeats: u64,
+}
+
+impl Stored {
+    fn said(self, place: &str) -> String {
+        let new = format!("{} stored{place}", are(self.all - self.repeats));
+        match self.repeats {
+            0 => new,
+            repeats => format!(
+                "{new}; {} had the key of a message that was stored before",
+                count(repeats, "line")
+            ),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::ClusterSettings;
 use super::layers::Layers;
+use crate::output::duration;
 use crate::output::failure::Failure;
 use plimsoll::{Limits, Size};
 use plimsoll_broker::access::Proxies;
@@ -9,7 +10,7 @@ use plimsoll_broker::api::{
     PAYLOAD_CEILING, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX, RECEIVE_CEILING, RECEIVE_MAX,
     Setting,
 };
-use plimsoll_broker::broker::BrokerOptions;
+use plimsoll_broker::broker::{BrokerOptions, ExtraOptions};
 use plimsoll_broker::catalogue::QUEUES_MAX;
 use plimsoll_broker::http::{AccessOptions, HttpOptions, Listen};
 use plimsoll_broker::json;
@@ -25,6 +26,7 @@ const DEFAULT_DATA: &str = "./plimsoll-data";
 #[derive(Debug)]
 pub(crate) struct BrokerSettings {
     pub(crate) broker: BrokerOptions,
+    pub(crate) extra: ExtraOptions,
     pub(crate) threads: usize,
     pub(crate) http: HttpOptions,
     /// Its addresses have no certificates yet.
@@ -69,6 +71,7 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     // More shards than threads would only sync more often.
     broker.shards_used = SHARDS.min(threads.try_into().unwrap_or(SHARDS));
     from.number("broker.shards_used", 1..=SHARDS, &mut broker.shards_used)?;
+    let extra = extra(&mut from)?;
     let http = http(&mut from)?;
     let admin_token_file = from.file("access.admin_token_file")?;
     let mut access = access(&mut from)?;
@@ -93,6 +96,7 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     }
     Ok(BrokerSettings {
         broker,
+        extra,
         threads,
         http,
         access,
@@ -131,6 +135,16 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
     broker.shard_log =
         from.text("broker.shard_log", default, what, |text| text.parse().ok())?.unwrap_or_default();
     Ok(broker)
+}
+
+fn extra(from: &mut Layers) -> Result<ExtraOptions, Failure> {
+    let (mut extra, what) = (ExtraOptions::default(), "a time from 1s to 365d, or \"off\"");
+    let read = |text: &str| match text {
+        "off" => Some(None),
+        time => duration::within("1s", "365d")(time).ok().map(Some),
+    };
+    extra.retention = from.text("broker.retention", json!("off"), what, read)?.flatten();
+    Ok(extra)
 }
 
 fn http(from: &mut Layers) -> Result<HttpOptions, Failure> {
@@ -305,6 +319,7 @@ mod tests {
             ("TLS_CERT", "a", "PLIMSOLL_LISTEN__0__TLS__CERT"),
             ("BROKER_DATA", "a", "PLIMSOLL_BROKER__DATA"),
             ("BROKER__KEY_WINDOW", "4m", "a time from 5m to 1h"),
+            ("BROKER__RETENTION", "0s", "a time from 1s to 365d, or \"off\""),
             ("RATES__DEFAULT_TIER", "free", "there is no tier \"free\"; rates.tiers has none"),
             ("RATES__TIERS__FREE__PER_SEC", "1", "did you mean rates.tiers.free.per_second?"),
             ("RATES__TIERS__FREE__PER_SECOND", "0.5", "expected a whole number from 0"),

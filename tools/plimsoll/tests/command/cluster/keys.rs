@@ -2,7 +2,7 @@
 
 use super::nodes::{Nodes, ask};
 use crate::support::served::Running;
-use crate::support::{Dir, run};
+use crate::support::{Dir, feed, run};
 use serde_json::json;
 use testkit::until_long as until;
 
@@ -36,4 +36,50 @@ fn keys_count_after_a_takeover_and_after_a_restore() {
         );
         assert_eq!(publish(url, 3)[1], false);
     }
+}
+
+#[test]
+fn a_redrive_to_another_shard_keeps_repeats_and_a_debounce_holds_after_a_takeover() {
+    let (dir, mut nodes) = (Dir::new(), Nodes::three());
+    until("format 3", || (1..=3).all(|node| nodes.view(node)["format"].as_u64() >= Some(3)));
+    let settings = json!({ "unique_key": ["fairness_key"], "lease_ms": 3_600_000 });
+    nodes.ask(1, "PUT /queue/jobs", &settings.to_string()).has(201);
+    nodes.ask(1, "PUT /queue/old", "{}").has(201);
+    let (owner, other) = nodes.owner_and_other("jobs");
+    let url = nodes.url(other).to_owned();
+    let command =
+        |words: &str| feed(&format!("queue {words} --url {url}"), &dir.data(), b"a\nb\nc");
+    let receive = |queue| ask(&url, &format!("POST /queue/{queue}/receive"), "{}").has(200).json();
+    let settle = |path, got: serde_json::Value| {
+        let body = json!({ "receipt": got["messages"][0]["receipt"] });
+        ask(&url, &format!("POST /queue/{path}"), &body.to_string()).has(200);
+    };
+    command("publish old --lines --fairness-key k").exits(0);
+    (0..3).for_each(|_| settle("old/reject", receive("old")));
+    let redriven =
+        command("redrive old --all --to jobs").exits(3).says(&["2 messages", "unique key"]);
+    assert_eq!(redriven.text(), "1 message moved to jobs; 2 are still dead\n");
+    let repeats = command("publish jobs --lines --fairness-key k").exits(0);
+    assert!(repeats.text().starts_with("0 messages are stored in jobs; 3 lines had the key"));
+
+    let running = receive("jobs");
+    command("declare jobs --change when_duplicate=debounce").exits(0);
+    command("publish jobs --lines --fairness-key k").exits(0);
+    nodes.kill(owner);
+    nodes.owner("jobs");
+    assert_eq!(receive("jobs")["reason"], "key_in_flight_cap");
+    settle("jobs/nack", running);
+    assert_eq!(nodes.drain(other, "jobs"), ["c"]);
+}
+
+#[test]
+fn the_retention_frees_the_key_of_a_forgotten_message() {
+    let mut nodes = Nodes::none();
+    nodes.start_with(1, "--set broker.retention=1s");
+    nodes.ask(1, "PUT /queue/jobs", r#"{"unique_key":["fairness_key"]}"#).has(201);
+    let publish = || nodes.ask(1, "POST /queue/jobs/messages\nPlimsoll-Fairness-Key: k", "x");
+    publish().has(201);
+    let outcome = nodes.ask(1, "GET /queue/jobs/messages/1/result?wait_ms=20000", "").json();
+    assert_eq!(outcome["error"], "unchanged for longer than broker.retention");
+    publish().has(201);
 }

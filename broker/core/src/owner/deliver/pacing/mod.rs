@@ -6,6 +6,7 @@ mod dispatch;
 mod drawn;
 mod gather;
 mod hold;
+mod position;
 mod read;
 mod sessions;
 mod view;
@@ -132,6 +133,7 @@ fn needs_pacing(state: &Queue, is_paced: bool) -> bool {
     state.has_throttles()
         || !settings.ordering_key.is_empty()
         || settings.max_in_flight_per_key > 0
+        || settings.debounces()
         || !settings.fairness_weights.is_empty()
         || state.bands().any(|(band, of)| band.turn() == Turn::Key && of.fresh() > short)
 }

@@ -2,7 +2,7 @@
 //!
 //! Nothing tells it when a message ends: it asks the queue's state when a key is looked up, and about a few others with each new key.
 
-use crate::api::{Band, KeyPart, NewMessage, Seq};
+use crate::api::{Band, KeyPart, NewMessage, Seq, TENANT_HEADER};
 use crate::event::Place;
 use crate::state::{Phase, Queue};
 use crate::throttle::key_of;
@@ -19,10 +19,13 @@ const CHECKED: usize = 8;
 pub(in crate::owner::publish) struct Key(u64, u64);
 
 impl Key {
-    /// None if the message lacks a part.
+    /// None if the message lacks a part, or is a dead letter: no failure is a repeat of another.
     pub(super) fn of(secret: &[u8; 16], parts: &[KeyPart], message: &NewMessage) -> Option<Self> {
         let mut hasher = SipHasher24::new_with_key(secret);
-        for value in key_of(message, parts)? {
+        let values = key_of(message, parts).filter(|_| message.dead_letter.is_none())?;
+        let header = || message.headers.iter().find(|(name, _)| name == TENANT_HEADER);
+        let tenant = message.tenant.as_deref().or_else(|| Some(&header()?.1));
+        for value in values.into_iter().chain(tenant) {
             hasher.write(value.as_bytes());
             // UTF-8 never has this byte.
             hasher.write(&[0xff]);
@@ -80,6 +83,8 @@ pub(super) struct Keys {
     all: BTreeMap<Key, Entry>,
     /// Each with the message that it replaces.
     claimed: BTreeMap<Key, Option<Holder>>,
+    /// Messages that were in flight when a debounce gave their keys to newer ones.
+    running: BTreeMap<Key, Holder>,
     /// Dead messages that no longer have their keys in `all`. A redrive needs them.
     dead: BTreeMap<Place, (Key, Holder)>,
     /// The next key that is checked.
@@ -107,7 +112,8 @@ impl Keys {
             }
             Some(Entry::Held(holder)) => {
                 self.note_if_dead(key, holder, now.state);
-                self.all.insert(key, Entry::Ended(now.pushed));
+                let before = self.running.remove(&key);
+                self.all.insert(key, before.map_or(Entry::Ended(now.pushed), Entry::Held));
                 self.look(key, now)
             }
         }
@@ -141,6 +147,7 @@ impl Keys {
     }
 
     /// Takes note of a stored message. If another unfinished one has its key, the older of them is given, and must go.
+    /// A debounce lets it run to its end.
     pub(super) fn add(&mut self, key: Key, new: Holder, now: Now<'_>) -> Option<Holder> {
         let other = self.look(key, now);
         if now.state.phase(new.place()) == Phase::Over {
@@ -156,7 +163,32 @@ impl Keys {
             _ => (new, None),
         };
         self.all.insert(key, Entry::Held(stays));
-        goes
+        let goes = goes?;
+        if now.state.settings().debounces() && now.state.phase(goes.place()) == Phase::InFlight {
+            return self.running.insert(key, goes).filter(|other| other.seq != goes.seq);
+        }
+        Some(goes)
+    }
+
+    /// Gives the messages that have come back from their workers while a newer one waits. They must go.
+    pub(super) fn take_superseded(&mut self, state: &Queue) -> Vec<Holder> {
+        let is_over = |of: &Holder| state.phase(of.place()) == Phase::Over;
+        let ended = self.running.extract_if(.., |_, of| state.phase(of.place()) != Phase::InFlight);
+        let mut superseded = Vec::new();
+        for (key, old) in Vec::from_iter(ended) {
+            match self.all.get(&key).copied() {
+                _ if is_over(&old) => self.note_if_dead(key, old, state),
+                Some(Entry::Held(new)) if !is_over(&new) => superseded.push(old),
+                // The newer one was cancelled or has expired, so this one is retried.
+                entry => {
+                    if let Some(Entry::Held(new)) = entry {
+                        self.note_if_dead(key, new, state);
+                    }
+                    self.all.insert(key, Entry::Held(old));
+                }
+            }
+        }
+        superseded
     }
 
     /// Those of these dead messages that may live again: their keys are free, and no earlier one of them has the same.

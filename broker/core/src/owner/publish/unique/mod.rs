@@ -1,4 +1,5 @@
-//! Queues with a `unique_key`: no two unfinished messages have the same.
+//! Queues with a `unique_key`: no two unfinished messages of a tenant have the same. Only a debounce allows a second beside one in
+//! flight, and the scheduler holds it back.
 //!
 //! A key is a part of its message, so nothing more is stored, and a start reads the keys from the queue's logs. A replacement is stored
 //! before the message that it replaces is deleted. If a crash comes between, that read finds both, and deletes the older one.
@@ -11,9 +12,9 @@ pub(super) use read::Found;
 
 use super::job::{Chunk, Job, Part};
 use super::{Publishes, Sink};
-use crate::api::{Band, Fault, NewMessage, Published, QueueId, Seq, WhenDuplicate};
+use crate::api::{Band, Fault, NewMessage, Published, QueueId, Seq, TENANT_HEADER, WhenDuplicate};
 use crate::event::{Event, Stamp};
-use crate::message::Life;
+use crate::message::{Life, check_within};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Loaded, Shard, until_ms};
 use keys::{Holder, Keys, Look, Now};
@@ -37,6 +38,8 @@ pub(super) enum Verdict {
     /// It is stored, perhaps in place of another.
     Store(Option<Key>),
     Repeat(Published),
+    /// A redrive brings a repeat. Its source would delete it if it were confirmed.
+    Taken,
     /// A message with the key is being stored.
     Waits(Key),
     /// The message that had the key has ended, by an event that is not durable yet.
@@ -50,6 +53,40 @@ fn key_in(shard: &Shard<impl Sink>, queue: QueueId, message: &NewMessage) -> Opt
 fn now_of(shard: &Shard<impl Sink>, queue: QueueId) -> Option<Now<'_>> {
     let (pushed, durable) = (shard.journal.pushed(), shard.journal.durable());
     Some(Now { state: shard.state.queue(queue)?, pushed, durable })
+}
+
+/// For a queue that stores no tenants, because a tenant decides its message's lane.
+pub(super) fn move_tenant_to_header(message: &mut NewMessage) -> Result<(), Fault> {
+    let Some(tenant) = message.tenant.take().filter(|_| message.dead_letter.is_none()) else {
+        return Ok(());
+    };
+    message.headers.retain(|(name, _)| name != TENANT_HEADER);
+    message.headers.push((TENANT_HEADER.to_owned(), tenant.to_string()));
+    check_within(message, usize::MAX)
+}
+
+/// Deletes messages that newer ones have replaced.
+fn withdraw(
+    shard: &mut Shard<impl Sink>,
+    deliveries: &mut Deliveries,
+    queue: QueueId,
+    older: &[Holder],
+) {
+    for some in older.chunks(1_000) {
+        let Some(state) = shard.state.queue(queue) else { return };
+        let items = Vec::from_iter(
+            some.iter().filter_map(|of| state.replaced(of.seq, of.place(), of.bytes)),
+        );
+        if !items.is_empty() {
+            deliveries.forget_read(shard, queue, &items);
+            let next_seq = shard.next_seq(queue);
+            let event = Event::Withdrawn { queue, next_seq, to: None, items };
+            shard.because("replaced by a newer message with its unique key", |shard| {
+                shard.event(event, None)
+            });
+            shard.touch(queue);
+        }
+    }
 }
 
 impl Key {
@@ -76,18 +113,27 @@ impl Unique {
             Look::Held(old) => old,
         };
         // A redriven letter is older than the message that it would replace.
-        let replaces = now.state.settings().when_duplicate == WhenDuplicate::Replace
-            && message.moved_from.is_none_or(|(from, _)| from == crate::timetable::ORIGIN);
+        let is_redriven =
+            message.moved_from.is_some_and(|(from, _)| from != crate::timetable::ORIGIN);
+        let mode =
+            if is_redriven { WhenDuplicate::Keep } else { now.state.settings().when_duplicate };
         let has_expired = || {
             let stands = now.state.stands(old.seq, old.place(), &shard.frame());
             old.until_ms <= shard.time.boot_ms() && stands.is_some_and(|of| of.expires())
         };
-        if now.state.leaving(old.seq, old.place(), old.bytes).is_some()
-            && (replaces || has_expired())
-        {
-            return Verdict::Store(Some(key));
+        let waits = now.state.leaving(old.seq, old.place(), old.bytes).is_some();
+        match mode {
+            WhenDuplicate::Debounce => Verdict::Store(Some(key)),
+            _ if waits && (mode == WhenDuplicate::Replace || has_expired()) => {
+                Verdict::Store(Some(key))
+            }
+            _ if is_redriven => Verdict::Taken,
+            _ => Verdict::Repeat(Published {
+                seq: old.seq,
+                bytes: old.bytes.into(),
+                duplicate: true,
+            }),
         }
-        Verdict::Repeat(Published { seq: old.seq, bytes: old.bytes.into(), duplicate: true })
     }
 }
 
@@ -177,28 +223,37 @@ impl Publishes {
             let until_ms = until_ms(life.as_ref(), &shard.time);
             unique.keys.add(key, Holder { until_ms, ..holder }, now)
         });
-        let items: Vec<_> =
-            older.filter_map(|of| now.state.replaced(of.seq, of.place(), of.bytes)).collect();
-        for items in items.chunks(1_000) {
-            let next_seq = shard.next_seq(queue);
-            shard
-                .event(Event::Withdrawn { queue, next_seq, to: None, items: items.to_vec() }, None);
-            deliveries.forget_read(shard, queue, items);
-            shard.touch(queue);
-        }
+        let older = Vec::from_iter(older);
+        withdraw(shard, deliveries, queue, &older);
         Some(())
     }
 
-    /// Which of these dead messages, or of all, a redrive may take. None if the queue has no unique key.
+    /// Comes before any delivery, so that an older message is never retried after the newer one, not even after a crash.
+    pub(crate) fn drop_superseded(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        deliveries: &mut Deliveries,
+        queue: QueueId,
+    ) {
+        if let (Some(unique), Some(state)) = (self.unique(queue), shard.state.queue(queue)) {
+            let older = unique.keys.take_superseded(state);
+            withdraw(shard, deliveries, queue, &older);
+        }
+    }
+
+    /// Which of these dead messages, or of all, a redrive may take, and how many it may not. None if the queue has no unique key.
     pub(crate) fn redrivable(
         &mut self,
         shard: &Shard<impl Sink>,
         queue: QueueId,
         ids: Option<&BTreeSet<Seq>>,
-    ) -> Option<BTreeSet<Seq>> {
+    ) -> Option<(BTreeSet<Seq>, u64)> {
         let (unique, now) = (self.unique(queue)?, now_of(shard, queue)?);
         let dead = now.state.dead(None).filter(|of| ids.is_none_or(|ids| ids.contains(&of.seq)));
-        Some(unique.keys.revive(dead.map(|of| (of.seq, of.place)), now))
+        let dead = Vec::from_iter(dead.map(|of| (of.seq, of.place)));
+        let chosen = unique.keys.revive(dead.iter().copied(), now);
+        let taken = dead.len() - chosen.len();
+        Some((chosen, taken as u64))
     }
 
     /// Frees the keys of a queue that is empty.
