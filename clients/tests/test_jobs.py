@@ -1,5 +1,6 @@
 """Results, named jobs, and looking at a queue."""
 
+import hashlib
 import http.server
 import json
 import threading
@@ -29,6 +30,39 @@ class Jobs(Case):
         until(lambda: "cannot be kept" in worker.log())
         self.ask("PATCH", result_retention_ms=0)
         self.assertHas(self.calls(["result", self.add("answer", "1"), {}])[0], code="RESULT_NOT_KEPT")
+
+    @also_on_fake
+    def test_a_unique_job_is_a_repeat_only_with_the_same_name_and_arguments(self):
+        self.queue += " new"
+        first, unique = {"user": "é", "to": {"9": [1.5], "10": None}}, {"unique": True}
+        digest = hashlib.sha256('["digest",{"to":{"10":null,"9":[1.5]},"user":"é"}]'.encode()).hexdigest()[:32]
+        jobs = [["digest", first, unique], ["digest", dict(reversed(first.items())), unique], ["reset", first, unique]]
+        jobs += [["digest", {"user": 8}, unique], ["child", first, {"headers": {"plimsoll-unique": digest}}]]
+        self.assertEqual([one["value"]["id"] for one in self.calls(*(["enqueue", *job] for job in jobs), settings={})], list("11234"))
+        self.assertEqual(self.ask("POST", "/receive")["messages"][0]["headers"]["plimsoll-unique"], digest)
+
+    @also_on_fake
+    def test_a_unique_key_that_the_queue_lacks_is_an_error_or_a_warning(self):
+        publisher = self.start("call", ["enqueue", "a", None, {}], settings={"when_duplicate": "keep", "unique_key": [{"header": "order"}]})
+        until(lambda: "has unique_key" in publisher.log())
+        self.assertNotIn("when_duplicate", publisher.log())
+        job, update = ["enqueue", "a", None, {"unique": True}], ["update", {"unique_key": [{"header": "plimsoll-unique"}]}]
+        refused, _, first, again = self.calls(job, update, job, job, settings={})
+        self.assertEqual([refused["code"], first["value"]["id"], again["value"]["id"]], ["QUEUE_EXISTS", "2", "2"])
+
+    @also_on_fake
+    def test_a_debounced_job_runs_after_the_one_in_flight_and_replaces_its_retry(self):
+        self.queue += " new"
+        job, settings = ["enqueue", "index", None, {"unique": True}], {"when_duplicate": "debounce"}
+        self.calls(job, settings=settings)
+        [running] = self.ask("POST", "/receive")["messages"]
+        self.calls(job, job, settings=settings)
+        self.assertEqual(self.ask("POST", "/receive")["messages"], [])
+        self.ask("POST", "/nack", receipt=running["receipt"], delay_ms=0)
+        self.assertEqual([one["id"] for one in self.ask("POST", "/receive", max=9)["messages"]], ["3"])
+        for id in "12":
+            outcome = self.ask("GET", f"/messages/{id}/result")
+            self.assertHas(outcome, how="cancelled", error="replaced by a newer message with its unique key")
 
     def test_connections_do_not_grow_with_the_callers_that_wait(self):
         self.ask("PATCH", result_retention_ms=600_000)

@@ -82,6 +82,7 @@ export class Client {
 
   /** Waits for the publishes in progress, and closes the idle connections. */
   async close(): Promise<void> {
+    for (const check of this.#shared.unique.values()) if (check !== true) await check.catch(() => undefined)
     await Promise.all([...this.#shared.batchers.values()].map((batcher) => batcher.flush()))
     this.#shared.transport.close()
   }

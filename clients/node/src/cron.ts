@@ -57,7 +57,9 @@ export async function put(
 ): Promise<ScheduleStatus> {
   const { cron, timeZone, everyMs, missed, skipIfUnfinished, ...rest } = options
   refuseUnknown(Object.fromEntries(Object.entries(rest).filter(([option]) => !MESSAGE_OPTIONS.includes(option))))
-  const message = { ...(JSON.parse(write(rest).text) as Fields), idempotency_key: undefined }
+  const line = write(rest)
+  if (line.isUnique) await queue.requireUniqueKey()
+  const message = { ...(JSON.parse(line.text) as Fields), idempotency_key: undefined }
   const body = JSON.stringify({ ...requestFields({ cron, timeZone, everyMs, missed, skipIfUnfinished }), message })
   try {
     return await ask(queue, 'PUT', name, '', body)

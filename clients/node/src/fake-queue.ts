@@ -90,10 +90,10 @@ export class FakeQueue {
       if (before === again) return { status: 200, id: earlier.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the idempotency key was used for other content').fields
     }
-    const holder = this.#holder(fields)
-    if (holder) {
-      if (holder.state === 'in_flight' || this.settings.when_duplicate !== 'replace') return { status: 200, id: holder.id, duplicate: true }
-      this.#finish(holder, 'cancelled')
+    const mode = this.settings.when_duplicate ?? 'keep'
+    for (const holder of this.#holders(fields)) {
+      if (mode === 'keep' || (mode === 'replace' && holder.state === 'in_flight')) return { status: 200, id: holder.id, duplicate: true }
+      if (holder.state !== 'in_flight') this.#replace(holder)
     }
     const id = String(++this.#totals.published)
     const stored: Stored = { id, fields, untilMs: this.#nowMs + (line.delay_ms ?? 0), state: 'waiting', attempts: 0 }
@@ -108,7 +108,10 @@ export class FakeQueue {
   }
 
   receive(most: number, leaseMs = this.settings.lease_ms): object[] {
-    return this.#next(this.#nowMs < this.#heldUntilMs ? 0 : most).map((stored) => {
+    const running = new Set(this.#inState('in_flight').map(({ fields }) => this.#uniqueKey(fields)))
+    running.delete(undefined)
+    const free = this.#next(Infinity).filter(({ fields }) => !running.has(this.#uniqueKey(fields)))
+    return free.slice(0, this.#nowMs < this.#heldUntilMs ? 0 : most).map((stored) => {
       const receipt = `${stored.id}-${++this.#totals.delivered}`
       Object.assign(stored, { state: 'in_flight', untilMs: this.#nowMs + leaseMs, receipt })
       return { id: stored.id, ...stored.fields, receipt, attempts: ++stored.attempts, lease_ms: leaseMs }
@@ -166,7 +169,8 @@ export class FakeQueue {
   redrive(ids?: string[]): number {
     const chosen = this.#inState('dead').filter(({ id }) => ids?.includes(id) ?? true)
     for (const stored of chosen) {
-      if (!this.#holder(stored.fields)) this.#requeue(Object.assign(stored, { attempts: 0, receipt: undefined, reason: undefined }), 0)
+      if (this.#holders(stored.fields).length > 0) continue
+      this.#requeue(Object.assign(stored, { attempts: 0, receipt: undefined, reason: undefined }), 0)
     }
     return chosen.filter(({ state }) => state !== 'dead').length
   }
@@ -190,13 +194,21 @@ export class FakeQueue {
       .slice(0, most)
   }
 
-  /** The unfinished message with the same unique key. */
-  #holder(fields: Stored['fields']): Stored | undefined {
+  #uniqueKey(fields: Stored['fields']): string | undefined {
     const parts = (this.settings.unique_key ?? []) as ('fairness_key' | { header?: string })[]
-    const key = (of: Stored['fields']) => parts.map((part) => (part === 'fairness_key' ? of.fairness_key : of.headers[part.header ?? '']))
-    const wanted = key(fields)
-    if (wanted.length === 0 || wanted.includes(undefined)) return undefined
-    return [...this.#open.values()].find((one) => one.state !== 'dead' && key(one.fields).every((value, at) => value === wanted[at]))
+    const key = parts.map((part) => (part === 'fairness_key' ? fields.fairness_key : fields.headers[part.header ?? '']))
+    return key.length === 0 || key.includes(undefined) ? undefined : JSON.stringify(key)
+  }
+
+  /** The unfinished messages with the same unique key, the newest first. Only a debounce makes two. */
+  #holders(fields: Stored['fields']): Stored[] {
+    const key = this.#uniqueKey(fields)
+    return key ? [...this.#open.values()].filter((one) => one.state !== 'dead' && this.#uniqueKey(one.fields) === key).reverse() : []
+  }
+
+  #replace(stored: Stored): void {
+    stored.error = 'replaced by a newer message with its unique key'
+    this.#finish(stored, 'cancelled')
   }
 
   #find(among: Map<string, Stored>, id: string): Stored {
@@ -216,6 +228,7 @@ export class FakeQueue {
   #requeue(stored: Stored, delayMs: number): void {
     Object.assign(stored, { state: 'waiting', untilMs: this.#nowMs + delayMs })
     if (this.settings.max_attempts > 0 && stored.attempts >= this.settings.max_attempts) this.#kill(stored, 'attempts')
+    else if (this.#holders(stored.fields).length > 1) this.#replace(stored)
   }
 
   #kill(stored: Stored, reason: string): void {

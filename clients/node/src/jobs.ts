@@ -1,15 +1,25 @@
 // Named jobs: the data travels as JSON, and the name in the header `job`.
 
+import { createHash } from 'node:crypto'
 import type { Plan } from './consumer.js'
 import { put, type ScheduleOptions, type ScheduleStatus } from './cron.js'
 import { Reject, refuseUnknown } from './errors.js'
 import { checkRoute, type Route } from './handler.js'
 import type { Message } from './message.js'
 import { Operations, type Shared } from './operations.js'
-import { type Line, type Published, type PublishOptions, type QueueSettings, refuseSharedKey, writeJsonLine } from './options.js'
+import {
+  hasHeader,
+  type Line,
+  type Published,
+  type PublishOptions,
+  type QueueSettings,
+  refuseSharedKey,
+  UNIQUE_HEADER,
+  writeJsonLine,
+} from './options.js'
 import { Queue } from './queue.js'
 import type { Throttle } from './throttle.js'
-import { requestFields } from './values.js'
+import { type Fields, requestFields, toJson } from './values.js'
 import { makePlan, type WorkerOptions } from './worker.js'
 
 const DEFAULTS = { retry_delay_ms: 10_000, result_retention_ms: 3_600_000 }
@@ -44,6 +54,7 @@ export class JobQueue extends Queue {
   readonly #operations: Operations
   readonly #throttles: Throttle[]
   readonly #routes = new Map<string, Route>()
+  readonly #unique = new Set<string>()
 
   static {
     planOf = (queue, options) => queue.#plan(options)
@@ -56,35 +67,70 @@ export class JobQueue extends Queue {
     this.#throttles = throttles
   }
 
-  /** Makes a function a job of this queue. What it returns is the job's result. */
+  /**
+   * Makes a function a job of this queue. What it returns is the job's result. A `unique` job is a repeat while one with its name and
+   * data is unfinished.
+   */
   job<Data = void, Result = unknown>(
     name: string,
     work: (data: Data, message: Message) => Result,
-    { timeoutMs, ...unknown }: { timeoutMs?: number } = {},
+    { timeoutMs, unique, ...unknown }: { timeoutMs?: number; unique?: boolean } = {},
   ): Job<Data, Awaited<Result>> {
     refuseUnknown(unknown)
     checkRoute(work, timeoutMs)
     if (this.#routes.has(name)) throw new TypeError(`queue ${JSON.stringify(this.name)} already has a job ${JSON.stringify(name)}`)
+    if (unique) {
+      this.#askForUniqueKey()
+      this.#unique.add(name)
+    }
     this.#routes.set(name, { handler: (message) => work(readData(message) as Data, message), timeoutMs })
+    const key = this.#operations.settings.unique_key as unknown[] | undefined
+    if (this.#routes.size === 2 && key?.length && !hasHeader(key, UNIQUE_HEADER, 'job', 'plimsoll-schedule')) {
+      const said = `the uniqueKey of queue ${JSON.stringify(this.name)} lacks the header "job", so one job can be a repeat of another`
+      this.#operations.transport.log(said)
+    }
     return {
       name,
       enqueue: (data, options) => this.enqueue(name, data, options),
       enqueueAll: async (items, options = {}) => {
         refuseSharedKey(options)
-        const published = await this.#operations.publishAll([...items].map((data) => writeJob(name, data, options)))
+        const published = await this.#operations.publishAll([...items].map((data) => this.#write(name, data, options)))
         return published.map((one) => this.#enqueued(one))
       },
     }
   }
 
   /** Publishes a job whose code this program need not have. */
-  async enqueue<Result = unknown>(name: string, data?: unknown, options: PublishOptions = {}): Promise<Enqueued<Result>> {
-    return this.#enqueued(await this.#operations.publish(writeJob(name, data, options)))
+  async enqueue<Result = unknown>(
+    name: string,
+    data?: unknown,
+    { unique, ...options }: PublishOptions & { unique?: boolean } = {},
+  ): Promise<Enqueued<Result>> {
+    return this.#enqueued(await this.#operations.publish(this.#write(name, data, options, unique)))
   }
 
   /** As `setSchedule`, for the job with this name. */
   scheduleJob(name: string, job: string, data: unknown, options: ScheduleOptions): Promise<ScheduleStatus> {
-    return put(this.#operations, name, options, (rest) => writeJob(job, data, rest))
+    return put(this.#operations, name, options, (rest) => this.#write(job, data, rest))
+  }
+
+  #askForUniqueKey(): void {
+    if (hasHeader((this.#operations.settings.unique_key ??= [{ header: UNIQUE_HEADER }]), UNIQUE_HEADER)) return
+    throw new TypeError(`queue ${JSON.stringify(this.name)} has a uniqueKey of its own, so its jobs cannot be unique by their data`)
+  }
+
+  #write(name: string, data: unknown, options: PublishOptions, unique = false): Line {
+    if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
+    // A job may pass its own headers on to the next one.
+    const given = Object.entries(requestFields({ headers: options.headers }).headers ?? {}).filter(([header]) => header !== UNIQUE_HEADER)
+    const headers: Record<string, string> = { ...Object.fromEntries(given), job: name }
+    const isUnique = unique || this.#unique.has(name)
+    if (isUnique) {
+      this.#askForUniqueKey()
+      const text = canonical([name, JSON.parse(toJson(data ?? {}))])
+      headers[UNIQUE_HEADER] = createHash('sha256').update(text).digest('hex').slice(0, 32)
+    }
+    return { ...writeJsonLine(data ?? null, { ...options, headers }), isUnique }
   }
 
   #enqueued<Result>({ id, duplicate }: Published): Enqueued<Result> {
@@ -108,10 +154,12 @@ export class JobQueue extends Queue {
   }
 }
 
-function writeJob(name: string, data: unknown, options: PublishOptions): Line {
-  if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
-  const { headers } = requestFields({ headers: options.headers })
-  return writeJsonLine(data ?? null, { ...options, headers: { ...(headers as object), job: name } })
+/** JSON with sorted keys, as the client for Python writes it. */
+function canonical(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonical).join()}]`
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value)
+  const names = Object.keys(value).sort()
+  return `{${names.map((name) => `${JSON.stringify(name)}:${canonical((value as Fields)[name])}`).join()}}`
 }
 
 function readData(message: Message): unknown {

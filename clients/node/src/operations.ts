@@ -3,7 +3,7 @@
 import { Allowance } from './allowance.js'
 import { Batcher, type Results, type Route } from './batch.js'
 import { PlimsollError } from './errors.js'
-import type { Line, Published } from './options.js'
+import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
 import { Retry } from './retry.js'
 import { now, pause } from './time.js'
 import type { Request, Transport } from './transport.js'
@@ -13,6 +13,9 @@ const LINE_MAX = 4 << 20
 export const POLL_MS = 5_000
 // Each takes a connection. Further callers that wait for a result ask again and again instead.
 const RESULT_POLLS_MAX = 16
+// The broker leaves out these defaults.
+const OMITTED: Fields = { unique_key: [], when_duplicate: 'keep', max_in_flight_per_key: 0, concurrency_key: [] }
+const FIXED = ['data_dir', 'ordering_key', 'unique_key']
 
 interface Outcome extends Fields {
   how: string | null
@@ -22,6 +25,10 @@ interface Outcome extends Fields {
 export class Shared {
   readonly allowance = new Allowance()
   readonly batchers = new Map<string, Batcher>()
+  /** The queues whose settings were compared with the program's. */
+  readonly compared = new Set<string>()
+  /** The checks that queues have the key for unique jobs: true once one has passed. */
+  readonly unique = new Map<string, Promise<void> | true>()
   resultPolls = 0
 
   constructor(
@@ -85,17 +92,53 @@ export class Operations {
   /** Returns the queue's settings. What an operator has changed stays, and is only logged. */
   async createIfMissing(): Promise<Fields> {
     const current = await this.declare({})
+    this.#logDifferences(current)
+    return current
+  }
+
+  /** Nothing is to be waited for once it has passed, so jobs keep their order. */
+  requireUniqueKey(): Promise<void> | undefined {
+    const check = async () => {
+      try {
+        const key = (await this.createIfMissing()).unique_key
+        const advice = key ? 'it has another uniqueKey' : `update({ uniqueKey: [{ header: '${UNIQUE_HEADER}' }] }) changes that`
+        const said = `queue ${JSON.stringify(this.name)} cannot keep a job unique: ${advice}`
+        if (!hasHeader(key, UNIQUE_HEADER)) throw new PlimsollError('QUEUE_EXISTS', said, 409)
+      } finally {
+        this.#shared.unique.delete(this.name)
+      }
+      this.#shared.unique.set(this.name, true)
+    }
+    const known = this.#shared.unique.get(this.name) ?? check()
+    this.#shared.unique.set(this.name, known)
+    return known === true ? undefined : known
+  }
+
+  /** It comes after a publish and tries once, so that a warning costs no job. */
+  async #compare(): Promise<void> {
+    this.#shared.compared.add(this.name)
+    const request = { method: 'GET', path: this.path, resultField: 'settings', lane: 'other' } as const
+    const reply = await this.transport.send<{ settings: Fields }>(request, new Retry(0, now())).catch(() => undefined)
+    if (reply) this.#logDifferences(reply.fields.settings)
+  }
+
+  #logDifferences(shown: Fields): void {
+    const current = { ...OMITTED, ...shown }
     for (const [name, value] of Object.entries(this.settings)) {
+      this.#shared.compared.add(this.name)
+      const isFixed = FIXED.includes(name) && (name in shown || !hasHeader(value, UNIQUE_HEADER))
+      const advice = isFixed ? 'only a new queue can have that' : 'update() changes that'
       const [is, wanted] = [JSON.stringify(current[name]), JSON.stringify(value)]
       // The broker hides its secret, and no log may have this one.
       if (name === 'webhook') {
         if (!is) this.transport.log(`queue ${JSON.stringify(this.name)} has no webhook; update() changes that`)
-      } else if (is !== wanted) this.transport.log(`queue ${JSON.stringify(this.name)} has ${name} ${is}, not ${wanted}; update() changes that`)
+      } else if (is !== wanted) this.transport.log(`queue ${JSON.stringify(this.name)} has ${name} ${is}, not ${wanted}; ${advice}`)
     }
-    return current
   }
 
   async publish(line: Line): Promise<Published> {
+    const check = line.isUnique ? this.requireUniqueKey() : undefined
+    if (check) await check
     const size = Buffer.byteLength(line.text)
     // Delayed messages have a limit of their own, and must not hold up the others at it.
     const kind = `${line.isDelayed} ${Boolean(this.#defaults)}`
@@ -107,6 +150,7 @@ export class Operations {
             size,
           )
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
+    if (!this.#shared.compared.has(this.name) && Object.keys(this.settings).length > 0) await this.#compare()
     const { id, duplicate } = result as Published
     return { id, duplicate }
   }

@@ -29,7 +29,7 @@ export interface QueueSettings {
   orderingKey?: KeyPart[]
   whenOrderingKeyMissing?: 'reject' | 'unordered'
   uniqueKey?: KeyPart[]
-  whenDuplicate?: 'keep' | 'replace'
+  whenDuplicate?: 'keep' | 'replace' | 'debounce'
   maxInFlightPerKey?: number
   concurrencyKey?: KeyPart[]
   resultRetentionMs?: number
@@ -44,6 +44,7 @@ export interface QueueSettings {
     headers?: string[]
     perSecond?: number
     toleranceMs?: number
+    rememberMs?: number | null
   }
 }
 
@@ -73,6 +74,15 @@ export interface Line {
   text: string
   key: string
   isDelayed: boolean
+  /** A job that needs UNIQUE_HEADER in its queue's unique key. */
+  isUnique?: boolean
+}
+
+export const UNIQUE_HEADER = 'plimsoll-unique'
+
+/** Whether one of these headers is a part of a key. */
+export function hasHeader(key: unknown, ...names: string[]): boolean {
+  return Array.isArray(key) && (key as { header?: string }[]).some(({ header = '' }) => names.includes(header))
 }
 
 function mapThrottles(settings: Fields, convert: (fields: object) => object): Fields {

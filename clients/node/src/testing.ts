@@ -8,8 +8,8 @@ import { timeLimit } from './values.js'
 /**
  * From `install` to `uninstall`, all clients of the process use it, whatever their URLs.
  *
- * It has idempotency keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles, limits of
- * queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+ * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles,
+ * limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
  */
 export class FakeBroker {
   readonly #queues = new Map<string, FakeQueue>()

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 from . import _cron
 from ._cron import ScheduleOptions
 from ._io import wait
-from ._jobs import BaseJob, Registry, plans, write_job
+from ._jobs import BaseJob, Registry, plans
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
@@ -154,11 +154,19 @@ class AsyncJobQueue(AsyncQueue):
     @overload
     def job(self, function: Callable[P, R], /) -> AsyncJob[P, R, R]: ...
     @overload
-    def job(self, /, *, name: str | None = None, timeout_ms: Duration | None = None) -> Decorator: ...
-    def job(self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, timeout_ms: Duration | None = None) -> Any:
+    def job(self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False) -> Decorator: ...
+    def job(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        timeout_ms: Duration | None = None,
+        unique: bool = False,
+    ) -> Any:
         def register(function: Callable[..., Any]) -> BaseJob:
             job: BaseJob = AsyncJob(self._registry, function, name)
-            self._registry.add(job.name, function, timeout_ms, may_be_async=True)
+            self._registry.add(job.name, function, timeout_ms, may_be_async=True, unique=unique)
             return job
 
         return register if function is None else register(function)
@@ -166,10 +174,12 @@ class AsyncJobQueue(AsyncQueue):
     async def schedule_job(
         self, name: str, job: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[ScheduleOptions]
     ) -> dict[str, Any]:
-        return await wait(_cron.put(self._operations, name, write_job(job, arguments, _cron.message_options(options)), options))
+        return await wait(_cron.put(self._operations, name, self._registry.write(job, arguments, _cron.message_options(options)), options))
 
-    async def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> AsyncEnqueued[Any]:
-        return AsyncEnqueued(self._operations, await wait(self._operations.publish(write_job(name, arguments, options))))
+    async def enqueue(
+        self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]
+    ) -> AsyncEnqueued[Any]:
+        return AsyncEnqueued(self._operations, await wait(self._operations.publish(self._registry.write(name, arguments, options, unique))))
 
 
 class AsyncJob(BaseJob, Generic[P, R, C]):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overlo
 
 from . import _cron
 from ._cron import ScheduleOptions
-from ._jobs import BaseJob, Registry, plans, write_job
+from ._jobs import BaseJob, Registry, plans
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
@@ -173,13 +173,26 @@ class JobQueue(Queue):
     @overload
     def job(self, function: Callable[P, R], /) -> Job[P, R]: ...
     @overload
-    def job(self, /, *, name: str | None = None, timeout_ms: Duration | None = None) -> Callable[[Callable[P, R]], Job[P, R]]: ...
-    def job(self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, timeout_ms: Duration | None = None) -> Any:
-        """A decorator that makes a function a job of this queue, by default under its own name."""
+    def job(
+        self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False
+    ) -> Callable[[Callable[P, R]], Job[P, R]]: ...
+    def job(
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        timeout_ms: Duration | None = None,
+        unique: bool = False,
+    ) -> Any:
+        """A decorator that makes a function a job of this queue, by default under its own name.
+
+        A `unique` job is a repeat while one with its name and arguments is unfinished.
+        """
 
         def register(function: Callable[P, R]) -> Job[P, R]:
             job: Job[P, R] = Job(self._registry, function, name)
-            self._registry.add(job.name, function, timeout_ms, may_be_async=False)
+            self._registry.add(job.name, function, timeout_ms, may_be_async=False, unique=unique)
             return job
 
         return register if function is None else register(function)
@@ -188,11 +201,13 @@ class JobQueue(Queue):
         self, name: str, job: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[ScheduleOptions]
     ) -> dict[str, Any]:
         """As `set_schedule`, for the job with this name."""
-        return block(_cron.put(self._operations, name, write_job(job, arguments, _cron.message_options(options)), options))
+        return block(_cron.put(self._operations, name, self._registry.write(job, arguments, _cron.message_options(options)), options))
 
-    def enqueue(self, name: str, arguments: Mapping[str, Any] | None = None, **options: Unpack[PublishOptions]) -> Enqueued[Any]:
+    def enqueue(
+        self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]
+    ) -> Enqueued[Any]:
         """Publishes a job whose code this program does not have."""
-        return Enqueued(self._operations, block(self._operations.publish(write_job(name, arguments, options))))
+        return Enqueued(self._operations, block(self._operations.publish(self._registry.write(name, arguments, options, unique))))
 
 
 class Job(BaseJob, Generic[P, R]):

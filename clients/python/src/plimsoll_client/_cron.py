@@ -50,6 +50,8 @@ async def put(queue: Operations, name: str, line: Line, options: ScheduleOptions
     del message["idempotency_key"]
     times = request_fields({field: options.get(field) for field in TIMES})
     request = Request(_path(queue, name), encode_request({**times, "message": message}), "name", "PUT")
+    if line.is_unique:
+        await queue.require_unique_key()
     try:
         return await queue.send(request)
     except PlimsollError as error:

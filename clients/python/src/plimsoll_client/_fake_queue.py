@@ -71,10 +71,12 @@ class FakeQueue:
                 if any(content[name] != fields[name] for name in ("payload_base64", "headers", "content_type")):
                     return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the idempotency key was used for other content").fields
                 return {"status": 200, "id": stored.id, "duplicate": True}
-        if holder := self._holder(fields):
-            if holder.state == "in_flight" or self.settings.get("when_duplicate") != "replace":
+        mode = self.settings.get("when_duplicate", "keep")
+        for holder in self._holders(fields):
+            if mode == "keep" or (mode == "replace" and holder.state == "in_flight"):
                 return {"status": 200, "id": holder.id, "duplicate": True}
-            self._finish(holder, "cancelled", None)
+            if holder.state != "in_flight":
+                self._replace(holder)
         stored = Stored(str(len(self._all) + 1), {**fields, "published_ms": int(self._now_ms)}, self._now_ms + line.get("delay_ms", 0))
         self._all[stored.id] = self._open[stored.id] = stored
         if key:
@@ -87,7 +89,9 @@ class FakeQueue:
         return [{"id": stored.id, **stored.fields} for stored in ready[:most]]
 
     def receive(self, most: int, lease_ms: int | None) -> list[Fields]:
-        messages = self.peek(most) if self._now_ms >= self._held_until_ms else []
+        running = [key for stored in self._in_state("in_flight") if (key := self._unique_key(stored.fields))]
+        ready = self.peek(len(self._open) if running else most) if self._now_ms >= self._held_until_ms else []
+        messages = [message for message in ready if self._unique_key(message) not in running][:most]
         lease_ms = lease_ms or self.settings["lease_ms"]
         for message in messages:
             stored = self._all[message["id"]]
@@ -142,7 +146,7 @@ class FakeQueue:
     def redrive(self, ids: list[str] | None) -> int:
         chosen = [stored for stored in self._in_state("dead") if ids is None or stored.id in ids]
         for stored in chosen:
-            if not self._holder(stored.fields):
+            if not self._holders(stored.fields):
                 stored.attempts, stored.receipt, stored.reason = 0, None, None
                 self._requeue(stored, 0)
         return sum(stored.state != "dead" for stored in chosen)
@@ -152,16 +156,21 @@ class FakeQueue:
         depth = counts["ready"] + counts["in_flight"]
         return {"name": self.name, "settings": self.settings, "messages": counts, "depth": depth, "totals": dict(self._totals)}
 
-    def _holder(self, fields: Fields) -> Stored | None:
-        """The unfinished message with the same unique key."""
+    def _unique_key(self, fields: Fields) -> list[str | None]:
+        """Empty if the message has none."""
+        parts = self.settings.get("unique_key", [])
+        key = [fields[part] if isinstance(part, str) else fields["headers"].get(part.get("header")) for part in parts]
+        return [] if None in key else key
 
-        def key(of: Fields) -> list[str | None]:
-            parts = self.settings.get("unique_key", [])
-            return [of[part] if isinstance(part, str) else of["headers"].get(part.get("header")) for part in parts]
+    def _holders(self, fields: Fields) -> list[Stored]:
+        """The unfinished messages with the same unique key, the newest first. Only a debounce makes two."""
+        if not (key := self._unique_key(fields)):
+            return []
+        return [stored for stored in reversed(self._open.values()) if stored.state != "dead" and self._unique_key(stored.fields) == key]
 
-        if not (wanted := key(fields)) or None in wanted:
-            return None
-        return next((stored for stored in self._open.values() if stored.state != "dead" and key(stored.fields) == wanted), None)
+    def _replace(self, stored: Stored) -> None:
+        stored.error = "replaced by a newer message with its unique key"
+        self._finish(stored, "cancelled", None)
 
     def _find(self, among: dict[str, Stored], id: str) -> Stored:
         if id not in among:
@@ -181,6 +190,8 @@ class FakeQueue:
         stored.state, stored.until_ms = "waiting", self._now_ms + delay_ms
         if 0 < self.settings["max_attempts"] <= stored.attempts:
             self._kill(stored, "attempts")
+        elif len(self._holders(stored.fields)) > 1:
+            self._replace(stored)
 
     def _kill(self, stored: Stored, reason: str) -> None:
         stored.state, stored.reason = "dead", reason

@@ -2,7 +2,9 @@
 
 import copy
 import functools
+import hashlib
 import inspect
+import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -11,19 +13,23 @@ from ._errors import Reject
 from ._handler import Route, check_handler
 from ._message import Message
 from ._operations import BaseClient, Operations
-from ._options import Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
+from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
 from ._throttle import Throttle
-from ._values import Duration
+from ._values import Duration, to_json
+from ._waits import warn
 from ._worker import handler_timeout, make_plan
 
 HEADER = "job"
+TELL_JOBS_APART = (UNIQUE_PART, {"header": HEADER}, {"header": "plimsoll-schedule"})
 DEFAULTS = {"retry_delay_ms": 10_000, "result_retention_ms": 3_600_000}
 
 J = TypeVar("J", bound="BaseJob")
 
 
-def write_job(name: str, arguments: Mapping[str, Any] | None, options: PublishOptions) -> Line:
-    return write_json_line(dict(arguments or {}), {**options, "headers": {**(options.get("headers") or {}), HEADER: name}})
+def _digest(name: str, arguments: dict[str, Any]) -> str:
+    """The same in the client for Node."""
+    text = json.dumps([name, json.loads(to_json(arguments))], ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
 
 
 class Registry:
@@ -33,13 +39,33 @@ class Registry:
         self.queue = Operations(client, name, DEFAULTS, settings)
         self._throttles = throttles
         self._routes: dict[str, Route] = {}
+        self._unique: set[str] = set()
 
-    def add(self, name: str, function: Callable[..., object], timeout: Duration | None, may_be_async: bool) -> None:
+    def add(self, name: str, function: Callable[..., object], timeout: Duration | None, may_be_async: bool, unique: bool) -> None:
         if name in self._routes:
             raise ValueError(f"queue {self.queue.name!r} already has a job {name!r}")
         is_async = check_handler(function, may_be_async)
         call = functools.partial(_call_async if is_async else _call, function)
+        if unique:
+            self._ask_for_unique_key()
+            self._unique.add(name)
         self._routes[name] = Route(call, is_async, handler_timeout(timeout))
+        key = self.queue.settings.get("unique_key")
+        if len(self._routes) == 2 and key and not any(part in key for part in TELL_JOBS_APART):
+            warn(f"the unique_key of queue {self.queue.name!r} lacks the header {HEADER!r}, so one job can be a repeat of another")
+
+    def _ask_for_unique_key(self) -> None:
+        if UNIQUE_PART not in self.queue.settings.setdefault("unique_key", [UNIQUE_PART]):
+            raise ValueError(f"queue {self.queue.name!r} has a unique_key of its own, so its jobs cannot be unique by their arguments")
+
+    def write(self, name: str, arguments: Mapping[str, Any] | None, options: PublishOptions, unique: bool = False) -> Line:
+        arguments, headers = dict(arguments or {}), {**(options.get("headers") or {}), HEADER: name}
+        # A job may pass its own headers on to the next one.
+        headers.pop(UNIQUE_PART["header"], None)
+        if unique := unique or name in self._unique:
+            self._ask_for_unique_key()
+            headers[UNIQUE_PART["header"]] = _digest(name, arguments)
+        return write_json_line(arguments, {**options, "headers": headers})._replace(is_unique=unique)
 
     def plan(self, options: WorkerOptions) -> Plan:
         if not self._routes:
@@ -94,6 +120,7 @@ class BaseJob:
         self.__doc__, self.__wrapped__ = function.__doc__, function
         self.name: str = name or function.__name__
         self._queue, self._function, self._signature = registry.queue, function, inspect.signature(function)
+        self._write = registry.write
         self._options: PublishOptions = {}
         parameters = self._signature.parameters.values()
         if any(parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL) for parameter in parameters):
@@ -107,7 +134,7 @@ class BaseJob:
     def _line(self, positional: Sequence[object], named: Mapping[str, object]) -> Line:
         # A wrong call fails here, and not later in a worker.
         self._signature.bind(*positional, **named)
-        return write_job(self.name, {**dict(zip(self._signature.parameters, positional, strict=False)), **named}, self._options)
+        return self._write(self.name, {**dict(zip(self._signature.parameters, positional, strict=False)), **named}, self._options)
 
     def _lines(self, calls: Iterable[Mapping[str, object]]) -> list[Line]:
         refuse_shared_key(self._options)

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
@@ -12,7 +13,7 @@ from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
 from ._io import io_loop
 from ._message import Message, read_message
-from ._options import Line, write_settings
+from ._options import UNIQUE_PART, Line, write_settings
 from ._process import PerProcess, now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Lane, Reply, Request, Transport
@@ -24,6 +25,9 @@ LINE_MAX = 4 << 20
 POLL_MS = 5_000
 # Each takes a connection. Further callers that wait for a result ask again and again instead.
 RESULT_POLLS_MAX = 16
+# The broker leaves out these defaults.
+OMITTED = {"unique_key": [], "when_duplicate": "keep", "max_in_flight_per_key": 0, "concurrency_key": []}
+FIXED = ("data_dir", "ordering_key", "unique_key")
 
 State = Literal["ready", "delayed", "retrying", "in_flight", "dead", "finished"]
 
@@ -34,7 +38,7 @@ class Published:
 
     id: str
     duplicate: bool
-    """Whether an earlier publish or try with the same key had stored it."""
+    """Whether an earlier publish or try with the same key had stored it, or an unfinished message has its unique key."""
 
 
 class Shared:
@@ -46,6 +50,10 @@ class Shared:
         self.batchers: dict[tuple[object, object], Batcher] = {}
         """By `_sharers`, and by what they send."""
         self.result_polls = 0
+        self.compared: set[str] = set()
+        """The queues whose settings were compared with the program's."""
+        self.unique: set[str] = set()
+        """Those that have the key for unique jobs."""
 
 
 class BaseClient:
@@ -123,14 +131,37 @@ class Operations:
     async def create_if_missing(self) -> dict[str, Any]:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
         current: dict[str, Any] = (await self.declare({}))["settings"]
-        for name, value in self.settings.items():
+        self._log_differences(current)
+        return current
+
+    async def require_unique_key(self) -> None:
+        known = self._client._shared.get().unique
+        if self.name not in known and UNIQUE_PART not in (key := (await self.create_if_missing()).get("unique_key", ())):
+            advice = "it has another unique_key" if key else f"update(unique_key=[{UNIQUE_PART}]) changes that"
+            raise PlimsollError("QUEUE_EXISTS", f"queue {self.name!r} cannot keep a job unique: {advice}", 409)
+        known.add(self.name)
+
+    async def _compare_once(self) -> None:
+        """It comes after a publish and tries once, so that a warning costs no job."""
+        if self.name not in (compared := self._client._shared.get().compared):
+            compared.add(self.name)
+            with suppress(PlimsollError):
+                reply = await self.transport.send(Request(self.path, b"", "settings", "GET"), Retry(0, now_ms()))
+                self._log_differences(reply.fields["settings"])
+
+    def _log_differences(self, current: Mapping[str, Any]) -> None:
+        if self.settings:
+            self._client._shared.get().compared.add(self.name)
+        current = {**OMITTED, **current}
+        for name, value in self.settings.copy().items():
             # The broker hides its secret, and no log may have this one.
             if name == "webhook":
                 if name not in current:
                     warn(f"queue {self.name!r} has no webhook; update() changes that")
             elif name not in current or encode_request({name: current[name]}) != encode_request({name: value}):
-                warn(f"queue {self.name!r} has {name} {current.get(name)!r}, not {value!r}; update() changes that")
-        return current
+                is_fixed = name in FIXED and (current.get(name) or value != [UNIQUE_PART])
+                advice = "only a new queue can have that" if is_fixed else "update() changes that"
+                warn(f"queue {self.name!r} has {name} {current.get(name)!r}, not {value!r}; {advice}")
 
     async def update(self, settings: Mapping[str, Any]) -> None:
         # In a merge patch, null stands for the default.
@@ -203,6 +234,8 @@ class Operations:
         return [result for result in results if isinstance(result, Published)]
 
     async def _publish(self, lines: Sequence[Line]) -> list[Published | PlimsollError]:
+        if lines and lines[0].is_unique:
+            await self.require_unique_key()
         outcomes: dict[int, Any] = {}
         # Delayed messages have a limit of their own, and must not hold up the others at it.
         kinds: dict[bool, list[int]] = {}
@@ -220,6 +253,8 @@ class Operations:
             outcomes.update(zip(indexes, results, strict=True))
             if isinstance(results[-1], PlimsollError) and is_temporary(results[-1]):
                 failing_since_ms = max(begun_ms, now_ms() - self._client._timeout_ms)
+        if self.settings and not all(isinstance(one, PlimsollError) for one in outcomes.values()):
+            await self._compare_once()
         return [_published(line, outcomes[index]) for index, line in enumerate(lines)]
 
     async def _send_lines(self, lines: Sequence[bytes], retry: Retry) -> Reply:

@@ -12,6 +12,8 @@ from ._values import Duration, delay_until, encode_request, request_fields, to_j
 
 Payload = str | bytes
 
+UNIQUE_PART = {"header": "plimsoll-unique"}
+
 
 class Webhook(TypedDict, total=False):
     sender: Literal["github", "stripe", "slack", "standard"]
@@ -20,6 +22,7 @@ class Webhook(TypedDict, total=False):
     headers: Sequence[str]
     per_second: int
     tolerance_ms: int
+    remember_ms: int | None
 
 
 class QueueSettings(TypedDict, total=False):
@@ -47,7 +50,7 @@ class QueueSettings(TypedDict, total=False):
     ordering_key: Sequence[KeyPart]
     when_ordering_key_missing: Literal["reject", "unordered"]
     unique_key: Sequence[KeyPart]
-    when_duplicate: Literal["keep", "replace"]
+    when_duplicate: Literal["keep", "replace", "debounce"]
     max_in_flight_per_key: int
     concurrency_key: Sequence[KeyPart]
     delay_header: str | None
@@ -96,6 +99,8 @@ class Line(NamedTuple):
     data: bytes
     key: str
     is_delayed: bool
+    is_unique: bool = False
+    """A job that needs UNIQUE_PART in its queue's unique key."""
 
 
 def refuse_unknown(options: Mapping[str, object], known: Iterable[str]) -> None:

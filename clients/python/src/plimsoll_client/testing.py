@@ -17,8 +17,8 @@ __all__ = ["FakeBroker"]
 class FakeBroker:
     """Inside `with FakeBroker():` all clients of the process use it, whatever their URLs.
 
-    It has idempotency keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles, limits
-    of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles,
+    limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
     """
 
     def __init__(self) -> None:
