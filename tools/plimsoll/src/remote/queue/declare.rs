@@ -187,7 +187,8 @@ fn expected(name: &str, value: &str, default: &Value, error: &serde_json::Error)
 fn near<'a>(name: &str, all: &'a Value) -> Option<&'a str> {
     let names = all.as_object()?.keys().map(String::as_str);
     // Most leave out a word or the unit.
-    let part = names.clone().filter(|known| name.len() > 2 && known.contains(name));
+    let begins_a_word = |known: &str| format!("_{known}").contains(&format!("_{name}"));
+    let part = names.clone().filter(|known| name.len() > 2 && begins_a_word(known));
     if let [whole] = part.collect::<Vec<_>>()[..] {
         return Some(whole);
     }
