@@ -20,7 +20,7 @@ pub enum Concern {
     RateLimited,
     /// A node has no connection left for a new publisher.
     Connections,
-    /// A schedule is due, and its message is refused.
+    /// A schedule's message is refused, or the clock was set back behind it.
     Schedule,
     /// A message died in the last hour.
     Dying,
@@ -46,7 +46,7 @@ pub enum Concern {
     NoneWaiting,
     /// Its settings contradict each other.
     Settings,
-    /// A node of a later version has given a reason that this one does not know.
+    /// Webhooks were refused lately, or a node of a later version has given a reason that this one does not know.
     Other,
     /// It is paused.
     Paused,
@@ -79,7 +79,7 @@ impl Concern {
             "falling_behind" => Self::FallingBehind,
             "dead_letter_queue" => Self::DeadLetters,
             "in_flight_cap" | "node_in_flight_cap" | "key_in_flight_cap" => Self::InFlightCap,
-            "throttled" => Self::Throttled,
+            "throttled" | "target" => Self::Throttled,
             "ordered" => Self::Ordered,
             "busy" => Self::Busy,
             "none_waiting" => Self::NoneWaiting,

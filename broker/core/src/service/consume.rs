@@ -210,6 +210,10 @@ impl Local<'_> {
         Ok(self.broker.nack_and_hold(self.name, receipts, scope, time).await?)
     }
 
+    pub(super) async fn note_hold(&self, error: String, time: Duration) -> Result<(), Error> {
+        Ok(self.broker.note_hold(self.name, &error, time).await?)
+    }
+
     pub(super) async fn end_subscription(
         &self,
         subscription: String,

@@ -110,7 +110,15 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
             let (receipts, single) = receipts;
             let results =
                 call.caller.nack_and_hold(call.queue()?, receipts, scope.unwrap_or_default(), time);
-            return answered(results.await?, single, None);
+            let results = results.await?;
+            if let Some(error) =
+                error.filter(|of| !of.is_empty() && results.contains(&Settled::Done))
+            {
+                // The hold stands without it, so a leader of an earlier version is not waited for.
+                let noted = call.caller.note_hold(call.queue()?, error, time);
+                let _ = tokio::time::timeout(Duration::from_millis(250), noted).await;
+            }
+            return answered(results, single, None);
         }
     }
     let verb = delay_ms.map(Duration::from_millis).map_or(Verb::Nack, Verb::NackAfter);

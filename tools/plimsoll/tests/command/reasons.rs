@@ -73,6 +73,17 @@ fn what_holds_messages_up_shows_everywhere() {
     }
     fill(url, "failing", json!({ "retry_delay_ms": 600_000 }), 1);
     work(url, "failing", "nack", json!({ "error": "smtp is down<img>" }));
+    fill(url, "outage", json!({}), 1);
+    work(url, "outage", "nack", json!({ "error": "HTTP 401<img>", "hold_ms": 600_000 }));
+    fill(url, "streamed", json!({ "lease_ms": 600_000 }), 3);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _worker = runtime.block_on(async {
+        let mut messages =
+            plimsoll_client::Client::new(url).unwrap().subscribe("streamed").credit(2).start();
+        (messages.next().await, messages.next().await, messages)
+    });
+    shows_everywhere(url, "streamed", "busy", "busy", "busy with 2 in flight");
+    shows_everywhere(url, "outage", "target", "throttled", "HTTP 401");
     shows_everywhere(url, "failing", "retrying", "retrying", "smtp is down");
     shows_everywhere(url, "held", "busy", "busy", "busy with 1 in flight");
     shows_everywhere(url, "capped", "in_flight_cap", "in flight cap", "max_in_flight");

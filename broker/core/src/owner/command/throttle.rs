@@ -13,6 +13,7 @@ pub(crate) enum ThrottleCommand {
     Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
     /// Gives receipts back with a hold.
     Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
+    NoteHold(String, Duration, ReplyTo<()>),
     View(ReplyTo<QueueThrottles>),
     Waiting(Select, ReplyTo<Vec<Waiting>>),
 }
@@ -21,6 +22,7 @@ impl ThrottleCommand {
     pub(in crate::owner) fn refuse(self, fault: Fault) {
         match self {
             Self::Declare(_, answer) => drop(answer.send(Err(fault))),
+            Self::NoteHold(.., answer) => drop(answer.send(Err(fault))),
             Self::Nack(.., answer) => drop(answer.send(Err(fault))),
             Self::View(answer) => drop(answer.send(Err(fault))),
             Self::Waiting(_, answer) => drop(answer.send(Err(fault))),

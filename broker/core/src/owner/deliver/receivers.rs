@@ -236,10 +236,12 @@ impl Deliveries {
         let _ = answer.send(Ok(consumers));
     }
 
-    /// Whether a receive waits that may have a message. One whose consumer holds all that it asked for may not.
+    /// Whether a receive waits that may have a message. One whose consumer holds all that it asked for may not, nor may a stream
+    /// without credit.
     pub(crate) fn is_asked_for(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
-        let mut waiting = self.queues.get(&queue).into_iter().flat_map(|own| own.receivers.asks());
-        waiting.any(|ask| self.allowed(shard, queue, ask).is_ok())
+        let mut waiting =
+            self.queues.get(&queue).into_iter().flat_map(|own| &own.receivers.waiting);
+        waiting.any(|of| of.wanted() > 0 && self.allowed(shard, queue, &of.ask).is_ok())
     }
 
     /// How many receives wait.
