@@ -5,8 +5,7 @@ use crate::gather::Gather;
 use crate::message::{Line, PAYLOAD_MAX};
 use crate::queue::{Audit, Queue, QueueSummary, behind};
 use crate::receive::Receipt;
-use crate::transport::{Ask, Reply, TlsFiles, Transport, Wire, bases, segment};
-use http::HeaderValue;
+use crate::transport::{Ask, Bearer, Reply, TlsFiles, Transport, Wire, bases, segment};
 use std::fmt::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,7 +47,7 @@ pub struct ClientBuilder {
     more: Vec<String>,
     wire: Wire,
     is_transparent: bool,
-    token: Option<Result<HeaderValue, Error>>,
+    token: Option<Result<Bearer, Error>>,
     tls: TlsFiles,
     payload_max: usize,
     publish_timeout: Duration,
@@ -62,18 +61,17 @@ impl ClientBuilder {
         self
     }
 
-    /// Sends this token with each request. Space around it does not count.
+    /// Sends this token with each request. Space or a byte-order mark around it does not count.
     #[must_use]
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
-        let token = token.as_ref().trim();
-        self.token = Some(match HeaderValue::try_from(format!("Bearer {token}")) {
-            Ok(mut value) if !token.is_empty() && token.is_ascii() => {
-                // `Debug` does not show it then.
-                value.set_sensitive(true);
-                Ok(value)
-            }
-            _ => Err(Error::invalid(&"the token is empty, or is not one line of ASCII")),
-        });
+        self.token = Some(Bearer::fixed(token.as_ref()));
+        self
+    }
+
+    /// Takes the token from this file: now, and again whenever the file changes. While it is missing or empty, the last token stays.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token = Some(Bearer::file(path.into()));
         self
     }
 

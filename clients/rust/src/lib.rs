@@ -43,8 +43,8 @@
 //! A worker that calls an API with a rate limit subscribes with a [`Throttle`], and answers a 429 with [`Nack::hold`]. A [`Pacer`]
 //! spaces the calls of one process, and reads the API's headers to stop before a 429.
 //!
-//! The broker may limit the rate of publishes too. If it asks for a longer wait than the publish timeout leaves, the error comes
-//! at once.
+//! The broker may limit the rate of publishes too. Publishes pace themselves by its rate headers. If it asks for a longer wait
+//! than the publish timeout leaves, the error comes at once.
 //!
 //! # Speed
 //!
@@ -67,7 +67,8 @@
 //!
 //! # Tokens and TLS
 //!
-//! [`ClientBuilder::token`] sets the token. A URL with `https://` trusts the system's certificates, or those of
+//! [`ClientBuilder::token`] or [`ClientBuilder::token_file`] sets the token.
+//! A URL with `https://` trusts the system's certificates, or those of
 //! [`ClientBuilder::ca_file`]. [`ClientBuilder::env`] takes both from the environment.
 //!
 //! # Runtime

@@ -36,7 +36,7 @@ impl Backoff {
 }
 
 /// The shortest time to wait for a response. The last try is sent when the timeout is over, and needs some time too.
-const LEAST: Duration = Duration::from_secs(1);
+pub(crate) const LEAST: Duration = Duration::from_secs(1);
 
 /// A response that takes this long may still come: a node waits 5 s for a majority.
 const SLOW: Duration = Duration::from_secs(10);

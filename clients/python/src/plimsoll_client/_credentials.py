@@ -41,7 +41,7 @@ def authorization(token: str | None, token_file: File | None) -> Reloading[str]:
 
     def load() -> str:
         try:
-            text = Path(file).read_text("utf-8-sig", errors="replace") if file else token
+            text = Path(file).read_text("utf-8-sig", errors="replace") if file else token and token.removeprefix("\ufeff")
         except OSError as error:
             raise ValueError(f"cannot read the token file {file}: {error}") from error
         if not text and not file:

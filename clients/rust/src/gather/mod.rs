@@ -184,7 +184,8 @@ impl<T: Item> Gather<T> {
         Some((sending, own))
     }
 
-    async fn apart(&self, queue: &str, items: &[T], patience: Duration) -> Results<T> {
+    /// Sends them on their queue's own route.
+    pub(crate) async fn apart(&self, queue: &str, items: &[T], patience: Duration) -> Results<T> {
         match async { self.transport.call(T::apart(queue, items)?, patience).await }.await {
             Ok(reply) => T::results(&reply, items.len()),
             Err(error) => vec![Err(error); items.len()],

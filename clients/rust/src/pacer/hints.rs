@@ -137,6 +137,32 @@ impl Fields {
     }
 }
 
+/// The broker's rate for publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TokenBucket {
+    pub(crate) left: u32,
+    pub(crate) burst: u32,
+    /// In which all of it comes back, rounded up.
+    pub(crate) seconds: u32,
+}
+
+impl TokenBucket {
+    /// The tightest one in `RateLimit` and `RateLimit-Policy`. A quota for a day is none: it does not refill evenly.
+    pub(crate) fn read(limits: &str, policies: &str) -> Option<Self> {
+        let (limits, policies) = ([limits.to_owned()], [policies.to_owned()]);
+        let bucket = |limit: Item<'_>| {
+            let policy = items(&policies).find(|of| of.name == limit.name)?;
+            let [left, burst, seconds] =
+                [limit.get("r"), policy.get("q"), policy.get("w")].map(|of| of?.parse().ok());
+            Some(Self { left: left?, burst: burst?, seconds: seconds? })
+        };
+        items(&limits)
+            .filter_map(bucket)
+            .filter(|of| of.burst > 0 && (1..86_400).contains(&of.seconds))
+            .min()
+    }
+}
+
 /// A member of a list of RFC 9651, such as `"free";r=0;t=12`. It is read leniently: one wrong member spoils no other.
 struct Item<'a> {
     name: &'a str,

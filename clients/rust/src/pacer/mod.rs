@@ -5,6 +5,8 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use hints::TokenBucket;
+
 use crate::lock;
 use hints::Hints;
 use schedule::{FAR, Schedule};

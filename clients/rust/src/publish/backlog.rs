@@ -65,9 +65,10 @@ impl<T> Backlog<T> {
         let sent = Instant::now();
         let count = self.sender.fits(self.left.iter().map(|pending| &pending.line));
         let lines = self.left.iter().take(count).map(|of| of.line.clone()).collect();
-        let round = self.sender.send(lines, patience).await;
+        let end = self.left.front()?.patience.end();
+        let round = self.sender.send(lines, patience, end).await;
         let mut again = Vec::new();
-        for (mut pending, verdict) in self.left.drain(..count).zip(round.verdicts) {
+        for (mut pending, verdict) in self.left.drain(..round.verdicts.len()).zip(round.verdicts) {
             match verdict {
                 Verdict::Stored(stored) => tell(pending.of, Ok(stored)),
                 Verdict::Never(error) => {

@@ -2,11 +2,13 @@
 
 use super::Published;
 use crate::error::Error;
+use crate::gather::Results;
 use crate::message::Line;
 use crate::queue::Queue;
-use crate::retry::Backoff;
+use crate::retry::{Backoff, LEAST};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The most messages of a request.
 const LINES_MAX: usize = 1_000;
@@ -28,7 +30,7 @@ pub(super) enum Verdict {
 /// The outcome of a request.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// One verdict for each line.
+    /// One verdict for each line that was sent.
     pub(super) verdicts: Vec<Verdict>,
     /// How long to wait before the next request, and why; none if it can follow at once.
     pub(super) wait: Option<(Duration, Error)>,
@@ -66,9 +68,33 @@ impl Sender {
         within.count().max(1)
     }
 
-    /// Sends the lines, as many as [`fits`](Self::fits) said.
-    pub(super) async fn send(&mut self, lines: Arc<[Line]>, patience: Duration) -> Round {
-        let results = self.queue.client.publishes().send(&self.queue.name, lines, patience).await;
+    /// Waits for the broker's rate, at most until `end`, and sends as many lines as it allows.
+    async fn paced(&self, lines: &[Line], patience: Duration, end: Instant) -> Results<Line> {
+        let (client, name, begun) = (&self.queue.client, &self.queue.name, Instant::now());
+        let turn =
+            client.transport().allowance().turn(lines.iter().map(Line::len).collect(), end).await;
+        // Unless it had more from the start, the wait must not take a publish beyond its timeout.
+        let left = (end.max(begun + patience) - Instant::now()).max(LEAST);
+        let (lines, patience) = (&lines[..turn.count], patience.min(left));
+        if turn.needs_headers {
+            client.publishes().apart(name, lines, patience).await
+        } else {
+            client.publishes().send(name, lines.into(), patience).await
+        }
+    }
+
+    /// Sends the lines, as many as [`fits`](Self::fits) said, or the first ones under a rate. The first line's time is over at `end`.
+    pub(super) async fn send(
+        &mut self,
+        lines: Arc<[Line]>,
+        patience: Duration,
+        end: Instant,
+    ) -> Round {
+        let results = if self.queue.client.transport().allowance().is_limited() {
+            Box::pin(self.paced(&lines, patience, end)).await
+        } else {
+            self.queue.client.publishes().send(&self.queue.name, lines, patience).await
+        };
         let verdicts = results.into_iter().map(|result| result.map_or_else(judge, Verdict::Stored));
         let verdicts: Vec<Verdict> = verdicts.collect();
         if verdicts.len() > 1 && verdicts.iter().all(is_malformed) {
@@ -90,6 +116,7 @@ impl Sender {
         let decisive = match again.clone().next() {
             // A rate's hints grow from line to line, and the first line can go when its own is over.
             Some(first) if first.rate_hint().is_some() => {
+                self.queue.client.transport().allowance().note_refusal(first);
                 // Few lines will pass then. All the others would be sent again for each of them.
                 let stored = verdicts.iter().filter(|of| matches!(of, Verdict::Stored(_))).count();
                 self.most = self.most.min((stored * 2).max(LINES_PACED));

@@ -72,6 +72,12 @@ impl Delivery {
         self.credit.as_ref()
     }
 
+    /// Lets its subscription receive another message in its place. The lease is kept.
+    #[doc(hidden)]
+    pub fn release_credit(&mut self) {
+        self.credit = None;
+    }
+
     /// What names this delivery to the broker. With it another process can say that it is done, see
     /// [`Queue::ack`](crate::Queue::ack).
     #[must_use]
@@ -180,7 +186,7 @@ impl Nack {
         self.hold(time)
     }
 
-    /// Why, for those who look at the message when it is dead; at most 256 bytes, what is longer is cut.
+    /// Why, for those who look at the message when it is dead, or at `explain` during a hold; at most 256 bytes, what is longer is cut.
     #[must_use = "nothing is said before it is awaited"]
     pub fn error(mut self, error: impl std::fmt::Display) -> Self {
         self.body["error"] = short(error.to_string()).into();

@@ -146,6 +146,7 @@ impl Feed {
             if self.deliver.is_closed() {
                 break;
             }
+            let token = self.queue.client.transport().changing_token();
             let fed = if let Some(delivery) = self.early.pop_front() {
                 self.give(delivery, first, None);
                 Ok(())
@@ -156,6 +157,12 @@ impl Feed {
                 self.receive(first).await
             };
             let Err(error) = fed else { continue };
+            // A stream ends when its token is revoked, although the file may have the next one.
+            if error.status() == Some(401)
+                && token != self.queue.client.transport().changing_token()
+            {
+                continue;
+            }
             if !error.ends() {
                 let _ = self.deliver.send(Err(error));
                 break;

@@ -5,7 +5,9 @@ use super::body::Watched;
 use super::open::Source;
 use super::spread::Spread;
 use super::tls::{self, Connector, Tls};
-use super::{Ask, HUNG, Lane, Open, USE_HTTP1, Wire, chain, direct, frames, late, lost, numbered};
+use super::{
+    Ask, Bearer, HUNG, Lane, Open, USE_HTTP1, Wire, chain, direct, frames, late, lost, numbered,
+};
 use crate::error::{Advice, Error};
 use crate::lock;
 use http::{HeaderValue, Request, Uri, header};
@@ -33,8 +35,7 @@ pub(super) type Pool = Arc<dyn Fn(Request<Watched>) -> ResponseFuture + Send + S
 pub(super) struct Address {
     /// Scheme, authority and what stands before `/api`, without a slash at the end.
     pub(super) base: Arc<str>,
-    /// The value of `Authorization`.
-    token: Option<HeaderValue>,
+    pub(super) token: Option<Bearer>,
     new_pool: Box<dyn Fn() -> Pool + Send + Sync>,
     publish: Mutex<Pool>,
     receive: Spread,
@@ -54,7 +55,7 @@ impl Address {
         url: &str,
         wire: Wire,
         is_transparent: bool,
-        token: Option<HeaderValue>,
+        token: Option<Bearer>,
         tls: Option<&Arc<Tls>>,
     ) -> Result<Self, Error> {
         let base: Uri = url.parse().map_err(|error| Error::invalid(&error))?;
@@ -254,7 +255,7 @@ impl Address {
             request = request.header(header::ACCEPT, HeaderValue::from_static(frames::MEDIA_TYPE));
         }
         if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, token);
+            request = request.header(header::AUTHORIZATION, token.get());
         }
         // A proxy that decodes a name could lead to another queue. With this the broker notices that.
         if let Some(path) = ask.path.split('?').next().filter(|path| path.contains('%')) {

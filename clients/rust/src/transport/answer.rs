@@ -2,6 +2,7 @@
 
 use super::{BACKUP, LINES, frames};
 use crate::error::{Error, Refusal};
+use crate::pacer::TokenBucket;
 use bytes::Bytes;
 use http::StatusCode;
 use serde::Deserialize;
@@ -21,6 +22,7 @@ pub(super) struct Head {
     pub(super) owner: Option<u64>,
     /// How many requests with a number can run at once, if it makes a binary connection.
     pub(super) numbered: Option<u64>,
+    pub(super) bucket: Option<TokenBucket>,
 }
 
 impl Head {
@@ -37,6 +39,8 @@ impl Head {
             status,
             kind,
             retry_after,
+            bucket: header("ratelimit")
+                .and_then(|left| TokenBucket::read(left, header("ratelimit-policy")?)),
             node: number("plimsoll-node"),
             owner: number("plimsoll-owner"),
             numbered: (status == 101).then(|| number("plimsoll-numbered-requests")).flatten(),

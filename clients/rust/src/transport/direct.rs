@@ -13,13 +13,13 @@ use super::answer::Head;
 use super::http1::{Left, take_head, take_part};
 use super::numbered::{Numbered, Response, stream_request};
 use super::tls::{Connector, Stream};
-use super::{Ask, Lane};
+use super::{Ask, Bearer, Lane};
 use crate::lock;
 use bytes::{Buf, BytesMut};
 use http::{HeaderValue, Method, Uri};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Handle, Id};
@@ -53,7 +53,7 @@ pub(super) const BODY_MAX: usize = 256 << 10;
 pub(super) struct Pool {
     base: Uri,
     connector: Connector,
-    token: Option<HeaderValue>,
+    token: Option<Bearer>,
     is_clear: AtomicBool,
     /// Held while a connection is made.
     connecting: tokio::sync::Mutex<()>,
@@ -71,6 +71,8 @@ struct State {
     /// How many requests found none, and since when they count.
     missed: (u32, Instant),
     paused_until: Option<Instant>,
+    /// The token of these connections, if it can change.
+    token: Option<HeaderValue>,
 }
 
 #[derive(Debug)]
@@ -85,6 +87,7 @@ pub(super) struct Connection {
     /// Only this runtime hears of its socket, and it may be idle while another one sends.
     runtime: Id,
     pool: Weak<Pool>,
+    token: Option<HeaderValue>,
     _place: OwnedSemaphorePermit,
 }
 
@@ -92,7 +95,7 @@ impl Pool {
     pub(super) fn new(
         base: Uri,
         connector: Connector,
-        token: Option<HeaderValue>,
+        token: Option<Bearer>,
         is_clear: bool,
     ) -> Arc<Self> {
         let state = State {
@@ -100,6 +103,7 @@ impl Pool {
             numbered: Vec::new(),
             missed: (0, Instant::now()),
             paused_until: None,
+            token: None,
         };
         Arc::new(Self {
             base,
@@ -133,9 +137,19 @@ impl Pool {
         self.is_clear()
     }
 
+    /// A binary connection keeps the token that it began with, so it takes no new requests after a change.
+    fn current(&self) -> MutexGuard<'_, State> {
+        let (token, mut state) =
+            (self.token.as_ref().and_then(Bearer::changing), lock(&self.state));
+        if token != state.token {
+            (state.token, state.idle, state.numbered) = (token, Vec::new(), Vec::new());
+        }
+        state
+    }
+
     /// A free connection, if there is one.
     pub(super) fn take(self: &Arc<Self>) -> Option<Connection> {
-        let mut state = lock(&self.state);
+        let mut state = self.current();
         if let Some(at) = state.free() {
             return Some(state.idle.remove(at).0);
         }
@@ -146,7 +160,7 @@ impl Pool {
 
     /// Sends a request over a connection of streams, if one has room.
     pub(super) fn send_numbered(&self, lane: Lane, body: &[u8]) -> Option<Response> {
-        lock(&self.state).numbered.iter().find_map(|over| over.upgrade()?.send(lane, body))
+        self.current().numbered.iter().find_map(|over| over.upgrade()?.send(lane, body))
     }
 
     /// Asks for a stream over a binary connection, if the broker offers that.
@@ -190,7 +204,9 @@ impl Pool {
         self.pause(PAUSE);
         let stream =
             self.connector.clone().connect(self.base.clone()).await.map_err(io::Error::other)?;
+        let token = self.current().token.clone();
         let mut new = Connection {
+            token,
             stream,
             read: BytesMut::new(),
             left: Left::NOTHING,
@@ -230,7 +246,8 @@ impl Pool {
     }
 
     fn head(&self, ask: &Ask, more: &str) -> String {
-        let token = self.token.as_ref().and_then(|token| token.to_str().ok());
+        let token = self.token.as_ref().map(Bearer::get);
+        let token = token.as_ref().and_then(|token| token.to_str().ok());
         [
             ask.method.as_str(),
             " ",
@@ -273,7 +290,9 @@ impl State {
     /// Closes stale connections, and finds the latest one of the caller's runtime.
     fn free(&mut self) -> Option<usize> {
         let (now, runtime) = (Instant::now(), Handle::current().id());
-        self.idle.retain(|(connection, since)| now - *since < IDLE && connection.is_quiet());
+        self.idle.retain(|(connection, since)| {
+            now - *since < IDLE && connection.token == self.token && connection.is_quiet()
+        });
         self.idle.iter().rposition(|(connection, _)| connection.runtime == runtime)
     }
 }

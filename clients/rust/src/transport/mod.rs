@@ -5,6 +5,7 @@
 //! on HTTP/2 a connection takes 128 requests at once.
 
 mod address;
+mod allowance;
 mod answer;
 mod body;
 mod cluster;
@@ -17,12 +18,15 @@ mod routes;
 mod spread;
 mod target;
 mod tls;
+mod token;
 mod url;
 
+pub(crate) use allowance::Allowance;
 pub(crate) use answer::{Problem, Reply};
 pub(crate) use open::Open;
 pub use target::Target;
 pub(crate) use tls::TlsFiles;
+pub(crate) use token::Bearer;
 pub(crate) use url::{bases, check_name, queue_path, segment};
 
 use crate::error::{Advice, Error};
@@ -92,7 +96,7 @@ impl Ask {
 }
 
 /// The way to a broker. A number `at` is the place of an address in the list.
-pub(crate) struct Transport(Way);
+pub(crate) struct Transport(Way, Allowance);
 
 enum Way {
     /// There is nothing to choose, so nothing is watched or remembered.
@@ -116,7 +120,7 @@ impl Transport {
         bases: &[String],
         wire: Wire,
         is_transparent: bool,
-        token: Option<&HeaderValue>,
+        token: Option<&Bearer>,
         files: &TlsFiles,
     ) -> Result<Self, Error> {
         let has_tls = bases.iter().any(|base| base.starts_with("https:"));
@@ -137,10 +141,20 @@ impl Transport {
     }
 
     fn of(addresses: Vec<Address>) -> Self {
-        Self(match <[_; 1]>::try_from(addresses) {
+        let way = match <[_; 1]>::try_from(addresses) {
             Ok([one]) => Way::One(Box::new(one)),
             Err(several) => Way::Several(Cluster::new(several)),
-        })
+        };
+        Self(way, Allowance::default())
+    }
+
+    pub(crate) const fn allowance(&self) -> &Allowance {
+        &self.1
+    }
+
+    /// The present token, if it is from a file.
+    pub(crate) fn changing_token(&self) -> Option<HeaderValue> {
+        self.addresses().first()?.token.as_ref()?.changing()
     }
 
     fn addresses(&self) -> &[Address] {
@@ -168,8 +182,11 @@ impl Transport {
     /// # Errors
     /// There is no response within `patience`; the error says whether the request may have taken effect.
     pub(crate) async fn call(&self, ask: Ask, patience: Duration) -> Result<Reply, Error> {
-        let begun = Instant::now();
+        let (begun, lane) = (Instant::now(), ask.lane);
         let mut open = self.open(ask, patience).await?;
+        if lane == Lane::Publish && (open.head.status < 300 || open.head.bucket.is_some()) {
+            self.1.hear(open.head.bucket);
+        }
         let left = patience.saturating_sub(begun.elapsed());
         timeout(left, open.whole()).await.map_err(|_| open.late(patience))?
     }

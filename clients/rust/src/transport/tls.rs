@@ -3,7 +3,8 @@
 use super::{CONNECT, Wire};
 use crate::error::{Advice, Error};
 use crate::lock;
-use http::Uri;
+use http::{HeaderValue, Uri};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::client::ResolvesClientCert;
@@ -60,16 +61,17 @@ fn read<T: PemObject>(path: &Path, what: &str) -> Result<Vec<T>, Error> {
     Err(Error::new(Advice::Fix, format!("cannot read {}: {why}", path.display())))
 }
 
+/// Changes when the file does. A pipe can be read only once, and so has none.
+#[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
+pub(super) fn version(path: &Path) -> Option<(SystemTime, u64)> {
+    let file = std::fs::metadata(path).ok().filter(std::fs::Metadata::is_file)?;
+    Some((file.modified().ok()?, file.len()))
+}
+
 impl TlsFiles {
-    /// Changes when a file does. A pipe can be read only once, and so has none.
-    #[allow(clippy::disallowed_methods, reason = "not a file of the storage engine")]
     fn version(&self) -> Version {
         let paths = self.ca.iter().chain(self.identity.iter().flat_map(|(cert, key)| [cert, key]));
-        let of = |path| {
-            let file = std::fs::metadata(path).ok().filter(std::fs::Metadata::is_file)?;
-            Some((file.modified().ok()?, file.len()))
-        };
-        paths.map(of).collect()
+        paths.map(|path| version(path)).collect()
     }
 
     fn load(&self) -> Result<ClientConfig, Error> {
@@ -152,6 +154,24 @@ impl ResolvesClientCert for Identity {
 /// The bytes of a connection.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
     fn socket(&self) -> &TcpStream;
+
+    /// Whether requests name their whole URL.
+    fn is_to_proxy(&self) -> bool {
+        false
+    }
+}
+
+/// Boxed only to be a type of its own.
+type ToProxy = Box<TcpStream>;
+
+impl Stream for ToProxy {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+
+    fn is_to_proxy(&self) -> bool {
+        true
+    }
 }
 
 impl Stream for TcpStream {
@@ -168,11 +188,14 @@ impl Stream for TlsStream<TcpStream> {
 
 impl Connection for Box<dyn Stream> {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().proxy(self.is_to_proxy())
     }
 }
 
 type Failed = Box<dyn std::error::Error + Send + Sync>;
+
+/// The URL of an HTTP proxy, and the value of `Proxy-Authorization`.
+pub(super) type Proxy = (Uri, Option<HeaderValue>);
 
 /// Makes connections for one protocol.
 #[derive(Clone, Debug)]
@@ -180,6 +203,7 @@ pub(super) struct Connector {
     tcp: HttpConnector,
     tls: Option<Arc<Tls>>,
     wire: Wire,
+    proxy: Option<Arc<Proxy>>,
 }
 
 impl Connector {
@@ -188,12 +212,27 @@ impl Connector {
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT));
         tcp.enforce_http(false);
-        Self { tcp, tls, wire }
+        Self { tcp, tls, wire, proxy: None }
+    }
+
+    pub(super) fn through(self, proxy: Option<Proxy>) -> Self {
+        Self { proxy: proxy.map(Arc::new), ..self }
     }
 
     pub(super) async fn connect(mut self, uri: Uri) -> Result<Box<dyn Stream>, Failed> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let socket = self.tcp.call(uri).await?.into_inner();
+        let socket = match self.proxy.as_deref().cloned() {
+            None => self.tcp.call(uri).await?.into_inner(),
+            Some((proxy, _)) if self.tls.is_none() => {
+                return Ok(Box::new(ToProxy::new(self.tcp.call(proxy).await?.into_inner())));
+            }
+            Some((proxy, login)) => {
+                let mut tunnel =
+                    login.into_iter().fold(Tunnel::new(proxy, self.tcp), Tunnel::with_auth);
+                let opened = timeout(2 * CONNECT, tunnel.call(uri)).await;
+                opened.map_err(|_| "the proxy opens no tunnel in time")??.into_inner()
+            }
+        };
         let Some(tls) = self.tls else { return Ok(Box::new(socket)) };
         let mut config = tls.config();
         config.alpn_protocols = vec![if self.wire == Wire::H2 { "h2" } else { "http/1.1" }.into()];

@@ -26,6 +26,9 @@ pub(crate) struct Remote {
     /// The access token. Prefer the variable: other users can see a command line [env: PLIMSOLL_TOKEN]
     #[arg(long, global = true)]
     token: Option<String>,
+    /// A file with the access token. It is read again when it changes
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
     /// Trust the certificates in this PEM file instead of the system's [env: PLIMSOLL_CA_FILE]
     #[arg(long, global = true, value_name = "FILE")]
     ca_file: Option<PathBuf>,
@@ -63,7 +66,7 @@ impl Remote {
         for name in names {
             for (right, word, is_given) in [
                 ("PLIMSOLL_URL", "URL", self.url.is_some()),
-                ("PLIMSOLL_TOKEN", "TOKEN", self.token.is_some()),
+                ("PLIMSOLL_TOKEN", "TOKEN", self.token.is_some() || self.token_file.is_some()),
                 ("PLIMSOLL_CA_FILE", "_CA", self.ca_file.is_some()),
             ] {
                 if name.to_uppercase().contains(word)
@@ -84,6 +87,9 @@ impl Remote {
         let mut client = Client::builder(self.url().unwrap_or("http://127.0.0.1:7272")).env();
         if let Some(token) = &self.token {
             client = client.token(token);
+        }
+        if let Some(path) = &self.token_file {
+            client = client.token_file(path);
         }
         if let Some(path) = &self.ca_file {
             client = client.ca_file(path);

@@ -1,6 +1,7 @@
 //! `plimsoll serve`: from its first line to its end.
 
 mod access;
+mod client;
 mod files;
 mod sources;
 
