@@ -1,8 +1,11 @@
 //! `plimsoll forward`, between a real broker and a scripted API.
 
+mod outages;
+mod surroundings;
+
 use crate::support::scripted::{response, verbatim};
 use crate::support::served::{Running, line};
-use crate::support::{Dir, Run, command, feed, finish, run, signal, spawn, until};
+use crate::support::{Dir, Run, command, feed, finish, run, signal, until};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -17,8 +20,14 @@ pub(crate) struct Forwarding(Option<Child>, BufReader<ChildStdout>);
 
 impl Forwarding {
     pub(crate) fn start(broker: &Running, rest: &str, dir: &Dir) -> Self {
-        let line = format!("forward --json --url {} jobs {rest}", broker.url());
-        let mut child = spawn(&line, &dir.path(""));
+        Self::with(broker, &format!("jobs {rest}"), dir, &[])
+    }
+
+    fn with(broker: &Running, rest: &str, dir: &Dir, variables: &[(&str, &str)]) -> Self {
+        let mut command =
+            command(&format!("forward --json --url {} {rest}", broker.url()), &dir.path(""));
+        command.envs(variables.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
         let told = BufReader::new(child.stdout.take().unwrap());
         Self(Some(child), told)
     }
@@ -26,6 +35,11 @@ impl Forwarding {
     pub(crate) fn next(&mut self) -> Value {
         let line = line(&mut self.1);
         serde_json::from_str(&line).unwrap_or_else(|_| panic!("{}", self.finish().stderr))
+    }
+
+    /// The next line of a message that is not held.
+    fn next_end(&mut self) -> Value {
+        std::iter::repeat_with(|| self.next()).find(|of| of["result"] != "held").unwrap()
     }
 
     fn interrupt(&self) {
@@ -84,8 +98,8 @@ fn each_response_settles_its_message_in_its_way() {
         }
     });
     dir.file("key", b"Bearer s3cret\n");
-    let options =
-        "--header Authorization=@{}/key --pass-header customer --pass-header authorization";
+    let options = "--header Authorization=@{}/key --pass-header customer --pass-header authorization \
+        --message-error 4xx,5xx";
     let mut forward = Forwarding::start(&broker, &format!("{api}/in?k=s3cret {options}"), &dir);
     let mut ends = Vec::new();
     while ends.len() < messages.len() {
@@ -140,7 +154,7 @@ fn rate_headers_stop_the_calls_of_one_customer_and_not_of_the_others() {
 }
 
 #[test]
-fn a_silent_api_fails_an_attempt_and_a_signal_lets_a_call_finish() {
+fn a_silent_api_times_out_and_a_signal_lets_a_call_finish() {
     let dir = Dir::new();
     let broker = broker(&dir, r#"{"retry_delay_max_ms":1}"#, &[json!({ "payload": "a" })]);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -178,6 +192,7 @@ fn wrong_input_is_named_and_no_secret_is_repeated() {
         (format!("{own} --pass-header Content-Length"), "belongs to the connection"),
         (format!("{own} --throttle api=9"), "expected NAME=COUNT/TIME"),
         (format!("{own} --throttle api=9/1"), "the unit is missing"),
+        (format!("{own} --message-error 2xx"), "from 300 to 599"),
         (format!("{own} --concurrency 0"), "from 1 to 1000"),
     ] {
         assert!(!forward(&rest).exits(2).says(&[says]).stderr.contains("s3cret"), "{rest}");
@@ -197,5 +212,14 @@ fn it_goes_on_when_its_output_is_full_or_closed() {
         until("all are acknowledged", || counts(&broker) == [0; 4]);
         signal(&child, Signal::SIGTERM);
         assert!(child.wait().unwrap().success());
+    }
+}
+
+fn fill(broker: &Running, queue: &str, attempts: u32, payloads: &[&str]) {
+    let path = format!("/api/v1/queue/{queue}");
+    let settings = json!({ "max_attempts": attempts, "retry_delay_ms": 1 });
+    ask(broker.url(), "PUT", &path, &settings.to_string());
+    for payload in payloads {
+        ask(broker.url(), "POST", &format!("{path}/messages"), payload).has(201);
     }
 }

@@ -1,148 +1,260 @@
-//! One delivery: it is posted, and settled as the response says.
+//! Makes the calls, and settles their deliveries as the breaker of each key says.
 
+use super::Forward;
+use super::breaker::{Breaker, Ended, MOMENT, Step, Steps, Timing};
+use super::job::{Job, Report};
 use super::request::Template;
-use super::verdict::{self, Verdict};
-use crate::output;
+use super::verdict::{self, Outcome, Verdict};
 use crate::remote::queue::printable;
-use plimsoll_client::{Delivery, Key, Pacer, QueueSettings, Stored, Target};
-use serde::Serialize;
-use serde_json::json;
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use http::{HeaderMap, Response};
+use hyper::body::Bytes;
+use plimsoll_client::{
+    Advice, Delivery, Error, Key, Pacer, QueueSettings, QueueView, Stored, Target,
+};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The most of a response's body that is read. A longer one costs its connection.
 const READ_MAX: usize = 64 << 10;
 /// So much of it is kept as the error.
 const QUOTED_MAX: usize = 200;
-/// The hold after a refusal that asks for no wait.
-const HOLD: Duration = Duration::from_secs(1);
-/// With more keys all pacers start afresh. Their holds stay in the broker.
-const PACERS_MAX: usize = 10_000;
+/// With more keys, those without trouble start afresh.
+const LANES_MAX: usize = 10_000;
+/// The most messages that are aside.
+const ASIDE_MAX: usize = 256;
+/// While all calls fail, each further key makes a hold so much longer. Otherwise many keys would probe without a pause.
+const PER_KEY: Duration = Duration::from_millis(100);
+
+/// What a message has for the keys of the queue's throttles.
+type Values = Vec<Option<String>>;
+
+/// The calls for one key, so that one customer's trouble does not stop the others.
+#[derive(Debug)]
+struct Lane {
+    pacer: Pacer,
+    breaker: Breaker<Job>,
+    /// Why it waits.
+    error: Option<String>,
+}
 
 #[derive(Debug)]
-pub(super) struct Caller {
-    target: Target,
+pub(super) enum Event {
+    Called(Box<(Job, Instant, Result<Response<Bytes>, Error>)>),
+    Settled(Report),
+}
+
+#[derive(Debug)]
+pub(super) struct Caller<'a> {
+    pub(super) tasks: JoinSet<Event>,
+    options: &'a Forward,
+    target: Arc<Target>,
     template: Template,
-    timeout: Duration,
     settings: QueueSettings,
-    /// The keys of the queue's throttles. Each value has its own pacer, so that one customer's 429 does not stop the others.
+    timing: Timing,
     key: Vec<Key>,
-    pacers: Mutex<HashMap<Vec<Option<String>>, Pacer>>,
+    lanes: HashMap<Values, Lane>,
+    lanes_max: usize,
+    /// The lanes that have messages aside.
+    keeping: HashSet<Values>,
+    room: Arc<Semaphore>,
+    /// The calls that have failed since the last success, except for rate limits.
+    pub(super) failures: u32,
+    is_unreachable: bool,
 }
 
-/// What became of a delivery.
-#[derive(Debug, Serialize)]
-pub(super) struct Report {
-    id: String,
-    attempt: u32,
-    result: Verdict,
-    status: Option<u16>,
-    error: Option<String>,
-    hold_ms: Option<u64>,
-    /// Why the broker has not confirmed the result.
-    #[serde(skip)]
-    unsettled: Option<plimsoll_client::Error>,
-}
-
-impl Caller {
+impl<'a> Caller<'a> {
     pub(super) fn new(
+        options: &'a Forward,
         target: Target,
         template: Template,
-        timeout: Duration,
-        settings: QueueSettings,
-        key: Vec<Key>,
+        view: QueueView,
     ) -> Self {
-        Self { target, template, timeout, settings, key, pacers: Mutex::default() }
+        let throttles = view.throttles.iter().map(|of| &of.throttle).chain(&options.throttle);
+        let limits = throttles.clone().flat_map(|of| &of.limits);
+        let spacing = limits.filter_map(|of| of.per_ms.checked_div(of.count)).max().unwrap_or(0);
+        Self {
+            tasks: JoinSet::new(),
+            options,
+            target: Arc::new(target),
+            template,
+            timing: Timing::new(Duration::from_millis(spacing), options.probe_interval),
+            key: throttles.flat_map(|of| of.key.clone()).collect(),
+            lanes: HashMap::new(),
+            lanes_max: LANES_MAX,
+            keeping: HashSet::new(),
+            room: Arc::new(Semaphore::new(ASIDE_MAX.min(view.settings.max_in_flight as usize / 2))),
+            settings: view.settings,
+            failures: 0,
+            is_unreachable: false,
+        }
     }
 
-    fn pacer(&self, message: &Stored) -> Pacer {
+    pub(super) fn arrive(&mut self, delivery: Delivery) {
+        let (key, now) = (self.values(&delivery), Instant::now());
+        let mut job = Job::new(delivery, Arc::clone(&self.room));
+        if let Err(why) = self.template.headers(&job.delivery, job.delivery.attempts) {
+            job.error = Some(why);
+            return self.start(job, Step::Settle(Verdict::Rejected));
+        }
+        if self.lanes.len() >= self.lanes_max {
+            self.lanes.retain(|_, lane| !lane.breaker.may_be_forgotten(now));
+            self.lanes_max = LANES_MAX.max(self.lanes.len() * 2);
+        }
+        self.in_lane(key, |Lane { pacer, breaker, error }| {
+            breaker.arrive(job, Instant::now(), || {
+                let turn = pacer.try_ready().inspect_err(|paced| *error = Some(paced.to_string()));
+                turn.map_err(|paced| paced.wait)
+            })
+        });
+    }
+
+    /// Takes what a task has returned.
+    pub(super) fn handle(&mut self, event: Event) -> Option<Report> {
+        let (mut job, begun, response) = match event {
+            Event::Called(called) => *called,
+            Event::Settled(report) => return Some(report),
+        };
+        let outcome = match &response {
+            Ok(response) => verdict::of(response, &self.options.message_error, self.failures > 0),
+            Err(error) if error.advice() == Advice::Retry => Outcome::Unreachable,
+            Err(_) if self.options.message_error.iter().any(|of| of.contains(&408)) => {
+                Outcome::Sure(Verdict::Failed)
+            }
+            Err(_) => Outcome::Failed(Verdict::Failed),
+        };
+        let (is_done, is_limited) =
+            (outcome == Outcome::Sure(Verdict::Done), matches!(outcome, Outcome::Limited(_)));
+        self.failures =
+            if is_done { 0 } else { self.failures.saturating_add((!is_limited).into()) };
+        self.is_unreachable = outcome == Outcome::Unreachable;
+        let status = response.as_ref().ok().map(|of| of.status().as_u16());
+        job.status = status;
+        job.error = (!is_done).then(|| response.as_ref().map_or_else(ToString::to_string, quote));
+        let headers = response.map(|of| of.into_parts().0.headers).unwrap_or_default();
+        self.in_lane(self.values(&job.delivery), |lane| {
+            let mut pacer = lane.pacer.clone();
+            if is_limited && lane.breaker.is_own(job.delivery.id, status) {
+                // This pause is not for the others.
+                pacer.observe(400, &HeaderMap::new());
+                pacer = Pacer::new(1, Duration::ZERO);
+            }
+            let pause = observe(&pacer, outcome, &headers);
+            lane.error = job.error.clone().or(lane.error.take());
+            lane.breaker.finish(job, Ended { begun, status, outcome, pause }, Instant::now())
+        });
+        if is_done {
+            self.in_keeping(|breaker| breaker.succeed_elsewhere(begun));
+        }
+        None
+    }
+
+    /// When [`Self::tick`] has something to do.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.keeping.iter().filter_map(|key| self.lanes.get(key)?.breaker.due()).min()
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.in_keeping(|breaker| breaker.tick(Instant::now()));
+    }
+
+    /// Gives back these deliveries and those that are aside, without using their attempts.
+    pub(super) fn give_back(&mut self, unread: Vec<Delivery>) {
+        for delivery in unread {
+            self.start(Job::new(delivery, Arc::clone(&self.room)), Step::Settle(Verdict::Held));
+        }
+        self.in_keeping(Breaker::give_up_all);
+    }
+
+    /// The calls that are left of the tightest budget of any key.
+    pub(super) fn remaining(&self) -> Option<u64> {
+        self.lanes.values().filter_map(|lane| lane.pacer.remaining()).min()
+    }
+
+    fn values(&self, message: &Stored) -> Values {
         let value = |part: &Key| match part {
             Key::Header(name) => message.header(name).map(str::to_owned),
             Key::Attribute(name) => message.attributes.get(name).cloned(),
             _ => message.fairness_key.clone(),
         };
-        let key = self.key.iter().map(value).collect();
-        let mut pacers = self.pacers.lock().unwrap_or_else(PoisonError::into_inner);
-        if pacers.len() >= PACERS_MAX {
-            pacers.clear();
-        }
-        pacers.entry(key).or_insert_with(|| Pacer::new(1, Duration::ZERO)).clone()
+        self.key.iter().map(value).collect()
     }
 
-    pub(super) async fn handle(self: Arc<Self>, delivery: Delivery) -> Report {
-        let mut report = self.call(&delivery).await;
-        let error = report.error.as_deref().unwrap_or_default();
-        let settled = match report.result {
-            Verdict::Done => delivery.ack().await,
-            Verdict::Held => {
-                delivery.nack().hold(report.hold_ms.map_or(HOLD, Duration::from_millis)).await
-            }
-            Verdict::Failed => {
-                match verdict::back_off(&self.settings, delivery.attempts, fastrand::f64()) {
-                    Some(delay) => delivery.nack().error(error).delay(delay).await,
-                    None => delivery.nack().error(error).await,
-                }
-            }
-            Verdict::Rejected => delivery.reject().error(error).await,
-        };
-        report.unsettled = settled.err();
-        report
+    fn in_keeping(&mut self, decide: impl Fn(&mut Breaker<Job>) -> Steps<Job>) {
+        for key in std::mem::take(&mut self.keeping) {
+            self.in_lane(key, |lane| decide(&mut lane.breaker));
+        }
     }
 
-    async fn call(&self, delivery: &Delivery) -> Report {
-        let report = |result, error, hold: Option<Duration>| Report {
-            id: delivery.id.to_string(),
-            attempt: delivery.attempts,
-            result,
-            status: None,
-            error,
-            hold_ms: hold.and_then(|hold| hold.as_nanos().div_ceil(1_000_000).try_into().ok()),
-            unsettled: None,
-        };
-        let headers = match self.template.headers(delivery, delivery.attempts) {
-            Ok(headers) => headers,
-            Err(why) => return report(Verdict::Rejected, Some(why), None),
-        };
-        // It waits in the broker. Here it would use up the concurrency, and go out in a burst that no throttle has counted.
-        let pacer = self.pacer(delivery);
-        if let Err(paced) = pacer.try_ready() {
-            return report(Verdict::Held, Some(paced.to_string()), Some(paced.wait));
-        }
-        let request = (headers, delivery.payload.clone());
-        let response = match self.target.post(request, self.timeout, READ_MAX).await {
-            Ok(response) => response,
-            Err(error) => return report(Verdict::Failed, Some(error.to_string()), None),
-        };
-        let (result, status) = (verdict::of(&response), response.status().as_u16());
-        // The pacer would take any 403 with rate headers for a rate limit.
-        pacer.observe(if result == Verdict::Rejected { 400 } else { status }, response.headers());
-        let wait = || pacer.try_ready().err().map_or(HOLD, |paced| paced.wait);
-        let error = (result != Verdict::Done).then(|| {
-            let body = String::from_utf8_lossy(response.body());
-            let words = body[..body.floor_char_boundary(QUOTED_MAX)].split_whitespace();
-            words.fold(format!("HTTP {status}"), |text, word| text + " " + &printable(word))
+    fn in_lane(&mut self, key: Values, decide: impl FnOnce(&mut Lane) -> Steps<Job>) {
+        let lane = self.lanes.entry(key.clone()).or_insert_with(|| Lane {
+            pacer: Pacer::new(1, Duration::ZERO),
+            breaker: Breaker::new(self.timing, Instant::now()),
+            error: None,
         });
-        Report {
-            status: Some(status),
-            ..report(result, error, (result == Verdict::Held).then(wait))
+        let mut steps = decide(lane);
+        for (job, _) in steps.iter_mut().filter(|(_, step)| matches!(step, Step::Wait(_))) {
+            job.error = job.error.take().or_else(|| lane.error.clone());
+        }
+        if lane.breaker.keeps_any() {
+            self.keeping.insert(key);
+        }
+        for (job, step) in steps {
+            self.start(job, step);
+        }
+    }
+
+    fn start(&mut self, job: Job, step: Step) {
+        let attempt = job.delivery.attempts;
+        match step {
+            Step::Call => {
+                // Checked when it arrived.
+                let headers = self.template.headers(&job.delivery, attempt).unwrap_or_default();
+                let (target, timeout, begun) =
+                    (Arc::clone(&self.target), self.options.timeout, Instant::now());
+                self.tasks.spawn(async move {
+                    let response = target
+                        .post((headers, job.delivery.payload.clone()), timeout, READ_MAX)
+                        .await;
+                    Event::Called(Box::new((job, begun, response)))
+                });
+            }
+            Step::Settle(verdict) => {
+                let back_off = verdict::back_off(&self.settings, attempt, fastrand::f64());
+                self.tasks
+                    .spawn(async move { Event::Settled(job.settle(verdict, back_off).await) });
+            }
+            Step::Wait(mut time) => {
+                let holds_queue =
+                    self.is_unreachable && job.status.is_none() && time <= self.timing.longest;
+                if !holds_queue && time > MOMENT {
+                    let keys = u32::try_from(self.lanes.len() - 1).unwrap_or(u32::MAX);
+                    time = time.max(PER_KEY * keys.min(self.failures));
+                }
+                self.tasks.spawn(async move { Event::Settled(job.wait(time, holds_queue).await) });
+            }
         }
     }
 }
 
-impl Report {
-    pub(super) fn print(&self, log: &output::Log, as_json: bool) {
-        let Self { id, attempt, .. } = self;
-        if let Some(error) = &self.unsettled {
-            output::note(format_args!("message {id} may be posted again: {error}"));
-        }
-        let why = printable(self.error.as_deref().unwrap_or_default());
-        log.line(match self.result {
-            _ if as_json => json!(self).to_string(),
-            Verdict::Done => format!("{id} done"),
-            Verdict::Held => format!("{id} held for {} ms: {why}", self.hold_ms.unwrap_or(0)),
-            Verdict::Failed => format!("{id} failed in attempt {attempt}: {why}"),
-            Verdict::Rejected => format!("{id} rejected: {why}"),
-        });
-    }
+/// Shows a response to a pacer. Returns the pause after a rate limit.
+fn observe(pacer: &Pacer, outcome: Outcome, headers: &HeaderMap) -> Duration {
+    // The pacer goes by the status, which does not tell every limit.
+    let status = match outcome {
+        Outcome::Sure(Verdict::Done) => 200,
+        Outcome::Limited(_) => 429,
+        _ => 400,
+    };
+    pacer.observe(status, headers);
+    let paced = (status == 429).then(|| pacer.try_ready().err()).flatten();
+    paced.map_or(MOMENT, |paced| paced.wait)
+}
+
+fn quote(response: &Response<Bytes>) -> String {
+    let (status, body) = (response.status().as_u16(), String::from_utf8_lossy(response.body()));
+    let words = body[..body.floor_char_boundary(QUOTED_MAX)].split_whitespace();
+    words.fold(format!("HTTP {status}"), |text, word| text + " " + &printable(word))
 }

@@ -1,32 +1,44 @@
-//! `plimsoll forward`. `request` makes a request of a message, `verdict` judges the response, and `call` does both for one delivery.
+//! `plimsoll forward`. `request` makes a request of a message, `verdict` judges the response, `breaker` decides whose fault a
+//! failure is, and `call` joins them.
 
+mod breaker;
 mod call;
+mod job;
+mod metrics;
 mod options;
+mod proxy;
 mod request;
+mod vendors;
 mod verdict;
 
 use crate::output::failure::Failure;
 use crate::output::{duration, numbers};
 use crate::remote::{self, Remote};
 use crate::{output, signals};
-use call::{Caller, Report};
+use call::{Caller, Event};
 use clap::Args;
 use http::HeaderName;
+use metrics::Metrics;
 use plimsoll_client::{Client, Target, Throttle};
 use request::Template;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::JoinError;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// How often it looks whether the broker is lost.
 const LOOK: Duration = Duration::from_secs(2);
+/// How long it waits for deliveries before it stops. One that is cut off would use an attempt.
+const ON_THE_WAY: Duration = Duration::from_millis(500);
 
 /// Post each message of a queue to a URL: a worker without code
 ///
-/// A response of 2xx acknowledges the message. A 429 holds it for as long as the API asks, and uses no attempt. A 5xx, a 408 or
-/// no response retries it with back-off. Any other status makes it dead. Calls also pause when the API's rate headers say that
-/// none remain. Prints a line for each delivery, and runs until SIGINT or SIGTERM, also if the broker restarts.
+/// A response of 2xx acknowledges the message. While the API limits the rate or fails for all messages, they wait and use no
+/// attempts. A message that fails while others succeed is retried with back-off, or is dead at once if the API refuses its
+/// content. Calls go through the proxy of https_proxy or http_proxy, except as no_proxy says. Prints a line for each delivery,
+/// and runs until SIGINT or SIGTERM, also if the broker restarts.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -58,6 +70,16 @@ pub(crate) struct Forward {
     /// For the URL, trust the certificates in this PEM file instead of the system's
     #[arg(long, value_name = "FILE")]
     target_ca_file: Option<PathBuf>,
+    /// Statuses that are always the message's fault, even if all messages get them, such as 400,404 or 4xx. A 5xx or 408 then
+    /// uses an attempt, and any other makes the message dead. No response counts as 408
+    #[arg(long, value_name = "STATUS", value_delimiter = ',', value_parser = options::statuses)]
+    message_error: Vec<RangeInclusive<u16>>,
+    /// The longest wait between probes of a failing API, 100ms to 1h [default: 30s, or more under a slow throttle]
+    #[arg(long, value_name = "TIME", value_parser = duration::within("100ms", "1h"))]
+    probe_interval: Option<Duration>,
+    /// Serve /metrics for Prometheus on this address, without a token
+    #[arg(long, value_name = "IP:PORT")]
+    metrics_listen: Option<SocketAddr>,
     #[command(flatten, next_help_heading = "The broker")]
     remote: Remote,
 }
@@ -65,7 +87,8 @@ pub(crate) struct Forward {
 impl Forward {
     /// Runs it.
     pub(crate) fn run(&self, as_json: bool) -> Result<(), Failure> {
-        let target = Target::new(&self.target, self.target_ca_file.clone())?;
+        let target =
+            Target::new(&self.target, self.target_ca_file.clone(), proxy::of(&self.target)?)?;
         let fixed = self.header.iter().map(|text| options::header(text));
         let fixed = fixed.collect::<Result<_, _>>()?;
         let template = Template::new(&self.queue, fixed, self.pass_header.clone());
@@ -84,31 +107,40 @@ impl Forward {
         let signal = signals::interrupt_notice()?;
         let log = output::Log::start(as_json)?;
         let queue = client.queue(&self.queue);
-        let view = queue.show().await?;
-        let keys = view.throttles.iter().map(|of| &of.throttle).chain(&self.throttle);
-        let key = keys.flat_map(|of| of.key.clone()).collect();
-        let caller = Arc::new(Caller::new(target, template, self.timeout, view.settings, key));
+        let mut caller = Caller::new(self, target, template, queue.show().await?);
+        let mut metrics = Metrics::bind(self.metrics_listen).await?;
         // The credit is the bound on calls at once. Nothing is fetched ahead, because a throttle counts deliveries.
         let subscribe = queue.subscribe().credit(self.concurrency).consumer("forward");
         let throttles = self.throttle.iter().cloned();
         let mut messages = throttles.fold(subscribe, |all, of| all.throttle(of)).await?;
-        let (mut calls, mut looks, mut trouble) =
-            (JoinSet::new(), tokio::time::interval(LOOK), None);
-        let print = |done: Result<Report, JoinError>| {
-            done.map(|report| report.print(&log, as_json))
-                .map_err(|error| Failure::io("wait for", "a call", &error.into()))
+        let (mut looks, mut trouble) = (tokio::time::interval(LOOK), None);
+        let handle = |caller: &mut Caller<'_>,
+                      metrics: &mut Metrics,
+                      event: Result<Event, JoinError>| {
+            let event = event.map_err(|error| Failure::io("wait for", "a call", &error.into()))?;
+            if let Some(report) = caller.handle(event) {
+                metrics.count(report.result);
+                report.print(&log, as_json);
+            }
+            Ok(())
         };
-        let mut ended = Ok(());
+        let mut ended: Result<(), Failure> = Ok(());
         while ended.is_ok() {
+            let due = caller.due();
             tokio::select! {
                 biased;
                 () = signal.notified() => break,
-                Some(done) = calls.join_next() => ended = print(done),
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => caller.tick(),
+                Some(event) = caller.tasks.join_next() => ended = handle(&mut caller, &mut metrics, event),
                 next = messages.next() => match next {
-                    Some(Ok(delivery)) => drop(calls.spawn(Arc::clone(&caller).handle(delivery))),
+                    Some(Ok(delivery)) => caller.arrive(delivery),
                     Some(Err(error)) => ended = Err(error.into()),
                     None => break,
                 },
+                stream = metrics.accept() => {
+                    let text = metrics.text(&self.queue, caller.remaining(), caller.failures);
+                    metrics.answer(stream, text);
+                }
                 _ = looks.tick() => {
                     let now = messages.trouble();
                     if let (None, Some(reason)) = (&trouble, &now) {
@@ -118,10 +150,16 @@ impl Forward {
                 }
             }
         }
+        let mut unread = Vec::new();
+        while let Ok(Some(Ok(delivery))) = timeout(ON_THE_WAY, messages.next()).await {
+            unread.push(delivery);
+        }
         messages.close().await;
+        caller.give_back(unread);
         // A call that is cut off would be made again.
-        while let Some(done) = calls.join_next().await {
-            ended = ended.and(print(done));
+        while let Some(event) = caller.tasks.join_next().await {
+            ended = ended.and(handle(&mut caller, &mut metrics, event));
+            caller.give_back(Vec::new());
         }
         ended
     }

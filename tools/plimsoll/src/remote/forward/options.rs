@@ -6,6 +6,17 @@ use crate::storage::encoding;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderName, HeaderValue};
 use plimsoll_client::{Key, Throttle};
+use std::ops::RangeInclusive;
+
+/// Reads a status of failure, or a class such as `4xx`.
+pub(super) fn statuses(text: &str) -> Result<RangeInclusive<u16>, String> {
+    let text = text.trim().to_lowercase();
+    match ["00", "99"].map(|digits| text.replace("xx", digits).parse()) {
+        [Ok(420 | 429), _] => Err("this status is always a rate limit".to_owned()),
+        [Ok(first @ 300..), Ok(last @ ..600)] => Ok(first..=last),
+        _ => Err("expected a status from 300 to 599, or 3xx, 4xx or 5xx".to_owned()),
+    }
+}
 
 /// Reads `NAME=COUNT/TIME`, with more limits and `by=HEADER` after commas. The broker checks the bounds.
 pub(super) fn throttle(text: &str) -> Result<Throttle, String> {

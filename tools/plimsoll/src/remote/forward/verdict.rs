@@ -1,12 +1,15 @@
 //! What a response means for its message. Pure.
 
+use super::vendors;
 use http::Response;
 use http::header::RETRY_AFTER;
 use plimsoll_client::QueueSettings;
 use serde::Serialize;
+use serde_json::Value;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The first back-off in a queue that has none. Retries at once would use up all attempts in the shortest outage.
+/// The first back-off in a queue that has none. Retries at once would use up all attempts in a moment.
 const RETRY_DELAY_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -20,16 +23,49 @@ pub(super) enum Verdict {
     Rejected,
 }
 
-pub(super) fn of<T>(response: &Response<T>) -> Verdict {
-    let headers = response.headers();
-    let is_used_up = headers.get("x-ratelimit-remaining").is_some_and(|left| left == "0");
-    match response.status().as_u16() {
-        200..300 => Verdict::Done,
-        429 => Verdict::Held,
-        // So GitHub tells a rate limit.
-        403 if is_used_up || headers.contains_key(RETRY_AFTER) => Verdict::Held,
-        408 | 500.. => Verdict::Failed,
-        _ => Verdict::Rejected,
+/// What one call shows. A doubtful one has the verdict for the case that only its message gets it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Sure(Verdict),
+    /// The API asks for a pause.
+    Limited(Verdict),
+    Failed(Verdict),
+    /// Nothing was sent, so it cannot be the message.
+    Unreachable,
+}
+
+/// `own` are the statuses of `--message-error`. `has_failed` tells of the call before this one.
+pub(super) fn of(
+    response: &Response<impl AsRef<[u8]>>,
+    own: &[RangeInclusive<u16>],
+    has_failed: bool,
+) -> Outcome {
+    let (status, headers, body) =
+        (response.status().as_u16(), response.headers(), response.body().as_ref());
+    let may_have_code = status >= 300 || memchr::memmem::find(body, b"\"error").is_some();
+    let body: Value =
+        may_have_code.then(|| serde_json::from_slice(body).ok()).flatten().unwrap_or_default();
+    let (left, has_time) =
+        (headers.get("x-ratelimit-remaining"), headers.contains_key(RETRY_AFTER));
+    let may_be_github = left.is_some() || headers.contains_key("x-github-request-id");
+    let link = vendors::links_to_limit(&body);
+    let is_own = own.iter().any(|of| of.contains(&status));
+    match status {
+        420 | 429 => Outcome::Limited(Verdict::Held),
+        403 if has_time || left.is_some_and(|left| left == "0") || link == Some(true) => {
+            Outcome::Limited(Verdict::Held)
+        }
+        _ if vendors::is_limit(&body) => Outcome::Limited(Verdict::Held),
+        200..300 if vendors::refuses_token(&body) => Outcome::Failed(Verdict::Failed),
+        200..300 => Outcome::Sure(Verdict::Done),
+        408 | 500.. if is_own => Outcome::Sure(Verdict::Failed),
+        _ if is_own => Outcome::Sure(Verdict::Rejected),
+        403 if may_be_github && link.is_none() => Outcome::Limited(Verdict::Failed),
+        400.. if has_time => Outcome::Limited(Verdict::Failed),
+        // These are about the content. So is 400, but some APIs also give it for a bad key.
+        413 | 422 if !has_failed => Outcome::Sure(Verdict::Rejected),
+        400 | 409 | 413 | 415 | 422 => Outcome::Failed(Verdict::Rejected),
+        _ => Outcome::Failed(Verdict::Failed),
     }
 }
 
@@ -46,18 +82,23 @@ mod tests {
 
     #[test]
     fn the_status_decides_and_a_403_may_be_a_rate_limit() {
-        for (status, left, verdict) in [
-            (204, "0", Verdict::Done),
-            (301, "9", Verdict::Rejected),
-            (400, "0", Verdict::Rejected),
-            (403, "9", Verdict::Rejected),
-            (403, "0", Verdict::Held),
-            (408, "9", Verdict::Failed),
-            (429, "9", Verdict::Held),
-            (503, "9", Verdict::Failed),
+        for (status, left, outcome) in [
+            (204, "0", Outcome::Sure(Verdict::Done)),
+            (301, "9", Outcome::Failed(Verdict::Failed)),
+            (400, "0", Outcome::Failed(Verdict::Rejected)),
+            (403, "9", Outcome::Limited(Verdict::Failed)),
+            (403, "0", Outcome::Limited(Verdict::Held)),
+            (408, "9", Outcome::Failed(Verdict::Failed)),
+            (422, "9", Outcome::Sure(Verdict::Rejected)),
+            (429, "9", Outcome::Limited(Verdict::Held)),
+            (503, "9", Outcome::Failed(Verdict::Failed)),
         ] {
             let response = Response::builder().status(status).header("X-RateLimit-Remaining", left);
-            assert_eq!(of(&response.body(()).unwrap()), verdict, "{status}, {left} left");
+            assert_eq!(
+                of(&response.body("").unwrap(), &[], false),
+                outcome,
+                "{status}, {left} left"
+            );
         }
     }
 

@@ -80,6 +80,9 @@ pub(crate) fn command(line: &str, path: &Path) -> Command {
         command.arg(word.replace("{}", path.to_str().unwrap()));
     }
     command.env_remove("PLIMSOLL_URL").env_remove("PLIMSOLL_TOKEN").env_remove("PLIMSOLL_CA_FILE");
+    for name in ["http_proxy", "https_proxy", "all_proxy", "no_proxy"] {
+        command.env_remove(name).env_remove(name.to_uppercase());
+    }
     command.env_remove("NO_COLOR").env_remove("CLICOLOR_FORCE").stdin(Stdio::null());
     command
 }

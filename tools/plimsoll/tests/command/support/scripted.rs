@@ -26,8 +26,15 @@ pub(crate) fn response(status: u16, headers: &str, body: &str) -> String {
 }
 
 /// The same server with a script that gets the whole head, and says the whole response.
-pub(crate) fn verbatim(mut script: impl FnMut(&str, &[u8]) -> String + Send + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+pub(crate) fn verbatim(script: impl FnMut(&str, &[u8]) -> String + Send + 'static) -> String {
+    verbatim_at("127.0.0.1:0", script)
+}
+
+pub(crate) fn verbatim_at(
+    address: &str,
+    mut script: impl FnMut(&str, &[u8]) -> String + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind(address).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for stream in listener.incoming() {

@@ -1,0 +1,299 @@
+//! Tells a failing target from a failing message, for the messages of one key. Pure: time is handed in.
+//!
+//! A failure counts against a message only if a later call succeeds, and the message then fails in the same way again. Until that
+//! call the message is kept *aside*, still leased: given back, it would be the next one again. If a whole *round* of messages
+//! fails, all go back with a hold, which uses no attempt.
+
+use super::verdict::{Outcome, Verdict};
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The shortest hold. It only saves the attempt.
+pub(super) const MOMENT: Duration = Duration::from_millis(1);
+/// So many failures in a row end the narrowest round.
+const ROUND: usize = 4;
+/// Other workers may finish suspects, so they would pile up.
+const SUSPECTS_MAX: usize = 4_096;
+const HOUR: Duration = Duration::from_secs(3_600);
+
+pub(super) trait Leased {
+    fn id(&self) -> u64;
+    /// It has used an attempt, so its failure is no sign of an outage.
+    fn is_retried(&self) -> bool;
+    /// Lets another message come in its place. False if too many are aside.
+    fn make_way(&mut self) -> bool;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Call,
+    /// With [`Verdict::Held`], it comes again at once.
+    Settle(Verdict),
+    /// It goes back, and its key waits so long for the target.
+    Wait(Duration),
+}
+
+pub(super) type Steps<T> = Vec<(T, Step)>;
+
+/// The waits between rounds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timing {
+    first: Duration,
+    pub(super) longest: Duration,
+}
+
+impl Timing {
+    /// `spacing` is the mean time between deliveries under the slowest throttle. Probes must leave most of them to other messages.
+    pub(super) fn new(spacing: Duration, longest: Option<Duration>) -> Self {
+        let first = (spacing * 2).max(Duration::from_secs(1));
+        Self { first, longest: longest.unwrap_or((first * 30).min(HOUR)) }
+    }
+
+    fn wait(self, round: u32) -> Duration {
+        (self.first * (1 << round.min(12))).min(self.longest)
+    }
+}
+
+/// A call that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ended {
+    pub(super) begun: Instant,
+    pub(super) status: Option<u16>,
+    pub(super) outcome: Outcome,
+    /// What a rate limit asks for.
+    pub(super) pause: Duration,
+}
+
+/// A message whose last call has failed.
+#[derive(Debug)]
+struct Suspect {
+    last: Ended,
+    failures: u32,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Unproven,
+    /// When it comes again, another message goes first.
+    Yields,
+    /// Another message has succeeded since.
+    Alone,
+}
+
+#[derive(Debug)]
+pub(super) struct Breaker<T> {
+    timing: Timing,
+    running: usize,
+    /// The rounds that have failed in a row.
+    round: u32,
+    /// The failures in a row of this round.
+    streak: usize,
+    /// So many were all that the queue had. Each round goes beyond them, to reach a new message.
+    known: usize,
+    /// The round ends with the running calls, unless one succeeds.
+    is_ending: bool,
+    held_until: Instant,
+    idle_since: Instant,
+    /// Since when each waits for a success of another.
+    aside: Vec<(T, Instant)>,
+    /// Until when each waits for a rate limit of its own.
+    resting: Vec<(T, Instant)>,
+    suspects: HashMap<u64, Suspect>,
+}
+
+impl<T: Leased> Breaker<T> {
+    pub(super) fn new(timing: Timing, now: Instant) -> Self {
+        Self {
+            timing,
+            running: 0,
+            round: 0,
+            streak: 0,
+            known: 0,
+            is_ending: false,
+            held_until: now,
+            idle_since: now,
+            aside: Vec::new(),
+            resting: Vec::new(),
+            suspects: HashMap::new(),
+        }
+    }
+
+    /// A delivery has come. `take_turn` fails with the wait that the rate headers ask for.
+    pub(super) fn arrive(
+        &mut self,
+        mut job: T,
+        now: Instant,
+        take_turn: impl FnOnce() -> Result<(), Duration>,
+    ) -> Steps<T> {
+        if now < self.held_until {
+            return vec![(job, Step::Wait(self.held_until - now))];
+        }
+        if self.yields(&job) && self.aside.len() < self.width() && job.make_way() {
+            self.aside.push((job, now));
+            self.idle_since = now;
+            return Vec::new();
+        }
+        // It waits in the broker. Here it would go out in a burst that no throttle has counted.
+        if let Err(wait) = take_turn() {
+            self.aside.push((job, now));
+            return self.hold(wait, now);
+        }
+        self.running += 1;
+        vec![(job, Step::Call)]
+    }
+
+    /// Whether such a failure is the message's own.
+    pub(super) fn is_own(&self, id: u64, status: Option<u16>) -> bool {
+        self.suspects
+            .get(&id)
+            .is_some_and(|of| of.stage == Stage::Alone && of.last.status == status)
+    }
+
+    pub(super) fn finish(&mut self, mut job: T, call: Ended, now: Instant) -> Steps<T> {
+        (self.running, self.idle_since) = (self.running - 1, now);
+        let (id, is_own) = (job.id(), self.is_own(job.id(), call.status));
+        let failures = self.suspects.remove(&id).map_or(1, |of| of.failures.saturating_add(1));
+        if self.suspects.len() >= SUSPECTS_MAX {
+            self.suspects.clear();
+        }
+        let suspect = |stage| Suspect { last: call, failures, stage };
+        let mut steps = Vec::new();
+        match call.outcome {
+            Outcome::Sure(verdict) => {
+                if verdict == Verdict::Done {
+                    steps = self.succeed(call.begun, now);
+                }
+                steps.push((job, Step::Settle(verdict)));
+            }
+            Outcome::Failed(verdict) | Outcome::Limited(verdict)
+                if is_own && verdict != Verdict::Held =>
+            {
+                steps.push((job, Step::Settle(verdict)));
+            }
+            Outcome::Limited(_) if is_own && job.make_way() => {
+                self.suspects.insert(id, suspect(Stage::Alone));
+                self.resting.push((job, now + call.pause.max(self.timing.wait(failures - 1))));
+            }
+            Outcome::Limited(_) => {
+                // One short pause is ordinary, and not worth a change of order.
+                let yields = failures > 1 || call.pause >= Duration::from_secs(5);
+                self.suspects
+                    .insert(id, suspect(if yields { Stage::Yields } else { Stage::Unproven }));
+                self.aside.push((job, now));
+                steps = self.hold(call.pause, now);
+            }
+            _ if now < self.held_until => steps.push((job, Step::Wait(self.held_until - now))),
+            Outcome::Unreachable => {
+                self.aside.push((job, now));
+                steps = self.end_round(now);
+            }
+            Outcome::Failed(_) => {
+                self.suspects.insert(id, suspect(Stage::Unproven));
+                self.streak += usize::from(!job.is_retried());
+                self.is_ending |= self.streak >= self.width() || !job.make_way();
+                self.aside.push((job, now));
+            }
+        }
+        if self.is_ending && self.running == 0 {
+            steps.extend(self.end_round(now));
+        }
+        steps
+    }
+
+    /// A call for another key has succeeded. That says nothing about this key's account, but it does about a message's content.
+    pub(super) fn succeed_elsewhere(&mut self, begun: Instant) -> Steps<T> {
+        self.retry(begun, |outcome| outcome == Outcome::Failed(Verdict::Rejected))
+    }
+
+    /// When [`Self::tick`] has something to do.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.resting.iter().map(|(_, until)| *until).chain(self.idle_until()).min()
+    }
+
+    pub(super) fn tick(&mut self, now: Instant) -> Steps<T> {
+        let rested = self.resting.extract_if(.., |(_, until)| *until <= now);
+        let mut steps: Steps<T> =
+            rested.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect();
+        if self.idle_until().is_some_and(|until| until <= now) {
+            // There is no other message to let go first.
+            for (job, _) in &self.aside {
+                self.suspects.entry(job.id()).and_modify(|of| of.stage = Stage::Unproven);
+            }
+            self.known = self.streak;
+            let is_outage = self.streak >= ROUND;
+            steps.extend(if is_outage { self.end_round(now) } else { self.hold(MOMENT, now) });
+        }
+        steps
+    }
+
+    pub(super) fn keeps_any(&self) -> bool {
+        !self.aside.is_empty() || !self.resting.is_empty()
+    }
+
+    pub(super) fn may_be_forgotten(&self, now: Instant) -> bool {
+        self.running == 0 && !self.keeps_any() && (self.round == 0 || now > self.held_until + HOUR)
+    }
+
+    pub(super) fn give_up_all(&mut self) -> Steps<T> {
+        let all = self.aside.drain(..).chain(self.resting.drain(..));
+        all.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect()
+    }
+
+    /// 4, 8, 16, 32, 64, and then 8, 4, 32, 4, 8, 4, 16, …: most rounds are cheap, and yet one gets past a long row of bad messages.
+    fn width(&self) -> usize {
+        self.known
+            + (ROUND << if self.round < 5 { self.round } else { self.round.trailing_ones().min(6) })
+    }
+
+    fn yields(&self, job: &T) -> bool {
+        self.suspects.get(&job.id()).is_some_and(|of| of.stage == Stage::Yields)
+    }
+
+    /// A few failed messages spend the whole wait aside, because a hold would delay new ones.
+    fn idle_until(&self) -> Option<Instant> {
+        let yields = self.aside.first().is_some_and(|(job, _)| self.yields(job));
+        let round = if self.streak < ROUND && !yields { self.round } else { 0 };
+        (self.running == 0 && !self.aside.is_empty())
+            .then(|| self.idle_since + self.timing.wait(round))
+    }
+
+    fn succeed(&mut self, begun: Instant, now: Instant) -> Steps<T> {
+        if now >= self.held_until {
+            (self.round, self.streak, self.known) = (0, 0, 0);
+        }
+        let steps = self.retry(begun, |_| true);
+        self.is_ending = !self.aside.iter_mut().all(|(job, _)| job.make_way());
+        steps
+    }
+
+    /// Retries those that were aside before a success had `begun`. One that began earlier may be the last before an outage.
+    fn retry(&mut self, begun: Instant, counts: impl Fn(Outcome) -> bool) -> Steps<T> {
+        let alone = self.aside.extract_if(.., |(job, since)| {
+            let suspect = self.suspects.get_mut(&job.id());
+            let is_alone =
+                *since <= begun && suspect.as_ref().is_none_or(|of| counts(of.last.outcome));
+            if let Some(suspect) = suspect.filter(|_| is_alone) {
+                suspect.stage = Stage::Alone;
+            }
+            is_alone
+        });
+        alone.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect()
+    }
+
+    fn end_round(&mut self, now: Instant) -> Steps<T> {
+        // The target may have begun to fail for all, so earlier successes prove nothing.
+        for suspect in self.suspects.values_mut().filter(|of| of.stage == Stage::Alone) {
+            suspect.stage = Stage::Yields;
+        }
+        self.hold(self.timing.wait(self.round), now)
+    }
+
+    fn hold(&mut self, wait: Duration, now: Instant) -> Steps<T> {
+        self.round = self.round.saturating_add((now >= self.held_until).into());
+        (self.streak, self.is_ending) = (0, false);
+        self.held_until = self.held_until.max(now + wait);
+        self.aside.drain(..).map(|(job, _)| (job, Step::Wait(wait))).collect()
+    }
+}

@@ -1,0 +1,141 @@
+//! A target that fails for all messages, or for some.
+
+use super::{Forwarding, broker, counts, fill};
+use crate::support::scripted::{response, verbatim, verbatim_at};
+use crate::support::served::Running;
+use crate::support::{Dir, until};
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use testkit::Network;
+use testkit::http::ask;
+
+/// Ten minutes have 24 waits: 1, 2, 4, 8 and 16 s, and 19 of 30 s. Here each is cut to 100 ms.
+const PROBES: usize = 25;
+
+/// The status 0 is a refused connection.
+fn outlast(broker: &Running, dir: &Dir, status: u16, (attempts, count): (u32, usize)) {
+    let (queue, own) = (format!("{status}-{attempts}-{count}"), Network::claim());
+    let (address, is_back) = (format!("{}:8000", own.host(1)), Arc::new(AtomicBool::new(false)));
+    let serve = || {
+        let is_back = Arc::clone(&is_back);
+        verbatim_at(&address, move |_, _| {
+            response(if is_back.load(Ordering::Relaxed) { 200 } else { status }, "", "")
+        })
+    };
+    let explain = || {
+        ask(broker.url(), "GET", &format!("/api/v1/queue/{queue}/explain"), "").text().to_owned()
+    };
+    fill(broker, &queue, attempts, &vec!["x"; count]);
+    let served = (status > 0).then(serve);
+    let options = format!("{queue} http://{address} --concurrency 2 --probe-interval 100ms");
+    let (mut forward, mut probes) = (Forwarding::with(broker, &options, dir, &[]), 0);
+    while probes < PROBES {
+        let told = forward.next();
+        assert!(told["result"] == "held" && told["attempt"] == 1, "{queue}: {told}");
+        probes += usize::from(told["id"] == "1");
+    }
+    let cause = if status > 0 { format!("HTTP {status}") } else { "refused".to_owned() };
+    until("explain names the cause", || explain().contains(&cause));
+    is_back.store(true, Ordering::Relaxed);
+    drop(served.unwrap_or_else(serve));
+    for _ in 0..count {
+        let told = forward.next_end();
+        assert!(told["result"] == "done" && told["attempt"] == 1, "{queue}: {told}");
+    }
+    assert!(!explain().contains("target"), "{}", explain());
+}
+
+#[test]
+fn ten_minutes_of_any_outage_use_no_attempt() {
+    let dir = &Dir::new();
+    let broker = &Running::over(&dir.data());
+    std::thread::scope(|scope| {
+        for status in [401, 404, 503, 0] {
+            for queue in [(1, 1), (5, 5)] {
+                scope.spawn(move || outlast(broker, dir, status, queue));
+            }
+        }
+    });
+}
+
+/// Answers with the status that the payload names.
+fn echo() -> String {
+    verbatim(|_, body| {
+        let status = String::from_utf8_lossy(body).parse().unwrap();
+        response(status, if status == 429 { "Retry-After: 0.01\r\n" } else { "" }, "")
+    })
+}
+
+#[test]
+fn messages_that_always_fail_hold_up_no_other() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    fill(&broker, "jobs", 1, &["429", "400", "401", "404", "500", "503", "200", "200", "200"]);
+    let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
+    let mut ends = [(); 8].map(|()| forward.next_end());
+    ends.sort_by_key(|of| of["id"].to_string());
+    let results = ends.each_ref().map(|of| of["result"].as_str().unwrap()).join(" ");
+    assert_eq!(results, "rejected failed failed failed failed done done done");
+    forward.interrupt();
+    forward.finish().exits(0);
+    assert_eq!(counts(&broker)[3], 5, "a rate limit uses no attempt");
+}
+
+#[test]
+fn a_row_of_bad_messages_is_passed_and_a_stop_uses_no_attempt() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    fill(&broker, "jobs", 1, &["400"; 12]);
+    let options = format!("{} --concurrency 2 --probe-interval 100ms", echo());
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    forward.next();
+    forward.interrupt();
+    forward.finish().exits(0);
+    assert_eq!(counts(&broker)[3], 0);
+    fill(&broker, "jobs", 1, &["200"]);
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    while forward.next()["result"] != "done" {}
+}
+
+#[test]
+fn one_customers_expired_key_costs_nobody_a_message() {
+    let dir = Dir::new();
+    let messages = ["401", "200"]
+        .repeat(6)
+        .into_iter()
+        .map(|of| json!({ "payload": of, "headers": { "who": of } }));
+    let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages.collect::<Vec<_>>());
+    let options = format!("{} --concurrency 1 --throttle crm=100/1s,by=who", echo());
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    assert_eq!([(); 6].map(|()| forward.next_end()["result"].take()), ["done"; 6]);
+    until("the others wait", || counts(&broker) == [6, 0, 0, 0]);
+}
+
+#[test]
+fn each_vendors_way_to_limit_holds_the_message() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let (github, link) =
+        ("X-RateLimit-Remaining: 4000\r\n", r##"{"documentation_url":"#secondary-rate-limits"}"##);
+    let cases = [
+        (403, github, link, 60),
+        (403, github, "", 60),
+        (503, "Retry-After: 120\r\n", "", 120),
+        (200, github, r#"{"errors":[{"type":"RATE_LIMITED"}]}"#, 60),
+        (200, "", r#"{"errors":[{"extensions":{"code":"THROTTLED"}}]}"#, 1),
+        (403, "", r#"{"error":{"errors":[{"reason":"userRateLimitExceeded"}]}}"#, 1),
+        (403, "", r#"[{"errorCode":"REQUEST_LIMIT_EXCEEDED"}]"#, 1),
+        (400, "", r#"{"__type":"com.amazon#ThrottlingException"}"#, 1),
+        (400, "", r#"{"error":{"type":"OAuthException","code":4}}"#, 1),
+        (200, "", r#"{"ok":false,"error":"token_revoked"}"#, 0),
+    ];
+    for (queue, (status, headers, body, seconds)) in cases.into_iter().enumerate() {
+        fill(&broker, &queue.to_string(), 1, &["x"]);
+        let api = verbatim(move |_, _| response(status, headers, body));
+        let told =
+            Forwarding::with(&broker, &format!("{queue} {api} --probe-interval 100ms"), &dir, &[])
+                .next();
+        assert!(told["hold_ms"].as_u64() > Some(seconds * 500), "{told}");
+    }
+}
