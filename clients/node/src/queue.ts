@@ -62,6 +62,9 @@ export interface FoundMessage {
   error: string | null
   correlationId: string | null
   preview: string | null
+  job?: string | null
+  /** The header, the correlation id or the result that has the text, unless the payload has it. */
+  matched?: string | null
 }
 
 export interface DeadGroup {

@@ -4,7 +4,8 @@
 
 use super::Broker;
 use crate::api::{
-    Band, Fault, Found, FoundMessage, FoundState, QueueId, SEARCH_MAX, SEARCH_TEXT_MAX, Search, Seq,
+    Band, Fault, Fit, Found, FoundMessage, FoundState, Hit, Hits, NewMessage, Query, QueueId,
+    SEARCH_MAX, SEARCH_TEXT_MAX, Search, Seq,
 };
 use crate::event::Place;
 use crate::message::{Excerpt, Matcher};
@@ -95,19 +96,28 @@ pub(super) fn parse(bytes: &[u8]) {
         assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
     }
     crate::api::error_group(Some(&text));
-    let text = text.chars().next_back().map(String::from);
-    let matcher = Matcher::new(&Search { text, ..Search::default() });
-    matcher.takes_record(bytes, &[]);
-    matcher.preview(bytes);
+    for typed in [text.chars().next_back().map(String::from), text.lines().next().map(String::from)]
+    {
+        let base = Search { text: typed.clone(), ..Search::default() };
+        let matcher =
+            Matcher::new(&Query { fit: Some(Fit::Whole), typed_header: typed, ..base.into() });
+        matcher.takes_record(bytes, bytes);
+        let headers = text.lines().map(|line| (line.to_owned(), line.to_owned())).collect();
+        matcher.show_message(
+            &mut Hit::default(),
+            &NewMessage { headers, ..NewMessage::default() },
+            bytes,
+        );
+    }
 }
 
-fn check(search: &Search) -> Result<Cursor, Fault> {
+fn check(Query { base: search, job, .. }: &Query) -> Result<Cursor, Fault> {
     let invalid = |why: String| Fault::Invalid(why.into());
     if !(1..=SEARCH_MAX).contains(&search.limit) {
         return Err(invalid(format!("limit: 1 to {SEARCH_MAX} are allowed")));
     }
     let header = search.header.iter().flat_map(|(name, value)| [Some(name), value.as_ref()]);
-    let texts = header.chain([search.text.as_ref(), search.correlation_id.as_ref()]);
+    let texts = header.chain([search.text.as_ref(), search.correlation_id.as_ref(), job.as_ref()]);
     if texts.flatten().any(|text| text.len() > SEARCH_TEXT_MAX) {
         return Err(invalid(format!("a text to search for has at most {SEARCH_TEXT_MAX} bytes")));
     }
@@ -116,29 +126,36 @@ fn check(search: &Search) -> Result<Cursor, Fault> {
 }
 
 /// One more than the limit is looked for. It is where the next step begins, so that the last page of a list says that it is the last.
-fn wish(search: &Search, shows_content: bool) -> Arc<Wish> {
-    let (matcher, state, most) = (Matcher::new(search), search.state, search.limit + 1);
+fn wish(query: &Query, shows_content: bool) -> Arc<Wish> {
+    let (matcher, state, most) = (Matcher::new(query), query.base.state, query.base.limit + 1);
     Arc::new(Wish { matcher, state, most, shows_content })
 }
 
+pub(super) fn no_hits() -> Hits {
+    Hits { more_inside: Some(false), ..Hits::default() }
+}
+
 impl Broker {
-    /// One step. Without `shows_content` its messages have no correlation id and no preview.
+    /// One step. Without `shows_content` its messages have nothing of their headers and payloads.
     pub(crate) async fn search(
         &self,
         name: &QueueName,
-        search: &Search,
+        query: &Query,
         shows_content: bool,
-    ) -> Result<Found, Fault> {
-        let (cursor, wish) = (check(search)?, wish(search, shows_content));
-        let (queue, mut found) = (self.inner.registry.find(name)?.id, Found::default());
+    ) -> Result<Hits, Fault> {
+        let (cursor, wish) = (check(query)?, wish(query, shows_content));
+        if !query.ids.is_empty() {
+            return self.look_up(name, query, &wish).await;
+        }
+        let (queue, mut found) = (self.inner.registry.find(name)?.id, no_hits());
         if let Cursor::Lane(from) = cursor
-            && search.state != Some(FoundState::Finished)
+            && wish.state != Some(FoundState::Finished)
         {
             // A list is full after a few records.
-            let threads = if search.looks_inside() { self.inner.searches.count } else { 1 };
+            let threads = if query.looks_inside() { self.inner.searches.count } else { 1 };
             found = self.search_lanes(name, from, &wish, threads).await?;
         }
-        if found.next.is_none() && matches!(search.state, None | Some(FoundState::Finished)) {
+        if found.next.is_none() && matches!(wish.state, None | Some(FoundState::Finished)) {
             let from = if let Cursor::Outcome(seq) = cursor { seq } else { Seq(0) };
             let outcomes = Arc::clone(&self.inner.results.outcomes);
             let work = move || search_outcomes(&outcomes, (queue, from), &wish, found);
@@ -157,8 +174,8 @@ impl Broker {
         name: &QueueName,
         limit: usize,
     ) -> Result<Found, Fault> {
-        let wish = wish(&Search { limit, ..Search::default() }, false);
-        self.search_lanes(name, START, &wish, 1).await
+        let wish = wish(&Search { limit, ..Search::default() }.into(), false);
+        self.search_lanes(name, START, &wish, 1).await.map(Found::from)
     }
 
     /// Reads several windows at once, and takes what they found in order.
@@ -168,8 +185,8 @@ impl Broker {
         from: Place,
         wish: &Arc<Wish>,
         threads: usize,
-    ) -> Result<Found, Fault> {
-        let (mut found, mut reading, mut next) = (Found::default(), VecDeque::new(), Some(from));
+    ) -> Result<Hits, Fault> {
+        let (mut found, mut reading, mut next) = (no_hits(), VecDeque::new(), Some(from));
         let (mut messages, mut bytes, mut windows, mut begun) = (0, 0, 0, 0);
         loop {
             // A step ends with a full round, so that no thread waits for the last window.
@@ -196,9 +213,10 @@ impl Broker {
             bytes += read.bytes;
             found.scanned += read.messages;
             found.unreadable += read.unreadable;
+            found.more_inside = found.more_inside.max(Some(read.more_inside));
             for (place, message) in read.found {
                 if found.messages.len() + 1 == wish.most {
-                    return Ok(Found { next: Some(Cursor::Lane(place).to_string()), ..found });
+                    return Ok(Hits { next: Some(Cursor::Lane(place).to_string()), ..found });
                 }
                 found.messages.push(message);
             }
@@ -207,7 +225,7 @@ impl Broker {
                 next = read.left_at;
             }
         }
-        Ok(Found { next: next.map(|place| Cursor::Lane(place).to_string()), ..found })
+        Ok(Hits { next: next.map(|place| Cursor::Lane(place).to_string()), ..found })
     }
 }
 
@@ -216,37 +234,51 @@ fn search_outcomes(
     outcomes: &Outcomes,
     (queue, mut from): (QueueId, Seq),
     wish: &Wish,
-    mut found: Found,
-) -> Result<Found, Fault> {
+    mut found: Hits,
+) -> Result<Hits, Fault> {
     let (nothing, mut bytes) = (Excerpt::default(), 0);
     loop {
         let entries = outcomes.kept_from(queue, from, OUTCOMES_AT_ONCE)?;
-        for Entry { outcome, result, excerpt, .. } in &entries {
+        for entry @ Entry { outcome, result, excerpt, .. } in &entries {
             let (known, result) = (excerpt.as_deref(), result.as_deref().unwrap_or_default());
-            let is_taken = wish.matcher.takes_outcome(known.unwrap_or(&nothing), result);
+            let fit = wish.matcher.takes_outcome(known.unwrap_or(&nothing), result);
+            let is_taken = fit.is_some_and(|fit| wish.matcher.wants(fit));
             let is_full = is_taken && found.messages.len() + 1 == wish.most;
             if is_full || found.scanned >= STEP_MESSAGES || bytes >= STEP_BYTES {
-                return Ok(Found { next: Some(Cursor::Outcome(outcome.seq).to_string()), ..found });
+                return Ok(Hits { next: Some(Cursor::Outcome(outcome.seq).to_string()), ..found });
             }
             (found.scanned, bytes) = (found.scanned + 1, bytes + result.len() as u64);
-            let shown = known.filter(|_| wish.shows_content);
-            found.messages.extend(is_taken.then(|| FoundMessage {
-                id: outcome.seq.to_string(),
-                state: FoundState::Finished,
-                attempts: outcome.attempts,
-                ended_ms: Some(outcome.at_ms),
-                consumer: outcome.consumer.as_ref().map(ToString::to_string),
-                how: Some(outcome.kind.name().to_owned()),
-                reason: outcome.reason.map(|reason| reason.name().to_owned()),
-                error: outcome.error.as_deref().map(str::to_owned),
-                correlation_id: shown.and_then(|of| of.correlation_id.clone()),
-                preview: shown.map(|of| wish.matcher.preview(of.payload.as_bytes())),
-                ..FoundMessage::default()
-            }));
+            if is_taken {
+                found.messages.push(finished(entry, wish));
+            } else if fit == Some(Fit::Inside) {
+                found.more_inside = Some(true);
+            }
         }
         match entries.get(OUTCOMES_AT_ONCE - 1).and_then(|last| last.outcome.seq.0.checked_add(1)) {
             Some(next) => from = Seq(next),
             None => return Ok(found),
         }
     }
+}
+
+pub(super) fn finished(Entry { outcome, result, excerpt, .. }: &Entry, wish: &Wish) -> Hit {
+    let mut hit = Hit::from(FoundMessage {
+        id: outcome.seq.to_string(),
+        state: FoundState::Finished,
+        attempts: outcome.attempts,
+        ended_ms: Some(outcome.at_ms),
+        consumer: outcome.consumer.as_ref().map(ToString::to_string),
+        how: Some(outcome.kind.name().to_owned()),
+        reason: outcome.reason.map(|reason| reason.name().to_owned()),
+        error: outcome.error.as_deref().map(str::to_owned),
+        ..FoundMessage::default()
+    });
+    if wish.shows_content {
+        wish.matcher.show_outcome(
+            &mut hit,
+            excerpt.as_deref(),
+            result.as_deref().unwrap_or_default(),
+        );
+    }
+    hit
 }

@@ -3,8 +3,8 @@
 use super::cluster::lending::{LENDER, Lending, ask, waits_for};
 use super::{Broker, Received, check_receipts, in_time, owners};
 use crate::api::{
-    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, NoMessages,
-    QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
+    ActiveThrottle, AttentionItem, BucketView, Declaration, Fault, HOLD_MAX, HoldScope, Limit,
+    NoMessages, QueueThrottles, Receive, Settled, Throttle, ThrottleView, Waits, bounds,
 };
 use crate::audit::counted;
 use crate::name::QueueName;
@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 use plimsoll::Level;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -74,6 +75,19 @@ impl Broker {
             Command::Throttle(queue, ThrottleCommand::Nack(receipts, scope, time, answer))
         };
         self.checked(name, self.ask(name, nack).await?).await
+    }
+
+    pub(crate) async fn note_hold(
+        &self,
+        name: &QueueName,
+        error: &str,
+        time: Duration,
+    ) -> Result<(), Fault> {
+        let error = error[..error.floor_char_boundary(crate::event::ERROR_MAX)].to_owned();
+        let note = |queue, answer| {
+            Command::Throttle(queue, ThrottleCommand::NoteHold(error, time.min(HOLD_MAX), answer))
+        };
+        self.ask(name, note).await
     }
 
     /// Closes a bucket for so long from now. Zero opens it. An empty key names the shared bucket.
@@ -304,29 +318,68 @@ impl Broker {
     pub(super) async fn explain_throttles(&self, name: &QueueName) -> Result<Vec<Waits>, Fault> {
         let waiting = self.waiting_here(std::slice::from_ref(name), Select::Oldest).await?;
         let explain = |Waiting { throttle, key, messages, .. }| async move {
-            let cluster = match self.cluster() {
-                Some(cluster) if cluster.is_shared(&throttle).await => cluster,
-                _ => {
-                    return explained(
-                        &throttle,
-                        &self.bucket_view(&None, &throttle, key, messages),
-                    );
-                }
-            };
-            let question = ask::Bucket(throttle.clone(), key);
-            match cluster.ask_shard(LENDER, question, Instant::now() + SHARD_WAIT).await {
-                Ok(view) => explained(&throttle, &BucketView { waiting: messages, ..view }),
-                Err(why) => Waits {
-                    reason: NoMessages::Throttled.name(),
-                    detail: format!(
-                        "throttle {throttle:?} holds {} until the leader of shard {LENDER} can count it: {why}",
-                        counted(messages, "message")
-                    ),
-                    ends_in: None,
-                },
-            }
+            let bucket = self.counted_bucket(&throttle, key, messages).await;
+            bucket.map_or_else(identity, |bucket| {
+                let messages = counted(messages, "message");
+                explained(
+                    &format!("throttle {throttle:?} holds {messages}; the oldest"),
+                    &bucket,
+                    Limit::to_string,
+                )
+            })
         };
         Ok(join_all(waiting.into_iter().map(explain)).await)
+    }
+
+    /// An item for one message of this queue, if its bucket has no room.
+    pub(super) async fn explain_bucket(
+        &self,
+        name: &QueueName,
+        throttle: String,
+        key: Vec<String>,
+    ) -> Result<Option<Waits>, Fault> {
+        let select = Select::Key(throttle.clone(), key.clone());
+        let waiting = self.waiting_here(std::slice::from_ref(name), select).await?;
+        let messages: u64 = waiting.iter().map(|of| of.messages).sum();
+        let others = match messages {
+            0 | 1 => String::new(),
+            _ => format!(" and at least {}", counted(messages - 1, "other")),
+        };
+        let readable = |of: &Limit| {
+            format!(
+                "{} per {}",
+                of.count,
+                humantime::format_duration(Duration::from_millis(of.per_ms))
+            )
+        };
+        Ok(match self.counted_bucket(&throttle, key, messages.max(1)).await {
+            Ok(bucket) if bucket.room_in_ms == 0 => None,
+            Ok(bucket) => Some(explained(
+                &format!("throttle {throttle:?} holds it{others}; it"),
+                &bucket,
+                readable,
+            )),
+            Err(uncounted) => Some(uncounted),
+        })
+    }
+
+    /// A bucket from whoever counts it, or that its messages wait for the lender.
+    async fn counted_bucket(
+        &self,
+        throttle: &str,
+        key: Vec<String>,
+        waiting: u64,
+    ) -> Result<BucketView, Waits> {
+        let cluster = match self.cluster() {
+            Some(cluster) if cluster.is_shared(throttle).await => cluster,
+            _ => return Ok(self.bucket_view(&None, throttle, key, waiting)),
+        };
+        let question = ask::Bucket(throttle.to_owned(), key);
+        cluster.ask_shard(LENDER, question, Instant::now() + SHARD_WAIT).await.map_err(|why| {
+            let messages = counted(waiting, "message");
+            let detail = format!("throttle {throttle:?} holds {messages} until the leader of shard {LENDER} can count it: {why}");
+            Waits::new(NoMessages::Throttled.name(), detail)
+        })
     }
 
     /// An item for each throttle whose keys share buckets, or whose gather takes long.
@@ -383,23 +436,20 @@ fn of_living<T>(answers: Vec<Result<T, Fault>>) -> Result<Vec<T>, Fault> {
     answers.into_iter().filter(|answer| !matches!(answer, Err(Fault::NoQueue(_)))).collect()
 }
 
-fn explained(name: &str, bucket: &BucketView) -> Waits {
+fn explained(who: &str, bucket: &BucketView, limit: fn(&Limit) -> String) -> Waits {
     let full = bucket.limits.iter().filter(|of| of.counted >= of.limit.count);
     let cause = match full.max_by_key(|of| of.limit.per_ms) {
         _ if bucket.held_ms > 0 => "is closed by a hold".to_owned(),
-        Some(of) => format!("is at its limit of {}", of.limit),
+        Some(of) => format!("is at its limit of {}", limit(&of.limit)),
         None => "serves another queue first".to_owned(),
     };
     let which = match &bucket.key[..] {
         [] => "the shared bucket".to_owned(),
         key => format!("the bucket {key:?}"),
     };
-    let messages = counted(bucket.waiting, "message");
     Waits {
         reason: NoMessages::Throttled.name(),
-        detail: format!(
-            "throttle {name:?} holds {messages}; the oldest waits for {which}, which {cause}"
-        ),
+        detail: format!("{who} waits for {which}, which {cause}"),
         ends_in: Some(Duration::from_millis(bucket.room_in_ms)),
     }
 }

@@ -1,9 +1,9 @@
 //! What a search looks for in a message, and what a kept outcome remembers of one. Pure.
 
 use super::fields::Field;
+use super::needle::{Needle, means_header};
 use super::split;
-use crate::api::{NewMessage, Search};
-use memchr::memmem::Finder;
+use crate::api::{Fit, Hit, JOB_HEADERS, NewMessage, Query, job_header, job_name};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes of an [`Excerpt`]. Half of them are the payload's in any case.
@@ -29,9 +29,12 @@ impl Excerpt {
     pub(crate) fn of(message: &NewMessage) -> Self {
         let mut room = EXCERPT_MAX / 2;
         let mut fits = |len: usize| room.checked_sub(len).map(|left| room = left).is_some();
+        let size = |(name, value): &(String, String)| name.len() + value.len() + PAIR;
+        // First, so that nothing takes its room.
+        let job = job_header(&message.headers).filter(|of| fits(size(of)));
         let correlation_id = message.correlation_id.clone().filter(|id| fits(id.len()));
-        let headers = message.headers.iter().filter(|of| fits(of.0.len() + of.1.len() + PAIR));
-        let headers = headers.cloned().collect();
+        let others = message.headers.iter().filter(|of| Some(*of) != job && fits(size(of)));
+        let headers = job.into_iter().chain(others).cloned().collect();
         let payload = text_of(&message.payload, room + EXCERPT_MAX / 2);
         Self { correlation_id, headers, payload }
     }
@@ -56,63 +59,124 @@ fn text_of(bytes: &[u8], max: usize) -> String {
 /// The conditions of a search about what a message holds.
 #[derive(Debug)]
 pub(crate) struct Matcher {
-    correlation_id: Option<String>,
-    header: Option<(String, Option<String>)>,
-    text: Option<Finder<'static>>,
+    query: Query,
+    text: Option<Needle>,
 }
 
 impl Matcher {
-    pub(crate) fn new(search: &Search) -> Self {
-        let text = search.text.as_ref().map(|text| Finder::new(text).into_owned());
-        Self { correlation_id: search.correlation_id.clone(), header: search.header.clone(), text }
+    pub(crate) fn new(query: &Query) -> Self {
+        let needle = if query.fit.is_some() { Needle::as_meant } else { Needle::exactly };
+        Self { query: query.clone(), text: query.base.text.as_deref().map(needle) }
     }
 
-    fn has_text(&self, bytes: &[u8]) -> bool {
-        self.text.as_ref().is_none_or(|text| text.find(bytes).is_some())
+    /// Whether a message that has the text so is asked for.
+    pub(crate) fn wants(&self, fit: Fit) -> bool {
+        self.query.fit.is_none_or(|wanted| wanted == fit)
     }
 
-    /// `has_text` says whether the text was found elsewhere.
-    fn takes<'a>(&self, fields: impl Iterator<Item = Field<'a>>, mut has_text: bool) -> bool {
-        let (mut has_id, mut has_header) = (self.correlation_id.is_none(), self.header.is_none());
+    fn fit(&self, bytes: &[u8]) -> Option<Fit> {
+        self.text.as_ref().map_or(Some(Fit::Whole), |text| Some(text.find(bytes)?.0))
+    }
+
+    fn fit_header(&self, name: &str, value: &str) -> Option<Fit> {
+        let pair = self.text.as_ref().and_then(|text| text.pair.as_deref());
+        let is_meant = pair.is_some_and(|pair| means_header(pair, name, value));
+        if is_meant { Some(Fit::Whole) } else { self.fit(value.as_bytes()) }
+    }
+
+    fn is_header(&self, name: &str, value: &str) -> bool {
+        match (&self.query.typed_header, &self.query.base.header) {
+            (Some(typed), _) => means_header(typed, name, value),
+            (None, Some((wanted, with))) => {
+                wanted.eq_ignore_ascii_case(name) && with.as_ref().is_none_or(|with| with == value)
+            }
+            (None, None) => true,
+        }
+    }
+
+    /// How a message has the text, if all other conditions hold. `fit` says how it has it elsewhere.
+    fn takes<'a>(
+        &self,
+        fields: impl Iterator<Item = Field<'a>>,
+        mut fit: Option<Fit>,
+    ) -> Option<Fit> {
+        let Query { base, job, .. } = &self.query;
+        let (mut has_id, mut has_header) = (base.correlation_id.is_none(), base.header.is_none());
+        let mut jobs = [None; JOB_HEADERS.len()];
         for field in fields {
-            let value = match field {
+            match field {
                 Field::CorrelationId(id) => {
-                    has_id |= self.correlation_id.as_deref() == Some(id);
-                    id
+                    has_id |= base.correlation_id.as_deref() == Some(id);
+                    fit = fit.max(self.fit(id.as_bytes()));
                 }
                 Field::Header(name, value) => {
-                    has_header |= self.header.as_ref().is_some_and(|(wanted, with)| {
-                        wanted.eq_ignore_ascii_case(name)
-                            && with.as_ref().is_none_or(|with| with == value)
-                    });
-                    value
+                    has_header |= self.is_header(name, value);
+                    fit = fit.max(self.fit_header(name, value));
+                    if let Some(nth) = JOB_HEADERS.iter().position(|of| *of == name) {
+                        jobs[nth].get_or_insert(value);
+                    }
                 }
-                _ => continue,
-            };
-            has_text = has_text || self.has_text(value.as_bytes());
+                _ => {}
+            }
         }
-        has_id && has_header && has_text
+        let is_job = job.is_none() || job.as_deref() == jobs.into_iter().flatten().next();
+        fit.filter(|_| has_id && has_header && is_job)
     }
 
     /// Goes by a record's bytes, and allocates nothing.
-    pub(crate) fn takes_record(&self, headers: &[u8], payload: &[u8]) -> bool {
-        let has_text = self.has_text(payload);
-        (has_text || self.has_text(headers))
-            && split(headers).is_ok_and(|(_, of)| self.takes(of.map_while(Result::ok), has_text))
+    pub(crate) fn takes_record(&self, headers: &[u8], payload: &[u8]) -> Option<Fit> {
+        let may_have = |of: &Needle| of.pair.is_some() || of.is_in(payload) || of.is_in(headers);
+        self.text.as_ref().is_none_or(may_have).then_some(())?;
+        self.takes(split(headers).ok()?.1.map_while(Result::ok), self.fit(payload))
     }
 
-    pub(crate) fn takes_outcome(&self, excerpt: &Excerpt, result: &str) -> bool {
+    pub(crate) fn takes_outcome(&self, excerpt: &Excerpt, result: &str) -> Option<Fit> {
         let id = excerpt.correlation_id.as_deref().map(Field::CorrelationId);
         let headers = excerpt.headers.iter().map(|(name, value)| Field::Header(name, value));
-        let has_text = [&*excerpt.payload, result].iter().any(|of| self.has_text(of.as_bytes()));
-        self.takes(id.into_iter().chain(headers), has_text)
+        let fit = self.fit(excerpt.payload.as_bytes()).max(self.fit(result.as_bytes()));
+        self.takes(id.into_iter().chain(headers), fit)
+    }
+
+    /// Adds what a message holds to its hit.
+    pub(crate) fn show_message(&self, hit: &mut Hit, message: &NewMessage, payload: &[u8]) {
+        hit.base.correlation_id.clone_from(&message.correlation_id);
+        self.show(hit, &message.headers, Some(payload), "");
+    }
+
+    /// The same of an outcome.
+    pub(crate) fn show_outcome(&self, hit: &mut Hit, excerpt: Option<&Excerpt>, result: &str) {
+        hit.base.correlation_id = excerpt.and_then(|of| of.correlation_id.clone());
+        let headers = excerpt.map(|of| &*of.headers).unwrap_or_default();
+        self.show(hit, headers, excerpt.map(|of| of.payload.as_bytes()), result);
+    }
+
+    fn show(
+        &self,
+        hit: &mut Hit,
+        headers: &[(String, String)],
+        payload: Option<&[u8]>,
+        result: &str,
+    ) {
+        hit.job = job_name(headers).map(str::to_owned);
+        hit.base.preview = payload.map(|payload| self.preview(payload));
+        let id = hit.base.correlation_id.as_deref().unwrap_or_default();
+        let headers = headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut best = self.fit(payload.unwrap_or_default());
+        for (name, value) in [("correlation id", id), ("result", result)].into_iter().chain(headers)
+        {
+            let fit = self.fit_header(name, value);
+            if fit > best {
+                (best, hit.matched) =
+                    (fit, Some(format!("{name}: {}", self.preview(value.as_bytes()))));
+            }
+        }
     }
 
     /// The start of a payload, or what surrounds the text if the start does not show it.
-    pub(crate) fn preview(&self, payload: &[u8]) -> String {
-        let found = self.text.as_ref().and_then(|of| Some((of.find(payload)?, of.needle().len())));
-        let found = found.filter(|(at, len)| at + len > PREVIEW.0);
-        let from = found.map_or(0, |(at, _)| at.saturating_sub(PREVIEW.1));
+    fn preview(&self, payload: &[u8]) -> String {
+        let found = self.text.as_ref().and_then(|text| text.find(payload));
+        let found = found.filter(|(_, place)| place.end > PREVIEW.0);
+        let from = found.map_or(0, |(_, place)| place.start.saturating_sub(PREVIEW.1));
         let inside = payload[from..].iter().take(3).take_while(|byte| **byte & 0xc0 == 0x80);
         text_of(&payload[from + inside.count()..], PREVIEW.0)
     }
@@ -121,6 +185,7 @@ impl Matcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Search;
 
     #[test]
     fn an_excerpt_is_bounded_and_leaves_out_what_does_not_fit() {
@@ -135,7 +200,8 @@ mod tests {
 
     #[test]
     fn a_preview_shows_the_text_between_whole_characters() {
-        let matcher = Matcher::new(&Search { text: Some("4711".into()), ..Search::default() });
+        let matcher =
+            Matcher::new(&Search { text: Some("4711".into()), ..Search::default() }.into());
         let preview = matcher.preview(format!("{0} 4711 {0}", "é".repeat(300)).as_bytes());
         assert_eq!(preview, format!("{} 4711 {}", "é".repeat(29), "é".repeat(68)));
         assert_eq!(matcher.preview(b"order 4711"), "order 4711");

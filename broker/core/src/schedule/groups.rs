@@ -44,7 +44,7 @@ impl Groups {
         self.members.get(&place).map(|(group, _)| *group)
     }
 
-    fn first(&self, group: u64) -> Option<Place> {
+    pub(super) fn first(&self, group: u64) -> Option<Place> {
         self.order.range((group, Rank::Out, None)..).next().filter(|(of, ..)| *of == group)?.2
     }
 

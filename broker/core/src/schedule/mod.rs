@@ -8,6 +8,7 @@ mod front;
 mod groups;
 mod index;
 mod lines;
+mod position;
 mod runs;
 mod slots;
 mod sweep;

@@ -2,12 +2,48 @@
 
 use super::caller::Local;
 use super::messages::Page;
-use super::{Caller, Error, Operation, rights};
-use crate::api::{DELAY_MAX, DeadGroups, Found, RunNow, Search, Seq, Settled, Trace, Verb, bounds};
+use super::{Caller, Charged, Error, Operation, rights};
+use crate::api::{
+    DELAY_MAX, DeadGroups, Fault, Fit, Found, Hits, Query, RunNow, Search, Seq, Settled, Trace,
+    Verb, bounds,
+};
 use crate::name::QueueName;
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 
+/// A leader of an earlier version knows only [`Query::base`]. All that it finds counts as whole, so that it is found once.
+fn checked(query: &Query, found: Hits) -> Result<Hits, Error> {
+    if found.more_inside.is_some() {
+        Ok(found)
+    } else if query.job.is_some() || !query.ids.is_empty() {
+        let why =
+            "the queue's leader runs an earlier version, which cannot search by job or by ids";
+        Err(Fault::Unavailable(why.into()).into())
+    } else {
+        Ok(if query.fit == Some(Fit::Inside) { Hits::default() } else { found })
+    }
+}
+
 impl Caller {
+    /// One step of a list or a search. What messages hold is searched and shown only with the right `consume`.
+    pub fn search<'a>(
+        &'a self,
+        name: &'a QueueName,
+        search: Search,
+    ) -> BoxFuture<'a, Result<Charged<Found>, Error>> {
+        Box::pin(async move {
+            let Charged { result, budget } = self.search_step(name, search.into()).await?;
+            Ok(Charged { result: result.map(Found::from), budget })
+        })
+    }
+
+    /// [`Caller::search`] with all fields.
+    #[doc(hidden)]
+    pub async fn find(&self, name: &QueueName, query: Query) -> Result<Charged<Hits>, Error> {
+        let Charged { result, budget } = self.search_step(name, query.clone()).await?;
+        Ok(Charged { result: result.and_then(|found| checked(&query, found)), budget })
+    }
+
     /// As [`Caller::settle`], with a stack trace. While a cluster has nodes of an earlier version the trace is left out: a failure
     /// must not be refused for it.
     pub async fn fail(
@@ -42,13 +78,19 @@ impl Caller {
 }
 
 impl Local<'_> {
-    pub(super) async fn search(&self, search: Search) -> Page<Found> {
+    pub(super) async fn search_step(&self, query: Query) -> Page<Hits> {
         let may_read = rights::check_operation(self.grant, Operation::Consume);
         let shows_content = may_read.is_ok();
-        if search.looks_inside() {
+        if query.looks_inside() || !query.ids.is_empty() {
             may_read?;
         }
-        self.page(self.broker.search(self.name, &search, shows_content)).await
+        let mut page = self.page(self.broker.search(self.name, &query, shows_content)).await?;
+        for of in
+            page.result.iter_mut().flat_map(|of| &mut of.messages).flat_map(|of| &mut of.waits)
+        {
+            self.caller.conceal_reason(&of.reason, &mut of.detail);
+        }
+        Ok(page)
     }
 
     pub(super) async fn dead_groups(&self) -> Page<DeadGroups> {

@@ -57,6 +57,13 @@ impl Offsets {
         was
     }
 
+    /// How many are below an offset.
+    pub(super) fn below(&self, end: Offset) -> u64 {
+        let last = end.0 / BLOCK;
+        let in_last = (last * BLOCK..end.0).filter(|at| self.contains(Offset(*at))).count() as u64;
+        in_last + self.blocks.range(..last).map(|(_, bits)| count(bits)).sum::<u64>()
+    }
+
     /// The last one.
     pub(super) fn last(&self) -> Option<Offset> {
         let (block, bits) = self.blocks.last_key_value()?;

@@ -1,8 +1,9 @@
-//! What a search has to read of a lane, and the events that end a message's wait.
+//! What a search has to read of a lane, a message's place in line, and the events that end a message's wait.
 
+use super::queue::places;
 use super::tracked::{State, Tracked};
 use super::{Frame, Queue, Shard};
-use crate::api::{FoundMessage, FoundState, QueueId, Seq, Turn};
+use crate::api::{Band, FoundMessage, FoundState, QueueId, Seq, Turn};
 use crate::event::{DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
 use plimsoll::Offset;
 use std::ops::Range;
@@ -108,6 +109,37 @@ impl Shard {
 }
 
 impl Queue {
+    /// Of a message that has an entry.
+    pub(crate) fn seq_and_state(&self, place: Place) -> Option<(Seq, FoundState)> {
+        self.tracked.get(&place).map(|of| (of.seq, of.found_state()))
+    }
+
+    pub(crate) fn ready_in(&self, band: Band) -> u64 {
+        self.fresh_ready(band) + self.index.redeliveries.range(places(band)).count() as u64
+    }
+
+    /// How many ready messages with a higher priority, and with the same, go before this one if keys do not matter. None unless it
+    /// is ready.
+    pub(crate) fn ahead_of(&self, place: Place) -> Option<(u64, u64)> {
+        let Place { band, offset } = place;
+        let higher = self.bands().filter(|(of, _)| of.priority() > band.priority());
+        let higher = higher.map(|(of, _)| self.ready_in(of)).sum();
+        let bands = [Turn::Arrival, Turn::Due, Turn::Key].map(|turn| band.by(turn));
+        let mut read =
+            bands.into_iter().flat_map(|of| self.before_turns(of).chain(self.in_turn(of)));
+        if self.was_taken(place) {
+            return Some((higher, read.position(|of| of == place)? as u64));
+        }
+        let unread = if band.turn() == Turn::Due {
+            self.all_due(band).position(|of| of == place)? as u64
+        } else {
+            let taken = self.unordered.get(&band).map_or(0, |of| of.taken.below(offset));
+            self.fresh_ready(band.by(Turn::Due))
+                + offset.0.saturating_sub(self.cursor(band).0 + taken)
+        };
+        Some((higher, read.count() as u64 + unread))
+    }
+
     /// Where a message stands, and the events that make it ready if it waits for its time. Every version knows these events.
     pub(crate) fn plan_run_now(
         &self,

@@ -284,7 +284,7 @@ impl Queue {
         self.all_due(band).take(max).collect()
     }
 
-    fn all_due(&self, band: Band) -> impl Iterator<Item = Place> {
+    pub(super) fn all_due(&self, band: Band) -> impl Iterator<Item = Place> {
         let due = self.unordered.get(&band).into_iter().flat_map(|unordered| &unordered.due);
         let due = due.map(move |at| Place { band, offset: Offset(*at) });
         // Those that left before their turn are among them until those in front of them go.

@@ -1,7 +1,7 @@
 //! Finding messages, and why they fail.
 
 use super::{Call, Given, field, limit, rates};
-use crate::api::{FoundState, Search};
+use crate::api::{Fit, FoundState, Query, Search, Seq};
 use crate::http::answer::Answer;
 use crate::http::error::Problem;
 
@@ -13,11 +13,18 @@ pub(super) async fn search(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
         FoundState::named(name)
             .ok_or_else(|| Problem::invalid(format!("state is {name:?}; expected {all}")))
     };
-    let header = |pair: &str| match pair.split_once(':') {
-        Some((name, value)) => (name.to_owned(), Some(value.trim_start().to_owned())),
+    let header = |pair: &str| match pair.split_once([':', '=']) {
+        Some((name, value)) => (name.trim().to_owned(), Some(value.trim_start().to_owned())),
         None => (pair.to_owned(), None),
     };
-    let search = Search {
+    let fit = |name| match name {
+        "whole" => Ok(Fit::Whole),
+        "inside" => Ok(Fit::Inside),
+        _ => Err(Problem::invalid(format!("match is {name:?}; expected whole or inside"))),
+    };
+    let ids = text("ids").into_iter().flat_map(|all| all.split(','));
+    let ids: Result<_, _> = ids.map(|id| id.trim().parse().map(Seq)).collect();
+    let base = Search {
         state: text("state").map(state).transpose()?,
         correlation_id: text("correlation_id").map(str::to_owned),
         header: text("header").map(header),
@@ -25,7 +32,14 @@ pub(super) async fn search(call: &Call<'_>, fields: &[(&str, String)]) -> Given 
         after: text("after").map(str::to_owned),
         limit: limit(fields)?,
     };
-    let found = call.caller.search(call.queue()?, search).await?;
+    let query = Query {
+        base,
+        typed_header: text("header").map(str::to_owned),
+        job: text("job").map(str::to_owned),
+        fit: text("match").map(fit).transpose()?,
+        ids: ids.map_err(|_| Problem::invalid("ids: expected numbers with commas between them"))?,
+    };
+    let found = call.caller.find(call.queue()?, query).await?;
     rates::page(call, found, |found| Answer::json(200, &found)).await
 }
 

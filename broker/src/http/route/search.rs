@@ -2,7 +2,7 @@
 
 use super::parts::*;
 use super::{Endpoint, Route};
-use crate::api::{DeadGroups, FaultKind, Found, RunNow, Trace};
+use crate::api::{DeadGroups, FaultKind, Hits, RunNow, Trace};
 use crate::http::error::Code;
 
 pub(super) const SEARCH: Route = get(
@@ -10,7 +10,7 @@ pub(super) const SEARCH: Route = get(
     Endpoint::Search,
     "Lists or searches messages in every state, and kept outcomes, one bounded step at a time. \
      All given fields must hold.",
-    &[ok("What this step has found.", json(schema!(Found)))],
+    &[ok("What this step has found.", json(schema!(Hits)))],
 )
 .query(&[
     field("state", "`ready`, `delayed`, `retrying`, `in_flight`, `dead` or `finished`."),
@@ -18,8 +18,11 @@ pub(super) const SEARCH: Route = get(
         "text",
         "A part of the payload, the correlation id, a header's value or the result. Case matters.",
     ),
+    field("match", "`whole` for messages with `text` as a whole value or word, `inside` for the others that have it."),
+    field("job", "The whole name of a job."),
+    field("ids", "Up to 100 ids, with commas between them. Only `state` can narrow them."),
     field("correlation_id", "The whole correlation id."),
-    field("header", "`NAME`, or `NAME:VALUE` with the whole value."),
+    field("header", "`NAME`, or `NAME=VALUE` or `NAME:VALUE` with the whole value."),
     field("after", "The `next` of the step before."),
     LIMIT,
 ]);

@@ -78,6 +78,8 @@ async fn a_message_is_found_in_every_state_by_each_of_its_parts_also_after_a_res
                 format!("state={state}"),
                 format!("text=471{id}"),
                 format!("correlation_id=c-{id}"),
+                format!("ids={id}"),
+                format!("ids=1,2,3,4,5,6,7&state={state}"),
             ] {
                 assert_eq!(states(&served, &query).await, one, "{query}");
             }
@@ -121,7 +123,7 @@ async fn a_token_that_may_not_read_messages_lists_them_without_their_content() {
         !listed.to_string().contains("order") && !listed.to_string().contains("c-"),
         "{listed}"
     );
-    for query in ["text=order", "correlation_id=c-1", "header=Shop"] {
+    for query in ["text=order", "correlation_id=c-1", "header=Shop", "job=ship", "ids=5"] {
         served
             .ask_as(&watch, &format!("GET /queue/jobs/search?{query}"), "")
             .await

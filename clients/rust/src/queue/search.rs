@@ -1,6 +1,7 @@
 //! Finding messages, and why they fail.
 
 use super::Queue;
+use crate::Waits;
 use crate::error::Error;
 use crate::message::{as_text, number};
 use http::Method;
@@ -34,6 +35,21 @@ impl Search {
         self.with("text", text)
     }
 
+    /// Only messages that have the text as a whole value or word. With `false`, only those that have it inside a longer one.
+    pub fn whole(self, is_whole: bool) -> Self {
+        self.with("match", if is_whole { "whole" } else { "inside" })
+    }
+
+    /// The whole name of a job.
+    pub fn job(self, name: impl Into<String>) -> Self {
+        self.with("job", name)
+    }
+
+    /// Only these messages, 1 to 100. One alone comes with its [`waits`](FoundMessage::waits).
+    pub fn ids(self, ids: &[u64]) -> Self {
+        self.with("ids", ids.iter().map(u64::to_string).collect::<Vec<_>>().join(","))
+    }
+
     /// The whole correlation id.
     pub fn correlation_id(self, id: impl Into<String>) -> Self {
         self.with("correlation_id", id)
@@ -65,6 +81,9 @@ pub struct SearchPage {
     pub scanned: u64,
     /// How many it has passed over because their records are damaged.
     pub unreadable: u64,
+    /// Whether [`Search::whole`] has left out a message that has the text. None from an older broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_inside: Option<bool>,
     /// For [`Search::after`]. None when the search has ended.
     pub next: Option<String>,
 }
@@ -100,6 +119,13 @@ pub struct FoundMessage {
     pub correlation_id: Option<String>,
     /// Up to 200 bytes of its payload as text.
     pub preview: Option<String>,
+    /// The job's name: its header `job`, or else `task`.
+    pub job: Option<String>,
+    /// The header, the correlation id or the result that has the text, unless the payload has it.
+    pub matched: Option<String>,
+    /// What it waits for, beside `until_ms`. Only if [`Search::ids`] names it alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Waits>,
 }
 
 /// The stack trace of a failure.

@@ -128,6 +128,9 @@ pub(super) fn finish_seek(
         loaded.is_over(&shard.time.stamp()) && stands.as_ref().is_some_and(|of| of.expires());
     let answer = match deed {
         Deed::Look(answer) => answer,
+        Deed::Locate(answer) => {
+            return drop(answer.send(Ok(deliveries.position(shard, queue, &loaded))));
+        }
         Deed::RunNow(_) if stands.is_none() || is_over => return deed.refuse(&missing),
         Deed::RunNow(answer) => {
             let id = DeliveryId { seq, place: loaded.place, attempt: 0 };

@@ -1,7 +1,7 @@
 //! A search, one window of a lane at a time. The owner only says what a window holds. Another thread reads it.
 
 use super::Sink;
-use crate::api::{Band, Fault, FoundMessage, FoundState, QueueId};
+use crate::api::{Band, Fault, Fit, FoundState, Hit, QueueId};
 use crate::event::{Place, Stamp};
 use crate::feed::Kind;
 use crate::message::{self, Life};
@@ -137,9 +137,12 @@ impl Reading<'_> {
     fn look(&mut self, place: Place, entry: Option<&PartEntry>, millis: u64, of: NewRecord<'_>) {
         self.out.messages += 1;
         self.out.bytes += (of.headers.len() + of.payload.len()) as u64;
-        if self.wish.matcher.takes_record(of.headers, of.payload) {
-            let found = describe(self.wish, entry, (millis, of), &self.now);
-            self.out.found.extend(found.map(|found| (place, found)));
+        let Some(fit) = self.wish.matcher.takes_record(of.headers, of.payload) else { return };
+        let found = || describe(self.wish, entry, (millis, of), &self.now);
+        if self.wish.matcher.wants(fit) {
+            self.out.found.extend(found().map(|found| (place, found)));
+        } else if fit == Fit::Inside && !self.out.more_inside {
+            self.out.more_inside = found().is_some();
         }
     }
 }
@@ -150,7 +153,7 @@ fn describe(
     entry: Option<&PartEntry>,
     (millis, record): (u64, NewRecord<'_>),
     now: &Stamp,
-) -> Option<FoundMessage> {
+) -> Option<Hit> {
     let mut found = entry.map(|entry| entry.found.clone()).unwrap_or_default();
     if entry.is_none()
         && let left_ms @ 1.. = Life::delay(record.headers, millis).ok()?.left_ms(now)
@@ -168,14 +171,5 @@ fn describe(
         (found.state, found.how) = (FoundState::Finished, Some(Kind::Expired.name().to_owned()));
         (found.until_ms, found.ended_ms) = (None, stored.expires_ms());
     }
-    if let Some(letter) = stored.content.dead_letter.filter(|_| found.state != FoundState::Dead) {
-        found.died_in = Some(letter.name.to_string());
-        found.reason = Some(letter.reason.name().to_owned());
-        found.error = found.error.or(letter.error.map(String::from));
-    }
-    if wish.shows_content {
-        found.correlation_id = stored.content.correlation_id;
-        found.preview = Some(wish.matcher.preview(record.payload));
-    }
-    Some(FoundMessage { id: stored.seq.to_string(), published_ms: Some(millis), ..found })
+    Some(wish.hit(found, &stored, record.payload))
 }

@@ -1,12 +1,14 @@
 //! Messages as people read them: `plimsoll queue peek`, `message` and `cancel`.
 
 use super::list::printable;
+use super::search;
 use crate::output::failure::Failure;
 use crate::output::numbers::{size, whole};
-use crate::output::table::{self, Cell, Lean};
+use crate::output::table::{Cell, Lean};
 use crate::output::{self, BOLD, styled};
 use crate::storage::bytes_json::stamp;
 use clap::Args;
+use plimsoll_broker::api::job_name;
 use plimsoll_client::{Client, Error, Found, Origin, Stored, Trace};
 use serde_json::{Value, json};
 
@@ -41,8 +43,8 @@ pub(super) fn id(text: &str) -> Result<u64, String> {
 
 /// Show one message by its id, wherever it stands, without receiving it
 ///
-/// Of a finished message it shows the outcome and the result, as long as the broker knows them. The same goes for the stack trace
-/// of its last failure.
+/// Of a waiting message it says why it waits. Of a finished one it shows the outcome and the result, as long as the broker knows
+/// them. The same goes for the stack trace of its last failure.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll queue message jobs 17")]
 pub(crate) struct Message {
@@ -58,10 +60,13 @@ impl Message {
         let queue = client.queue(&self.queue);
         // An older broker has none. Any other failure comes again with the message.
         let trace = queue.trace(self.id).await.ok().flatten();
+        let job = if as_json { Vec::new() } else { search::about(&queue, self.id).await };
         let found = match queue.message(self.id).await {
             Err(error) if error.code() == Some("MESSAGE_NOT_FOUND") => {
                 return match queue.outcome(self.id).await {
-                    Ok(outcome) if outcome["how"].is_string() => finished(outcome, trace, as_json),
+                    Ok(outcome) if outcome["how"].is_string() => {
+                        finished(outcome, &job, trace, as_json)
+                    }
                     // Nothing is known of it, or the broker is too old to keep outcomes.
                     Err(other) if other.status() != Some(404) => Err(other.into()),
                     _ => Err(error.into()),
@@ -74,7 +79,7 @@ impl Message {
         }
         let id = styled(BOLD, found.message.id);
         output::line(format_args!("{id}  {}", printable(&found.state)))?;
-        about(&found).iter().try_for_each(output::line)?;
+        job.iter().chain(&about(&found)).try_for_each(output::line)?;
         match std::str::from_utf8(&found.message.payload) {
             Ok(text) => text.lines().map(printable).try_for_each(output::line)?,
             Err(_) => output::line("(bytes; --json shows them as base64)")?,
@@ -96,7 +101,12 @@ fn print_trace(trace: Option<Trace>) -> Result<(), Failure> {
     trace.lines().try_for_each(|line| output::line(printable(&line.replace('\t', "    "))))
 }
 
-fn finished(outcome: Value, trace: Option<Trace>, as_json: bool) -> Result<(), Failure> {
+fn finished(
+    outcome: Value,
+    job: &[String],
+    trace: Option<Trace>,
+    as_json: bool,
+) -> Result<(), Failure> {
     if as_json {
         return output::line(with_trace(outcome, trace));
     }
@@ -111,7 +121,7 @@ fn finished(outcome: Value, trace: Option<Trace>, as_json: bool) -> Result<(), F
         ("error", text("error")),
         ("result", outcome.get("result").map(|result| printable(&result.to_string()))),
     ]);
-    lines.iter().try_for_each(output::line)?;
+    job.iter().chain(&lines).try_for_each(output::line)?;
     print_trace(trace)
 }
 
@@ -178,7 +188,7 @@ fn about(found: &Found) -> Vec<String> {
     ])
 }
 
-fn labelled<const N: usize>(lines: [(&str, Option<String>); N]) -> Vec<String> {
+pub(super) fn labelled<const N: usize>(lines: [(&str, Option<String>); N]) -> Vec<String> {
     let known = lines.into_iter().filter_map(|(name, value)| value.map(|value| (name, value)));
     known.map(|(name, value)| format!("  {name:<11} {value}")).collect()
 }
@@ -202,8 +212,10 @@ pub(super) fn print(messages: &[Stored]) -> Result<(), Failure> {
         columns.extend([("DIED IN", Lean::Left), ("WHY", Lean::Left)]);
     }
     columns.push(("PAYLOAD", Lean::Left));
-    let row = |message| row(message, has_letters);
-    table::print(&columns, messages.iter().map(row))
+    search::print_jobs(
+        &columns,
+        messages.iter().map(|of| (job_name(&of.headers), row(of, has_letters))),
+    )
 }
 
 fn row(message: &Stored, has_letters: bool) -> Vec<Cell> {

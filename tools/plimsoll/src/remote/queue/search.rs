@@ -10,16 +10,27 @@ use crate::storage::bytes_json::stamp;
 use clap::Args;
 use plimsoll_client::{Client, DeadGroup, Error, FoundMessage, Queue, Search as Query, SearchPage};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::time::Duration;
+
+/// Marks a cursor among the messages that have the text only inside something longer.
+const INSIDE: &str = "inside:";
+/// The most ids of a request.
+const IDS_MAX: usize = 100;
+/// Names are read from the disk, and a slow one must not hold up the rest of an answer.
+const LOOK_UP_MAX: Duration = Duration::from_secs(3);
 
 /// List messages by state, or search them and the kept outcomes
 ///
-/// All that is given must hold. It reads the queue in steps, until it has found enough or has seen all.
+/// All that is given must hold. It reads the queue in steps, until it has found enough or has seen all. Messages with the text
+/// as a whole value or word come before those that have it inside a longer one, such as a trace id.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   plimsoll queue search jobs 'order 4711'
-  plimsoll queue search jobs --state retrying
-  plimsoll queue search jobs --header customer:acme")]
+  plimsoll queue search jobs --job charge_card --state retrying
+  plimsoll queue search jobs --header customer=acme")]
 pub(crate) struct Search {
     /// The queue
     queue: String,
@@ -28,11 +39,14 @@ pub(crate) struct Search {
     /// Where the messages stand
     #[arg(long, value_parser = ["ready", "delayed", "retrying", "in_flight", "dead", "finished"])]
     state: Option<String>,
+    /// The whole name of a job
+    #[arg(long, value_name = "NAME")]
+    job: Option<String>,
     /// The whole correlation id
     #[arg(long, value_name = "ID")]
     correlation_id: Option<String>,
-    /// A header, and its whole value
-    #[arg(long, value_name = "NAME[:VALUE]")]
+    /// A header, and its whole value; NAME:VALUE works too
+    #[arg(long, value_name = "NAME[=VALUE]")]
     header: Option<String>,
     /// Go on where an earlier search has stopped
     #[arg(long, value_name = "CURSOR")]
@@ -43,21 +57,54 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
-        let given = |text: &Option<String>| text.clone().unwrap_or_default();
-        let query = Query::new().text(given(&self.text)).state(given(&self.state));
-        let query = query.correlation_id(given(&self.correlation_id)).header(given(&self.header));
-        let (queue, most) = (client.queue(&self.queue), usize::from(self.count));
-        let mut all = SearchPage::default();
-        all.next = Some(given(&self.after));
-        while let Some(next) = all.next.take_if(|_| all.messages.len() < most) {
-            let step = query.clone().after(next).limit(most - all.messages.len());
-            let step = queue.search(&step).await.map_err(without)?;
+    /// Takes steps from `all.next` on, until there are enough messages.
+    async fn gather(&self, queue: &Queue, query: Query, all: &mut SearchPage) -> Result<(), Error> {
+        let most = usize::from(self.count);
+        while let Some(next) = all.next.as_ref().filter(|_| all.messages.len() < most) {
+            let step =
+                queue.search(&query.clone().after(next).limit(most - all.messages.len())).await?;
             all.messages.extend(step.messages);
             all.scanned += step.scanned;
             all.unreadable += step.unreadable;
-            all.next = step.next;
+            (all.next, all.more_inside) = (step.next, all.more_inside.max(step.more_inside));
         }
+        Ok(())
+    }
+
+    /// Whole values first. The queue is read again only if that may find more.
+    async fn find(&self, queue: &Queue) -> Result<SearchPage, Error> {
+        let given = |text: &Option<String>| text.clone().unwrap_or_default();
+        let query = Query::new().text(given(&self.text)).state(given(&self.state));
+        let query = query.correlation_id(given(&self.correlation_id)).header(given(&self.header));
+        let query = self.job.iter().fold(query, Query::job);
+        let (after, mut all) = (given(&self.after), SearchPage::default());
+        all.next = Some(after.strip_prefix(INSIDE).unwrap_or(&after).to_owned());
+        if !after.starts_with(INSIDE) {
+            match self.gather(queue, query.clone().whole(true), &mut all).await {
+                // An older broker knows neither whole values nor `=`. Any other mistake is refused again.
+                Err(error) if error.code() == Some("INVALID_REQUEST") => {
+                    let header = given(&self.header).replacen([':', '='], ":", 1);
+                    return self.gather(queue, query.header(header), &mut all).await.map(|()| all);
+                }
+                gathered => gathered?,
+            }
+            let may_have_more = all.more_inside.take() == Some(true) || self.after.is_some();
+            if all.next.is_some() || self.text.is_none() || !may_have_more {
+                return Ok(all);
+            }
+            all.next = Some(String::new());
+        }
+        // The same messages are not counted twice.
+        let first = (take(&mut all.scanned), take(&mut all.unreadable));
+        self.gather(queue, query.whole(false), &mut all).await?;
+        (all.scanned, all.unreadable) = (all.scanned.max(first.0), all.unreadable.max(first.1));
+        (all.next, all.more_inside) = (all.next.map(|next| format!("{INSIDE}{next}")), None);
+        Ok(all)
+    }
+
+    pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
+        let queue = client.queue(&self.queue);
+        let all = self.find(&queue).await.map_err(without)?;
         if as_json {
             return output::line(json!(all));
         }
@@ -95,6 +142,7 @@ fn print(messages: &[FoundMessage]) -> Result<(), Failure> {
         ("PAYLOAD", Lean::Left),
     ];
     let row = |of: &FoundMessage| {
+        let matched = of.matched.as_deref().map(|text| format!("  ({})", printable(text)));
         vec![
             Cell::new(of.id.to_string()),
             cell(Some(of.how.as_ref().unwrap_or(&of.state))),
@@ -102,10 +150,49 @@ fn print(messages: &[FoundMessage]) -> Result<(), Failure> {
             cell(of.until_ms.map(stamp).as_deref()),
             cell(of.error.as_deref()),
             // Whole, as it is what shows the text that was found.
-            Cell::new(of.preview.as_deref().map_or("-".into(), printable)),
+            Cell::new(
+                of.preview.as_deref().map_or("-".into(), printable) + &matched.unwrap_or_default(),
+            ),
         ]
     };
-    table::print(&columns, messages.iter().map(row))
+    print_jobs(&columns, messages.iter().map(|of| (of.job.as_deref(), row(of))))
+}
+
+/// A table of messages. If some are jobs, their names follow the first column.
+pub(super) fn print_jobs<'a>(
+    columns: &[(&str, Lean)],
+    rows: impl Iterator<Item = (Option<&'a str>, Vec<Cell>)>,
+) -> Result<(), Failure> {
+    let (mut columns, mut rows) = (columns.to_vec(), rows.collect::<Vec<_>>());
+    if rows.iter().any(|(job, _)| job.is_some()) {
+        columns.insert(1, ("JOB", Lean::Left));
+        for (job, row) in &mut rows {
+            row.insert(1, cell(*job));
+        }
+    }
+    table::print(&columns, rows.into_iter().map(|(_, row)| row))
+}
+
+/// What a search knows of these messages. It only adds to an answer, which stands without it if the broker or the token cannot do this.
+pub(super) async fn look_up(queue: &Queue, ids: &[u64]) -> BTreeMap<u64, FoundMessage> {
+    let mut all = BTreeMap::new();
+    for query in ids.chunks(IDS_MAX).map(|ids| Query::new().ids(ids)) {
+        let Ok(Ok(found)) = tokio::time::timeout(LOOK_UP_MAX, queue.search(&query)).await else {
+            break;
+        };
+        all.extend(found.messages.into_iter().map(|of| (of.id, of)));
+    }
+    all
+}
+
+/// The lines of `plimsoll queue message` that say which job it is, and why it waits.
+pub(super) async fn about(queue: &Queue, id: u64) -> Vec<String> {
+    let Some(found) = look_up(queue, &[id]).await.remove(&id) else { return Vec::new() };
+    let job = found.job.map(|name| ("job", name));
+    let payload = found.how.and(found.preview).map(|start| ("payload", start));
+    let waits = found.waits.into_iter().map(|of| ("waits", of.detail));
+    let lines = job.into_iter().chain(payload).chain(waits);
+    lines.flat_map(|(label, text)| messages::labelled([(label, Some(printable(&text)))])).collect()
 }
 
 /// Deliver a delayed or retrying message now, without waiting for its time
