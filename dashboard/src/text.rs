@@ -36,6 +36,20 @@ pub(crate) fn line(text: &str) -> Markup {
     html! { bdi { (marked(text, &[])) } }
 }
 
+/// The same with each occurrence of `part` highlighted.
+pub(crate) fn highlighted(text: &str, part: &str) -> Markup {
+    if part.is_empty() {
+        return line(text);
+    }
+    html! {
+        bdi {
+            @for (at, between) in text.split(part).enumerate() {
+                @if at > 0 { mark { (marked(part, &[])) } } (marked(between, &[]))
+            }
+        }
+    }
+}
+
 /// Text that keeps its lines and tabs.
 pub(crate) fn block(text: &str) -> Markup {
     // Browsers drop a line end directly after `<pre>`, but not after `<code>`.

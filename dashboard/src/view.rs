@@ -114,5 +114,10 @@ fn origin(request: &Request<Bytes>) -> String {
     let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
     let host = request.uri().authority().map(|of| of.as_str()).or(header(HOST.as_str()));
     let is_secure = header("x-forwarded-proto").or(request.uri().scheme_str()) == Some("https");
-    format!("http{}://{}", if is_secure { "s" } else { "" }, host.unwrap_or("127.0.0.1:7272"))
+    let prefix = crate::prefix::asked(request.headers()).unwrap_or_default();
+    format!(
+        "http{}://{}{prefix}",
+        if is_secure { "s" } else { "" },
+        host.unwrap_or("127.0.0.1:7272")
+    )
 }

@@ -1,8 +1,8 @@
 //! The dead messages of a queue, their filter, and what can be done with those that it shows.
 
 use super::controls::{action, typed};
-use super::parts::{shown, table};
-use super::{message, states};
+use super::parts::{shown, stacked};
+use super::{jobs, states};
 use crate::client::{Answer, Problem};
 use crate::format::{bytes, count, counted};
 use crate::params::{queue_api, segment, url};
@@ -11,7 +11,7 @@ use crate::time::{self, moment};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::FoundState;
+use plimsoll_broker::api::{FoundState, Hit};
 use plimsoll_broker::http::responses::DeadResponse;
 
 const REASONS: [&str; 5] = ["rejected", "attempts", "unreadable", "expired", "dropped"];
@@ -59,6 +59,13 @@ pub(super) async fn render(view: &View, name: &str) -> Markup {
         Ok(path) => view.client.get(&path).await,
         Err(problem) => Err(problem),
     };
+    let ids: Vec<_> = said
+        .iter()
+        .flat_map(|said| &said.dead)
+        .filter(|of| of.reason != jobs::UNREADABLE)
+        .map(|of| &*of.id)
+        .collect();
+    let hits = jobs::look_up(view, name, &ids).await.unwrap_or_default();
     let is_filtered = is_filtered(view);
     let has_none = said.as_ref().is_ok_and(|said| said.total == 0);
     html! {
@@ -68,7 +75,8 @@ pub(super) async fn render(view: &View, name: &str) -> Markup {
                 p.quiet { "No message is dead." }
             } @else {
                 (filter(view, name, is_filtered))
-                (shown(Some(&said), "Dead letters", &|said| list(view, name, said)))
+                @if !is_filtered { (jobs::filter(view, name, FoundState::Dead, &hits)) }
+                (shown(Some(&said), "Dead letters", &|said| list(view, name, said, &hits)))
             }
         }
     }
@@ -77,7 +85,7 @@ pub(super) async fn render(view: &View, name: &str) -> Markup {
 fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
     let value = |field| view.query.get(field);
     html! {
-        form.fields action="/ui/queue#dead" role="search" {
+        form.fields.paired action="/ui/queue#dead" role="search" {
             input type="hidden" name="name" value=(name);
             input type="hidden" name="state" value="dead";
             @if let Some(group) = group(view) {
@@ -100,7 +108,7 @@ fn filter(view: &View, name: &str, is_filtered: bool) -> Markup {
     }
 }
 
-fn list(view: &View, name: &str, said: &DeadResponse) -> Markup {
+fn list(view: &View, name: &str, said: &DeadResponse, hits: &[Hit]) -> Markup {
     let total = said.total;
     let matching = said.matching.unwrap_or(total);
     let fields = FIELDS.map(|field| (field, view.query.get(field)));
@@ -108,10 +116,10 @@ fn list(view: &View, name: &str, said: &DeadResponse) -> Markup {
     let rows = html! {
         @for dead in &said.dead {
             tr {
-                th scope="row" { (message::link(view, name, &dead.id)) }
+                th.job scope="row" { (jobs::link(view, name, &dead.id, jobs::name_among(hits, &dead.id))) }
                 td { (moment(dead.died_ms)) }
                 td { (dead.reason) }
-                td.number { (dead.attempts) }
+                td.number data-label="attempts" { (dead.attempts) }
                 td.number { (bytes(dead.bytes.into())) }
                 td.words { (line(dead.error.as_deref().unwrap_or(""))) }
             }
@@ -120,7 +128,7 @@ fn list(view: &View, name: &str, said: &DeadResponse) -> Markup {
     html! {
         p #matching { "The filter shows " (count(matching)) " of " (counted(total, "dead message")) "." }
         @if !said.dead.is_empty() {
-            (table("Dead messages", &["Id", "Died", "Reason", "#Attempts", "#Size", "Error"], &rows))
+            (stacked("Dead messages", &["Message", "Died", "Reason", "#Attempts", "#Size", "Error"], &rows))
         }
         nav.pager aria-label="More dead messages" {
             @if !view.query.get("after").is_empty() { a href={ (first) "#dead" } { "First" } }

@@ -1,41 +1,36 @@
 //! Why one message waits, and why it fails.
 
 use super::controls::action;
-use super::parts::{reasons, shown};
-use crate::client::Answer;
+use super::jobs;
+use super::parts::{shown, with_outlook};
 use crate::format::counted;
 use crate::params::{queue_api, segment, url};
-use crate::text::{block, line};
+use crate::text::{block, line, sentence};
 use crate::time::{moment, relative};
 use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::Trace;
-use plimsoll_broker::http::responses::{ExplainedResponse, OneMessageResponse};
-use plimsoll_broker::service::Concern;
+use plimsoll_broker::api::{Hit, Trace};
+use plimsoll_broker::http::responses::OneMessageResponse;
 
-/// Its own reason, and what holds up all messages of its queue.
+/// Only the reasons that hold for this message.
 pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_>) -> Markup {
     if one.state == "dead" {
         return html! {};
     }
     let (is_running, is_delayed) = (one.state == "in_flight", one.state == "delayed");
-    let mut explained: Option<Answer<ExplainedResponse>> =
-        view.get_if(!is_running, &queue_api(name, "/explain")).await;
-    if let Some(Ok(said)) = &mut explained {
-        // That messages wait for their time or for a retry says nothing about this one.
-        said.receive.retain(|item| item.concern.is_some_and(|of| of != Concern::Retrying));
-    }
+    let found =
+        if is_running { None } else { Some(jobs::look_up(view, name, &[&one.message.id]).await) };
     let attempts = u64::from(one.message.attempts.unwrap_or(0));
     let until =
         html! { @if let Some(ms) = one.until_ms { (moment(ms)) ", " (relative(ms, view.now_ms)) } };
-    let of_queue = |said: &ExplainedResponse| {
+    let reasons = |hits: &Vec<Hit>| {
         html! {
-            @if !said.receive.is_empty() {
-                dl.pairs { dt { "In its queue" } dd { (reasons(&said.receive)) } }
-            } @else if !is_delayed {
-                p { "Nothing holds its queue up. It is delivered in its turn." }
+            @for of in hits.iter().flat_map(|hit| &hit.waits) {
+                @let level = if of.reason == "in_line" { "idle" } else { "soft" };
+                @let said = html! { span class={ "badge " (level) } { (of.reason.replace('_', " ")) } " " (sentence(&of.detail)) };
+                (with_outlook(&said, &of.reason, of.ends_in_ms))
             }
         }
     };
@@ -47,14 +42,14 @@ pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_
                     @if let Some(consumer) = &one.consumer { (line(consumer)) } @else { "A consumer" } " has it."
                     @if one.until_ms.is_some() { " The lease ends at " (until) "." }
                 } @else if !is_delayed {
-                    "It is ready for a consumer."
+                    "It is ready, and has not been delivered" @if attempts > 0 { " again" } " yet."
                 } @else if attempts > 0 {
                     "After " (counted(attempts, "attempt")) " it waits for the next, at " (until) "."
                 } @else {
                     "It was published with a delay, which ends at " (until) "."
                 }
             }
-            (shown(explained.as_ref(), "What holds up its queue", &of_queue))
+            (shown(found.as_ref(), "What holds it up", &reasons))
             @if is_delayed && view.may(Right::Declare) {
                 form.fields method="post" action=(url(&action(name, "run"), &[("id", &one.message.id)])) { button { "Run now" } }
             }

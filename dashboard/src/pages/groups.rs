@@ -1,26 +1,34 @@
 //! Dead messages by error.
 
-use super::parts::{queue_link, shown, table};
-use super::{dead, message, states};
+use super::parts::{queue_link, shown, stacked};
+use super::{dead, jobs, states};
 use crate::format::{count, counted};
 use crate::params::{queue_api, url};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
-use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundState};
+use plimsoll_broker::api::{DeadGroup, DeadGroups, FoundState, Hit};
 
 /// The `most` largest groups. A queue without dead messages shows nothing.
 pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {
-    let said = view.client.get(&queue_api(name, "/dead/groups")).await;
+    let said = view.client.get::<DeadGroups>(&queue_api(name, "/dead/groups")).await;
+    let ids: Vec<_> = said
+        .iter()
+        .flat_map(|said| &said.groups)
+        .take(most)
+        .filter(|of| of.reason != jobs::UNREADABLE)
+        .map(|of| &*of.id)
+        .collect();
+    let last = jobs::look_up(view, name, &ids).await.unwrap_or_default();
     shown(Some(&said), "Dead letters", &|said: &DeadGroups| {
         let groups = &said.groups[..said.groups.len().min(most)];
         let others = said.total.saturating_sub(groups.iter().map(|group| group.count).sum());
-        let rows = html! { @for group in groups { (row(view, name, group)) } };
+        let rows = html! { @for group in groups { (row(view, name, group, &last)) } };
         html! {
             @if !groups.is_empty() {
                 section #groups.card {
                     h2 { "Why messages died " span.quiet { "when the page was loaded" } }
-                    (table("Dead messages by error", &["Error", "Reason", "#Messages", "Last died", "Last message"], &rows))
+                    (stacked("Dead messages by error", &["Error", "Reason", "#Messages", "Last died", "Last message"], &rows))
                     @if others > 0 { p.quiet { "And " (counted(others, "message")) " in smaller groups." } }
                     @if said.more { p.quiet { "The queue holds more dead letters than were counted." } }
                 }
@@ -29,7 +37,7 @@ pub(super) async fn render(view: &View, name: &str, most: usize) -> Markup {
     })
 }
 
-fn row(view: &View, name: &str, group: &DeadGroup) -> Markup {
+fn row(view: &View, name: &str, group: &DeadGroup, last: &[Hit]) -> Markup {
     let error = if group.group.is_empty() {
         html! { "No error was given" }
     } else {
@@ -47,9 +55,9 @@ fn row(view: &View, name: &str, group: &DeadGroup) -> Markup {
                 }
             }
             td { (group.reason) }
-            td.number { (count(group.count)) }
+            td.number data-label="messages" { (count(group.count)) }
             td { (moment(group.last_ms)) }
-            td { (message::link(view, name, &group.id)) }
+            td.job data-label="last" { (jobs::link(view, name, &group.id, jobs::name_among(last, &group.id))) }
         }
     }
 }

@@ -1,18 +1,19 @@
 //! Messages with their payloads: the next ones of a queue, and one on its own page.
 
 use super::controls::action;
-use super::diagnosis;
 use super::parts::queue_link;
+use super::{diagnosis, jobs};
 use crate::client::Problem;
 use crate::format::{bytes, count, counted};
 use crate::layout::Page;
-use crate::params::{message_page, queue_api, segment, url};
+use crate::params::{queue_api, segment, url};
 use crate::text::{block, line, start};
 use crate::time::moment;
 use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
+use plimsoll_broker::api::{Hit, job_name};
 use plimsoll_broker::http::responses::{
     MessageOut, MessagesResponse, OneMessageResponse, OutcomeResponse, PairsOut,
 };
@@ -22,11 +23,6 @@ pub(super) const TITLE: &str = "Message";
 /// How many characters of a payload are shown in a list, and on the message's own page.
 const IN_LIST: usize = 400;
 const ON_PAGE: usize = 32_768;
-
-/// Only for a viewer who may read the message.
-pub(super) fn link(view: &View, queue: &str, id: &str) -> Markup {
-    html! { @if view.may(Right::Consume) { a href=(message_page(queue, id)) { (id) } } @else { (id) } }
-}
 
 pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Markup {
     let messages = &said.messages;
@@ -38,7 +34,7 @@ pub(super) fn next(view: &View, name: &str, said: &MessagesResponse<'_>) -> Mark
             @for message in messages {
                 article.message {
                     p.quiet {
-                        "Message " (link(view, name, &message.id)) " · " (moment(message.published_ms))
+                        "Message " (jobs::link(view, name, &message.id, job_name(&message.headers.0))) " · " (moment(message.published_ms))
                         " · priority " (message.priority)
                         @for (name, value) in &*message.headers.0 { " · " (line(name)) ": " (line(start(value, 80))) }
                     }
@@ -83,7 +79,8 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             let outcome: OutcomeResponse = view.client.get(&format!("{path}/result")).await?;
             outcome.how.as_ref().ok_or(problem)?;
             let failure = diagnosis::failure(view, name, id, outcome.error.as_deref()).await;
-            return Ok(finished(name, id, &outcome, &failure));
+            let kept = jobs::look_up(view, name, &[id]).await.unwrap_or_default().pop();
+            return Ok(finished(name, &outcome, &kept.unwrap_or_default(), &failure));
         }
         message => message?,
     };
@@ -93,11 +90,11 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let waiting = diagnosis::waiting(view, name, &one).await;
     let to = |what| url(&action(name, what), &[("id", id)]);
     let content = html! {
-        h1 { "Message " (line(id)) " of " (queue_link(name)) }
+        (heading(name, id, job_name(&message.headers.0)))
         (waiting)
         (failure)
-        section.card { dl.pairs { (facts(&one)) } }
         section.card { h2 { "Payload" } (payload(message, ON_PAGE)) }
+        section.card { dl.pairs.facts { (facts(&one)) } }
         @if view.may(Right::Declare) && state != "in_flight" {
             @if state == "dead" || message.dead_letter.is_some() {
                 form.fields method="post" action=(to("redrive-one")) { button { "Redrive this message" } }
@@ -111,19 +108,30 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     Ok(Page::new(TITLE, content))
 }
 
-fn finished(name: &str, id: &str, outcome: &OutcomeResponse, failure: &Markup) -> Page {
+fn heading(queue: &str, id: &str, job: Option<&str>) -> Markup {
+    html! {
+        header.heading {
+            h1 { @if let Some(job) = job { (jobs::name(job)) " #" } @else { "Message " } (line(id)) " of " (queue_link(queue)) }
+            @if let Some(job) = job { a href=(url("/ui/search", &[("name", queue), ("job", job)])) { "All jobs with this name" } }
+        }
+    }
+}
+
+fn finished(name: &str, outcome: &OutcomeResponse, kept: &Hit, failure: &Markup) -> Page {
     let result = outcome.result.as_ref().map(|result| result.get());
     let content = html! {
-        h1 { "Message " (line(id)) " of " (queue_link(name)) }
-        section.card { dl.pairs {
+        (heading(name, &outcome.id, kept.job.as_deref()))
+        section.card { dl.pairs.facts {
             (fact("Outcome", outcome.how.as_deref()))
             (fact("Attempts", Some(&outcome.attempts.to_string())))
             (fact("Consumer", outcome.consumer.as_deref()))
             (fact("Reason of death", outcome.reason.as_deref()))
+            (fact("Correlation id", kept.base.correlation_id.as_deref()))
             (time("Finished", outcome.at_ms))
         } }
         (failure)
         @if let Some(result) = result { section #result.card { h2 { "Result" } (block(result)) } }
+        @if let Some(start) = &kept.base.preview { section.card { h2 { "Start of the payload" } (block(start)) } }
     };
     Page::new(TITLE, content)
 }

@@ -7,6 +7,7 @@ mod controls;
 mod dead;
 mod diagnosis;
 mod groups;
+mod jobs;
 pub(crate) mod login;
 mod message;
 mod overview;

@@ -52,6 +52,24 @@ pub(super) fn table(caption: &str, heads: &[&str], rows: &Markup) -> Markup {
     }
 }
 
+/// A table of messages. On a phone each row is a block, so that nothing is out of sight.
+pub(super) fn stacked(caption: &str, heads: &[&str], rows: &Markup) -> Markup {
+    html! { div.stacked { (table(caption, heads, rows)) } }
+}
+
+/// Case matters in it, so a phone must not correct what is typed.
+pub(super) fn exact_field(
+    name: &str,
+    value: &str,
+    placeholder: &str,
+    list: Option<&str>,
+) -> Markup {
+    html! {
+        input type="search" name=(name) value=(value) placeholder=(placeholder) list=[list]
+            autocomplete="off" autocapitalize="none" autocorrect="off" spellcheck="false";
+    }
+}
+
 /// Narrows the list of this page.
 pub(super) fn name_filter(view: &View) -> Markup {
     html! {
@@ -89,19 +107,24 @@ fn reason(item: &WaitsResponse) -> Markup {
 pub(super) fn reasons(items: &[WaitsResponse]) -> Markup {
     html! {
         @for item in items {
-            div {
-                (reason(item))
-                @if let Some(ms) = item.ends_in_ms { " " span.quiet { "It may end in " (duration(ms)) "." } }
-            }
-            @if item.reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
+            (with_outlook(&reason(item), &item.reason, item.ends_in_ms))
         }
+    }
+}
+
+/// A reason, and what may end it.
+pub(super) fn with_outlook(said: &Markup, reason: &str, ends_in_ms: Option<u64>) -> Markup {
+    html! {
+        div { (said) @if let Some(ms) = ends_in_ms { " " span.quiet { "It may end in " (duration(ms)) "." } } }
+        @if reason == "no_consumer" { div.quiet { "Start a worker for this queue." } }
     }
 }
 
 /// A reason that is no problem has its own name.
 fn badge(concern: Option<Concern>, reason: &str) -> Markup {
     let level = concern.filter(|of| *of != Concern::Paused).map_or("idle", Concern::level);
-    let name = concern.map_or_else(|| reason.to_owned(), |concern| bare(&concern));
+    let named = concern.filter(|of| *of != Concern::Other || reason.is_empty());
+    let name = named.map_or_else(|| reason.to_owned(), |concern| bare(&concern));
     html! { span class={ "badge " (level) } { (name.replace('_', " ")) } }
 }
 

@@ -1,12 +1,12 @@
 //! One queue. Why it waits comes first.
 
 use super::parts::{reasons, shown, tile};
-use super::{controls, dead, groups, message, queue_tables, schedules, states};
+use super::{controls, dead, groups, jobs, message, queue_tables, schedules, states};
 use crate::chart;
 use crate::client::{Answer, Problem};
 use crate::format::{bytes, held, maybe_duration};
 use crate::layout::Page;
-use crate::params::{queue_api, url};
+use crate::params::queue_api;
 use crate::text::line;
 use crate::view::View;
 use maud::{Markup, html};
@@ -32,7 +32,8 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let list = match state {
         None => return Ok(page(view, &queue, None, &summary(view, &queue, &history).await)),
         Some(_) if !view.is_page() => html! {},
-        Some(FoundState::Dead) => html! {
+        // Redrives and purges cannot go by name, so a list of one name has no such buttons.
+        Some(FoundState::Dead) if jobs::wanted(view).is_empty() => html! {
             (groups::render(view, name, usize::MAX).await) (dead::render(view, name).await)
         },
         Some(state) => states::list(view, &queue, state).await,
@@ -62,8 +63,7 @@ async fn summary(
     let at = |rest: &str| queue_api(name, rest);
     let explained = view.client.get(&at("/explain")).await;
     let consumers = view.get_if(view.may(Right::Watch), &at("/consumers")).await;
-    let lately = url("/finished?limit=10", &[("queue", name)]);
-    let finished = view.get_if(view.may(Right::Watch), &lately).await;
+    let finished = queue_tables::finished(view, queue).await;
     let next =
         view.get_if(view.is_page() && view.may(Right::Consume), &at("/messages?max=5")).await;
     let groups = if view.is_page() && view.sees_lists() {
@@ -82,9 +82,9 @@ async fn summary(
         div #schedules data-live { (schedules) }
         div #throttles data-live { (queue_tables::throttles(view, queue)) }
         (shown(next.as_ref(), "The next messages", &|next| message::next(view, name, next)))
-        div #finished data-live { (shown(finished.as_ref(), "What finished", &queue_tables::finished)) }
+        div #finished data-live { (finished) }
         @if view.is_page() {
-            (queue_tables::settings(queue))
+            (queue_tables::settings(view, queue))
             @if view.may(Right::Publish) { (controls::send(name)) }
             @if view.may(Right::Declare) { (controls::purge(name)) (controls::delete(name)) }
         }

@@ -1,6 +1,7 @@
 //! The tables on the page of a queue that only inform.
 
-use super::parts::table;
+use super::jobs;
+use super::parts::{shown, stacked, table};
 use super::throttles::{key, limits};
 use crate::format::{bare, count, duration};
 use crate::params::{segment, url};
@@ -8,6 +9,8 @@ use crate::text::{block, line};
 use crate::time::moment;
 use crate::view::View;
 use maud::{Markup, html};
+use plimsoll_broker::access::Right;
+use plimsoll_broker::api::Hit;
 use plimsoll_broker::http::responses::{ConsumersResponse, FinishedResponse, QueueResponse};
 
 const CONSUMERS_SHOWN: usize = 50;
@@ -74,18 +77,33 @@ pub(super) fn throttles(view: &View, queue: &QueueResponse) -> Markup {
     }
 }
 
-pub(super) fn finished(said: &FinishedResponse) -> Markup {
+pub(super) async fn finished(view: &View, queue: &QueueResponse) -> Markup {
+    let (name, keeps_outcomes) = (&queue.summary.name, queue.settings.result_retention_ms > 0);
+    let path = url("/finished?limit=10", &[("queue", name)]);
+    let said = view.get_if::<FinishedResponse>(view.may(Right::Watch), &path).await;
+    let ids: Vec<_> = (said.iter().flatten().flat_map(|said| &said.finished))
+        .filter(|of| of.reason.as_deref().map_or(keeps_outcomes, |why| why != jobs::UNREADABLE))
+        .map(|of| &*of.id)
+        .collect();
+    let hits = jobs::look_up(view, name, &ids).await.unwrap_or_default();
+    shown(said.as_ref(), "What finished", &|said| outcomes(view, said, &hits))
+}
+
+fn outcomes(view: &View, said: &FinishedResponse, hits: &[Hit]) -> Markup {
     let rows = html! {
         @for item in &said.finished {
             tr data-key={ (item.id) " " (item.at_ms.unwrap_or(0)) } {
-                th scope="row" { (item.id) }
+                // A refresh leaves the cell as it is, because it does not read the name of a dead job.
+                th.job scope="row" data-live="attributes" {
+                    (jobs::link(view, &item.queue, &item.id, jobs::name_among(hits, &item.id)))
+                }
                 td.whole {
                     (item.how.as_deref().unwrap_or(""))
                     @if let Some(reason) = &item.reason { " (" (reason) ")" }
                 }
                 td { (moment(item.at_ms.unwrap_or(0))) }
                 td.name { (line(item.consumer.as_deref().unwrap_or(""))) }
-                td.number { (item.attempts) }
+                td.number data-label="attempts" { (item.attempts) }
                 td.words { (line(item.error.as_deref().unwrap_or(""))) }
             }
         }
@@ -96,13 +114,13 @@ pub(super) fn finished(said: &FinishedResponse) -> Markup {
             @if said.finished.is_empty() {
                 p.quiet { "No message has finished lately." }
             } @else {
-                (table("Messages that finished lately", &["Id", "How", "When", "Consumer", "#Attempts", "Error"], &rows))
+                (stacked("Messages that finished lately", &["Message", "How", "When", "Consumer", "#Attempts", "Error"], &rows))
             }
         }
     }
 }
 
-pub(super) fn settings(queue: &QueueResponse) -> Markup {
+pub(super) fn settings(view: &View, queue: &QueueResponse) -> Markup {
     // By the names that the API and the command use, so a new setting needs nothing here.
     let settings = serde_json::to_value(&queue.settings).unwrap_or_default();
     let rows = html! {
@@ -114,7 +132,7 @@ pub(super) fn settings(queue: &QueueResponse) -> Markup {
                         Some(ms @ 1000..) if name.ends_with("_ms") => { (ms) " " span.quiet { "(" (duration(ms)) ")" } },
                         _ if value.is_null() => span.quiet { "none" },
                         _ if name == "webhook" => {
-                            "Senders post to " code { "/api/v1/webhook/" (segment(&queue.summary.name)) }
+                            "Senders post to " code { (view.origin) "/api/v1/webhook/" (segment(&queue.summary.name)) }
                             (block(&format!("{value:#}")))
                         },
                         _ if name == "on_enqueue" => (block(&bare(value))),

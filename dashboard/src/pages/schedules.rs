@@ -1,6 +1,7 @@
 //! The list of schedules, and one with its next times.
 
-use super::message::{self, fact};
+use super::jobs;
+use super::message::fact;
 use super::parts::{queue_link, table};
 use crate::client::Problem;
 use crate::format::duration;
@@ -109,7 +110,7 @@ fn last(view: &View, of: &ScheduleView) -> Markup {
     html! {
         @if let Some(run) = &of.last {
             // One that has finished may have no page any more.
-            @if run.unfinished { (message::link(view, &of.queue, &run.id)) " " span.badge.idle { "unfinished" } } @else { (run.id) }
+            @if run.unfinished { (jobs::link(view, &of.queue, &run.id, None)) " " span.badge.idle { "unfinished" } } @else { (run.id) }
             " " span.quiet.whole { (relative(run.published_ms, view.now_ms)) }
         } @else { span.quiet { "none yet" } }
     }

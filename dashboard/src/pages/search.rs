@@ -1,16 +1,17 @@
 //! Finds messages in one queue, or in all of them one after the other.
 
-use super::parts::queue_link;
+use super::jobs;
+use super::parts::{exact_field, queue_link};
 use super::states::{self, PAGE, STATES};
 use crate::client::Problem;
 use crate::format::counted;
 use crate::layout::Page;
 use crate::params::{message_page, url};
-use crate::text::{line, sentence};
+use crate::text::sentence;
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::FoundMessage;
+use plimsoll_broker::api::Hit;
 use plimsoll_broker::http::responses::QueuesResponse;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,19 +27,30 @@ const QUEUES_MAX: usize = 1_000;
 const WAYS: [(&str, &str); 3] = [
     ("text", "Any text"),
     ("correlation_id", "Correlation id"),
-    ("header", "Header, as name:value"),
+    ("header", "Header, as name=value"),
 ];
 
 /// What the search has come to.
 #[derive(Default)]
 struct Progress {
-    found: Vec<(String, FoundMessage)>,
+    found: Vec<(String, Hit)>,
+    /// It looks for the text inside longer words, which comes after whole values.
+    is_inside: bool,
+    /// It has left out such a message.
+    more_inside: bool,
     scanned: u64,
     unreadable: u64,
     queues: u64,
     failed: Vec<(String, Problem)>,
     /// The queue in which it goes on, and the place there.
     next: Option<(String, String)>,
+}
+
+impl Progress {
+    /// It has come from the first message to the last.
+    fn has_seen_all(&self, view: &View) -> bool {
+        self.next.is_none() && !view.query.has("at")
+    }
 }
 
 /// The box at the top of each page. On the pages of a queue it searches that queue.
@@ -52,17 +64,20 @@ pub(crate) fn in_header(view: &View) -> Markup {
     html! {
         form #search action=(action) role="search" aria-label=(label) {
             @if !name.is_empty() { input type="hidden" name="name" value=(name); }
-            input type="search" name="q" aria-label=(label) placeholder=(label) autocomplete="off";
+            label { span.unseen { (label) } (exact_field("q", "", label, None)) }
         }
     }
 }
 
 pub(super) async fn render(view: &View) -> Result<Page, Problem> {
     let (text, name) = (view.query.get("q").trim(), view.query.get("name"));
-    let mut results = html! {};
-    if !text.is_empty() {
-        let progress = search(view, text).await?;
-        let is_first = name.is_empty() && !view.query.has("at");
+    let (mut results, mut progress) = (html! {}, Progress::default());
+    if [text, jobs::wanted(view), name, view.query.get("state")].iter().any(|of| !of.is_empty()) {
+        progress = search(view, text, view.query.get("match") == "inside").await?;
+        if progress.found.is_empty() && progress.more_inside && progress.has_seen_all(view) {
+            progress = search(view, text, true).await?;
+        }
+        let is_first = name.is_empty() && !text.is_empty() && !view.query.has("at");
         let named = view.get_if(is_first, &url("/queue?sort=name&limit=10", &[("q", text)])).await;
         let named: QueuesResponse = named.and_then(Result::ok).unwrap_or_default();
         results = html! {
@@ -75,7 +90,7 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
             (found(view, text, &progress))
         };
     }
-    Ok(Page::new(TITLE, html! { h1 { (TITLE) } (form(view)) (results) }))
+    Ok(Page::new(TITLE, html! { h1 { (TITLE) } (form(view, &progress)) (results) }))
 }
 
 /// The queues to search in this order, from the one in which the page before has stopped.
@@ -90,9 +105,10 @@ async fn queues(view: &View) -> Result<Vec<String>, Problem> {
     Ok(first.into_iter().chain(later.into_iter().map(|queue| queue.name)).collect())
 }
 
-async fn search(view: &View, text: &str) -> Result<Progress, Problem> {
+async fn search(view: &View, text: &str, is_inside: bool) -> Result<Progress, Problem> {
     let (way, _) = WAYS.iter().find(|(way, _)| *way == view.query.get("by")).unwrap_or(&WAYS[0]);
-    let (begun, mut progress) = (Instant::now(), Progress::default());
+    let (begun, mut progress) = (Instant::now(), Progress { is_inside, ..Progress::default() });
+    let (job, fit) = (jobs::wanted(view), if is_inside { "inside" } else { "whole" });
     let mut after = view.query.get("after").to_owned();
     for (at, name) in queues(view).await?.into_iter().enumerate() {
         loop {
@@ -103,11 +119,18 @@ async fn search(view: &View, text: &str) -> Result<Progress, Problem> {
                 return Ok(Progress { next: Some((name, after)), ..progress });
             }
             progress.queues = at as u64 + 1;
-            let fields = [(*way, text), ("state", view.query.get("state")), ("after", &after)];
+            let fields = [
+                (*way, text),
+                ("state", view.query.get("state")),
+                ("after", &after),
+                ("job", job),
+                ("match", fit),
+            ];
             let next = match states::step(view, &name, room, &fields).await {
                 Ok(step) => {
                     progress.scanned += step.scanned;
                     progress.unreadable += step.unreadable;
+                    progress.more_inside |= step.more_inside == Some(true);
                     progress.found.extend(step.messages.into_iter().map(|of| (name.clone(), of)));
                     step.next
                 }
@@ -129,16 +152,17 @@ async fn search(view: &View, text: &str) -> Result<Progress, Problem> {
     Ok(progress)
 }
 
-fn form(view: &View) -> Markup {
+fn form(view: &View, progress: &Progress) -> Markup {
     let value = |field| view.query.get(field);
     html! {
-        form.fields action="/ui/search" role="search" {
-            label { "Look for" input type="search" name="q" value=(value("q")) required aria-keyshortcuts="/"; }
+        form.fields.paired action="/ui/search" role="search" {
+            label { "Look for" (exact_field("q", value("q"), "", None)) }
             label {
                 "As"
                 select name="by" { @for (way, label) in WAYS { option value=(way) selected[way == value("by")] { (label) } } }
             }
-            label { "In the queue" input name="name" value=(value("name")) placeholder="all queues" autocomplete="off"; }
+            (jobs::field(view, progress.found.iter().map(|(_, hit)| hit)))
+            label { "In the queue" (exact_field("name", value("name"), "all queues", None)) }
             label {
                 "State"
                 select name="state" {
@@ -153,21 +177,30 @@ fn form(view: &View) -> Markup {
 
 fn found(view: &View, text: &str, progress: &Progress) -> Markup {
     let name = view.query.get("name");
-    let everywhere = url("/ui/search", &["q", "by", "state"].map(|of| (of, view.query.get(of))));
+    let everywhere =
+        url("/ui/search", &["q", "by", "job", "state"].map(|of| (of, view.query.get(of))));
     let rows: Vec<_> =
         progress.found.iter().map(|(name, message)| (name.as_str(), message)).collect();
-    let is_whole = progress.next.is_none() && progress.failed.is_empty() && !view.query.has("at");
+    let is_whole = progress.has_seen_all(view) && progress.failed.is_empty();
+    let here = |is_inside| {
+        url(&everywhere, &[("name", name), ("match", if is_inside { "inside" } else { "" })])
+    };
+    // An earlier page may have left some out.
+    let may_be_inside =
+        view.query.has("at") && !text.is_empty() && matches!(view.query.get("by"), "" | "text");
     html! {
         section #found.card {
             h2 {
                 (counted(rows.len() as u64, "message")) " found" @if !is_whole { " in this part" } " "
                 span.quiet { "among " (counted(progress.scanned, "message")) " of " (counted(progress.queues, "queue")) }
             }
+            @if progress.is_inside { p.quiet { "These have the text only inside a longer word, number or id." } }
             @if !rows.is_empty() {
                 (states::messages(view, "Messages that were found", &rows, true))
             } @else if is_whole {
                 p.quiet {
-                    "The text must be there exactly, with the same capitals and spaces. A finished message is found only by its kept outcome ("
+                    "A search looks in payloads, headers, correlation ids and results. Capitals, spaces and quotation marks matter. "
+                    "A finished message is found only by its kept outcome ("
                     code { "result_retention_ms" } ")."
                 }
             }
@@ -177,11 +210,14 @@ fn found(view: &View, text: &str, progress: &Progress) -> Markup {
             }
             nav.pager aria-label="More results" {
                 @if let Some((at, after)) = &progress.next {
-                    a rel="next" href=(url(&everywhere, &[("name", name), ("at", at), ("after", after)])) { "Search on" }
+                    a rel="next" href=(url(&here(progress.is_inside), &[("at", at), ("after", after)])) { "Search on" }
+                }
+                @if !progress.is_inside && (progress.more_inside || may_be_inside) {
+                    a href=(here(true)) { "Show matches inside longer words and ids" }
                 }
                 @if !name.is_empty() {
-                    @if text.parse::<u64>().is_ok() {
-                        a href=(message_page(name, text)) { "Open the message with the id " (line(text)) }
+                    @if let Ok(id) = text.trim_start_matches('#').parse::<u64>() {
+                        a href=(message_page(name, &id.to_string())) { "Open the message with the id " (id) }
                     }
                     a href=(everywhere) { "Search all queues" }
                 }

@@ -1,16 +1,16 @@
 //! The tabs of a queue, and the lists of its messages by state.
 
-use super::message;
-use super::parts::{queue_link, shown, table};
+use super::jobs;
+use super::parts::{queue_link, shown, stacked};
 use crate::client::Answer;
 use crate::format::counted;
 use crate::params::{queue_api, queue_page, url};
-use crate::text::{line, start};
+use crate::text::{highlighted, line, start};
 use crate::time::{moment, relative};
 use crate::view::View;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Found, FoundMessage, FoundState};
+use plimsoll_broker::api::{FoundMessage, FoundState, Hit, Hits};
 use plimsoll_broker::http::responses::QueueResponse;
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(super) fn tabs(view: &View, name: &str, here: Option<FoundState>) -> Markup 
             nav.tabs aria-label="Messages by state" {
                 a href=(queue_page(name)) aria-current=[here.is_none().then_some("page")] { "Summary" }
                 @for (state, label) in STATES {
-                    a href=(tab(name, state)) aria-current=[(here == Some(state)).then_some("page")] { (label) }
+                    a href=(url(&tab(name, state), &[("job", jobs::wanted(view))])) aria-current=[(here == Some(state)).then_some("page")] { (label) }
                 }
             }
         }
@@ -53,14 +53,16 @@ pub(super) async fn step(
     name: &str,
     limit: usize,
     fields: &[(&str, &str)],
-) -> Answer<Found> {
+) -> Answer<Hits> {
     let path = url(&queue_api(name, &format!("/search?limit={limit}")), fields);
     view.client.get_within(STEP_TIMEOUT, &path).await
 }
 
 pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) -> Markup {
     let (name, after) = (queue.summary.name.as_str(), view.query.get("after"));
-    let found = step(view, name, PAGE, &[("state", state.name()), ("after", after)]).await;
+    let job = ("job", jobs::wanted(view));
+    let first = url(&tab(name, state), &[job]);
+    let found = step(view, name, PAGE, &[job, ("state", state.name()), ("after", after)]).await;
     let meaning = match state {
         FoundState::Ready => "Waiting for their first delivery",
         FoundState::Delayed => "Waiting for the end of their delay",
@@ -69,7 +71,7 @@ pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) 
         FoundState::Dead => "Dead",
         FoundState::Finished => "Kept outcomes",
     };
-    let list = |found: &Found| {
+    let list = |found: &Hits| {
         let rows: Vec<_> = found.messages.iter().map(|message| (name, message)).collect();
         html! {
             @if !rows.is_empty() {
@@ -78,19 +80,22 @@ pub(super) async fn list(view: &View, queue: &QueueResponse, state: FoundState) 
                 p.quiet { "There is none among these " (counted(found.scanned, "message")) ". Others are still to be looked at." }
             } @else if state == FoundState::Finished && queue.settings.result_retention_ms == 0 {
                 p.quiet { "This queue keeps no outcomes. Set " code { "result_retention_ms" } " to keep them." }
+            } @else if after.is_empty() && !job.1.is_empty() {
+                p.quiet { "There is none with exactly this name." }
             } @else {
                 p.quiet { @if after.is_empty() { "There are none." } @else { "There are no more." } }
             }
             (damaged(found.unreadable))
             nav.pager aria-label="More messages" {
-                @if !after.is_empty() { a href=(tab(name, state)) { "First" } }
-                @if let Some(next) = &found.next { a rel="next" href=(url(&tab(name, state), &[("after", next)])) { "Next" } }
+                @if !after.is_empty() { a href=(first) { "First" } }
+                @if let Some(next) = &found.next { a rel="next" href=(url(&first, &[("after", next)])) { "Next" } }
             }
         }
     };
     html! {
         section #messages.card {
             h2 { (meaning) " " span.quiet { "when the page was loaded" } }
+            (jobs::filter(view, name, state, found.as_ref().map(|of| &*of.messages).unwrap_or_default()))
             (shown(Some(&found), "The messages", &list))
         }
     }
@@ -104,13 +109,14 @@ pub(super) fn damaged(count: u64) -> Markup {
 pub(super) fn messages(
     view: &View,
     caption: &str,
-    rows: &[(&str, &FoundMessage)],
+    rows: &[(&str, &Hit)],
     names_queue: bool,
 ) -> Markup {
-    let has_errors = rows.iter().any(|(_, message)| message.error.is_some());
+    let has_errors = rows.iter().any(|(_, hit)| hit.base.error.is_some());
+    let text = view.query.get("q").trim();
     let may_read = view.may(Right::Consume);
     let heads = [
-        ("Id", true),
+        ("Message", true),
         ("Queue", names_queue),
         ("State", true),
         ("#Attempts", true),
@@ -120,23 +126,27 @@ pub(super) fn messages(
     let heads: Vec<_> =
         heads.iter().filter(|(_, is_shown)| *is_shown).map(|(head, _)| *head).collect();
     let rows = html! {
-        @for (name, message) in rows {
+        @for (name, Hit { base: message, job, matched, .. }) in rows {
             tr {
-                th.whole scope="row" { (message::link(view, name, &message.id)) }
-                @if names_queue { td.name { (queue_link(name)) } }
+                th.job scope="row" { (jobs::link(view, name, &message.id, job.as_deref())) }
+                @if names_queue { td.name data-label="in" { (queue_link(name)) } }
                 td.state { (standing(view, message)) }
-                td.number { (message.attempts) }
+                td.number data-label="attempts" { (message.attempts) }
                 @if has_errors { td.words { (error(message.error.as_deref().unwrap_or(""))) } }
                 @if may_read {
                     td.words {
-                        @if let Some(preview) = &message.preview { code { (line(preview)) } }
-                        @if let Some(id) = &message.correlation_id { div.quiet { "Correlation id " (line(id)) } }
+                        @if let Some(preview) = &message.preview { code { (highlighted(preview, text)) } }
+                        @if let Some(matched) = matched {
+                            div.quiet { (highlighted(matched, text)) }
+                        } @else if let Some(id) = &message.correlation_id {
+                            div.quiet { "correlation id: " (highlighted(id, text)) }
+                        }
                     }
                 }
             }
         }
     };
-    table(caption, &heads, &rows)
+    stacked(caption, &heads, &rows)
 }
 
 /// The beginning of an error.
@@ -159,7 +169,7 @@ fn standing(view: &View, message: &FoundMessage) -> Markup {
         @match (message.state, message.until_ms, message.ended_ms) {
             (FoundState::InFlight, ..) => @if let Some(name) = &message.consumer { "with " (line(name)) },
             (.., Some(ms)) => (moment(ms)),
-            (_, Some(ms), _) => { "due " (relative(ms, view.now_ms)) },
+            (_, Some(ms), _) => span.whole { "due " (relative(ms, view.now_ms)) },
             (FoundState::Retrying, ..) => "due now",
             _ => @if let Some(ms) = message.published_ms { "published " (relative(ms, view.now_ms)) },
         }

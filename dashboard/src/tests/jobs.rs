@@ -22,7 +22,10 @@ fn a_search_stops_at_a_full_page_and_goes_on_there() {
         let page = viewer.get("/ui/search?q=x").await;
         assert!(page.contains("50 messages found in this part") && !page.contains("<img"));
         assert!(page.contains("/ui/search?q=x&amp;at=q0000&amp;after=c"), "{page}");
-        assert_eq!((viewer.calls("/search"), viewer.calls("limit=25&text=x&after=c")), (2, 1));
+        assert_eq!(
+            (viewer.calls("/search"), viewer.calls("limit=25&text=x&after=c&match=whole")),
+            (2, 1)
+        );
         viewer.get("/ui/search?q=x&at=p&after=d").await;
         assert_eq!(viewer.calls("/queue/p/search?limit=50&text=x&after=d"), 1);
         assert_eq!(viewer.calls("/queue?limit=1000&after=p"), 1);

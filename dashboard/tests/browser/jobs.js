@@ -3,6 +3,7 @@
 // PLIMSOLL_JOBS says how many there are. With PLIMSOLL_SHOTS, a screenshot of each answer goes to that directory.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { after, before, describe, it } from "node:test";
 import { Broker, closeBrowser, inTab, press, queuePage, sees, shot } from "./support.js";
 
@@ -15,9 +16,17 @@ const TRACE = `Traceback (most recent call last):
     raise CardDeclined(response.reason)
 shop.provider.CardDeclined: insufficient funds`;
 
-const job = (order, more) => ({
+let traced = 0;
+
+/** One trace id in 40 has 4711 in it, so that a few thousand jobs fill a page with them. */
+function traceparent() {
+  const hex = `${traced % 40 ? "" : "90471100"}${createHash("sha256").update(String(traced++)).digest("hex")}`;
+  return `00-${hex.slice(0, 32)}-${hex.slice(32, 48)}-01`;
+}
+
+const job = (name, order, more, customer = "acme") => ({
   payload: JSON.stringify({ order, cents: 1250, currency: "EUR" }),
-  headers: { customer: "acme" },
+  headers: { job: name, customer, traceparent: traceparent() },
   ...more,
 });
 
@@ -26,8 +35,9 @@ let serial = 0;
 const another = () => `A-${(serial++).toString(7)}`;
 
 async function fill(broker, name, count, more) {
+  const names = name === "mail" ? ["send_digest", "send_receipt"] : ["charge_card", "refund"];
   for (let left = count; left > 0; left -= 1_000) {
-    await broker.publish(name, Array.from({ length: Math.min(left, 1_000) }, () => job(another(), more)));
+    await broker.publish(name, Array.from({ length: Math.min(left, 1_000) }, (_, at) => job(names[at % 2], another(), more)));
   }
 }
 
@@ -54,13 +64,18 @@ async function setUp(broker) {
     await work(broker, "orders", part, verb, said);
   }
   for (const [order, verb, said] of [[4711, "nack", declined], [4712, "ack", () => ({ result: { invoice: "R-4712" } })]]) {
-    await broker.publish("orders", [job(order, { correlation_id: `order-${order}` })]);
+    await broker.publish("orders", [job("charge_card", order, { correlation_id: `order-${order}` })]);
     await work(broker, "orders", 1, verb, said);
   }
   await fill(broker, "orders", 3 * part, { delay_ms: HOUR_MS });
   await fill(broker, "orders", 8 * part);
+  const throttles = [{ name: "smtp", key: [{ header: "customer" }], limits: [{ count: 1, per_ms: HOUR_MS }] }];
+  await broker.queue("PATCH", "mail", "", { throttles });
+  await broker.publish("mail", ["acme", "globex"].map((customer) => job("send_receipt", another(), {}, customer)));
+  await work(broker, "mail", 2, "ack");
   await fill(broker, "mail", JOBS - 16 * part);
-  await broker.publish("mail", [job(4713)]);
+  await broker.publish("mail", [job("send_receipt", 4713, {}, "globex")]);
+  await broker.publish("orders", [job("refund", 4714)]);
   await broker.queue("POST", "mail", "/pause");
 }
 
@@ -81,32 +96,61 @@ describe(`among ${JOBS} jobs`, () => {
   after(() => broker.stop());
   before(async () => setUp((broker = await Broker.start())));
   const desk = { viewport: { width: 1280, height: 900 } };
+  const phone = { viewport: { width: 390, height: 844 } };
 
-  it("where order 4711 is takes no click, and why it fails and waits takes one", () =>
-    inTab(broker, desk, async (page) => {
-      await ask(page, "4711");
-      await sees(page, "#found h2", /^1 message found among/);
-      await sees(page, "#found tbody tr", /orders.*retrying.*card declined.*"order":4711/);
-      await shot(page, "where");
-      await page.click(HIT);
-      await sees(page, "#failure", "card declined: insufficient funds");
-      await sees(page, "#failure pre", TRACE);
-      await sees(page, "#waits", /After 1 attempt it waits for the next, at .* in \d+ min/);
-      await shot(page, "why-fails");
-    }));
+  for (const [device, options] of Object.entries(process.env.PLIMSOLL_SHOTS ? { desk, phone } : { phone })) {
+    const answered = async (page, name) => {
+      await page.waitForLoadState();
+      await shot(page, `${device}-${name}`);
+      const wide = await page.locator("html, .stacked .scroll").evaluateAll((all) => all.filter((of) => of.scrollWidth > of.clientWidth).length);
+      assert.equal(wide, 0, "nothing is out of sight");
+    };
 
-  it("a ready job's page says what holds up its queue, and a finished one's shows its result", () =>
-    inTab(broker, desk, async (page) => {
-      await ask(page, "4713");
-      await page.click(HIT);
-      await sees(page, "#waits", /It is ready.*paused/);
-      await shot(page, "why-waits");
-      await ask(page, "4712");
-      await sees(page, "#found tbody", "acked");
-      await page.click(HIT);
-      await sees(page, "#result", "R-4712");
-      await shot(page, "result");
-    }));
+    it(`where order 4711 is takes no click, and why it fails and waits takes one (${device})`, () =>
+      inTab(broker, options, async (page) => {
+        await ask(page, "4711");
+        await sees(page, "#found h2", /^1 message found among/);
+        await sees(page, "#found tbody tr", /charge_card.*orders.*retrying.*card declined.*"order":4711/);
+        await answered(page, "where");
+        await page.click(HIT);
+        await sees(page, "#failure", "card declined: insufficient funds");
+        await sees(page, "#failure pre", TRACE);
+        await sees(page, "#waits", /After 1 attempt it waits for the next, at .* in \d+ min/);
+        await answered(page, "why-fails");
+        await page.goBack();
+        await page.getByRole("link", { name: "inside longer words" }).click();
+        await sees(page, "#found tbody", "traceparent: 00-90471100");
+        await answered(page, "inside-ids");
+      }));
+
+    it(`a ready job's page says what holds it up, and a finished one's shows its result (${device})`, () =>
+      inTab(broker, options, async (page) => {
+        for (const [order, state, selector, text, name] of [
+          [4713, "ready", "#waits", /It is ready.*"smtp".*"globex".*paused/, "why-waits"],
+          [4714, "ready", "#waits", /It is behind [\d,]+ ready messages/, "in-line"],
+          [4712, "acked", "#result", "R-4712", "result"],
+        ]) {
+          await ask(page, order);
+          await sees(page, "#found tbody", state);
+          await page.click(HIT);
+          await sees(page, selector, text);
+          await answered(page, name);
+        }
+      }));
+
+    it(`a list is narrowed to one name (${device})`, () =>
+      inTab(broker, options, async (page) => {
+        await page.goto(`${queuePage("orders")}&state=dead`);
+        await answered(page, "dead");
+        await page.getByLabel("Job name").fill("refund");
+        await page.keyboard.press("Enter");
+        await page.waitForURL(/job=refund/);
+        await tab(page, "Retrying");
+        await sees(page, "#messages .badge", "retrying");
+        await answered(page, "by-name");
+        assert.deepEqual(await page.locator("tbody th strong").allTextContents(), Array(50).fill("refund"));
+      }));
+  }
 
   it("why a queue's jobs die takes one click, and their stack trace two", () =>
     inTab(broker, desk, async (page) => {

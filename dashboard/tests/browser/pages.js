@@ -91,6 +91,11 @@ describe("pages", () => {
       assert.equal((await broker.counts(ODD)).ready, 3, "looking takes nothing");
     }));
 
+  it("sample commands go through the proxy", async () => {
+    const page = await fetch(`${broker.url}/ui/`, { headers: { "X-Forwarded-Prefix": "/mq" } });
+    assert.ok((await page.text()).includes(`curl -X PUT ${broker.url}/mq/api/v1/queue/jobs`));
+  });
+
   it("a broker without a cluster says so, and offers no form", () =>
     inTab(broker, {}, async (page) => {
       await page.goto("/ui/");
