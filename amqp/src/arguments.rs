@@ -24,6 +24,8 @@ pub(crate) const THROTTLES: &str = "x-throttles";
 const QUEUE_TYPE: &str = "x-queue-type";
 /// The broker adds this: the prefix of the token that has declared a dead-letter exchange.
 pub(crate) const LETTER_PREFIX: &str = "x-plimsoll-prefix";
+/// And whose rate and quotas that token uses.
+pub(crate) const LETTER_PAYER: &str = "x-plimsoll-payer";
 
 /// They change what RabbitMQ or its plugins deliver.
 const UNSUPPORTED: [&str; 9] = [
@@ -114,6 +116,10 @@ impl<'a> Asked<'a> {
     /// Its dead letters go only to queues with this prefix.
     pub(crate) fn letter_prefix(self) -> &'a str {
         self.text(LETTER_PREFIX).unwrap_or_default()
+    }
+
+    pub(crate) fn letter_payer(self) -> Option<&'a str> {
+        self.text(LETTER_PAYER)
     }
 
     /// Whether it only delays messages: each becomes a dead letter before a newly declared queue would expire.

@@ -131,7 +131,7 @@ pub(crate) async fn serve(
             }
             None => Box::new(stream),
         };
-        let opened = handshake::run(&mut io, &mut input, &queues, &accepted).await?;
+        let opened = handshake::run(&mut io, &mut input, &queues, &accepted, &seat).await?;
         Some((io, opened))
     });
     let opened = tokio::select! {
@@ -139,15 +139,9 @@ pub(crate) async fn serve(
         Ok(()) = evicted => { refuse("it has not logged in, and another connection needs its place"); None }
         () = stopped(&queues.stopping) => None,
     };
-    drop(seat);
     let Some((io, (caller, terms))) = opened else { return };
-    let grant = caller.grant();
     let link = Arc::new(Link {
-        tenant: grant
-            .tenant
-            .as_deref()
-            .or(Some(&*grant.prefix).filter(|of| !of.is_empty()))
-            .map(Arc::from),
+        tenant: caller.sharer().clone(),
         number: queues.logins.fetch_add(1, Relaxed),
         since_ms: queues.service.wall_ms(),
         channels: Default::default(),

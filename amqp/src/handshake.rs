@@ -9,7 +9,7 @@ use crate::queues::Queues;
 use crate::wire::{self, Frame, Id, Kind, Method, Request, Table, Value};
 use bytes::Bytes;
 use plimsoll_broker_core::name::QueueName;
-use plimsoll_broker_core::service::{Address, Caller, Credentials, Service};
+use plimsoll_broker_core::service::{Address, Caller, Credentials, Seat, Service};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -116,6 +116,7 @@ async fn negotiate(
     input: &mut Input,
     service: &Arc<Service>,
     address: Address,
+    seat: &Seat,
 ) -> Result<(Caller, Terms), Refused> {
     let mut header = [0; 8];
     io.read_exact(&mut header).await?;
@@ -176,6 +177,7 @@ async fn negotiate(
         takes_blocked: takes("connection.blocked"),
         takes_cancel: takes("consumer_cancel_notify"),
     };
+    seat.leave_as(&caller, false).map_err(|error| Refused::With(FORCED.because(error), id))?;
     send(io, |out| drop(wire::method(out, 0, wire::reply_to(id)).short(""))).await?;
     Ok((caller.over_amqp(), terms))
 }
@@ -186,9 +188,10 @@ pub(crate) async fn run(
     input: &mut Input,
     queues: &Queues,
     accepted: &Accepted,
+    seat: &Seat,
 ) -> Option<(Caller, Terms)> {
     let address = Address { client: accepted.client.ip(), is_loopback: accepted.is_loopback };
-    match negotiate(io, input, &queues.service, address).await {
+    match negotiate(io, input, &queues.service, address, seat).await {
         Ok(opened) => return Some(opened),
         Err(Refused::Gone) => {}
         Err(Refused::OtherProtocol) => {

@@ -9,6 +9,7 @@ use plimsoll_broker_core::api::{
 };
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::QueueFlags;
+use std::sync::Arc;
 
 /// The keys of the header `BCC`, as JSON.
 const BCC_HEADER: &str = "plimsoll-amqp-bcc";
@@ -20,6 +21,8 @@ pub(crate) struct Letter {
     pub(crate) targets: Vec<Target>,
     /// Its exchange also leads to queues that it must not reach.
     pub(crate) is_forbidden: bool,
+    /// The first copy replaces the dead message. This account pays for the others.
+    pub(crate) payer: Option<Arc<str>>,
 }
 
 /// Takes `BCC` out of a routed message. Gives the headers that it needs if it dies in one of these queues.
@@ -90,7 +93,9 @@ pub(crate) fn letter(
     let mut headers = hidden_headers(&mut envelope, &targets, publishers);
     headers.push((DEATHS_HEADER.to_owned(), deaths.len().to_string()));
     let message = envelope.message(original.payload, headers).map_err(|why| why.text)?;
-    Ok(Letter { message: NewMessage { tenant: original.tenant, ..message }, targets, is_forbidden })
+    let payer = original.tenant.clone().or_else(|| Asked(flags).letter_payer().map(Arc::from));
+    let message = NewMessage { tenant: original.tenant, ..message };
+    Ok(Letter { message, targets, is_forbidden, payer })
 }
 
 fn text<'a>(death: &'a Table, name: &str) -> Option<&'a str> {

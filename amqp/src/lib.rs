@@ -17,7 +17,6 @@ mod marks;
 mod memory;
 mod nodes;
 mod output;
-mod pool;
 mod queues;
 mod server;
 #[doc(hidden)]

@@ -3,12 +3,12 @@
 use crate::allowance::Allowance;
 use crate::exception::{Exception, LOCKED, NOT_FOUND};
 use crate::output::Output;
-use crate::pool::{Pool, Taken, Tenant};
 use crate::queues::Queues;
 use crate::wire::{self, Id};
 use crate::{closes, lock};
 use plimsoll_broker_core::name::{BadName, QueueName};
 use plimsoll_broker_core::service::{AmqpConnection, Caller};
+use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -2,9 +2,9 @@
 
 use crate::lock;
 use crate::nodes::Settlement;
-use crate::pool::{self, Pool, Taken, Tenant};
 use plimsoll_broker_core::api::{NewMessage, Overflow, QueueSettings, Verb};
 use plimsoll_broker_core::service::{Dropped, Service};
+use plimsoll_broker_core::share::{self, Pool, Taken, Tenant};
 
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -151,7 +151,7 @@ impl Memory {
         let used = state.bytes + state.ready.len() as u64 * ITEM_SIZE;
         if !may_exceed
             && used > 0
-            && pool::room(used, self.shared.room(&self.tenant)) < size + ITEM_SIZE
+            && share::room(used, self.shared.room(&self.tenant)) < size + ITEM_SIZE
         {
             return None;
         }

@@ -10,7 +10,6 @@ use crate::lock;
 use crate::marks::{Mark, Marks};
 use crate::memory::Memory;
 use crate::nodes::{Question, Usage};
-use crate::pool::{Pool, Taken, Tenant};
 use crate::server::stopped;
 use crate::wire::Value;
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use plimsoll_broker_core::api::{Band, Fault, NewMessage};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
 use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
+use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
@@ -171,7 +171,7 @@ impl Queues {
             logins: Default::default(),
             entries: Default::default(),
             memory_bytes: [bytes / 2, bytes / 32].map(Pool::new),
-            publishes: Pool::new(bytes),
+            publishes: service.budget().publishers(),
             copies: Pool::new(bytes / 2),
             marks: Default::default(),
             refusals: Default::default(),

@@ -1,7 +1,7 @@
 //! Exchanges, queues and bindings: declared and deleted.
 
 use super::{Channel, RETRY_MAX};
-use crate::arguments::{Asked, LETTER_PREFIX, arguments};
+use crate::arguments::{Asked, LETTER_PAYER, LETTER_PREFIX, arguments};
 use crate::dead_letters::Letters;
 use crate::exception::{
     ACCESS_REFUSED, Exception, LOCKED, NOT_FOUND, PRECONDITION, is_no_queue, no_exchange,
@@ -52,6 +52,10 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
         || asked.expires().or(asked.consumer_timeout()).is_some()
     {
         link.caller.check(Operation::Manage, Some(name))?;
+    }
+    // To divert its messages is to publish them elsewhere.
+    if asked.dead_letters().is_some() {
+        link.caller.check(Operation::Publish, Some(name))?;
     }
     if asked.dead_letters().is_some() && !settings.dead_letter_expired {
         link.caller
@@ -302,11 +306,16 @@ impl Channel {
                 ));
             }
             link.caller.check(Operation::Declare, Some(&QueueName::new(&covered)?))?;
+            let mut table = declare.arguments.clone();
             if !link.caller.grant().prefix.is_empty() {
-                let mut table = declare.arguments.clone();
                 table.set(LETTER_PREFIX, Value::text(&link.caller.grant().prefix));
-                flags.arguments = arguments(&table)?;
             }
+            if let Some(account) = link.caller.account_name()
+                && link.caller.check(Operation::Administer, None).is_err()
+            {
+                table.set(LETTER_PAYER, Value::text(account));
+            }
+            flags.arguments = arguments(&table)?;
         }
         if flags.exclusive && link.caller.check(Operation::Manage, Some(name)).is_ok() {
             link.inherit(name);

@@ -10,11 +10,11 @@ mod work;
 
 use crate::exception::{COMMAND_INVALID, Exception};
 use crate::link::Link;
-use crate::pool::Taken;
 use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Writer};
 use bytes::Bytes;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Hold;
+use plimsoll_broker_core::share::Taken;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

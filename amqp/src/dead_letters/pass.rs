@@ -3,7 +3,7 @@
 use crate::arguments::Asked;
 use crate::exception::{is_disk_full, is_passing};
 use crate::letter::{Letter, letter};
-use crate::queues::{Queues, Target};
+use crate::queues::{Queues, Site, Target};
 use plimsoll_broker_core::api::{DeadMessage, DeadReason, Fault, NewMessage, Seq};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Error;
@@ -37,6 +37,8 @@ struct Progress {
     stored: Vec<QueueName>,
     /// Those that refuse it for now.
     waits_for: Vec<QueueName>,
+    /// The account that could not pay for a copy.
+    unpaid_by: Option<Arc<str>>,
     /// It has no route, or a queue refuses it for good.
     is_stuck: bool,
 }
@@ -81,6 +83,8 @@ struct Pass<'a> {
     retries: usize,
     /// The queues that have refused for now. They get no more letters in this pass, which keeps their order.
     refusing: BTreeSet<QueueName>,
+    /// The same for accounts that cannot pay for now.
+    spent: BTreeSet<Arc<str>>,
     /// The first letter that waits for one of them, and why.
     waits: Option<(u64, String)>,
 }
@@ -103,6 +107,7 @@ pub(super) async fn run(
         unmoved,
         retries: if retries { PAGE } else { 0 },
         refusing: BTreeSet::new(),
+        spent: BTreeSet::new(),
         waits: None,
     };
     while let Some(flags) = queues.flags(name).filter(|_| queues.service.leads(name)) {
@@ -130,7 +135,8 @@ pub(super) async fn run(
                 Err(error) => Err(format!("a dead message cannot be read: {error}")),
             };
             let progress = pass.unmoved.of(dead.seq);
-            (progress.died_ms, progress.waits_for) = (dead.died_ms, Vec::new());
+            (progress.died_ms, progress.waits_for, progress.unpaid_by) =
+                (dead.died_ms, Vec::new(), None);
             let was_stuck = std::mem::take(&mut progress.is_stuck);
             match content.and_then(|content| letter(queues, name, &flags, dead, content)) {
                 Ok(letter) => {
@@ -167,6 +173,7 @@ impl Pass<'_> {
     /// Whether a dead message is worth reading.
     fn wants(&mut self, Seq(seq): Seq) -> bool {
         match self.unmoved.letters.get(&seq) {
+            Some(Progress { unpaid_by: Some(payer), .. }) if self.spent.contains(payer) => false,
             Some(of) if !of.waits_for.is_empty() => {
                 of.waits_for.iter().any(|queue| !self.refusing.contains(queue))
             }
@@ -184,17 +191,36 @@ impl Pass<'_> {
     /// Each letter comes with whether it was stuck. Returns those of which all copies are stored.
     async fn store(&mut self, letters: &[(Seq, Letter, bool)]) -> Vec<Seq> {
         let mut copies = BTreeMap::<_, Vec<_>>::new();
-        for (seq, Letter { message, targets, is_forbidden }, _) in letters {
+        let mut charges = Vec::new();
+        for (seq, Letter { message, targets, is_forbidden, payer }, _) in letters {
             if *is_forbidden {
                 self.unmoved.stick(*seq, "they would leave the prefix of the token that has sent them, or has declared the queue".to_owned());
             }
-            let stored = &self.unmoved.of(*seq).stored;
+            let stored = self.unmoved.of(*seq).stored.clone();
+            let mut is_first = stored.is_empty();
             for target in targets.iter().filter(|of| stored.binary_search(&of.queue).is_err()) {
+                if let Some(payer) = payer
+                    && matches!(self.queues.site(&target.queue), Site::Stored)
+                    && !std::mem::take(&mut is_first)
+                {
+                    match self.queues.service.charge(payer, message.size()) {
+                        Ok(charge) => charges.extend(charge.map(|of| (*seq, &target.queue, of))),
+                        Err(error) => {
+                            self.unpaid(*seq, &target.queue, payer, &error);
+                            break;
+                        }
+                    }
+                }
                 copies.entry(&target.queue).or_default().push((*seq, target, message));
             }
         }
         for (queue, copies) in copies {
             self.store_in(queue, &copies).await;
+        }
+        for (seq, queue, charge) in charges {
+            if self.unmoved.of(seq).stored.binary_search(queue).is_ok() {
+                charge.keep();
+            }
         }
         let mut moved = Vec::new();
         for (seq, _, was_stuck) in letters {
@@ -205,6 +231,19 @@ impl Pass<'_> {
             }
         }
         moved
+    }
+
+    fn unpaid(&mut self, seq: Seq, queue: &QueueName, payer: &Arc<str>, error: &Error) {
+        let why = "their further copies exceed their tenant's rate or quota".to_owned();
+        if !is_passing(error) {
+            return self.unmoved.stick(seq, why);
+        }
+        let progress = self.unmoved.of(seq);
+        progress.waits_for.push(queue.clone());
+        progress.unpaid_by = Some(Arc::clone(payer));
+        self.spent.insert(Arc::clone(payer));
+        self.waits.take_if(|(first, _)| *first > seq.0);
+        self.waits.get_or_insert((seq.0, why));
     }
 
     async fn store_in(&mut self, queue: &QueueName, copies: &[(Seq, &Target, &NewMessage)]) {

@@ -36,6 +36,8 @@ mod rpc;
 mod schedule;
 pub mod script;
 pub mod service;
+#[doc(hidden)]
+pub mod share;
 pub mod state;
 mod task;
 mod throttle;

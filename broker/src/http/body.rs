@@ -10,6 +10,7 @@ use http::header::EXPECT;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
+use plimsoll_broker_core::share::Tenant;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -141,7 +142,7 @@ impl<B: Body + Unpin> Body for Sent<B> {
 pub(super) async fn read(
     from: &mut impl Source,
     takes: Takes,
-    (budget, conceal): (&Budget, &(dyn Fn(Error) -> Error + Sync)),
+    (budget, tenant, conceal): (&Budget, &Tenant, &(dyn Fn(Error) -> Error + Sync)),
     timers: &Timers,
 ) -> Result<(Bytes, Hold), Problem> {
     let mut hold = Hold::default();
@@ -156,7 +157,10 @@ pub(super) async fn read(
         // Who may wait takes all at once: two that hold a part and wait for the rest would wait for each other.
         (None, BudgetPart::Others | BudgetPart::Answers) => max,
     };
-    budget.cover(takes.part(), &mut hold, takes.weight(first)).await.map_err(conceal)?;
+    budget
+        .cover_for(tenant, takes.part(), &mut hold, takes.weight(first))
+        .await
+        .map_err(conceal)?;
     let whole = Instant::now() + timers.body;
     let mut body = BytesMut::with_capacity(len.unwrap_or(STEP.min(max)));
     loop {
@@ -177,7 +181,7 @@ pub(super) async fn read(
         }
         if len.is_none() {
             let wanted = takes.weight(then.next_multiple_of(STEP).min(max));
-            budget.cover(takes.part(), &mut hold, wanted).await.map_err(conceal)?;
+            budget.cover_for(tenant, takes.part(), &mut hold, wanted).await.map_err(conceal)?;
         }
         body.extend_from_slice(&data);
     }
@@ -239,7 +243,7 @@ mod tests {
     }
 
     async fn read_with(mut from: impl Source, takes: Takes, budget: &Budget) -> Result<usize, u16> {
-        let read = read(&mut from, takes, (budget, &identity), &Timers::default()).await;
+        let read = read(&mut from, takes, (budget, &None, &identity), &Timers::default()).await;
         read.map(|(bytes, _)| bytes.len()).map_err(|problem| problem.code.status())
     }
 
@@ -266,16 +270,24 @@ mod tests {
     async fn memory_is_taken_before_a_byte_is_read() {
         let budget = Budget::new(Some(100 << 10), 0);
         let mut long = Full::new(Bytes::from(vec![0; 101 << 10]));
-        let refused =
-            read(&mut long, Takes::Payload(PAYLOAD_MAX), (&budget, &identity), &Timers::default())
-                .await;
+        let refused = read(
+            &mut long,
+            Takes::Payload(PAYLOAD_MAX),
+            (&budget, &None, &identity),
+            &Timers::default(),
+        )
+        .await;
         // The budget is as large as there is: one body may take all of it, two may not.
         assert!(refused.is_ok());
         let (_, hold) = refused.unwrap();
         let mut next = Full::new(Bytes::from(vec![0; 1]));
-        let refused =
-            read(&mut next, Takes::Payload(PAYLOAD_MAX), (&budget, &identity), &Timers::default())
-                .await;
+        let refused = read(
+            &mut next,
+            Takes::Payload(PAYLOAD_MAX),
+            (&budget, &None, &identity),
+            &Timers::default(),
+        )
+        .await;
         assert_eq!(refused.map(drop).map_err(|problem| problem.code.status()), Err(429));
         assert_eq!(next.size_hint().exact(), Some(1), "nothing was read");
         drop(hold);

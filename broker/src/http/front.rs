@@ -11,7 +11,7 @@ use super::watch::{Peer, Running};
 use super::{host, legacy, management, pages, path};
 use crate::api::FaultKind;
 use crate::broker::Broker;
-use crate::service::{Budget, Error, Refusal, Service};
+use crate::service::{Budget, Error, Operation, Refusal, Service};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::header::{
@@ -200,7 +200,13 @@ impl Entry {
             && !link.is_legacy_node
             && !asked.as_ref().is_some_and(|asked| link.answers_to(asked.host()))
         {
-            self.common.hosts.check(asked.as_ref())?;
+            self.common.hosts.check(asked.as_ref()).inspect_err(|problem| {
+                handlers::webhook::note_wrong_host(
+                    self.front.get().map(Arc::as_ref),
+                    &found,
+                    problem,
+                );
+            })?;
         }
         let (route, named) = match found {
             Found::Route(route, named) => (route, named),
@@ -221,7 +227,7 @@ impl Entry {
             Found::Nothing => {
                 if let Some(named) = management::named(path).filter(|_| parts.method.is_safe()) {
                     let caller = self.started().await?.login_basic(link, parts).await?;
-                    link.seat.leave();
+                    link.seat.leave_as(&caller, false)?;
                     let query = parts.uri.query().unwrap_or_default();
                     return Box::pin(management::queues(&caller, named, query)).await;
                 }
@@ -258,9 +264,10 @@ impl Entry {
                 .await;
         }
         let caller = &front.login(link, parts).await?;
-        link.seat.leave();
+        let operation = handlers::operation(route.endpoint);
+        link.seat.leave_as(caller, operation == Operation::Publish)?;
         // Before a body is read.
-        caller.check(handlers::operation(route.endpoint), queue.as_ref())?;
+        caller.check(operation, queue.as_ref())?;
         let throttle = named.throttle.map(|name| path::name("throttle", name)).transpose()?;
         let token = named.token;
         let call = Call {

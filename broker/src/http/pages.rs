@@ -121,7 +121,7 @@ pub(super) fn respond<'a>(
         let (body, _hold) = body::read(
             body,
             Takes::Json,
-            (&front.forms, &std::convert::identity),
+            (&front.forms, &None, &std::convert::identity),
             &entry.common.timers,
         )
         .await?;

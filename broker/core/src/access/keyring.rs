@@ -3,6 +3,7 @@
 use super::{Digest, Grant, Right, Token};
 use crate::api::AttentionItem;
 use crate::boot::Time;
+use crate::share::{Tenancy, Tenant, Who};
 use crate::task::lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +23,8 @@ pub(crate) struct Principal {
     pub(crate) tier: Option<Arc<str>>,
     /// Whose budget its requests use: the tenant's, or the token's own. None without a token.
     pub(crate) account: Option<Arc<str>>,
+    /// Whose share of the common bounds it uses.
+    pub(crate) sharer: Tenant,
     /// Of its token.
     pub(crate) digest: Option<Digest>,
     is_revoked: AtomicBool,
@@ -34,6 +37,9 @@ impl Principal {
         let tenant: Option<Arc<str>> = grant.tenant.as_deref().map(Arc::from);
         Arc::new(Self {
             account: tenant.clone().or_else(|| Some(format!("token:{}", token?.id()).into())),
+            sharer: tenant
+                .clone()
+                .or_else(|| (!grant.covers_all()).then(|| grant.prefix.as_str().into())),
             digest: token.copied(),
             tenant,
             tier: grant.tier.as_deref().map(Arc::from),
@@ -42,6 +48,10 @@ impl Principal {
             revoked: Notify::new(),
             time: time.clone(),
         })
+    }
+
+    pub(crate) fn who(&self) -> Option<Who> {
+        Some(Who { account: self.account.clone()?, tier: self.tier.clone() })
     }
 
     fn revoke(&self) {
@@ -83,13 +93,15 @@ pub(crate) struct Keyring {
     principals: Mutex<Principals>,
     /// For everybody, until there is a token.
     anonymous: Arc<Principal>,
+    /// It is told of each stored token.
+    pub(crate) tenancy: Arc<Tenancy>,
     time: Time,
 }
 
 impl Keyring {
     pub(crate) fn new(time: Time) -> Self {
         let anonymous = Principal::new(Grant::new([Right::Admin]), None, &time);
-        Self { principals: Mutex::default(), anonymous, time }
+        Self { principals: Mutex::default(), anonymous, tenancy: Arc::default(), time }
     }
 
     /// The principal of a request without a token, unless tokens are needed.
@@ -128,7 +140,9 @@ impl Keyring {
 
     /// The principal of a valid token.
     pub(crate) fn find(&self, secret: &[u8]) -> Option<Arc<Principal>> {
-        let digest = Digest::of(secret);
+        // A token that was read from a file may have its byte-order mark and its line end.
+        let digest =
+            Digest::of(secret.strip_prefix(b"\xef\xbb\xbf").unwrap_or(secret).trim_ascii());
         let principals = lock(&self.principals);
         let principal = match &principals.configured {
             Some((configured, principal)) if *configured == digest => principal,
@@ -139,6 +153,11 @@ impl Keyring {
 
     pub(crate) fn add(&self, token: Token) {
         let principal = Principal::new(token.grant.clone(), Some(&token.sha256), &self.time);
+        self.tenancy.add(
+            (token.created_ms, token.sha256.number()),
+            principal.who(),
+            &token.grant.prefix,
+        );
         lock(&self.principals).stored.insert(token.sha256, (token, principal));
         self.require_tokens();
     }
@@ -151,7 +170,12 @@ impl Keyring {
     }
 
     pub(crate) fn remove(&self, digest: &Digest) {
-        lock(&self.principals).stored.remove(digest);
+        let Some((token, principal)) = lock(&self.principals).stored.remove(digest) else { return };
+        self.tenancy.remove(
+            (token.created_ms, digest.number()),
+            principal.who(),
+            &token.grant.prefix,
+        );
     }
 
     /// Sets the admin token of the settings, and ends the one before it.

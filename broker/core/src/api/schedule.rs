@@ -151,7 +151,7 @@ pub struct ScheduleView {
     pub last: Option<ScheduleRun>,
     /// The last due time that was skipped, because it was missed or an earlier message was unfinished.
     pub skipped_ms: Option<u64>,
-    /// Why it cannot publish now. It tries again every 5 seconds.
+    /// Why it cannot publish now. After a refusal it tries again within 5 seconds.
     pub error: Option<String>,
 }
 

@@ -193,7 +193,10 @@ impl Broker {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
                 }
-                Record::Schedule(saved) if saved.queue == *name => {
+                Record::Schedule(mut saved) if saved.queue == *name => {
+                    if !self.all_read_payers().await {
+                        saved.schedule.payer = None;
+                    }
                     let (definition, max) = (&saved.schedule.definition, self.bounds().payload_max);
                     crate::timetable::check(&saved.name, definition, max, now.wall_ms)?;
                     batch.schedules.push(*saved);

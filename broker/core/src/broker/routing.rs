@@ -30,11 +30,15 @@ impl Broker {
         self.inner.catalogue.topology_revision()
     }
 
-    /// On a single broker, a change that is not durable waits for no disk.
-    pub(crate) fn change_routing(&self, change: Change) -> Boxed<'_, Result<(), RoutingError>> {
+    /// On a single broker, a change that is not durable waits for no disk. `prefix` is that of the token.
+    pub(crate) fn change_routing(
+        &self,
+        change: Change,
+        prefix: String,
+    ) -> Boxed<'_, Result<(), RoutingError>> {
         boxed(async move {
             let store = Arc::clone(&self.inner.catalogue);
-            let work = async move { Ok(store.change_routing(change).await) };
+            let work = async move { Ok(store.change_routing(change, &prefix).await) };
             in_time(self.inner.answer_max, detached(work)).await?
         })
     }
@@ -61,7 +65,7 @@ impl Broker {
         if !self.topology().has(&change) {
             let deleting = self.inner.catalogue.deleting.subscribe();
             // If that fails, whoever meets the record next removes it.
-            spawn(async move { (broker.change_routing(change).await, deleting) });
+            spawn(async move { (broker.change_routing(change, String::new()).await, deleting) });
         }
     }
 }

@@ -2,12 +2,17 @@
 
 use super::catalogue::Replication;
 use super::{Broker, detached};
+use crate::access::Principal;
 use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, Seq};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, ReplyTo, ScheduleCommand, Shown};
+use crate::share::Who;
 use crate::task::spawn_blocking;
-use std::sync::Arc;
+use crate::timetable::{Setter, has_open_step};
+
+/// The cluster's format from which all nodes read a schedule's payer, and steps such as `0/5`.
+const PAYERS: u32 = 3;
 
 /// Checks a schedule as far as that can be done without a broker.
 ///
@@ -31,6 +36,13 @@ impl Broker {
         match self.cluster() {
             Some(cluster) => cluster.check_upgraded(what).await,
             None => Ok(()),
+        }
+    }
+
+    pub(super) async fn all_read_payers(&self) -> bool {
+        match self.cluster() {
+            Some(cluster) => cluster.format().await >= PAYERS,
+            None => true,
         }
     }
 
@@ -60,9 +72,19 @@ impl Broker {
         queue: &QueueName,
         name: QueueName,
         definition: ScheduleDefinition,
-        tenant: Option<Arc<str>>,
+        (principal, payer): (&Principal, Option<Who>),
     ) -> Result<(Shown, bool), Fault> {
         self.check_upgraded("schedules work").await?;
+        let is_upgraded = self.all_read_payers().await;
+        if !is_upgraded && definition.cron.as_deref().is_some_and(has_open_step) {
+            let why = "cron: until all nodes of the cluster are upgraded, a step needs a range, as in 0-59/5";
+            return Err(Fault::Invalid(why.into()));
+        }
+        let setter = Box::new(Setter {
+            tenant: principal.tenant.clone(),
+            payer: payer.filter(|of| is_upgraded && (of.tier.is_some() || self.limiter().is_on())),
+            prefix: principal.grant.prefix.clone(),
+        });
         let (max, now_ms, copy) = (self.bounds().payload_max, self.time().wall_ms(), name.clone());
         // To find that no date matches takes milliseconds: not on a thread that carries publishes.
         let check =
@@ -70,7 +92,7 @@ impl Broker {
         let checked = spawn_blocking(check).await;
         let definition = checked.map_err(|why| Fault::Unavailable(why.to_string().into()))??;
         let new = Box::new(definition.clone());
-        let set = |name, answer| ScheduleCommand::Set(name, new, tenant, answer);
+        let set = |name, answer| ScheduleCommand::Set(name, new, setter, answer);
         let verb = move |(_, old): &(_, Option<_>)| (*old != Some(definition)).then_some("set");
         let (shown, old) = self.change_schedule((queue, name), set, verb).await?;
         Ok((shown, old.is_none()))
@@ -110,8 +132,10 @@ impl Broker {
         &self,
         queue: &QueueName,
         name: QueueName,
+        payer: Option<Who>,
     ) -> Result<Option<Seq>, Fault> {
-        self.change_schedule((queue, name), ScheduleCommand::Run, |of| of.map(|_| "run")).await
+        let run = |name, answer| ScheduleCommand::Run(name, payer.map(Box::new), answer);
+        self.change_schedule((queue, name), run, |of| of.map(|_| "run")).await
     }
 
     /// Those of a queue, or of all queues of its shard.

@@ -3,7 +3,7 @@
 use super::bucket::Bucket;
 use super::quota::{BYTES, DAY, MESSAGES, Quota};
 use super::tally::Shared;
-use crate::api::{Rate, RateLimit, Tier};
+use crate::api::{Fault, Published, Rate, RateLimit, Tier};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,15 @@ impl Usage {
     /// What a message gets back that was stored before: it costs 1, and is not a new message.
     pub(super) const fn saved_by_repeat(self) -> Self {
         Self { cost: self.cost - 1, ..self }
+    }
+
+    /// What a message gets back after this answer. One that may be stored is paid for.
+    pub(super) fn refund(self, answer: Result<&Published, &Fault>) -> Self {
+        match answer {
+            Ok(stored) if stored.duplicate => self.saved_by_repeat(),
+            Ok(_) | Err(Fault::Unknown(_)) => Self::default(),
+            Err(_) => self,
+        }
     }
 
     pub(super) const fn plus(self, other: Self) -> Self {

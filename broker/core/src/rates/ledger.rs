@@ -5,6 +5,7 @@ use super::bucket::Bucket;
 use super::quota::{Count, SLOT, Source};
 use super::tally::Changes;
 use crate::api::{Fault, Rate, RateLimit, RateLimited, Rates, Tier};
+pub(crate) use crate::share::Who;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +15,6 @@ const ACCOUNTS_MAX: usize = 100_000;
 /// What the account of a publisher without a token begins with.
 const ADDRESS: &str = "address:";
 const OTHER_ADDRESSES: &str = "address:other";
-
-/// Who asks.
-#[derive(Clone, Debug)]
-pub(crate) struct Who {
-    pub(crate) account: Arc<str>,
-    /// The tier that its token names.
-    pub(crate) tier: Option<Arc<str>>,
-}
 
 /// What a request wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,6 +104,17 @@ impl Ledger {
         surface: Surface,
         wanted: &[Usage],
     ) -> Result<Taken, Fault> {
+        self.take_as(now, who, (surface, true), wanted)
+    }
+
+    /// The same. A refusal counts towards a demotion only if it `may_demote`.
+    pub(super) fn take_as(
+        &mut self,
+        now: u64,
+        who: &Who,
+        (surface, may_demote): (Surface, bool),
+        wanted: &[Usage],
+    ) -> Result<Taken, Fault> {
         let node_rate = self.node_rate(surface);
         let found = tier_of(&self.rates, &who.account, who.tier.as_deref());
         let tier = found.map(|(_, tier)| tier).unwrap_or_default();
@@ -160,7 +164,8 @@ impl Ledger {
             Taken { surface, at: now, counted_by, refused, has_demoted: false, is_urgent };
         let Some(first) = rest.first() else { return Ok(taken) };
         let after = micros(self.rates.demote_after);
-        if after > 0
+        if may_demote
+            && after > 0
             && account.bucket.wait(now, tier.rate(), first.cost) > 0
             && account.stays_above(now, tier.rate(), after)
         {

@@ -4,6 +4,7 @@
 
 mod account;
 mod bucket;
+mod charge;
 mod ledger;
 mod quota;
 mod report;
@@ -15,6 +16,7 @@ mod tests;
 
 pub use account::Allowance;
 pub(crate) use account::Usage;
+pub(crate) use charge::Charge;
 pub(crate) use ledger::{Surface, Taken, Who};
 pub(crate) use report::{FILL_BOUNDS, OTHER, Report};
 pub(crate) use store::{Keeping, Stored};
@@ -307,11 +309,7 @@ impl Payer {
                 Ok(answers) => answers.get(at).map(Result::as_ref),
                 Err(fault) => Some(Err(fault)),
             };
-            back = back.plus(match answer {
-                Some(Ok(stored)) if stored.duplicate => usage.saved_by_repeat(),
-                None | Some(Ok(_) | Err(Fault::Unknown(_))) => Usage::default(),
-                Some(Err(_)) => *usage,
-            });
+            back = back.plus(answer.map(|of| usage.refund(of)).unwrap_or_default());
         }
         if back != Usage::default() {
             self.limiter.ledger().0.settle(&self.who, taken, back);

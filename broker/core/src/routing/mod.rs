@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 /// The most exchanges and bindings of a broker, together.
 pub const ENTRIES_MAX: usize = 100_000;
@@ -207,6 +208,8 @@ pub struct Topology {
     by_destination: BTreeMap<Destination, BTreeSet<Binding>>,
     bindings: usize,
     bytes: usize,
+    /// The entries and bytes under each name. A binding counts under its source.
+    used: BTreeMap<QueueName, (usize, usize)>,
 }
 
 fn size(name: &str, of: &impl Serialize) -> usize {
@@ -281,6 +284,28 @@ impl Topology {
         self.bytes
     }
 
+    /// The [entries](Self::entries) and bytes of the names with a prefix.
+    pub(crate) fn used_by(&self, prefix: &str) -> (usize, usize) {
+        let rest = self.used.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let own = rest.take_while(|(name, _)| name.as_str().starts_with(prefix));
+        own.fold((0, 0), |sum, (_, of)| (sum.0 + of.0, sum.1 + of.1))
+    }
+
+    fn count(&mut self, name: &QueueName, entries: usize, bytes: usize) {
+        let used = self.used.entry(name.clone()).or_default();
+        *used = (used.0 + entries, used.1 + bytes);
+        self.bytes += bytes;
+    }
+
+    fn discount(&mut self, name: &QueueName, entries: usize, bytes: usize) {
+        let Some(used) = self.used.get_mut(name) else { return };
+        *used = (used.0 - entries, used.1 - bytes);
+        if *used == (0, 0) {
+            self.used.remove(name);
+        }
+        self.bytes -= bytes;
+    }
+
     /// How many [`changes`](Self::changes) there are.
     pub(crate) fn records(&self) -> usize {
         self.entries() + self.queues.len()
@@ -325,16 +350,18 @@ impl Topology {
     pub(crate) fn apply(&mut self, change: Change) -> Vec<QueueName> {
         match change {
             Change::Exchange(name, exchange) => {
-                self.bytes += size(name.as_str(), &exchange);
+                self.count(&name, 1, size(name.as_str(), &exchange));
                 self.exchanges.insert(name, exchange);
             }
             Change::Queue(name, flags) => {
-                self.bytes += size(name.as_str(), &flags);
+                self.count(&name, 0, size(name.as_str(), &flags));
                 self.queues.insert(name, flags);
             }
             Change::DeleteQueue(name, _) => return self.delete_queue(&name, true),
             Change::DeleteExchange(name) => {
-                self.bytes -= self.exchanges.remove(&name).map_or(0, |of| size(name.as_str(), &of));
+                if let Some(exchange) = self.exchanges.remove(&name) {
+                    self.discount(&name, 1, size(name.as_str(), &exchange));
+                }
                 let from = self.by_source.get(&name).into_iter().flat_map(Keys::values);
                 for binding in Vec::from_iter(from.flatten().cloned()) {
                     self.unbind(&binding);
@@ -345,9 +372,10 @@ impl Topology {
                 let keys = self.by_source.entry(binding.source.clone()).or_default();
                 keys.entry(binding.key.clone()).or_default().insert(binding.clone());
                 let to = self.by_destination.entry(binding.destination.clone()).or_default();
-                let bytes = size("", &binding);
+                let (source, bytes) = (binding.source.clone(), size("", &binding));
                 if to.insert(binding) {
-                    (self.bindings, self.bytes) = (self.bindings + 1, self.bytes + bytes);
+                    self.bindings += 1;
+                    self.count(&source, 1, bytes);
                 }
             }
             Change::Unbind(binding) => return Vec::from_iter(self.unbind(&binding)),
@@ -361,7 +389,9 @@ impl Topology {
         if self.queue(name).is_some_and(|of| of.in_memory) != in_memory {
             return Vec::new();
         }
-        self.bytes -= self.queues.remove(name).map_or(0, |of| size(name.as_str(), &of));
+        if let Some(flags) = self.queues.remove(name) {
+            self.discount(name, 0, size(name.as_str(), &flags));
+        }
         self.unbind_all(&Destination::Queue(name.clone()))
     }
 
@@ -373,7 +403,8 @@ impl Topology {
     fn unbind(&mut self, binding: &Binding) -> Option<QueueName> {
         // Equal bindings can differ as text, by 0.0 and -0.0.
         let stored = remove(&mut self.by_destination, &binding.destination, binding)?;
-        (self.bindings, self.bytes) = (self.bindings - 1, self.bytes - size("", &stored));
+        self.bindings -= 1;
+        self.discount(&stored.source, 1, size("", &stored));
         let keys = self.by_source.get_mut(&binding.source)?;
         remove(keys, &binding.key, binding);
         keys.is_empty().then_some(())?;

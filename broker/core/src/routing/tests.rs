@@ -121,3 +121,15 @@ fn an_equal_binding_with_another_text_takes_away_what_was_counted() {
     topology.apply(Change::Unbind(binding));
     assert_eq!(topology, Topology::default());
 }
+
+#[test]
+fn a_prefix_counts_its_own_entries_and_bytes() {
+    let mut topology = Topology::default();
+    for exchange in ["a.x", "b.x"] {
+        topology.apply(Change::Exchange(name(exchange), Exchange::default()));
+        topology.apply(bind(exchange, queue("q"), "", json!({})));
+    }
+    assert_eq!(topology.used_by("a."), (2, topology.bytes() / 2));
+    topology.apply(Change::DeleteExchange(name("a.x")));
+    assert_eq!(["a.", "b."].map(|of| topology.used_by(of)), [(0, 0), (2, topology.bytes())]);
+}

@@ -7,6 +7,7 @@
 
 use super::Error;
 use super::intake::Ticket;
+use crate::share::{Pool, Taken, Tenant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,11 +32,13 @@ pub struct Budget {
 struct Share {
     free: Arc<Semaphore>,
     max: u32,
+    /// The bytes that tenants hold.
+    tenants: Arc<Pool>,
 }
 
 /// Bytes that are taken; dropping it gives them back.
 #[derive(Debug, Default)]
-pub struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>);
+pub struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>, Option<Arc<Taken>>);
 
 /// Whose share a body takes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +54,8 @@ pub enum BudgetPart {
 impl Share {
     fn new(bytes: u64) -> Self {
         let max = u32::try_from(bytes / UNIT).unwrap_or(u32::MAX >> 4).max(1);
-        Self { free: Arc::new(Semaphore::new(max as usize)), max }
+        let tenants = Pool::exact(u64::from(max) * UNIT);
+        Self { free: Arc::new(Semaphore::new(max as usize)), max, tenants }
     }
 
     /// Never more than there is at all: a single body may take everything, and none waits for ever.
@@ -68,7 +72,7 @@ impl Hold {
     /// Takes so many bytes out of it, or all that are left.
     pub fn split(&mut self, bytes: u64) -> Self {
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.units());
-        Self(self.0.as_mut().and_then(|held| held.split(units as usize)), None)
+        Self(self.0.as_mut().and_then(|held| held.split(units as usize)), None, self.2.clone())
     }
 
     /// The bytes count for their queue as long as they are held.
@@ -113,10 +117,33 @@ impl Budget {
     /// # Errors
     /// There is none left for a publish.
     pub async fn cover(&self, part: BudgetPart, hold: &mut Hold, bytes: u64) -> Result<(), Error> {
+        self.cover_for(&None, part, hold, bytes).await
+    }
+
+    /// The same within a tenant's share.
+    #[doc(hidden)]
+    pub async fn cover_for(
+        &self,
+        tenant: &Tenant,
+        part: BudgetPart,
+        hold: &mut Hold,
+        bytes: u64,
+    ) -> Result<(), Error> {
         let share = self.share(part);
         let missing = share.units(bytes).saturating_sub(hold.units());
         if missing == 0 {
             return Ok(());
+        }
+        if tenant.is_some() {
+            let all = u64::from(share.units(bytes)) * UNIT;
+            hold.2 = None;
+            hold.2 = Some(Arc::new(match share.tenants.try_take(tenant, all) {
+                Some(taken) => taken,
+                None if part == BudgetPart::Publish => {
+                    return Err(self.refuse(share.tenants.room(tenant), bytes));
+                }
+                None => Box::pin(share.tenants.take(tenant, all)).await,
+            }));
         }
         let free = Arc::clone(&share.free);
         let more = match part {
@@ -124,12 +151,19 @@ impl Budget {
             // What is held while more is waited for is bounded: a body of these is at most a quarter of the share.
             BudgetPart::Others | BudgetPart::Answers => free.acquire_many_owned(missing).await.ok(),
         };
-        let Some(more) = more else {
-            self.refused.fetch_add(1, Relaxed);
-            return Err(Error::no_memory(self.free(), bytes));
-        };
-        hold.add(more);
+        hold.add(more.ok_or_else(|| self.refuse(self.free(), bytes))?);
         Ok(())
+    }
+
+    fn refuse(&self, free: u64, bytes: u64) -> Error {
+        self.refused.fetch_add(1, Relaxed);
+        Error::no_memory(free, bytes)
+    }
+
+    /// The tenants' shares of the memory for publishes, for a protocol whose publishes wait for them.
+    #[doc(hidden)]
+    pub fn publishers(&self) -> Arc<Pool> {
+        Arc::clone(&self.publish.tenants)
     }
 
     /// Bytes that a publish can take now.

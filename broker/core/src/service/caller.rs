@@ -98,6 +98,18 @@ impl Caller {
         &self.principal.grant
     }
 
+    /// Whose share of the common bounds it uses.
+    #[doc(hidden)]
+    pub fn sharer(&self) -> &crate::share::Tenant {
+        &self.principal.sharer
+    }
+
+    /// Whose rate and quotas it uses. None without a token.
+    #[doc(hidden)]
+    pub fn account_name(&self) -> Option<&str> {
+        self.principal.account.as_deref()
+    }
+
     /// The node that answered its last forwarded call.
     pub fn forwarded_to(&self) -> Option<u32> {
         Some(self.leader.load(Relaxed)).filter(|node| *node > 0)
@@ -160,7 +172,8 @@ impl Caller {
     /// There was none for a while.
     pub async fn hold_response(&self, bytes: usize) -> Result<Hold, Error> {
         let (service, mut hold) = (&self.service, Hold::default());
-        let covered = service.budget.cover(BudgetPart::Answers, &mut hold, bytes as u64);
+        let covered =
+            service.budget.cover_for(self.sharer(), BudgetPart::Answers, &mut hold, bytes as u64);
         // Deliveries that another node has made cannot be undone here.
         if timeout(service.options.memory_wait, covered).await.is_ok()
             || self.forwarded_to().is_some()
@@ -225,7 +238,7 @@ impl Caller {
             // Another tenant's name, the node's figures, and its storage's errors.
             "rate_limited" | "connections" | "schedule" => Operation::ShowNode,
             // A consumer's error.
-            "retrying" => Operation::ListDead,
+            "retrying" | "target" => Operation::ListDead,
             _ => return,
         };
         if rights::check_operation(self.grant(), needs).is_err() {

@@ -9,9 +9,9 @@ use super::serve::unless_deposed;
 use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redrive};
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
-    DeadPage, Declaration, Declared, Deleted, Explained, Found, HoldScope, MessageView, Moved,
-    Paused, Purged, QueueConfig, RunNow, ScheduleDefinition, ScheduleSelection, ScheduleView,
-    Search, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
+    DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, MessageView, Moved,
+    Paused, Purged, Query, QueueConfig, RunNow, ScheduleDefinition, ScheduleSelection,
+    ScheduleView, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::QueueName;
@@ -97,8 +97,9 @@ calls! {
     Consume, Read, Queue: peek_dead(after: Option<Seq>, max: usize) -> Charged<DeadMessages>;
     /// One message, and where it stands.
     Consume, Read, Queue: message(seq: Seq) -> MessageView;
-    /// One step of a list or a search. What messages hold is searched and shown only with the right `consume`.
-    ListDead, Read, Queue: search(search: Search) -> Charged<Found>;
+    /// [`Caller::find`], of which a leader of an earlier version ignores the newer fields.
+    #[doc(hidden)]
+    ListDead, Read, Queue: search_step as search(query: Query) -> Charged<Hits>;
     /// Dead messages by error.
     ListDead, Read, Queue: dead_groups() -> Charged<DeadGroups>;
     /// The stack trace that this queue keeps of a message. [`Caller::trace`] also follows a dead letter to where it died.
@@ -124,6 +125,9 @@ calls! {
     Consume, Settle, Queue: ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
     /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.
     Consume, Settle, Queue: nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
+    /// Keeps the cause of a hold for `explain`. Nodes of earlier versions lack it.
+    #[doc(hidden)]
+    Consume, Settle, Queue: note_hold(error: String, time: Duration) -> ();
     /// Ends a subscription, and says whether there was one. With `keep`, only so many of its deliveries stay leased.
     Consume, Settle, Queue: end_subscription(subscription: String, keep: Option<u64>) -> bool;
 
@@ -131,11 +135,11 @@ calls! {
     Manage, Write, Queue: set_schedule(schedule: QueueName, definition: ScheduleDefinition) -> (ScheduleView, bool);
     /// A schedule with so many next times, if it exists.
     ShowQueues, Read, Queue: schedule(schedule: QueueName, next: usize) -> Option<ScheduleView>;
-    /// Pauses a schedule, or lets it go on.
+    /// Pauses a schedule, or lets it go on. That needs the right `publish` too.
     Manage, Write, Queue: pause_schedule(schedule: QueueName, is_paused: bool) -> Option<ScheduleView>;
     /// Deletes a schedule.
     Manage, Write, Queue: delete_schedule(schedule: QueueName) -> Option<ScheduleView>;
-    /// Publishes a schedule's message now.
+    /// Publishes a schedule's message now, at the caller's cost. It needs the right `publish` too.
     Manage, Write, Queue: run_schedule(schedule: QueueName) -> Option<Seq>;
     /// A part of [`Caller::schedules`]: those of this queue, or of all queues of its shard.
     ShowQueues, Read, Queue: list_schedules(selection: ScheduleSelection, of_shard: bool) -> Vec<ScheduleView>;

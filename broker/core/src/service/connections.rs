@@ -31,7 +31,12 @@ impl Connections {
     #[must_use]
     pub fn new(max: usize, reserved: usize) -> Arc<Self> {
         let publishers_max = max.saturating_sub(reserved);
-        Arc::new(Self { open: 0.into(), max, publishers_max, lobby: Lobby::new(max) })
+        Arc::new(Self {
+            open: 0.into(),
+            max,
+            publishers_max,
+            lobby: Lobby::new(max, publishers_max),
+        })
     }
 
     /// How many there are now.

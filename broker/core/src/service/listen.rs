@@ -3,6 +3,7 @@
 use super::{Caller, Error, ErrorKind, EventKind, Operation};
 use crate::api::Fault;
 use crate::feed::{BACKLOG_MAX, Filter, LISTENERS_MAX, Subscription};
+use crate::share::{self, Taken};
 use std::time::Duration;
 
 /// After so long without an event a protocol sends something, so that proxies keep the connection and a dead one is noticed.
@@ -13,6 +14,7 @@ const QUIET: Duration = Duration::from_secs(20);
 pub struct Listener {
     caller: Caller,
     events: Subscription,
+    _place: Taken,
 }
 
 /// Why a listener gets no more events.
@@ -45,7 +47,11 @@ impl Caller {
             let said = format!("{LISTENERS_MAX} clients listen to events already");
             self.conceal(Fault::Unavailable(said.into()).into())
         })?;
-        Ok(Listener { caller: self.clone(), events })
+        let place = self.service.listeners.try_take(self.sharer(), 1).ok_or_else(|| {
+            let fault = Fault::Unavailable(share::spent("the listeners to events").into());
+            Error { is_orderly: true, ..fault.into() }
+        })?;
+        Ok(Listener { caller: self.clone(), events, _place: place })
     }
 }
 

@@ -102,7 +102,7 @@ impl Local<'_> {
         which: Redrive,
         to: Option<QueueName>,
     ) -> Result<Moved, Error> {
-        to.iter().try_for_each(|to| rights::check_name(self.grant, to.as_str()))?;
+        rights::check_move(self.grant, self.name, to.as_ref())?;
         let ids = match which {
             Redrive::All => None,
             Redrive::Ids(ids) => Some(ids),

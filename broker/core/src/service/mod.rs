@@ -33,6 +33,7 @@ mod peers;
 mod publish;
 mod queue;
 mod refused;
+mod refused_webhooks;
 mod rights;
 mod routing;
 mod sampler;
@@ -85,6 +86,7 @@ use crate::access::Keyring;
 use crate::api::Setting;
 use crate::broker::Broker;
 use crate::machine::{Meter, Usage};
+use crate::share::Pool;
 use crate::task::{lock, spawn_blocking};
 use crate::tls::Certificate;
 use std::sync::atomic::AtomicU64;
@@ -126,6 +128,7 @@ pub struct Service {
     intake: Arc<intake::Intake>,
     refused: refused::Refused,
     lately: lately::Lately,
+    listeners: Arc<Pool>,
     subscriptions: subscriptions::Subscriptions,
     amqp: std::sync::OnceLock<std::sync::Weak<dyn Amqp>>,
     lost: Mutex<amqp::Lost>,
@@ -159,6 +162,7 @@ impl Service {
             options,
             refused: Default::default(),
             lately: Default::default(),
+            listeners: Pool::exact(crate::feed::LISTENERS_MAX as u64),
             subscriptions: Default::default(),
             amqp: Default::default(),
             lost: Default::default(),

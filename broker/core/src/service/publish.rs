@@ -13,8 +13,8 @@ use crate::rpc::{Method, Packet};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 use tokio::time::timeout;
 
 /// What a body of unknown length counts as while it waits for its queue.
@@ -80,13 +80,14 @@ impl Admitted<'_> {
 }
 
 impl Caller {
+    pub(super) fn who(&self) -> Who {
+        self.principal
+            .who()
+            .unwrap_or_else(|| self.broker().limiter().anonymous(network_of(self.address)))
+    }
+
     fn account(&self) -> Payer {
-        let (limiter, principal) = (self.broker().limiter(), &self.principal);
-        let who = match &principal.account {
-            Some(account) => Who { account: Arc::clone(account), tier: principal.tier.clone() },
-            None => limiter.anonymous(network_of(self.address)),
-        };
-        Payer::new(limiter, who)
+        Payer::new(self.broker().limiter(), self.who())
     }
 
     pub(super) fn payer(&self) -> Option<Payer> {
@@ -278,7 +279,9 @@ pub(super) async fn serve(
         message.payload = call.take()?;
     }
     let mut hold = Hold::default();
-    if let Err(error) = service.budget.cover(BudgetPart::Publish, &mut hold, size).await {
+    if let Err(error) =
+        service.budget.cover_for(caller.sharer(), BudgetPart::Publish, &mut hold, size).await
+    {
         service.note_refusal(Some(queue), &error);
         return Ok(Publish::reply(&Err(caller.conceal(error))));
     }

@@ -148,8 +148,19 @@ impl Local<'_> {
     }
 
     /// A token may name only queues and throttles that it covers. It may leave a throttle as another token has set it.
+    /// To divert the messages of an existing queue is to publish them elsewhere.
     async fn check_names(&self, settings: &QueueConfig) -> Result<(), Error> {
         settings.dead_letter_queue.iter().try_for_each(|of| rights::check_name(self.grant, of))?;
+        if settings.dead_letter_queue.is_some()
+            && self.grant.has(Right::Declare)
+            && !self.grant.has(Right::Publish)
+            && let Some(view) = self.view_if_any().await?
+            && view.settings.dead_letter_queue != settings.dead_letter_queue
+        {
+            return Err(Error::forbidden(
+                "another dead_letter_queue needs a token with the right publish",
+            ));
+        }
         for throttle in settings.throttles.iter().filter(|of| !self.grant.covers(&of.name)) {
             let view = self.view_if_any().await?;
             if view.is_none_or(|view| !view.settings.throttles.contains(throttle)) {
@@ -159,7 +170,7 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// What the caller does not see stays, unless the settings name something else: a dead-letter queue, and secrets.
+    /// What the caller does not see stays, unless the settings name something else: a dead-letter queue.
     async fn store(&self, mut settings: QueueConfig, at: Option<u64>) -> Result<Declared, Fault> {
         if !self.grant.covers_all() && settings.dead_letter_queue.is_none() {
             settings.dead_letter_queue = match self.broker.show(self.name).await {
@@ -169,14 +180,10 @@ impl Local<'_> {
             };
         }
         let old_hook = self.broker.webhook(self.name);
-        if let Some(hook) = &mut settings.webhook {
-            let unhidden = hook.unhide(old_hook.as_deref());
-            unhidden.map_err(|why| Fault::Invalid(format!("webhook: {why}").into()))?;
-        }
         // Each node checks signatures itself.
         let concerns_peers = settings.webhook.as_deref() != old_hook.as_deref();
         let settings = (settings.base, Some(settings.extra));
-        let declared = self.broker.declare_with(self.name, settings, at).await;
+        let declared = self.broker.declare_with(self.name, settings, at, &self.grant.prefix).await;
         let declared = declared.map_err(|fault| self.conceal_queues(fault))?;
         if declared == Declared::Created || concerns_peers {
             self.caller.let_peers_catch_up().await;
@@ -216,10 +223,11 @@ impl Local<'_> {
                 (Some(_), None) => Some(self.revision(wanted, view.as_ref())?),
                 _ => single,
             };
-            let settings = match &view {
+            let mut settings = match &view {
                 Some(view) => settings::keeping(&asked, &view.settings, &kept)?,
                 None => asked.clone(),
             };
+            self.complete_webhook(&mut settings).await?;
             match self.store(settings.clone(), at).await {
                 Ok(declared) => return Ok((settings.without_secrets(), declared)),
                 Err(Fault::OtherRevision { .. }) if single.is_none() => {}
@@ -249,8 +257,9 @@ impl Local<'_> {
         for _ in 0..TRIES {
             let view = self.view().await?;
             let at = self.revision(wanted.as_ref(), Some(&view))?;
-            let settings = settings::patched(&view.settings, &patch)?;
+            let mut settings = settings::patched(&view.settings, &patch)?;
             self.check_names(&settings).await?;
+            self.complete_webhook(&mut settings).await?;
             match self.store(settings.clone(), Some(at)).await {
                 Err(Fault::OtherRevision { .. }) => {}
                 declared => return Ok((settings.without_secrets(), declared?)),

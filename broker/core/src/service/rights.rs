@@ -2,6 +2,7 @@
 
 use super::Error;
 use crate::access::{Grant, Right};
+use crate::name::QueueName;
 
 /// The operations of a [`Caller`](super::Caller), as far as their rights differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,4 +78,15 @@ pub(super) fn check_name(grant: &Grant, name: &str) -> Result<(), Error> {
     let hint = if prefix.contains('*') { "; in a prefix, * is not a wildcard" } else { "" };
     let why = format!("the token covers only names that begin with {prefix:?}, not {name:?}{hint}");
     Err(Error::forbidden(why))
+}
+
+/// Messages may go back to where they were published. To name another queue is to publish there.
+pub(super) fn check_move(
+    grant: &Grant,
+    from: &QueueName,
+    to: Option<&QueueName>,
+) -> Result<(), Error> {
+    let Some(to) = to.filter(|to| *to != from) else { return Ok(()) };
+    check_name(grant, to.as_str())?;
+    check_operation(grant, Operation::Publish)
 }

@@ -5,7 +5,9 @@ use crate::access::Secret;
 use crate::api::Seq;
 use crate::broker::RoutingError;
 use crate::name::QueueName;
+use crate::rates::Charge;
 use crate::routing::{Change, Destination, Host, Routing, Topology};
+use crate::share::Who;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -53,6 +55,14 @@ impl Service {
         self.broker.note_letters_wait(name, why);
     }
 
+    /// Charges an [account](Caller::account_name) for a message that the broker is about to publish. None without rates.
+    #[doc(hidden)]
+    pub fn charge(&self, account: &Arc<str>, bytes: u64) -> Result<Option<Charge>, Error> {
+        let who =
+            || Some(self.keyring.tenancy.current(Who { account: Arc::clone(account), tier: None }));
+        Ok(self.broker.limiter().charge(who, bytes)?)
+    }
+
     /// Whether the broker has a queue of this name. Reads memory only.
     #[must_use]
     pub fn has_queue(&self, name: &QueueName) -> bool {
@@ -94,7 +104,8 @@ impl Caller {
         if is_repeat {
             return Ok(());
         }
-        self.broker().change_routing(change).await.map_err(|error| match error {
+        let prefix = self.grant().prefix.clone();
+        self.broker().change_routing(change, prefix).await.map_err(|error| match error {
             RoutingError::NoExchange(name) => RoutingRefusal::NoExchange(name),
             RoutingError::Other(fault) => self.present((*fault).into()).into(),
         })?;

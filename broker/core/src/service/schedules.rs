@@ -4,10 +4,11 @@ use super::caller::Local;
 use super::{Caller, Error, ErrorKind, Operation, rights};
 use crate::access::Right;
 use crate::api::{
-    FaultKind, ScheduleDefinition, SchedulePage, ScheduleSelection, ScheduleView, Seq,
+    Fault, FaultKind, ScheduleDefinition, SchedulePage, ScheduleSelection, ScheduleView, Seq,
 };
 use crate::broker::Shown;
 use crate::name::QueueName;
+use crate::share::Who;
 use futures_util::future::try_join_all;
 
 /// The most next times of one schedule, and the most schedules of one page.
@@ -88,8 +89,22 @@ impl Local<'_> {
     fn told(&self, (mut view, fault): Shown) -> ScheduleView {
         view.message
             .take_if(|_| !self.grant.has(Right::Consume) && !self.grant.has(Right::Declare));
-        view.error = fault.map(|fault| self.caller.conceal(fault.into()).message.into());
+        view.error = fault.map(|fault| match fault {
+            Fault::RateLimited(of)
+                if self.caller.account_name() != Some(&*of.tenant)
+                    && rights::check_operation(self.grant, Operation::ShowNode).is_err() =>
+            {
+                "its tenant is above a rate or a quota".to_owned()
+            }
+            fault => self.caller.conceal(fault.into()).message.into(),
+        });
         view
+    }
+
+    /// Who pays for what the caller makes a schedule publish, if it may do that.
+    fn publisher(&self) -> Result<Option<Who>, Error> {
+        rights::check_operation(self.grant, Operation::Publish)?;
+        Ok((!self.caller.is_own).then(|| self.caller.who()))
     }
 
     pub(super) async fn set_schedule(
@@ -97,12 +112,11 @@ impl Local<'_> {
         name: QueueName,
         mut definition: ScheduleDefinition,
     ) -> Result<(ScheduleView, bool), Error> {
-        rights::check_operation(self.grant, Operation::Publish)?;
+        let by = (&*self.caller.principal, self.publisher()?);
         let mut headers = Vec::from_iter(definition.message.headers);
         self.caller.check_envelope(&mut headers)?;
         definition.message.headers = crate::tree::CollectTree::collect_tree(headers.into_iter());
-        let tenant = self.caller.principal.tenant.clone();
-        let (shown, is_new) = self.broker.set_schedule(self.name, name, definition, tenant).await?;
+        let (shown, is_new) = self.broker.set_schedule(self.name, name, definition, by).await?;
         Ok((self.told(shown), is_new))
     }
 
@@ -119,6 +133,9 @@ impl Local<'_> {
         name: QueueName,
         is_paused: bool,
     ) -> Result<Option<ScheduleView>, Error> {
+        if !is_paused {
+            rights::check_operation(self.grant, Operation::Publish)?;
+        }
         Ok(self.broker.pause_schedule(self.name, name, is_paused).await?.map(|of| self.told(of)))
     }
 
@@ -130,7 +147,7 @@ impl Local<'_> {
     }
 
     pub(super) async fn run_schedule(&self, name: QueueName) -> Result<Option<Seq>, Error> {
-        Ok(self.broker.run_schedule(self.name, name).await?)
+        Ok(self.broker.run_schedule(self.name, name, self.publisher()?).await?)
     }
 
     pub(super) async fn list_schedules(

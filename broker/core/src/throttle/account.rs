@@ -52,6 +52,10 @@ impl Memory {
 /// It outlives its last session until its buckets are empty. Otherwise a worker's restart would reset the count.
 #[derive(Debug, Default)]
 pub(super) struct Account {
+    /// Empty until it is declared after a start.
+    pub(super) name: String,
+    /// Its tenant has used its share of the memory.
+    pub(super) is_over_share: bool,
     /// Changed only by [`Self::join`] and [`Self::leave`].
     pub(super) members: BTreeMap<QueueId, Member>,
     /// The different declarations among them, each with how many have it, and all their sessions. Usually all have the same one.
@@ -69,7 +73,7 @@ pub(super) struct Account {
     pub(super) last_queue: Option<QueueId>,
     /// By [`slot`], and what they take.
     buckets: SlicedMap<u64, Bucket>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Those with pending tokens.
     in_use: HashSet<u64, Mixed>,
     /// How many had no room in the last pass, and so far in this one.
@@ -91,6 +95,7 @@ impl Account {
     pub(super) fn join(&mut self, queue: QueueId, member: Member) {
         self.leave(queue);
         let ActiveThrottle { throttle, sessions } = &member.declared;
+        self.name.clone_from(&throttle.name);
         match self.variants.iter_mut().find(|(of, _)| of == throttle) {
             Some((_, count)) => *count += 1,
             None => self.variants.push((throttle.clone(), 1)),
@@ -208,7 +213,7 @@ impl Account {
     /// Takes a token, and says in which bucket it is pending.
     pub(super) fn take(&mut self, hash: u64, queue: QueueId, memory: &mut Memory, now: u64) -> u64 {
         self.claims.serve(hash, queue);
-        let hash = self.admit(hash, !memory.is_full(), memory, now);
+        let hash = self.admit(hash, !memory.is_full() && !self.is_over_share, memory, now);
         let bucket = self.buckets.entry(slot(hash)).or_default();
         bucket.pending += 1;
         if bucket.pending == 1 {
@@ -227,7 +232,7 @@ impl Account {
         }
         bucket.expire(self.keep, now);
         match bucket.must_grow() {
-            true if memory.is_full() => bucket.coarsen(self.keep),
+            true if memory.is_full() || self.is_over_share => bucket.coarsen(self.keep),
             true => bucket.compact(&self.limits, now),
             false => {}
         }

@@ -42,6 +42,10 @@ impl Grantor {
         ledger
     }
 
+    pub(crate) fn set_tenancy(&self, tenancy: Arc<crate::share::Tenancy>) {
+        lock(&self.ledger).tenancy = tenancy;
+    }
+
     /// Why a request would be refused. Takes no token.
     pub(crate) fn refusal(
         &self,

@@ -10,9 +10,11 @@ use crate::api::{
 };
 use crate::event::{BucketId, Stamp};
 use crate::name::QueueName;
+use crate::share::{self, Tenancy};
 use crate::tree::CollectTree;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const NAMES_MAX: usize = 1_000;
 /// The same with those that nobody declares any more, and whose buckets still count.
@@ -123,6 +125,7 @@ pub(crate) struct Ledger {
     pub(crate) holds_shortened: u64,
     /// Its shards change their owners.
     pub(super) is_in_cluster: bool,
+    pub(super) tenancy: Arc<Tenancy>,
 }
 
 impl Ledger {
@@ -132,7 +135,8 @@ impl Ledger {
     }
 
     pub(super) fn emptied(&self) -> Self {
-        Self { is_in_cluster: self.is_in_cluster, ..Self::new(self.secret, self.memory.max) }
+        let (is_in_cluster, tenancy) = (self.is_in_cluster, Arc::clone(&self.tenancy));
+        Self { is_in_cluster, tenancy, ..Self::new(self.secret, self.memory.max) }
     }
 
     pub(super) fn id(&self, name: &str) -> u64 {
@@ -174,8 +178,53 @@ impl Ledger {
                     format!("a broker has at most {NAMES_MAX} throttles").into(),
                 ));
             }
+            let wanted = (&*asked.name, new_names);
+            if account.is_none() {
+                self.check_share(wanted, (names(), NAMES_MAX), "throttles", |of| {
+                    of.active.is_some().into()
+                })?;
+            }
+            if !self.accounts.contains_key(&self.id(&asked.name)) {
+                self.check_share(
+                    wanted,
+                    (self.accounts.len(), ACCOUNTS_MAX),
+                    "throttles with deliveries",
+                    |_| 1,
+                )?;
+            }
         }
         Ok(())
+    }
+
+    /// Refuses what a throttle wants of a bound, if its tenant has its share.
+    fn check_share(
+        &self,
+        wanted: (&str, usize),
+        bound: (usize, usize),
+        what: &str,
+        used: fn(&Account) -> usize,
+    ) -> Result<(), Fault> {
+        if self.tenancy.fits(wanted, bound, self.accounts.values().map(|of| (&*of.name, used(of))))
+        {
+            return Ok(());
+        }
+        Err(Fault::ThrottlesFull(share::spent(format_args!("the {} {what}", bound.1)).into()))
+    }
+
+    /// Finds the throttles whose tenants have their share of the memory.
+    fn share_memory(&mut self) {
+        let (bound, mut used) = ((self.memory.used, self.memory.max), BTreeMap::new());
+        let is_short = !share::fits(1, bound, || bound.0);
+        let tenant =
+            |of: &Account| is_short.then(|| self.tenancy.prefix_of(&of.name))?.map(str::to_owned);
+        for (tenant, bytes) in self.accounts.values().filter_map(|of| Some((tenant(of)?, of.bytes)))
+        {
+            *used.entry(tenant).or_insert(0) += bytes;
+        }
+        for account in self.accounts.values_mut() {
+            let own = tenant(account).and_then(|of| used.get(&of));
+            account.is_over_share = own.is_some_and(|own| !share::fits(1, bound, || *own));
+        }
     }
 
     /// Checks the throttles of a queue's settings against its sessions, and against other queues.
@@ -379,6 +428,11 @@ impl Ledger {
                 format!("a broker has at most {HOLDS_MAX} holds").into(),
             ));
         }
+        if let Some(account) = self.accounts.get(&bucket.throttle).filter(|_| before == 0) {
+            self.check_share((&account.name, 1), (self.holds, HOLDS_MAX), "holds", |of| {
+                of.holds.len()
+            })?;
+        }
         self.holds += usize::from(before == 0);
         self.holds_shortened += u64::from(until < before);
         self.accounts.entry(bucket.throttle).or_default().holds.insert(bucket.hash, until);
@@ -452,6 +506,7 @@ impl Ledger {
     pub(super) fn tidy(&mut self, now: u64) -> Option<usize> {
         if self.untidy.is_empty() {
             self.untidy.extend(self.accounts.keys());
+            self.share_memory();
         }
         let mut left = SLICE;
         while left > 0

@@ -340,3 +340,19 @@ fn a_token_stays_pending_when_its_shard_leaves() {
     ledger.give_back(tokens[0]);
     assert_eq!(ledger.tidy(0), Some(0));
 }
+
+#[test]
+fn a_tenant_leaves_a_quarter_of_the_holds_and_of_the_memory() {
+    let mut ledger = ledger(&[(1, 60_000)], 100_000);
+    ledger.tenancy.add((0, 0), None, "t");
+    let id = bucket(0);
+    let mut holds = (0..).map(bucket);
+    let mut key = 0;
+    while ledger.memory.used < 76_000 {
+        deliver(&mut ledger, key, 0).unwrap();
+        key += 1;
+    }
+    ledger.tidy(0);
+    assert!(ledger.accounts[&id.throttle].is_over_share);
+    assert_eq!(holds.position(|of| ledger.hold(of, SECOND).is_err()), Some(75_000));
+}

@@ -4,15 +4,17 @@
 mod tests;
 mod times;
 
-pub(crate) use times::Times;
+pub(crate) use times::{LATE_MS, Times, has_open_step};
 
 use crate::api::{Band, Fault, QueueId, ScheduleDefinition, Seq, is_default};
 use crate::event::{Entry, Place};
 use crate::name::QueueName;
+use crate::share::Who;
 use plimsoll::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The kind of a [`Change`] in the event log and in snapshots.
 pub(crate) const KIND: u64 = 10;
@@ -27,13 +29,31 @@ pub struct Schedule {
     /// Of the token that has set it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) tenant: Option<Arc<str>>,
+    /// Of the same token, if it had a tier or there were rates. Earlier versions cannot read it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) payer: Option<Who>,
     pub(crate) progress: Progress,
+}
+
+/// What counts of the token that sets a schedule.
+#[derive(Debug)]
+pub(crate) struct Setter {
+    pub(crate) tenant: Option<Arc<str>>,
+    pub(crate) payer: Option<Who>,
+    pub(crate) prefix: String,
+}
+
+impl Schedule {
+    /// Who pays for its due times.
+    pub(crate) fn who(&self) -> Option<Who> {
+        self.payer.clone().or_else(|| Some(Who { account: self.tenant.clone()?, tier: None }))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Progress {
-    /// No time up to this is due any more. It never goes back, whatever the clock does.
+    /// No time up to this is due any more. Only [`Self::go_on_from`] sets it back.
     pub(crate) done_ms: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) paused: bool,
@@ -60,6 +80,26 @@ impl Run {
 }
 
 impl Progress {
+    /// The clock is behind what was done, by more than the clocks of two nodes differ.
+    pub(crate) const fn is_ahead(&self, now_ms: u64) -> bool {
+        self.done_ms.saturating_sub(now_ms) > LATE_MS
+    }
+
+    /// Why nothing is due. Only a person knows which of the two times is right, and the wrong guess would publish twice.
+    pub(crate) fn stopped(&self, now_ms: u64) -> Option<Fault> {
+        (!self.paused && self.is_ahead(now_ms)).then(|| {
+            let by = humantime::format_duration(Duration::from_secs((self.done_ms - now_ms) / 60_000 * 60));
+            let why = format!("the clock was set back, so nothing is due for {by}; if the clock is right now, resume the schedule");
+            Fault::Invalid(why.into())
+        })
+    }
+
+    /// After a resume or a change of the times. What has passed is not missed.
+    pub(crate) fn go_on_from(&mut self, now_ms: u64) {
+        self.done_ms = if self.is_ahead(now_ms) { now_ms } else { self.done_ms.max(now_ms) };
+        self.skipped_ms.take_if(|at| *at > self.done_ms);
+    }
+
     /// A message was found in its log. The same one may be found again.
     pub(crate) fn note(&mut self, run: Run) {
         self.done_ms = self.done_ms.max(run.due_ms.unwrap_or(0));
@@ -106,6 +146,8 @@ pub(crate) struct Timetable {
     pub(crate) mark: Option<Mark>,
     /// The sum of their [`size`]s.
     pub(crate) bytes: usize,
+    /// How many each tenant has set, and their bytes.
+    tenants: BTreeMap<Arc<str>, (usize, usize)>,
 }
 
 /// The bytes that a schedule counts with: its name, its definition as JSON, and about what its progress takes.
@@ -117,7 +159,12 @@ impl Timetable {
     pub(crate) fn apply(&mut self, change: Change) {
         let (name, old) = match change {
             Change::Set(name, schedule) => {
-                self.bytes += size(&name, &schedule.definition);
+                let bytes = size(&name, &schedule.definition);
+                self.bytes += bytes;
+                if let Some(tenant) = &schedule.tenant {
+                    let used = self.tenants.entry(Arc::clone(tenant)).or_default();
+                    *used = (used.0 + 1, used.1 + bytes);
+                }
                 (name.clone(), self.schedules.insert(name, schedule))
             }
             Change::Delete(name) => (name.clone(), self.schedules.remove(&name)),
@@ -126,7 +173,19 @@ impl Timetable {
             }
             Change::Mark(mark) => return self.mark = mark,
         };
-        self.bytes -= old.map_or(0, |old| size(&name, &old.definition));
+        let Some(old) = old else { return };
+        let bytes = size(&name, &old.definition);
+        self.bytes -= bytes;
+        if let Some((tenant, used)) = old.tenant.and_then(|of| self.tenants.remove_entry(&of))
+            && used.0 > 1
+        {
+            self.tenants.insert(tenant, (used.0 - 1, used.1 - bytes));
+        }
+    }
+
+    /// How many schedules a tenant has set, and their bytes.
+    pub(crate) fn used_by(&self, tenant: &str) -> (usize, usize) {
+        self.tenants.get(tenant).copied().unwrap_or_default()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

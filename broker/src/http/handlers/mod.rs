@@ -159,8 +159,13 @@ impl Call<'_> {
     pub(super) async fn read(&mut self, takes: Takes) -> Result<(Bytes, Hold), Problem> {
         let (Front { service, common, .. }, caller) = (&**self.front, self.caller);
         let conceal = |error| caller.conceal(error);
-        let read =
-            body::read(self.body, takes, (service.budget(), &conceal), &common.timers).await?;
+        let read = body::read(
+            self.body,
+            takes,
+            (service.budget(), caller.sharer(), &conceal),
+            &common.timers,
+        )
+        .await?;
         Ok(caller.check_login().map(|()| read)?)
     }
 

@@ -66,14 +66,14 @@ pub(super) const PAUSE: Route = Route {
 pub(super) const RESUME: Route = Route {
     path: "/api/v1/queue/{queue}/schedules/{name}/resume",
     endpoint: Endpoint::ResumeSchedule,
-    summary: "Lets a schedule go on with its first due time from now.",
+    summary: "Lets a schedule go on with its first due time from now, also after the clock was set back. It needs the rights `declare` and `publish`.",
     ..PAUSE
 };
 
 pub(super) const RUN: Route = Route {
     path: "/api/v1/queue/{queue}/schedules/{name}/run",
     endpoint: Endpoint::RunSchedule,
-    summary: "Publishes a schedule's message now, even if it is paused or its last one is unfinished.",
+    summary: "Publishes a schedule's message now, even if it is paused or its last one is unfinished. It needs the rights `declare` and `publish`, and costs as much as a publish.",
     successes: &[Success {
         status: 201,
         ..ok(
@@ -85,6 +85,7 @@ pub(super) const RUN: Route = Route {
         Code::NoSchedule,
         Code::Fault(FaultKind::PayloadTooLarge),
         Code::Fault(FaultKind::Limited),
+        Code::Fault(FaultKind::RateLimited),
         Code::Fault(FaultKind::Full),
         Code::Fault(FaultKind::Unknown),
     ],

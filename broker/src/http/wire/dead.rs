@@ -116,7 +116,7 @@ pub(in crate::http) struct RedriveRequest {
     pub(in crate::http) all: bool,
     /// Redrives the dead messages that match.
     pub(in crate::http) filter: Option<FilterRequest>,
-    /// The queue to move them to. Without it, dead letters go back to the queue in which they died.
+    /// The queue to move them to, which needs the right `publish` too. Without it, dead letters go back to the queue in which they died.
     pub(in crate::http) to: Option<String>,
 }
 

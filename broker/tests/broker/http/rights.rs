@@ -6,7 +6,7 @@ use serde_json::json;
 use testkit::asynchronous::until;
 
 /// Who may use each route beside `admin`, by the first letters of the rights. `!` needs a token without a prefix.
-pub(crate) const ALLOWED: [(&str, &str); 17] = [
+pub(crate) const ALLOWED: [(&str, &str); 18] = [
     ("anybody", "Index Health Ready Webhook"),
     ("wpcd", "OpenApi Queues Show Explain QueueHistory Budget Session LogIn LogOut Connection"),
     ("w", "Metrics Consumers Attention Audit Finished Events EventSocket"),
@@ -16,7 +16,9 @@ pub(crate) const ALLOWED: [(&str, &str); 17] = [
     ("c", "DeclareThrottles Trace"),
     ("wpcd", "Schedules QueueSchedules Schedule"),
     // To set one, `publish` is needed too. Without a body it is refused before that.
-    ("d", "SetSchedule DeleteSchedule PauseSchedule ResumeSchedule RunSchedule"),
+    ("d", "SetSchedule DeleteSchedule PauseSchedule"),
+    // No right is enough alone: see `charges`.
+    ("", "ResumeSchedule RunSchedule"),
     ("w!", "AmqpConnections"),
     ("wcd", "Routing"),
     ("cd", "Hold"),

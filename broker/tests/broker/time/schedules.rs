@@ -128,6 +128,58 @@ async fn each_time_comes_once_through_restarts_pauses_and_changes_of_the_clock()
     hourly.served.ask_as("", &format!("GET {ONE}"), "").await.is(404, "SCHEDULE_NOT_FOUND");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn one_that_is_ahead_of_the_clock_says_so_until_it_is_resumed() {
+    let mut hourly = Hourly::new(json!({}), json!({})).await;
+    assert_eq!(hourly.at(9_000).await, [9_000]);
+    let shown = async |hourly: &Hourly, expected| {
+        for path in [ONE, "/queue/jobs/explain", "/attention"] {
+            let says = async || hourly.served.get(path).await.to_string().contains("set back");
+            hourly.scene.until(Duration::from_secs(2), async || says().await == expected).await;
+        }
+    };
+    assert!(hourly.at(1).await.is_empty());
+    shown(&hourly, true).await;
+    hourly.crash().await;
+    shown(&hourly, true).await;
+    hourly.post("resume", 200).await;
+    shown(&hourly, false).await;
+    hourly.crash().await;
+    assert_eq!(hourly.at(2).await, [2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_wait_for_the_quota_of_a_revoked_token_and_refusals_cost_nothing() {
+    let rates = json!({ "tiers": { "free": { "messages_per_day": 2 } } });
+    let rates = |of: &mut BrokerOptions| of.rates = serde_json::from_value(rates).unwrap();
+    let mut hourly = Hourly::with(json!({ "max_messages": 1 }), json!({}), rates).await;
+    let admin = hourly.served.admin().await;
+    let (token, id) = hourly
+        .served
+        .token(&admin, json!({ "rights": ["declare", "publish"], "tier": "free" }))
+        .await;
+    hourly
+        .served
+        .ask_as(&token, &format!("PUT {ONE}"), r#"{"cron":"@hourly","missed":"all"}"#)
+        .await
+        .has(200);
+    hourly.served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await.has(200);
+    hourly.crash().await;
+    let (scene, line) = (&hourly.scene, format!("GET {ONE}"));
+    for (later, due, why) in [(5, 1, "max_messages"), (1, 2, &*id), (25, 3, "max_messages")] {
+        scene.clock.advance(later * HOUR);
+        let waits = async || {
+            let shown = hourly.served.ask_as(&admin, &line, "").await.json();
+            shown["error"].to_string().contains(why)
+                && shown["last"]["due_ms"] == BEGIN_MS + due * 3_600_000
+        };
+        scene.until(Duration::from_secs(2), waits).await;
+        let got = scene.take(1).await;
+        assert_eq!(hours(&got), [due]);
+        scene.settle(Verb::Ack, &got).await;
+    }
+}
+
 /// The outage is far longer than the window of idempotency keys.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second tier"]

@@ -10,12 +10,14 @@ use crate::broker::owners::{Told, answered, tell};
 use crate::catalogue::{Catalogue, QueueEntry, QueueMeta, Record};
 use crate::name::QueueName;
 use crate::owner::Change;
+use crate::share;
 use std::sync::Arc;
 
 /// Who declares a queue.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::broker) enum Declarer {
-    Client,
+    /// With the length of its token's prefix, which the queue's name begins with.
+    Client(usize),
     /// With the shard for a new queue of a cluster, if one was named.
     Restore(Option<u8>),
 }
@@ -85,13 +87,13 @@ impl Store {
         let is_restoring = catalogue.get(&name).is_some_and(|of| of.settings.restoring.is_some());
         let shard = match by {
             Declarer::Restore(shard) => shard,
-            Declarer::Client if is_restoring => {
+            Declarer::Client(_) if is_restoring => {
                 return Err(Fault::Unavailable(RESTORING.into()).into());
             }
-            Declarer::Client if settings.restoring.is_some() => {
+            Declarer::Client(_) if settings.restoring.is_some() => {
                 return Err(Fault::Invalid("restoring: only the broker sets this".into()).into());
             }
-            Declarer::Client => None,
+            Declarer::Client(_) => None,
         };
         let (declared, record) = match self.cluster() {
             Some(cluster) => {
@@ -107,6 +109,13 @@ impl Store {
             let why =
                 format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
             return Err(Fault::Invalid(why.into()).into());
+        }
+        if let (Declared::Created, Declarer::Client(len @ 1..)) = (declared, by) {
+            let prefix = name.as_str().get(..len).unwrap_or_default();
+            let own = || catalogue.iter().filter(|of| of.name.as_str().starts_with(prefix)).count();
+            if !share::fits(1, (catalogue.len(), self.queues_max), own) {
+                return Err(Fault::Invalid(share::spent("broker.queues_max").into()).into());
+            }
         }
         if let Some(cluster) = self.cluster() {
             cluster.check_settings(&settings).await?;

@@ -83,7 +83,7 @@ impl Store {
         time: Time,
     ) -> Self {
         Self {
-            keyring: tokens::keyring(keeper.catalogue.admin(), &time),
+            keyring: tokens::keyring(keeper.catalogue.admin(), &registry.tenancy, &time),
             topology: keeper.catalogue.topology().clone().into(),
             keeper: keeper.into(),
             stuck: Default::default(),

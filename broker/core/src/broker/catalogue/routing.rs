@@ -5,6 +5,7 @@ use crate::api::Fault;
 use crate::catalogue::{AdminChange, Record};
 use crate::name::QueueName;
 use crate::routing::{CLUSTER_BYTES_MAX, Change, Destination, ENTRIES_MAX, Topology};
+use crate::share;
 use crate::task::spawn;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
@@ -47,7 +48,12 @@ impl Store {
         }
     }
 
-    fn check_routing(&self, topology: &Topology, change: &Change) -> Result<(), RoutingError> {
+    fn check_routing(
+        &self,
+        topology: &Topology,
+        change: &Change,
+        prefix: &str,
+    ) -> Result<(), RoutingError> {
         let exchange = |name: &QueueName| {
             topology.exchange(name).map(drop).ok_or_else(|| RoutingError::NoExchange(name.clone()))
         };
@@ -72,14 +78,26 @@ impl Store {
             }
             _ => {}
         }
+        if adds && !prefix.is_empty() {
+            let (entries, bytes) = (!matches!(change, Change::Queue(..)), self.cluster.is_some());
+            let own = || topology.used_by(prefix);
+            if !share::fits(entries.into(), (topology.entries(), ENTRIES_MAX), || own().0)
+                || !share::fits(bytes.into(), (topology.bytes(), CLUSTER_BYTES_MAX), || own().1)
+            {
+                return Err(
+                    Fault::Invalid(share::spent("the exchanges and bindings").into()).into()
+                );
+            }
+        }
         Ok(())
     }
 
     pub(in crate::broker) async fn change_routing(
         &self,
         change: Change,
+        prefix: &str,
     ) -> Result<(), RoutingError> {
-        let unused = again(|| self.try_routing(change.clone(), false)).await??;
+        let unused = again(|| self.try_routing(change.clone(), prefix, false)).await??;
         self.delete_unused(unused).await;
         Ok(())
     }
@@ -88,6 +106,7 @@ impl Store {
     async fn try_routing(
         &self,
         change: Change,
+        prefix: &str,
         if_unused: bool,
     ) -> Result<Result<Vec<QueueName>, RoutingError>, Unchanged> {
         let mut keeper = None;
@@ -102,7 +121,7 @@ impl Store {
                 if is_kept || topology.has(&change) {
                     return Ok(Ok(Vec::new()));
                 }
-                if let Err(why) = self.check_routing(&topology, &change) {
+                if let Err(why) = self.check_routing(&topology, &change, prefix) {
                     return Ok(Err(why));
                 }
                 if self.cluster.is_none() && !topology.is_durable(&change) {
@@ -125,7 +144,7 @@ impl Store {
         while let Some(name) = unused.pop() {
             // If that fails, it only stays.
             let deleted =
-                again(|| self.try_routing(Change::DeleteExchange(name.clone()), true)).await;
+                again(|| self.try_routing(Change::DeleteExchange(name.clone()), "", true)).await;
             unused.extend(deleted.into_iter().flatten().flatten());
         }
     }

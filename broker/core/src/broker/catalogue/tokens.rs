@@ -6,14 +6,16 @@ use crate::api::Fault;
 use crate::audit::Action;
 use crate::boot::Time;
 use crate::catalogue::{Admin, AdminChange, Record};
+use crate::share::Tenancy;
 use std::sync::Arc;
 
 const TOKENS_MAX: usize = 10_000;
 /// People and scanners for secrets know a token by it.
 const PREFIX: &str = "plim_";
 
-pub(super) fn keyring(admin: &Admin, time: &Time) -> Arc<Keyring> {
-    let keyring = Keyring::new(time.clone());
+pub(super) fn keyring(admin: &Admin, tenancy: &Arc<Tenancy>, time: &Time) -> Arc<Keyring> {
+    let mut keyring = Keyring::new(time.clone());
+    keyring.tenancy = Arc::clone(tenancy);
     admin.tokens.values().for_each(|token| keyring.add(token.clone()));
     if admin.needs_tokens {
         keyring.require_tokens();

@@ -147,7 +147,13 @@ impl Cluster {
                     "a queue of another shard has the throttle {throttle:?}, and shards share throttles"
                 )).into());
             }
-            let dead = match value.is_none() && count >= CLAIMS_MAX {
+            let (tenancy, name) = (Arc::clone(&inner.registry.tenancy), throttle.to_owned());
+            let fits = move |of: &Member<Replica>| {
+                tenancy.fits((&name, 1), (count, CLAIMS_MAX), claims(of).map(|of| (of.0, 1)))
+            };
+            let dead = match value.is_none()
+                && (count >= CLAIMS_MAX || !self.running.look(fits).await.unwrap_or(true))
+            {
                 true => Some(self.dead_claims(lives).await),
                 false => None,
             };
@@ -194,7 +200,7 @@ impl Cluster {
             return self.running.request(put).await.map(drop).map_err(Unchanged::of);
         }
         let why = format!(
-            "the queues of this cluster have used {CLAIMS_MAX} names of throttles; delete some of those queues"
+            "the queues of this cluster have used {CLAIMS_MAX} names of throttles, or this tenant its share; delete some of those queues"
         );
         Err(Fault::ThrottlesFull(why.into()).into())
     }

@@ -3,7 +3,8 @@
 use super::ReplyTo;
 use crate::api::{Fault, ScheduleDefinition, ScheduleSelection, ScheduleView, Seq};
 use crate::name::QueueName;
-use std::sync::Arc;
+use crate::share::Who;
+use crate::timetable::Setter;
 
 /// A schedule, and why it cannot publish. What of that may be told depends on who asks.
 pub(crate) type Shown = (ScheduleView, Option<Fault>);
@@ -11,13 +12,14 @@ pub(crate) type Shown = (ScheduleView, Option<Fault>);
 /// Those with a name are answered with none if there is no such schedule.
 #[derive(Debug)]
 pub(crate) enum ScheduleCommand {
-    /// With the tenant that sets it. Also answered with the definition that it had.
-    Set(QueueName, Box<ScheduleDefinition>, Option<Arc<str>>, ReplyTo<Replaced>),
+    /// Also answered with the definition that it had.
+    Set(QueueName, Box<ScheduleDefinition>, Box<Setter>, ReplyTo<Replaced>),
     /// With so many next times.
     Show(QueueName, usize, ReplyTo<Option<Shown>>),
     Pause(QueueName, bool, ReplyTo<Option<Shown>>),
     Delete(QueueName, ReplyTo<Option<Shown>>),
-    Run(QueueName, ReplyTo<Option<Seq>>),
+    /// With who pays for it.
+    Run(QueueName, Option<Box<Who>>, ReplyTo<Option<Seq>>),
     /// With `true`, of all queues of the shard.
     List(ScheduleSelection, bool, ReplyTo<Vec<Shown>>),
 }
@@ -31,7 +33,7 @@ impl ScheduleCommand {
             Self::Show(.., answer) | Self::Pause(.., answer) | Self::Delete(_, answer) => {
                 drop(answer.send(Err(fault)))
             }
-            Self::Run(_, answer) => drop(answer.send(Err(fault))),
+            Self::Run(.., answer) => drop(answer.send(Err(fault))),
             Self::List(.., answer) => drop(answer.send(Err(fault))),
         }
     }

@@ -159,7 +159,10 @@ impl Deliveries {
         // What is in flight here and was not told yet counts too.
         let here = shard.state.in_flight().saturating_sub(shard.reported_in_flight);
         let all = shard.shared.in_flight.load(Ordering::Relaxed).saturating_add(here);
-        let node = shard.shared.in_flight_max.saturating_sub(all);
+        let mut node = shard.shared.in_flight_max.saturating_sub(all);
+        if crate::share::room(all, node) < ask.max as u64 {
+            node = shard.shared.registry.room_in_flight(&runtime.meta.name, counts.in_flight, node);
+        }
         let (limit, receivers) = (
             runtime.meta.settings.max_in_flight,
             self.queues.get(&queue).map(|own| &own.receivers),

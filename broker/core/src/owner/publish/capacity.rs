@@ -32,7 +32,7 @@ pub(crate) struct Capacity<'a> {
     pub(super) stuck: bool,
     /// Gone, but by events that are not durable yet: after a crash it would be there again.
     pub(super) freeing: Amount,
-    /// So many of the next messages are within their tenant's share, and `max_queue_depth` does not stop them.
+    /// So many of the next messages are within their tenant's share, and neither `max_queue_depth` nor `max_delayed` stops them.
     pub(super) within_share: u64,
     /// The next messages may use [`MARGIN`].
     pub(super) may_exceed: bool,
@@ -94,7 +94,8 @@ impl Capacity<'_> {
         if delayed {
             let there = self.counts.delayed + self.delaying.messages + later.messages;
             let (limit, max) = ("max_delayed", max_delayed);
-            return (max > 0 && reaches(there, max)).then_some(Stop::Full { limit, there, max });
+            let is_full = max > 0 && reaches(there, max) && more.messages >= self.within_share;
+            return is_full.then_some(Stop::Full { limit, there, max });
         }
         let depth = self.counts.depth() + self.staged.messages + more.less(later).messages;
         // A queue that drops at a lower count never gets deeper.

@@ -37,20 +37,28 @@ fn is_live(state: &Queue, place: Place) -> bool {
 }
 
 impl Publishes {
-    /// How many of the picked messages of a job are within their tenant's share.
+    /// How many of the picked messages of a job are within their tenant's share: of `max_delayed` if the first has a delay, and else of
+    /// `max_queue_depth`.
     pub(super) fn within_share(
         &mut self,
         shard: &mut Shard<impl Sink>,
         job: &Job,
         picks: &[(usize, u64)],
     ) -> Option<u64> {
-        let mut tenants = picks.iter().map(|(index, _)| job.messages[*index].tenant.as_ref());
-        let (queue, tenant) = (job.queue, tenants.next()??);
-        let own = 1 + tenants.take_while(|other| *other == Some(tenant)).count() as u64;
+        let mut messages = picks.iter().map(|(index, _)| &job.messages[*index]);
+        let first = messages.next()?;
+        let (queue, tenant, turn) = (job.queue, first.tenant.as_ref()?, first.band().turn());
+        let own = 1 + messages
+            .take_while(|of| of.tenant == first.tenant && of.band().turn() == turn)
+            .count() as u64;
         let (state, runtime) = (shard.state.queue(queue)?, shard.queues.get(&queue)?);
         let publishing = self.queues.get_mut(&queue)?;
-        let (max, counts) = (runtime.meta.settings.max_queue_depth, state.counts());
-        let then = counts.depth() + publishing.staged().messages + picks.len() as u64;
+        let (settings, counts) = (&runtime.meta.settings, state.counts());
+        let (max, there) = match turn {
+            Turn::Due => (settings.max_delayed, counts.delayed + publishing.delaying().messages),
+            _ => (settings.max_queue_depth, counts.depth() + publishing.staged().messages),
+        };
+        let then = there + picks.len() as u64;
         if !(1..=DEPTH_MAX).contains(&max) || then <= max / 2 {
             return None;
         }
@@ -143,9 +151,13 @@ impl Publishes {
         else {
             return;
         };
-        let depth = state.counts().depth() + publishing.staged().messages;
-        let max = runtime.meta.settings.max_queue_depth;
-        if depth <= max / 4 || !(1..=DEPTH_MAX).contains(&max) {
+        let (settings, counts, staged) =
+            (&runtime.meta.settings, state.counts(), publishing.staged().messages);
+        let is_far =
+            |there: u64, max: u64| there + staged <= max / 4 || !(1..=DEPTH_MAX).contains(&max);
+        if is_far(counts.depth(), settings.max_queue_depth)
+            && is_far(counts.delayed, settings.max_delayed)
+        {
             publishing.tenants.take_if(|of| of.unread.is_empty());
         }
     }

@@ -50,6 +50,7 @@ pub(crate) struct Shared {
     pub(crate) traces: Arc<Outcomes>,
     /// How long messages were ready before their first delivery.
     pub(crate) waits: Arc<Histogram>,
+    pub(crate) limiter: Arc<crate::rates::Limiter>,
     pub(crate) grantor: Arc<Grantor>,
     pub(crate) index_budget: Budget,
 }

@@ -1,6 +1,6 @@
 //! Sets, shows, pauses and deletes schedules.
 
-use super::{Sink, Timetables};
+use super::{Asked, Sink, Timetables};
 use crate::api::{
     Fault, QueueId, SCHEDULES_MAX, ScheduleDefinition, ScheduleRun, ScheduleSelection, ScheduleView,
 };
@@ -8,10 +8,10 @@ use crate::name::QueueName;
 use crate::owner::command::{Replaced, ScheduleCommand, Shown};
 use crate::owner::shard::Shard;
 use crate::reserve::Class;
+use crate::share::{self, Who};
 use crate::throttle::check_order;
-use crate::timetable::{Change, Progress, Run, Schedule, Times, size};
+use crate::timetable::{Change, Progress, Run, Schedule, Setter, Times, Timetable, size};
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// The most bytes of all schedules of a shard. They are in memory, and in each snapshot.
 const SHARD_BYTES: usize = 16 << 20;
@@ -25,19 +25,45 @@ fn check_room(
     queue: QueueId,
     name: &QueueName,
     definition: &ScheduleDefinition,
+    Setter { tenant, prefix, .. }: &Setter,
 ) -> Result<(), Fault> {
     let old = shard.state.schedule(queue, name).map(|of| size(name, &of.definition));
     let count = shard.state.timetable(queue).map_or(0, |of| of.schedules.len());
     let more = size(name, definition).saturating_sub(old.unwrap_or(0));
     let bytes: usize = shard.state.timetables().map(|(_, of)| of.bytes).sum();
+    let own_count = || {
+        tenant
+            .as_ref()
+            .zip(shard.state.timetable(queue))
+            .map_or(0, |(tenant, of)| of.used_by(tenant).0)
+    };
+    let is_covered =
+        |id| shard.queues.get(&id).is_some_and(|of| of.meta.name.as_str().starts_with(prefix));
+    let own = |(id, of): (QueueId, &Timetable)| match tenant {
+        Some(tenant) => of.used_by(tenant).1,
+        None if is_covered(id) => of.bytes,
+        None => 0,
+    };
+    let own_bytes = || shard.state.timetables().map(own).sum();
     let why = if old.is_none() && count >= SCHEDULES_MAX {
         format!("a queue has at most {SCHEDULES_MAX} schedules")
     } else if more > 0 && bytes + more > SHARD_BYTES {
         format!("the schedules of a shard take at most {} MiB", SHARD_BYTES >> 20)
+    } else if !share::fits(old.is_none().into(), (count, SCHEDULES_MAX), own_count) {
+        share::spent("the schedules of this queue")
+    } else if (tenant.is_some() || !prefix.is_empty())
+        && !share::fits(more, (bytes, SHARD_BYTES), own_bytes)
+    {
+        share::spent("the space for the schedules of this shard")
     } else {
         return Ok(());
     };
     Err(Fault::Invalid(why.into()))
+}
+
+fn has_room(asked: &[Asked], payer: Option<&Who>) -> bool {
+    let own = || asked.iter().filter(|of| of.1.as_deref() == payer).count();
+    share::fits(1, (asked.len(), ASKED_MAX), own)
 }
 
 impl Timetables {
@@ -51,8 +77,8 @@ impl Timetables {
             return command.refuse(shard.no_queue(queue));
         }
         match command {
-            ScheduleCommand::Set(name, definition, tenant, answer) => {
-                let set = self.set(shard, queue, &name, *definition, tenant);
+            ScheduleCommand::Set(name, definition, setter, answer) => {
+                let set = self.set(shard, queue, &name, *definition, *setter);
                 shard.answer_when_durable(answer, set);
             }
             ScheduleCommand::Show(name, next, answer) => {
@@ -60,11 +86,13 @@ impl Timetables {
             }
             ScheduleCommand::Pause(name, paused, answer) => {
                 let progress = shard.state.schedule(queue, &name).map(|of| of.progress);
-                if let Some(progress) = progress.filter(|of| of.paused != paused) {
-                    // Times that pass in a pause are not missed.
-                    let done_ms =
-                        progress.done_ms.max(if paused { 0 } else { shard.time.wall_ms() });
-                    let progress = Progress { paused, done_ms, ..progress };
+                let now_ms = shard.time.wall_ms();
+                let changes = |of: &Progress| of.paused != paused || !paused && of.is_ahead(now_ms);
+                if let Some(mut progress) = progress.filter(changes) {
+                    progress.paused = paused;
+                    if !paused {
+                        progress.go_on_from(now_ms);
+                    }
                     self.change(shard, queue, &name, Change::Progress(name.clone(), progress));
                 }
                 let shown = self.show(shard, queue, &name, NEXT);
@@ -77,16 +105,16 @@ impl Timetables {
                 }
                 shard.answer_when_durable(answer, Ok(shown));
             }
-            ScheduleCommand::Run(name, answer) => {
+            ScheduleCommand::Run(name, payer, answer) => {
                 if shard.state.schedule(queue, &name).is_none() {
                     return drop(answer.send(Ok(None)));
                 }
                 let asked = &mut self.busy.entry(queue).or_default().asked;
-                if asked.len() >= ASKED_MAX {
-                    let why = format!("{ASKED_MAX} runs of the queue's schedules wait already");
+                if !has_room(asked, payer.as_deref()) {
+                    let why = format!("{} runs of the queue's schedules wait already", asked.len());
                     return drop(answer.send(Err(Fault::Unavailable(why.into()))));
                 }
-                asked.push((name, answer));
+                asked.push((name, payer, answer));
                 self.advance(shard, queue);
             }
             ScheduleCommand::List(selection, of_all, answer) => {
@@ -114,9 +142,9 @@ impl Timetables {
         queue: QueueId,
         name: &QueueName,
         definition: ScheduleDefinition,
-        tenant: Option<Arc<str>>,
+        setter: Setter,
     ) -> Result<Replaced, Fault> {
-        check_room(shard, queue, name, &definition)?;
+        check_room(shard, queue, name, &definition, &setter)?;
         let runtime = shard.queues.get(&queue).ok_or_else(|| shard.no_queue(queue))?;
         check_order(&runtime.meta.settings, &definition.message.of_run(name, Some(0))?)?;
         let old = shard.state.schedule(queue, name).cloned();
@@ -124,9 +152,9 @@ impl Timetables {
         let times = |of: &ScheduleDefinition| (of.cron.clone(), of.time_zone.clone(), of.every_ms);
         // Programs set their schedules at each start. That must not skip what is due.
         if old.as_ref().is_none_or(|old| times(&old.definition) != times(&definition)) {
-            progress.done_ms = progress.done_ms.max(shard.time.wall_ms());
+            progress.go_on_from(shard.time.wall_ms());
         }
-        let new = Schedule { definition, tenant, progress };
+        let new = Schedule { definition, tenant: setter.tenant, payer: setter.payer, progress };
         if old.as_ref() != Some(&new) {
             let change = Change::Set(name.clone(), Box::new(new));
             shard.admit(Class::of_schedule(&change), change.encode().len() as u64)?;
@@ -179,7 +207,8 @@ impl Timetables {
             skipped_ms: progress.skipped_ms,
             error: None,
         };
-        Some((view, self.busy.get(&queue).and_then(|busy| busy.failed.get(name)).cloned()))
+        let failed = || self.busy.get(&queue)?.failed.get(name).cloned();
+        Some((view, progress.stopped(shard.time.wall_ms()).or_else(failed)))
     }
 
     fn list(

@@ -13,7 +13,9 @@ use super::shard::Shard;
 use crate::api::{Fault, QueueId, Seq, Waits};
 use crate::audit::counted;
 use crate::name::QueueName;
-use crate::timetable::{Schedule, Times};
+use crate::rates::Charge;
+use crate::share::Who;
+use crate::timetable::{LATE_MS, Schedule, Times, Timetable};
 use crate::tree::CollectTree;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -22,8 +24,8 @@ use std::time::Duration;
 
 pub(super) use round::Done;
 
-/// A run on request.
-type Asked = (QueueName, ReplyTo<Option<Seq>>);
+/// A run on request, and who pays for it.
+type Asked = (QueueName, Option<Box<Who>>, ReplyTo<Option<Seq>>);
 
 #[derive(Default)]
 pub(super) struct Timetables {
@@ -31,6 +33,8 @@ pub(super) struct Timetables {
     next: BTreeMap<(QueueId, QueueName), u64>,
     by_time: BTreeSet<(u64, QueueId, QueueName)>,
     busy: BTreeMap<QueueId, Busy>,
+    /// No schedule that waits has got further.
+    furthest_ms: u64,
     /// Not among the shard's work: a reload waits for that, and a publish may wait for the reload.
     work: FuturesUnordered<BoxFuture<'static, (QueueId, Done)>>,
 }
@@ -46,6 +50,8 @@ struct Busy {
     asked: Vec<Asked>,
     /// Runs on request that are published, and are answered with their schedule's progress.
     ran: Vec<(Seq, ReplyTo<Option<Seq>>)>,
+    /// What each message of this round costs.
+    charges: Vec<Option<Charge>>,
     /// Due times whose publish was confirmed.
     confirmed: Vec<(QueueName, u64)>,
     /// Only one step of a queue is under way at a time, also across a reload.
@@ -60,6 +66,21 @@ impl Busy {
         let detail = format!("{count} cannot publish: {:?} is refused: {fault}", name.as_str());
         Some(Waits::new("schedule", detail))
     }
+}
+
+/// Tells of the schedules that are ahead of the clock.
+fn stopped(timetable: &Timetable, now_ms: u64) -> Option<Waits> {
+    let mut all = timetable
+        .schedules
+        .iter()
+        .filter(|(_, of)| !of.progress.paused && of.progress.is_ahead(now_ms));
+    let (name, first) = all.next()?;
+    let (count, why) =
+        (counted(1 + all.count() as u64, "schedule"), first.progress.stopped(now_ms)?);
+    Some(Waits::new(
+        "schedule",
+        format!("{count} cannot publish: {:?} has stopped: {why}", name.as_str()),
+    ))
 }
 
 fn next_time(schedule: &Schedule) -> Option<u64> {
@@ -98,7 +119,7 @@ impl Timetables {
         self.next.retain(|(of, _), _| *of != queue);
         self.by_time.retain(|(_, of, _)| *of != queue);
         let Some(Busy { asked, ran, .. }) = self.busy.remove(&queue) else { return };
-        asked.into_iter().for_each(|(_, answer)| drop(answer.send(Err(shard.no_queue(queue)))));
+        asked.into_iter().for_each(|(.., answer)| drop(answer.send(Err(shard.no_queue(queue)))));
         ran.into_iter().for_each(|(seq, answer)| drop(answer.send(Ok(Some(seq)))));
     }
 
@@ -107,7 +128,10 @@ impl Timetables {
         if let Some(old) = self.next.remove(&(queue, name.clone())) {
             self.by_time.remove(&(old, queue, name.clone()));
         }
-        if let Some(at) = shard.state.schedule(queue, name).and_then(next_time) {
+        if let Some(schedule) = shard.state.schedule(queue, name)
+            && let Some(at) = next_time(schedule)
+        {
+            self.furthest_ms = self.furthest_ms.max(schedule.progress.done_ms);
             self.next.insert((queue, name.clone()), at);
             self.by_time.insert((at, queue, name.clone()));
         }
@@ -127,6 +151,21 @@ impl Timetables {
         }
         let refused = self.busy.iter().filter_map(|(queue, busy)| Some((*queue, busy.refusal()?)));
         shard.refused_schedules = refused.collect_tree();
+        if self.furthest_ms > now_ms + LATE_MS {
+            let all = Vec::from_iter(
+                shard
+                    .state
+                    .timetables()
+                    .filter_map(|(queue, of)| Some((queue, stopped(of, now_ms)?))),
+            );
+            if all.is_empty() {
+                self.furthest_ms = now_ms + LATE_MS;
+            }
+            shard.refused_schedules.extend(all);
+        }
+        let now = shard.time.elapsed();
+        let retries = self.busy.values().filter_map(|of| of.retry_at).filter(|at| *at > now);
+        shard.next_tick = retries.fold(shard.next_tick, Duration::min);
         self.set_timer(shard);
     }
 

@@ -1,6 +1,6 @@
 //! The steps of one queue: mark, publish, read, note.
 
-use super::{Asked, Busy, Sink, Timetables};
+use super::{Asked, Busy, Sink, Timetables, next_time};
 use crate::api::Band;
 use crate::api::{Fault, NewMessage, PublishAnswer, QueueId, SCHEDULE_HEADER, Seq};
 use crate::message;
@@ -9,17 +9,22 @@ use crate::owner::command::ReplyTo;
 use crate::owner::deliver::Deliveries;
 use crate::owner::publish::Publishes;
 use crate::owner::shard::{LaneLog, Shard};
+use crate::rates::Charge;
+use crate::share::Who;
 use crate::throttle::check_order;
 use crate::timetable::{Change, Mark, ORIGIN, Progress, Run, Times};
 use bytes::Bytes;
 use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Offset};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Between two tries of a schedule that cannot publish.
 const RETRY: Duration = Duration::from_secs(5);
+/// The same at least, for one that waits for its rate.
+const RETRY_MIN: Duration = Duration::from_secs(1);
 /// A round takes no further schedule once it has looked at so many, or has so many messages.
 const ROUND_MAX: usize = 256;
 
@@ -107,12 +112,8 @@ fn message_of(
     Ok(Some(NewMessage { moved_from, tenant: schedule.tenant.clone(), ..message }))
 }
 
-/// The messages that a schedule owes now. It notes the times that it skips.
-fn owed(
-    shard: &mut Shard<impl Sink>,
-    queue: QueueId,
-    name: &QueueName,
-) -> Result<Vec<(Source, NewMessage)>, Fault> {
+/// The times that a schedule owes now. It notes those that it skips.
+fn owed(shard: &mut Shard<impl Sink>, queue: QueueId, name: &QueueName) -> Result<Vec<u64>, Fault> {
     let Some(schedule) = shard.state.schedule(queue, name).filter(|of| !of.progress.paused) else {
         return Ok(Vec::new());
     };
@@ -133,11 +134,59 @@ fn owed(
             shard.change_timetable(queue, change);
         }
     }
-    let message = |at| {
-        let message = message_of(shard, queue, name, Some(at)).transpose()?;
-        Some(message.map(|message| (Source::Due(name.clone(), at), message)))
-    };
-    due.times.into_iter().filter_map(message).collect()
+    Ok(due.times)
+}
+
+/// The messages of a round, while they are gathered.
+#[derive(Default)]
+struct Round {
+    sources: Vec<Source>,
+    messages: Vec<NewMessage>,
+    charges: Vec<Option<Charge>>,
+    /// The accounts that can pay no more. Their other schedules are not worked out, so that they hold up no other tenant's.
+    spent: BTreeMap<Arc<str>, Fault>,
+}
+
+impl Round {
+    /// Adds a message if it is paid for. The caller adds its source.
+    fn pay(
+        &mut self,
+        shard: &Shard<impl Sink>,
+        who: impl FnOnce() -> Option<Who>,
+        message: NewMessage,
+    ) -> Result<(), Fault> {
+        self.charges.push(shard.shared.limiter.charge(who, message.size())?);
+        self.messages.push(message);
+        Ok(())
+    }
+
+    /// Adds what a schedule owes, up to the first refusal. Says whether it owes anything.
+    fn add_due(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        name: &QueueName,
+    ) -> Result<bool, Fault> {
+        let Some(schedule) = shard.state.schedule(queue, name) else { return Ok(false) };
+        let payer = schedule.who();
+        if let Some(fault) = payer.as_ref().and_then(|of| self.spent.get(&of.account))
+            && next_time(schedule).is_some_and(|at| at <= shard.time.wall_ms())
+        {
+            return Err(fault.clone());
+        }
+        let times = owed(shard, queue, name)?;
+        for at in &times {
+            let Some(message) = message_of(shard, queue, name, Some(*at))? else { break };
+            let who = || Some(shard.shared.registry.tenancy.current(payer.clone()?));
+            let paid = self.pay(shard, who, message);
+            if let Err(fault @ Fault::RateLimited(of)) = &paid {
+                self.spent.insert(Arc::clone(&of.tenant), fault.clone());
+            }
+            paid?;
+            self.sources.push(Source::Due(name.clone(), *at));
+        }
+        Ok(!times.is_empty())
+    }
 }
 
 impl Busy {
@@ -148,13 +197,17 @@ impl Busy {
         };
         self.due.remove(&name);
         self.failed.insert(name, fault.clone());
-        self.retry_at.get_or_insert(shard.time.elapsed() + RETRY);
+        let wait = match fault {
+            Fault::RateLimited(of) => of.retry_after.clamp(RETRY_MIN, RETRY),
+            _ => RETRY,
+        };
+        self.retry_at.get_or_insert(shard.time.elapsed() + wait);
     }
 
     /// Nothing can be done in the queue for now.
     fn fail_all(&mut self, shard: &mut Shard<impl Sink>, fault: &Fault) {
         let due = std::mem::take(&mut self.due).into_iter().map(|name| Source::Due(name, 0));
-        let asked = std::mem::take(&mut self.asked).into_iter().map(|(_, to)| Source::Asked(to));
+        let asked = std::mem::take(&mut self.asked).into_iter().map(|(.., to)| Source::Asked(to));
         due.chain(asked).for_each(|source| self.fail(shard, source, fault));
         self.retry_at.get_or_insert(shard.time.elapsed() + RETRY);
         self.answer(shard);
@@ -216,36 +269,34 @@ impl Timetables {
             }
         }
         busy.answer(shard);
-        let (mut sources, mut messages) = (Vec::<Source>::new(), Vec::new());
+        let mut round = Round::default();
         let asked: Vec<Asked> = std::mem::take(&mut busy.asked);
-        for (name, answer) in asked.into_iter().filter(|(_, answer)| !answer.is_closed()) {
+        for (name, payer, answer) in asked.into_iter().filter(|(.., answer)| !answer.is_closed()) {
             match message_of(shard, queue, &name, None) {
-                Ok(Some(message)) => {
-                    messages.push(message);
-                    sources.push(Source::Asked(answer));
-                }
+                Ok(Some(message)) => match round.pay(shard, || payer.map(|of| *of), message) {
+                    Ok(()) => round.sources.push(Source::Asked(answer)),
+                    Err(fault) => drop(answer.send(Err(fault))),
+                },
                 other => drop(answer.send(other.map(|_| None))),
             }
         }
         // A run on request goes alone, so that a due time sees it as unfinished.
-        for _ in 0..if sources.is_empty() { ROUND_MAX } else { 0 } {
+        for _ in 0..if round.sources.is_empty() { ROUND_MAX } else { 0 } {
             let Some(name) = busy.due.pop_first() else { break };
-            match owed(shard, queue, &name) {
-                Ok(owed) if owed.is_empty() => {
+            match round.add_due(shard, queue, &name) {
+                Ok(false) => {
                     busy.failed.remove(&name);
                     self.place(shard, queue, &name);
                 }
-                Ok(owed) => {
-                    let (why, owed): (Vec<_>, Vec<_>) = owed.into_iter().unzip();
-                    sources.extend(why);
-                    messages.extend(owed);
-                }
+                Ok(true) => {}
                 Err(fault) => busy.fail(shard, Source::Due(name, 0), &fault),
             }
-            if messages.len() >= ROUND_MAX {
+            if round.messages.len() >= ROUND_MAX {
                 break;
             }
         }
+        let Round { sources, mut messages, charges, .. } = round;
+        busy.charges = charges;
         if messages.is_empty() && busy.due.is_empty() && busy.failed.is_empty() {
             return set_mark(shard, queue, None);
         }
@@ -293,10 +344,14 @@ impl Timetables {
                 }));
             }
             Done::Marked(sources, Err(fault)) | Done::Published(sources, Err(fault)) => {
+                busy.charges.drain(..).flatten().for_each(|of| of.settle(Err(&fault)));
                 sources.into_iter().for_each(|source| busy.fail(shard, source, &fault));
                 busy.retry_at.get_or_insert(shard.time.elapsed() + RETRY);
             }
             Done::Published(sources, Ok(answers)) => {
+                for (charge, answer) in busy.charges.drain(..).zip(&answers) {
+                    charge.into_iter().for_each(|of| of.settle(answer.as_ref()));
+                }
                 for (source, answer) in sources.into_iter().zip(answers) {
                     match (source, answer) {
                         (source, Err(fault)) => busy.fail(shard, source, &fault),

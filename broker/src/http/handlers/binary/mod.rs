@@ -199,7 +199,8 @@ impl Session {
         len: usize,
     ) -> Result<(Bytes, Hold), Problem> {
         let mut hold = Hold::default();
-        let covered = self.front.service.budget().cover(takes.part(), &mut hold, takes.weight(len));
+        let (budget, tenant) = (self.front.service.budget(), self.caller.sharer());
+        let covered = budget.cover_for(tenant, takes.part(), &mut hold, takes.weight(len));
         covered.await.map_err(|error| self.caller.conceal(error))?;
         Ok((wire.body(len, &self.front.common.timers).await?, hold))
     }

@@ -1,22 +1,18 @@
 //! An amount that tenants share, such as bytes of memory. None of them can use it up.
 
-use crate::lock;
+use super::room;
+use crate::task::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// A token's tenant, or else its prefix. None if it has neither.
-pub(crate) type Tenant = Option<Arc<str>>;
+pub type Tenant = Option<Arc<str>>;
 
 #[derive(Debug)]
 struct State {
     free: u64,
     used: BTreeMap<Arc<str>, u64>,
-}
-
-/// How much more a user may take. It gets three quarters of what the others leave.
-pub(crate) const fn room(used: u64, free: u64) -> u64 {
-    free.saturating_mul(3).saturating_sub(used) / 4
 }
 
 impl State {
@@ -28,34 +24,51 @@ impl State {
 }
 
 #[derive(Debug)]
-pub(crate) struct Pool {
-    total: u64,
+pub struct Pool {
+    /// Nothing counts as more, so everything fits in the end. Without this, the same holds for what a tenant takes first.
+    largest: Option<u64>,
     state: Mutex<State>,
     freed: Notify,
 }
 
 /// It is given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub struct Taken {
     pool: Arc<Pool>,
     tenant: Tenant,
     amount: u64,
 }
 
 impl Pool {
-    pub(crate) fn new(total: u64) -> Arc<Self> {
-        let state = State { free: total, used: BTreeMap::new() };
-        Arc::new(Self { total, state: state.into(), freed: Notify::new() })
+    /// Nothing counts as more than an eighth of it.
+    pub fn new(total: u64) -> Arc<Self> {
+        Self::with(total, Some(total / 8))
     }
 
-    pub(crate) fn room(&self, tenant: &Tenant) -> u64 {
+    /// Everything counts in full. But a tenant that holds nothing may take any amount, as its whole share.
+    pub(crate) fn exact(total: u64) -> Arc<Self> {
+        Self::with(total, None)
+    }
+
+    fn with(total: u64, largest: Option<u64>) -> Arc<Self> {
+        let state = State { free: total, used: BTreeMap::new() };
+        Arc::new(Self { largest, state: state.into(), freed: Notify::new() })
+    }
+
+    pub fn room(&self, tenant: &Tenant) -> u64 {
         lock(&self.state).room(tenant)
     }
 
-    /// Nothing counts as more than an eighth of the pool, so everything fits in the end.
-    pub(crate) fn try_take(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Option<Taken> {
-        let (mut state, amount) = (lock(&self.state), amount.min(self.total / 8));
-        if amount > state.room(tenant) {
+    pub fn try_take(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Option<Taken> {
+        let mut state = lock(&self.state);
+        let room = state.room(tenant);
+        let is_first = || tenant.as_ref().is_some_and(|of| !state.used.contains_key(of));
+        let amount = match self.largest {
+            Some(largest) => amount.min(largest),
+            None if amount > room && room > 0 && is_first() => room,
+            None => amount,
+        };
+        if amount > room {
             return None;
         }
         state.free -= amount;
@@ -63,7 +76,7 @@ impl Pool {
         Some(Taken { pool: Arc::clone(self), tenant: tenant.clone(), amount })
     }
 
-    pub(crate) async fn take(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Taken {
+    pub async fn take(self: &Arc<Self>, tenant: &Tenant, amount: u64) -> Taken {
         loop {
             let freed = self.freed.notified();
             match self.try_take(tenant, amount) {
@@ -75,8 +88,12 @@ impl Pool {
 }
 
 impl Taken {
+    pub(crate) fn is_of(&self, tenant: &Tenant) -> bool {
+        self.tenant == *tenant
+    }
+
     /// Gives back one of so many equal parts.
-    pub(crate) fn release_one_of(&mut self, parts: usize) {
+    pub fn release_one_of(&mut self, parts: usize) {
         let (mut state, amount) = (lock(&self.pool.state), self.amount / parts as u64);
         self.amount -= amount;
         state.free += amount;

@@ -1,0 +1,23 @@
+//! The bounds that all tenants have in common. Each tenant gets three quarters of what the others leave, so none can use one up.
+
+mod pool;
+mod tenancy;
+
+pub use pool::{Pool, Taken, Tenant};
+pub(crate) use tenancy::{Tenancy, Who};
+
+/// How much more a tenant may take. One that has nothing may take the last.
+pub const fn room(used: u64, free: u64) -> u64 {
+    if used == 0 && free == 1 { 1 } else { free.saturating_mul(3).saturating_sub(used) / 4 }
+}
+
+/// Whether a tenant may take `more`, when `all` of `max` is used. Its `own` part is counted only if that could matter.
+pub(crate) fn fits(more: usize, (all, max): (usize, usize), own: impl FnOnce() -> usize) -> bool {
+    let fits = |used: usize| more as u64 <= room(used as u64, max.saturating_sub(all) as u64);
+    fits(all) || fits(own())
+}
+
+/// Why a tenant gets no more of a bound.
+pub(crate) fn spent(bound: impl std::fmt::Display) -> String {
+    format!("this tenant has used its share of {bound}: three quarters of what the others leave")
+}
