@@ -90,8 +90,9 @@ class Frameworks(Workers):
         self.broker.ask("PATCH", "queue/celery", delay_header="eta")
         for number, more in enumerate([{"countdown": 3_600}, {"countdown": 10**9}, {"countdown": -5}, {"eta": "soon"}, {}]):
             app.send_task("celery_tasks.note", (number,), ignore_result=True, **more)
+        app.send_task("celery_tasks.note", (5,), ignore_result=True, eta="2999-01-01T00:00:00")
         counts = self.queue("celery")["messages"]
-        self.assertEqual((counts["delayed"], counts["ready"]), (2, 3))
+        self.assertEqual((counts["delayed"], counts["ready"]), (3, 3))
         self.assertIn("ordering_key", self.command("queue", "declare", "b", "delay_header=eta", 'ordering_key=["fairness_key"]', code=2))
 
     def test_dramatiq_runs_delays_retries_and_gives_up(self):

@@ -56,6 +56,11 @@ class Tenants(Case):
         until(lambda: all("prefix" in str(self.queue(f"shop.{of}", "/explain")["dead_letters"]) for of in ("amqp", "http", "bound")))
         self.assertEqual(drain(self.admin, "bank.jobs"), [])
 
+    def test_a_token_may_have_a_byte_order_mark(self):
+        self.connect(password=f"\ufeff{self.shop}\r\n")
+        self.broker.token = f"\ufeff{self.shop}"
+        self.queue("shop.dead")
+
     def test_a_user_id_is_proved_or_refused(self):
         with self.refused(406, "user_id"):
             self.channel(password=self.shop).basic_publish("", "shop.dead", b"", BasicProperties(user_id="guest"))

@@ -78,6 +78,11 @@ class Access(Case):
         self.assertEqual(self.start("declare", max_attempts=2).event(), {})
         self.assertHas(self.start("declare", max_attempts=3).event(), status=403)
 
+    def test_a_token_may_have_a_byte_order_mark(self):
+        token = f"\ufeff{self.use_token('publish')['token']}\r\n"
+        for client in ({"token": token}, {"token_file": self.file(token, ".token")}):
+            self.assertIn("id", self.publish(client=client))
+
     def test_a_renewed_token_file_is_read_again(self):
         old, new = self.use_token("consume"), self.use_token("consume")
         path = self.file(old["token"] + "\n", ".token")

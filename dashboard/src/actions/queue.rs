@@ -110,7 +110,7 @@ async fn send(view: &View, name: &str, form: &Params) -> Outcome {
     let mut headers = Map::new();
     for header in form.get("headers").lines().filter(|header| !header.trim().is_empty()) {
         let wrong = || Problem::invalid("Write each header on its own line, as “name: value”.");
-        let (name, value) = header.split_once(':').ok_or_else(wrong)?;
+        let (name, value) = header.split_once([':', '=']).ok_or_else(wrong)?;
         if headers.insert(name.trim().to_owned(), value.trim().into()).is_some() {
             return Err(Problem::invalid("A header comes twice. Give each name once."));
         }

@@ -33,12 +33,12 @@ impl Secret {
     }
 }
 
-/// Reads a token that somebody else has made. Space around it does not count.
+/// Reads a token that somebody else has made. A byte-order mark and space around it do not count.
 impl FromStr for Secret {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = text.trim();
+        let text = text.trim_start_matches('\u{feff}').trim();
         match (32..=512).contains(&text.len()) && text.bytes().all(|of| of.is_ascii_graphic()) {
             true => Ok(Self(text.to_owned())),
             false => Err("expected one token of 32 to 512 ASCII characters without spaces"),
@@ -83,6 +83,13 @@ impl Digest {
     /// The same as a number.
     pub(crate) fn number(self) -> u64 {
         self.0.first_chunk().copied().map_or(0, u64::from_be_bytes)
+    }
+
+    /// It has the id of a token, and so its budget, but is not that token: it has neither its rights nor its end.
+    pub(crate) fn with_number(number: u64) -> Self {
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&number.to_be_bytes());
+        Self(bytes)
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod fields;
 mod life;
+mod needle;
 mod origin;
 mod properties;
 mod search;
@@ -31,12 +32,31 @@ pub const VERSION: u8 = 1;
 /// The length of what comes before the fields.
 pub const HEAD_LEN: usize = 18;
 
-/// The delay until the time in a header. None if that is no RFC 3339 time, or has passed.
-pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> Option<u64> {
-    let (_, text) = message.headers.iter().find(|(name, _)| name == header)?;
-    let at_us = u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_microsecond()).ok()?;
-    let left = Duration::from_millis(at_us.div_ceil(1_000).checked_sub(wall_ms)?);
-    left.min(DELAY_MAX).as_millis().try_into().ok()
+/// The delay until the time in a header; 0 if there is none, or it has passed.
+///
+/// A message of AMQP is never refused, because without confirms it would be lost with those behind it. There a time without an offset
+/// is in UTC, as Celery's workers read it.
+pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> Result<u64, Fault> {
+    let find = |name| message.headers.iter().find(|of| of.0 == name).map(|of| of.1.trim());
+    let Some(text) = find(header).filter(|text| !text.is_empty()) else { return Ok(0) };
+    let left = |text: &str| {
+        let at_us = u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_microsecond());
+        Some(Duration::from_millis(at_us.unwrap_or(0).div_ceil(1_000).saturating_sub(wall_ms)))
+    };
+    let delay = match left(text) {
+        Some(delay) if delay <= DELAY_MAX => delay,
+        delay if find(ENVELOPE_HEADER).is_some() => {
+            delay.or_else(|| left(&format!("{text}Z"))).unwrap_or_default().min(DELAY_MAX)
+        }
+        _ => {
+            let like = "a time with an offset, as in 2031-01-01T12:00:00Z, at most 365 days ahead";
+            return Err(Fault::Invalid(
+                format!("the header {header:?} is the queue's delay_header: expected {like}")
+                    .into(),
+            ));
+        }
+    };
+    Ok(delay.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 /// What the broker itself knows of a message, from its headers alone.

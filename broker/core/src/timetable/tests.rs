@@ -25,6 +25,7 @@ fn a_fixed_time_comes_once_a_day_when_the_clocks_change() {
     assert_eq!(next("30 2,14 * * *", "2027-10-31T00:00+02"), listed.map(at));
     let hourly = ["2027-10-31T02:30+02", "2027-10-31T02:30+01"];
     assert_eq!(next("30 * * * *", "2027-10-31T02:00+02"), hourly.map(at));
+    assert_eq!(next("30 0/1 * * *", "2027-10-31T02:00+02"), hourly.map(at));
     let hourly = ["2027-03-28T01:30+01", "2027-03-28T03:30+02"];
     assert_eq!(next("30 * * * *", "2027-03-28T01:00+01"), hourly.map(at));
 }

@@ -8,7 +8,7 @@ use jiff::{Timestamp, ZonedDateTime};
 use std::time::Duration;
 
 /// A due time that is so late counts as missed. A restart or a failover takes less.
-const LATE_MS: u64 = 60_000;
+pub(crate) const LATE_MS: u64 = 60_000;
 /// The most missed times that [`Missed::All`] publishes.
 const MISSED_MAX: usize = 1_000;
 const CRON_MAX: usize = 255;
@@ -48,6 +48,12 @@ fn millis(time: &ZonedDateTime) -> Option<u64> {
     u64::try_from(time.timestamp().as_millisecond()).ok()
 }
 
+/// Whether a step has no end, as in `0/5`.
+pub(crate) fn has_open_step(cron: &str) -> bool {
+    let parts = cron.split_whitespace().flat_map(|field| field.split(','));
+    parts.filter_map(|part| part.split_once('/')).any(|(range, _)| !range.contains(['*', '?', '-']))
+}
+
 impl Times {
     pub(crate) fn of(definition: &ScheduleDefinition) -> Result<Self, Fault> {
         let invalid = |why: String| Fault::Invalid(why.into());
@@ -66,9 +72,18 @@ impl Times {
             }
             _ => return Err(invalid("expected either cron or every_ms".into())),
         };
+        if cron.split_whitespace().next_back().is_some_and(has_open_step) {
+            let why =
+                "a week may end on Saturday or Sunday, so a step needs a range such as MON-FRI/2";
+            return Err(invalid(format!("cron {cron:?} cannot be read: {why}")));
+        }
         // Without years, an expression that matches once matches for ever.
-        let parser = CronParser::builder().year(Year::Disallowed);
-        let parsed = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(cron);
+        let parser = CronParser::builder().year(Year::Disallowed).sloppy_ranges(true);
+        // The library takes `0/1` for a list of fixed times, which would not be due in an hour that comes twice.
+        let fields =
+            Vec::from_iter(cron.split_whitespace().map(|of| if of == "0/1" { "*" } else { of }));
+        let parsed =
+            parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(&fields.join(" "));
         let parsed = parsed.map_err(|why| {
             let (why, like) = (why.to_string(), "`30 2 * * *` or `0 9-17 * * MON-FRI`");
             let why = why.escape_debug();

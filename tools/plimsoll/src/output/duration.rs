@@ -34,6 +34,17 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Reads the time between repeats. With an average month, each would come on another day and at another hour.
+pub(crate) fn interval(text: &str) -> Result<Duration, String> {
+    let (time, plain) =
+        (parse(text)?, from_iso(text.trim()).unwrap_or_else(|| text.to_lowercase()));
+    let mut units = plain.split(|char: char| !char.is_alphabetic());
+    if units.any(|unit| unit.starts_with("mo") || unit.starts_with('y')) {
+        return Err("months and years differ in length: write --cron @monthly, --cron @yearly, or days as in 30d".to_owned());
+    }
+    Ok(time)
+}
+
 /// Reads a duration with bounds. They are durations too, and an error names them as they are written.
 pub(crate) fn within(
     least: &'static str,

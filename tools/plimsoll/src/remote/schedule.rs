@@ -5,12 +5,14 @@ use crate::output::numbers::within;
 use crate::output::table::{self, Cell, Lean};
 use crate::output::{self, BOLD, duration, styled};
 use crate::remote;
-use crate::remote::queue::printable;
+use crate::remote::queue::{pair, printable};
 use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use plimsoll_broker::api::SCHEDULED_MESSAGE_MAX;
 use plimsoll_client::{Client, Message, Missed, Schedule, ScheduleView};
 use serde_json::json;
+use std::io::Read;
 use std::time::Duration;
 
 /// Publish messages by a cron expression or at an interval
@@ -41,7 +43,7 @@ pub(crate) enum Command {
     /// Pause a schedule
     #[command(after_help = "Example:\n  plimsoll schedule pause reports nightly")]
     Pause(Named),
-    /// Let a schedule go on with its first due time from now
+    /// Let a schedule go on with its first due time from now, also after the clock was set back
     #[command(after_help = "Example:\n  plimsoll schedule resume reports nightly")]
     Resume(Named),
     /// Publish a schedule's message now
@@ -69,7 +71,7 @@ pub(crate) struct Named {
 pub(crate) struct Set {
     #[command(flatten)]
     named: Named,
-    /// The payload; empty by default
+    /// The payload, empty by default; `-` reads it from standard input
     payload: Option<String>,
     /// Minute, hour, day of the month, month and day of the week; a sixth field in front is the second
     #[arg(long, value_name = "EXPRESSION", group = "times")]
@@ -77,8 +79,8 @@ pub(crate) struct Set {
     /// The zone of --cron, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
-    /// An interval, from a second to 365 days
-    #[arg(long, value_name = "TIME", group = "times", value_parser = duration::parse)]
+    /// An interval, from a second to 365 days; for months use --cron
+    #[arg(long, value_name = "TIME", group = "times", value_parser = duration::interval)]
     every: Option<Duration>,
     /// Which due times are published of those that are more than a minute late
     #[arg(long, value_parser = ["latest", "all", "skip"], default_value = "latest")]
@@ -87,7 +89,7 @@ pub(crate) struct Set {
     #[arg(long)]
     skip_if_unfinished: bool,
     /// A header of the message; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     header: Vec<(String, String)>,
     /// The media type of the payload
     #[arg(long, value_name = "TYPE")]
@@ -106,9 +108,19 @@ pub(crate) struct Set {
     fairness_key: Option<String>,
 }
 
-fn header(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
+/// `-` stands for standard input.
+fn payload(given: &str) -> Result<Vec<u8>, Failure> {
+    if given != "-" {
+        return Ok(given.into());
+    }
+    let mut payload = Vec::new();
+    let read = std::io::stdin().take(SCHEDULED_MESSAGE_MAX as u64 + 1).read_to_end(&mut payload);
+    if read.map_err(|error| Failure::io("read", "standard input", &error))? > SCHEDULED_MESSAGE_MAX
+    {
+        let why = format!("a schedule's message has at most {SCHEDULED_MESSAGE_MAX} bytes");
+        return Err(Failure::usage(why));
+    }
+    Ok(payload)
 }
 
 impl Set {
@@ -117,7 +129,7 @@ impl Set {
         (schedule.cron, schedule.time_zone) = (self.cron.clone(), self.time_zone.clone());
         schedule.missed = serde_json::from_value(json!(self.missed)).unwrap_or_default();
         schedule.skip_if_unfinished = self.skip_if_unfinished;
-        let mut message = Message::new(self.payload.clone().unwrap_or_default());
+        let mut message = Message::new(payload(self.payload.as_deref().unwrap_or_default())?);
         message = self.header.iter().fold(message, |of, (name, value)| of.header(name, value));
         message = self.content_type.iter().fold(message, Message::content_type);
         message = self.correlation_id.iter().fold(message, Message::correlation_id);

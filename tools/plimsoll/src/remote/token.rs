@@ -68,7 +68,7 @@ fn end(text: &str, now_ms: u64) -> Result<u64, &'static str> {
             .and_then(|time| now_ms.checked_add(time.as_millis().try_into().ok()?)),
     };
     end.filter(|end| *end > now_ms)
-        .ok_or("expected a time such as 90d, or a future day such as 2031-01-01")
+        .ok_or("expected a time such as 90d, or a future day such as 2031-01-01; a time of day needs an offset, as in 2031-01-01T12:00Z")
 }
 
 pub(crate) type Token = remote::Group<Command>;

@@ -34,6 +34,7 @@ mod settings;
 mod support;
 mod surroundings;
 mod terminal;
+mod typed;
 mod usage;
 mod verify;
 mod webhooks;

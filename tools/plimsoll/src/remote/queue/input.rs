@@ -238,6 +238,15 @@ fn explain(line: &str, error: &serde_json::Error) -> String {
     }
 }
 
+/// Splits `NAME=VALUE`. A name may have a colon, unless that looks like `NAME:VALUE` with a sign in its text, URL or base64.
+pub(super) fn split_header(text: &str) -> Result<(&str, &str), &'static str> {
+    let is_meant = |(name, value): &(&str, &str)| {
+        let is_padding = name.contains(':') && matches!(*value, "" | "=");
+        !is_padding && !name.contains(": ") && !name.contains("://")
+    };
+    text.split_once('=').filter(is_meant).ok_or("expected NAME=VALUE")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ mod search;
 
 pub(crate) use declare::warn;
 pub(crate) use list::{in_words, printable};
+pub(crate) use publish::pair;
 pub(crate) use receive::escape_receipt;
 
 use crate::output::failure::Failure;

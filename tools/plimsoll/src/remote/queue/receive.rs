@@ -137,6 +137,8 @@ fn print(deliveries: &[Delivery], as_json: bool) -> io::Result<()> {
 }
 
 /// Acknowledge messages that were received with --keep
+///
+/// A receipt that is wrong or too late is named, and the others are still acknowledged. The command then fails.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Example:\n  plimsoll queue ack jobs AQAAAAAAAAAEAAAAAAAAAAABAAAAgn7Ylcuvr9vG30R40ZZSqA"
@@ -168,18 +170,37 @@ fn unescape_receipt(text: &str) -> Result<String, Infallible> {
 impl Ack {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
+        let (mut done, mut refused) = (0, Vec::new());
         for receipt in &self.receipts {
-            let settled = queue.ack(receipt).await?;
+            let named = |error| {
+                Failure::from(error)
+                    .within(format_args!("receipt {receipt:?}: "))
+                    .with("receipt", &**receipt)
+            };
+            let settled = match queue.ack(receipt).await {
+                Ok(settled) => settled,
+                Err(error) if matches!(error.code(), Some("RECEIPT_FOREIGN" | "GONE")) => {
+                    refused.push(named(error));
+                    continue;
+                }
+                // The next ones would fail alike.
+                Err(error) => {
+                    refused.push(named(error));
+                    break;
+                }
+            };
+            done += 1;
             if as_json {
                 output::line(json!({ "receipt": receipt, "result": settled }))?;
             } else if settled == Settled::Already {
                 output::note(format_args!("{receipt} was acknowledged before"));
             }
         }
-        if as_json {
-            return Ok(());
+        if !as_json && done > 0 {
+            output::line(format_args!("{} of {} done", count(done, "message"), self.queue))?;
         }
-        let done = count(self.receipts.len() as u64, "message");
-        output::line(format_args!("{done} of {} done", self.queue))
+        let last = refused.pop();
+        refused.iter().for_each(|failure| _ = failure.report(as_json));
+        last.map_or(Ok(()), Err)
     }
 }

@@ -13,6 +13,8 @@ fn parse_at(text: &str, now: &ZonedDateTime) -> Result<u64, String> {
         "expected a time such as 2025-11-30T09:37:00Z, or a span before now such as 10m or 1d12h";
     let stamp = match text.parse::<Timestamp>() {
         Ok(stamp) => stamp,
+        // The library would take the time of day 09:37:00 for a span.
+        Err(_) if text.contains(':') => return Err(EXPECTED.to_owned()),
         Err(_) => {
             let span: Span = text.parse().map_err(|_| EXPECTED.to_owned())?;
             let before = now

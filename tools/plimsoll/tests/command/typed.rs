@@ -1,0 +1,91 @@
+//! Input as people type it is understood or refused, never misread.
+
+use crate::support::served::Running;
+use crate::support::{Dir, Run, command, feed, finish};
+use serde_json::json;
+use std::path::Path;
+use std::process::Stdio;
+
+struct Broker(Running, Dir);
+
+impl Broker {
+    fn new() -> Self {
+        let dir = Dir::new();
+        let broker = Self(Running::over(&dir.data()), dir);
+        broker.run("queue declare q", "delay_header=eta").exits(0);
+        broker
+    }
+
+    /// `last` is one argument.
+    fn run(&self, line: &str, last: &str) -> Run {
+        let mut command = command(line, &self.1.data());
+        command.arg(last).env("PLIMSOLL_URL", self.0.url());
+        finish(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+    }
+}
+
+#[test]
+fn times_of_schedules() {
+    let broker = Broker::new();
+    let next =
+        |cron| broker.run("schedule set q s --json --cron", cron).exits(0).json()["next_ms"].take();
+    assert_eq!(next("5/20 1/2 29 2 *"), next("5-59/20 1-23/2 29 2 *"));
+    broker.run("schedule set q s --cron", "0 0 * * 1/2").exits(2).says(&["MON-FRI/2"]);
+    for every in ["1month", "2 Months", "P1M", "0.5y"] {
+        broker.run("schedule set q s --every", every).exits(2).says(&["@monthly"]);
+    }
+    broker.run("schedule set q s --every", "30days").exits(0);
+}
+
+#[test]
+fn payloads_and_headers() {
+    let broker = Broker::new();
+    let line = format!("schedule set q s - --every 1d --json --url {}", broker.0.url());
+    assert_eq!(feed(&line, Path::new(""), b"text").exits(0).json()["message"]["payload"], "text");
+    feed(&line, Path::new(""), &[b'x'; 16_385]).exits(2).says(&["at most 16384"]);
+    let set = "schedule set q s --every 1d --json --header";
+    assert_eq!(
+        broker.run(set, "a:b = c").exits(0).json()["message"]["headers"],
+        json!({ "a:b": "c" })
+    );
+    for header in ["query: a=b", "url:http://a/?b=c", "hash:YQ=="] {
+        for line in [set, "queue publish q x --header"] {
+            broker.run(line, header).exits(2).says(&["NAME=VALUE"]);
+        }
+    }
+}
+
+#[test]
+fn times_without_an_offset() {
+    let broker = Broker::new();
+    let publish = |eta| broker.run("queue publish q x --header", &format!("eta={eta}"));
+    for eta in ["2020-01-01T12:00:00", "2020-01-01", "1800000000", "9000-01-01T00:00Z"] {
+        publish(eta).exits(2).says(&["delay_header", "offset"]);
+    }
+    for eta in ["", "2020-01-01 12:00+02:00"] {
+        publish(eta).exits(0);
+    }
+    broker
+        .run("token create --rights admin --expires", "9000-01-01T12:00")
+        .exits(2)
+        .says(&["offset"]);
+    broker.run("read {} log --since", "09:37:00").exits(2).says(&["09:37:00Z"]);
+}
+
+#[test]
+fn a_token_with_a_byte_order_mark() {
+    let broker = Broker::new();
+    let token =
+        format!("\u{feff}{}", broker.run("token create --rights", "admin").exits(0).text().trim());
+    broker.run("queue list --token", &format!("{token}\r")).exits(0);
+}
+
+#[test]
+fn a_bad_receipt_is_named_and_the_others_count() {
+    let broker = Broker::new();
+    broker.run("queue publish q", "x").exits(0);
+    let kept = broker.run("queue receive q --json --keep", "5m").exits(0).json();
+    let line = format!("queue ack q first {}", kept["receipt"].as_str().unwrap());
+    let acked = broker.run(&line, "").exits(2).says(&["receipt \"first\"", "receipt \"\""]);
+    assert_eq!(acked.text(), "1 message of q done\n");
+}
