@@ -446,6 +446,8 @@ pub(super) async fn start(
     };
     let [(outcomes, results_log), (traces, traces_log)] =
         spawn_blocking(open).await.map_err(data)?;
+    outcomes.share_by(registry.clone());
+    traces.share_by(registry.clone());
     let node = first.clone();
     let quotas = spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
     let number = cluster.as_ref().map_or(0, |cluster| cluster.node());

@@ -14,6 +14,7 @@ mod carry;
 mod digest;
 mod long;
 pub(crate) mod saved;
+mod shares;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -53,8 +53,8 @@ impl Entry {
 /// See the top of the file. Entries have numbers that rise.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
-    /// Each with its place in the log, once it is written.
-    entries: VecDeque<(Entry, Option<Offset>)>,
+    /// Each with its place in the log, once it is written, and the Unix milliseconds at which it came or was spared.
+    entries: VecDeque<(Entry, Option<Offset>, u64)>,
     /// The number of the first entry.
     first: u64,
     /// The number of the first entry that is not written.
@@ -81,21 +81,43 @@ impl Kept {
 
     /// Adds an entry, which replaces an earlier one of its message. `offset` is given if it comes from the log.
     pub(super) fn push(&mut self, entry: Entry, offset: Option<Offset>, now: &Stamp) {
-        let number = self.first + self.entries.len() as u64;
-        self.bytes += entry.bytes();
-        self.numbers.insert(entry.key(), number);
-        self.entries.push_back((entry, offset));
-        if offset.is_some() {
-            self.unwritten = number + 1;
-        }
+        self.append(entry.life.since.wall_ms, entry, offset);
         while self.bytes > self.max {
             self.evict(now);
         }
     }
 
+    /// The same for a new entry, where the caller makes room afterwards.
+    pub(super) fn add(&mut self, entry: Entry) {
+        self.append(entry.life.since.wall_ms, entry, None);
+    }
+
+    fn append(&mut self, at_ms: u64, entry: Entry, offset: Option<Offset>) {
+        let number = self.first + self.entries.len() as u64;
+        self.bytes += entry.bytes();
+        self.numbers.insert(entry.key(), number);
+        self.entries.push_back((entry, offset, at_ms));
+        if offset.is_some() {
+            self.unwritten = number + 1;
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().map(|(entry, ..)| entry)
+    }
+
     /// When its first entry came, Unix milliseconds.
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.entries.front().map(|(entry, _)| entry.life.since.wall_ms)
+        self.entries.front().map(|(.., at_ms)| *at_ms)
+    }
+
+    /// Moves the first entry to the end, as if it came at that time.
+    pub(super) fn spare(&mut self, at_ms: u64, now: &Stamp) {
+        let first = self.iter().next().filter(|_| self.first_lives(now)).cloned();
+        self.pop();
+        if let Some(entry) = first {
+            self.append(at_ms, entry, None);
+        }
     }
 
     pub(super) fn evict(&mut self, now: &Stamp) {
@@ -109,12 +131,12 @@ impl Kept {
         read.for_each(|(entry, offset)| self.push(entry, Some(offset), now));
         // They were counted when they left.
         self.evicted = later.evicted;
-        later.entries.into_iter().for_each(|(entry, offset)| self.push(entry, offset, now));
+        later.entries.into_iter().for_each(|(entry, offset, _)| self.push(entry, offset, now));
     }
 
     /// Moves the entries of some queues to another log, unless that knows their messages.
     pub(super) fn move_to(&mut self, to: &mut Self, moves: impl Fn(QueueId) -> bool, now: &Stamp) {
-        for (number, (entry, _)) in (self.first..).zip(&self.entries) {
+        for (number, (entry, ..)) in (self.first..).zip(&self.entries) {
             if moves(entry.outcome.queue) && self.numbers.get(&entry.key()) == Some(&number) {
                 self.numbers.remove(&entry.key());
                 if entry.life.left_ms(now) > 0 && !to.numbers.contains_key(&entry.key()) {
@@ -126,13 +148,13 @@ impl Kept {
     }
 
     fn first_lives(&self, now: &Stamp) -> bool {
-        self.entries.front().is_some_and(|(entry, _)| {
+        self.entries.front().is_some_and(|(entry, ..)| {
             entry.life.left_ms(now) > 0 && self.numbers.get(&entry.key()) == Some(&self.first)
         })
     }
 
     fn pop(&mut self) {
-        let Some((entry, _)) = self.entries.pop_front() else { return };
+        let Some((entry, ..)) = self.entries.pop_front() else { return };
         self.bytes -= entry.bytes();
         if self.numbers.get(&entry.key()) == Some(&self.first) {
             self.numbers.remove(&entry.key());
@@ -156,7 +178,7 @@ impl Kept {
     }
 
     pub(super) fn get(&self, queue: QueueId, seq: Seq, now: &Stamp) -> Option<&Entry> {
-        let (entry, _) = self.entries.get(self.position(*self.numbers.get(&(queue, seq))?))?;
+        let (entry, ..) = self.entries.get(self.position(*self.numbers.get(&(queue, seq))?))?;
         (entry.life.left_ms(now) > 0).then_some(entry)
     }
 
@@ -173,7 +195,7 @@ impl Kept {
     /// The next entries to write, of about `bytes` together, and the number of the first one.
     pub(super) fn unwritten(&self, mut bytes: usize) -> (u64, Vec<Entry>) {
         let from = self.unwritten.max(self.first);
-        let entries = self.entries.range(self.position(from)..).map(|(entry, _)| entry);
+        let entries = self.entries.range(self.position(from)..).map(|(entry, ..)| entry);
         let fits = |entry: &&Entry| {
             let left = bytes;
             bytes = bytes.saturating_sub(entry.bytes());

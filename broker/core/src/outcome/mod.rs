@@ -6,12 +6,14 @@ mod kept;
 mod notice;
 mod record;
 mod replicated;
+mod shares;
 mod write;
 
 pub(crate) use kept::Entry;
 pub use notice::Outcome;
 pub(crate) use notice::{Notice, Role};
 pub(crate) use replicated::{Replicated, read_all};
+pub(crate) use shares::Prefixes;
 
 use crate::api::{Fault, QueueId, Seq};
 use crate::boot::Time;
@@ -80,6 +82,7 @@ struct State {
     /// Those of the shards that this node leads in a cluster, and the shards whose logs it has not read yet, or leads no more.
     shards: BTreeMap<u8, Kept>,
     unread: BTreeSet<u8>,
+    shares: shares::Shares,
     /// A waiter is woken by dropping its sender.
     waiters: BTreeMap<WaiterKey, oneshot::Sender<()>>,
     waiters_ever: u64,
@@ -112,11 +115,25 @@ impl State {
         self.shards.values_mut().chain([&mut self.kept])
     }
 
-    /// All logs share one budget, and the oldest entry of any goes first.
+    /// All logs share one budget, and the oldest entry of any goes first, unless its tenant has little.
     fn make_room(&mut self, now: &Stamp) {
         while self.all_kept().map(|kept| kept.bytes).sum::<usize>() > self.kept.max {
-            let filled = self.all_kept().filter(|kept| !kept.is_empty());
-            filled.min_by_key(|kept| kept.oldest()).into_iter().for_each(|kept| kept.evict(now));
+            let Self { kept, shards, shares, .. } = self;
+            let all = shards.values().chain([&*kept]);
+            if shares.valid_bytes == 0 {
+                shares.count(all.clone().flat_map(Kept::iter), kept.max);
+            }
+            // Behind the first entry of each log, whatever the clock does. Otherwise this might not end.
+            let last_ms =
+                all.filter_map(Kept::oldest).fold(now.wall_ms, u64::max).saturating_add(1);
+            let filled = shards.values_mut().chain([kept]).filter(|kept| !kept.is_empty());
+            let Some(kept) = filled.min_by_key(|kept| kept.oldest()) else { return };
+            let Some(first) = kept.iter().next() else { return };
+            shares.valid_bytes = shares.valid_bytes.saturating_sub(first.bytes());
+            match shares.spared.contains(&first.outcome.queue) {
+                true => kept.spare(last_ms, now),
+                false => kept.evict(now),
+            }
         }
     }
 
@@ -180,6 +197,10 @@ impl Outcomes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn share_by(&self, prefixes: Arc<dyn Prefixes>) {
+        self.hold().shares.prefixes = Some(prefixes);
+    }
+
     /// From now on the shards of its cluster keep their own outcomes.
     pub(crate) fn begin_replicating(&self) {
         self.is_replicated.store(true, Ordering::Relaxed);
@@ -198,8 +219,7 @@ impl Outcomes {
             if let Some(entry) =
                 state.entry(&notice, || *now.get_or_insert_with(|| self.time.stamp()))
             {
-                let since = entry.life.since;
-                state.kept.push(entry, None, &since);
+                state.kept.add(entry);
             }
             let Notice { role, name, outcome, .. } = notice;
             match role {
@@ -276,7 +296,7 @@ impl Outcomes {
     pub(crate) fn restore(&self, shard: Option<u8>, entries: Vec<Entry>) {
         let (now, state) = (self.time.stamp(), &mut *self.hold());
         let kept = shard.and_then(|shard| state.shards.get_mut(&shard)).unwrap_or(&mut state.kept);
-        entries.into_iter().for_each(|entry| kept.push(entry, None, &now));
+        entries.into_iter().for_each(|entry| kept.add(entry));
         state.make_room(&now);
         self.added.notify_one();
     }

@@ -103,7 +103,7 @@ impl Replicated {
         for notice in notices {
             if let Some(entry) = state.entry(notice, || now) {
                 let entry = Entry { place: Some(notice.place), ..entry };
-                state.shards.entry(self.shard).or_default().push(entry, None, &now);
+                state.shards.entry(self.shard).or_default().add(entry);
             }
             notice.retention_ms = 0;
         }

@@ -51,6 +51,10 @@ impl Tenancy {
         Who { account, tier: newest.or(tier) }
     }
 
+    pub(crate) fn has_prefixes(&self) -> bool {
+        !lock(&self.prefixes).is_empty()
+    }
+
     /// The shortest prefix of a token that covers a name.
     pub(crate) fn prefix_of<'a>(&self, name: &'a str) -> Option<&'a str> {
         let prefixes = lock(&self.prefixes);

@@ -228,6 +228,13 @@ pub(crate) struct Registry {
     pub(crate) pins: Mutex<Weak<Pins>>,
 }
 
+impl crate::outcome::Prefixes for Registry {
+    fn prefix_of(&self, queue: QueueId) -> Option<String> {
+        let name = self.read().by_id.get(&queue)?.0.clone();
+        self.tenancy.prefix_of(name.as_str()).map(str::to_owned)
+    }
+}
+
 impl Registry {
     pub(in crate::owner) fn pin(&self, id: QueueId) -> Option<Arc<Pin>> {
         let pins = lock(&self.pins).upgrade()?;
