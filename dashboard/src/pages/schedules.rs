@@ -127,8 +127,11 @@ fn buttons(view: &View, of: &ScheduleView) -> Markup {
     };
     html! {
         div.actions {
-            @if of.paused { (form("resume", "Resume")) } @else { (form("pause", "Pause")) }
-            (form("run", "Run now"))
+            @if !of.paused { (form("pause", "Pause")) }
+            @if view.may(Right::Publish) {
+                @if of.paused { (form("resume", "Resume")) }
+                (form("run", "Run now"))
+            }
         }
     }
 }
