@@ -142,7 +142,12 @@ fn nodes_of(
         // A busy node is waited for. Another one would stay the worse choice for good.
         let next = best.filter(|node| load(*node).1 < INCOMING_MAX);
         let kept = with(Role::Draining).chain(with(Role::Leaving)).find(|of| !nodes.contains(of));
-        let Some(next) = next.or(kept) else { break };
+        // A new copy that cannot catch up is no better than the one that it was to replace, even if that is down.
+        let is_stuck =
+            kept.is_some_and(|of| !has_room(of) && incoming(placement).any(|new| new == of));
+        let mut former = placement.former.iter().map(|copy| copy.node).filter(|_| is_stuck);
+        let back = former.find(|of| meta.role(*of) == Some(Role::Active) && !nodes.contains(of));
+        let Some(next) = next.or(back).or(kept) else { break };
         nodes.insert(next);
     }
     (is_free && placement.reached > 0 && nodes != old && !nodes.is_empty()).then_some(nodes)

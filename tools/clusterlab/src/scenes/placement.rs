@@ -104,5 +104,17 @@ pub(super) fn a_move_is_cancelled(seed: u64) -> Option<Duration> {
         assert!(now.copies == before && now.reached == now.epoch, "the move goes on: {now:?}");
         world.settle();
     }
+    // Both ends of a move are down, and its target is removed.
+    set_role(&mut world, target, Role::Active);
+    world.settle();
+    world.crash(target);
+    order(&mut world, 2, 4);
+    world.run_for(5 * SECOND);
+    world.crash(world.host_of(NodeId(2)));
+    world.run_for(5 * SECOND);
+    world.request(0, plimsoll_cluster::meta::Command::SetRole(NodeId(4), Role::Leaving));
+    world.wait("the target does not leave", 20 * SECOND, |world| {
+        world.member(0).meta().nodes[&NodeId(4)].role == Role::Left
+    });
     None
 }
