@@ -26,11 +26,12 @@ impl Needle {
         let pair = text.split_once(SEPARATORS);
         if let Some(pair) = pair {
             let [name, value] = <[&str; 2]>::from(pair).map(|of| of.trim().trim_matches('"'));
-            all.extend(["", " "].map(|space| format!("\"{name}\":{space}{value}")));
-            all.extend(["", " "].map(|space| format!("\"{name}\":{space}\"{value}\"")));
+            for colon in [":", ": ", " : "] {
+                all.extend(["", "\""].map(|mark| format!("\"{name}\"{colon}{mark}{value}{mark}")));
+            }
         }
-        let ascii: Vec<_> = all.iter().map(|of| in_ascii(of)).collect();
-        all.extend(ascii);
+        let escaped = Vec::from_iter(all.iter().flat_map(|of| escaped(of)));
+        all.extend(escaped);
         all.sort_unstable();
         all.dedup();
         let spellings = all.iter().map(|of| Finder::new(of).into_owned()).collect();
@@ -57,20 +58,37 @@ impl Needle {
     }
 }
 
-/// With the escapes of JSON for all other characters.
-fn in_ascii(text: &str) -> String {
-    let written = |unit: u16| match u8::try_from(unit) {
-        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
-        _ => format!("\\u{unit:04x}"),
+/// As common writers of JSON escape it: all but ASCII, slashes too, what is special in HTML, and both in upper case.
+fn escaped(text: &str) -> [String; 4] {
+    let with = |escapes: fn(char) -> bool, unit: fn(&u16) -> String| -> String {
+        let one = |of: char| match escapes(of) {
+            true => of.encode_utf16(&mut [0; 2]).iter().map(unit).collect(),
+            false => of.to_string(),
+        };
+        text.chars().map(one).collect()
     };
-    text.encode_utf16().map(written).collect()
+    let lower = |unit: &u16| format!("\\u{unit:04x}");
+    let ascii = with(|of| !of.is_ascii(), lower);
+    [
+        ascii.replace('/', "\\/"),
+        ascii,
+        with(|of| "<>&".contains(of), lower),
+        with(|of| !of.is_ascii() || "<>&'+`".contains(of), |unit| format!("\\u{unit:04X}")),
+    ]
 }
 
 fn is_whole(before: &[u8], text: &[u8], after: &[u8]) -> bool {
     let (before, after) = (before.iter().rev().copied(), after.iter().copied());
     // One random UUID in 4,096 has 4711 between two hyphens.
-    let is_in_uuid = is_hex_group(before.clone()) && is_hex_group(after.clone());
+    let is_in_uuid = is_hex_group(before.clone())
+        && is_hex_group(after.clone())
+        && hyphens(before.clone()) + hyphens(after.clone()) >= 4;
     !(is_in_uuid || goes_on(text.first(), before) || goes_on(text.last(), after))
+}
+
+fn hyphens(beside: impl Iterator<Item = u8>) -> usize {
+    let run = beside.take(NEIGHBOURS).take_while(|of| of.is_ascii_hexdigit() || *of == b'-');
+    run.filter(|of| *of == b'-').count()
 }
 
 fn is_hex_group(mut beside: impl Iterator<Item = u8>) -> bool {
@@ -102,4 +120,25 @@ pub(super) fn means_header(typed: &str, name: &str, value: &str) -> bool {
         start.eq_ignore_ascii_case(name.trim_start())
             && (rest.is_empty() || rest.strip_prefix(SEPARATORS).is_some_and(is_value))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_whole_however_it_is_written() {
+        for (typed, written) in [
+            ("4711", "INV-2026-4711-0001"),
+            ("AT&T", r"AT\u0026T"),
+            ("2026/17", r"2026\/17"),
+            ("René", r"Ren\u00E9"),
+            ("order=88", r#""order" : 88"#),
+        ] {
+            assert!(
+                matches!(Needle::as_meant(typed).find(written.as_bytes()), Some((Fit::Whole, _))),
+                "{typed}"
+            );
+        }
+    }
 }
