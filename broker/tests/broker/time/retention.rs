@@ -83,3 +83,14 @@ async fn a_jump_of_the_wall_clock_deletes_nothing() {
     after(&scene, 1, (1, 0)).await;
     after(&scene, 100, (0, 0)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_with_a_date_in_the_future_keeps_no_other() {
+    let scene = retaining(json!({})).await;
+    for wall_ms in [1_800_000_000_000, 1_700_000_000_000] {
+        scene.clock.0.set_wall(wall_ms);
+        scene.publish("a").await;
+    }
+    after(&scene, 1, (2, 0)).await;
+    after(&scene, 100, (0, 0)).await;
+}

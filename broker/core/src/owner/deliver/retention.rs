@@ -169,8 +169,10 @@ fn read_oldest(shard: &mut Shard<impl Sink>, queue: QueueId, cutoff_ms: u64) -> 
     );
     lists.first()?;
     let (sources, keeps_outcomes) = (shard.sources(queue)?, shard.keeps_outcomes(queue));
+    let now_ms = shard.time.wall_ms();
     let work = shard.block(move || {
-        let over = Vec::from_iter(lists.iter().flat_map(|of| too_old(&sources, of, cutoff_ms)));
+        let over =
+            Vec::from_iter(lists.iter().flat_map(|of| too_old(&sources, of, cutoff_ms, now_ms)));
         let kept = over.iter().filter(|_| keeps_outcomes);
         let kept = Vec::from_iter(kept.map(|(seq, place, _)| Wanted::new(*seq, *place, None)));
         Outdated { excerpts: read_excerpts(&sources, &kept), over }
@@ -180,8 +182,13 @@ fn read_oldest(shard: &mut Shard<impl Sink>, queue: QueueId, cutoff_ms: u64) -> 
 }
 
 /// Reads messages up to the first that stays. Blocks.
-fn too_old(sources: &Sources, list: &[Wanted], cutoff_ms: u64) -> Vec<(Seq, Place, u32)> {
-    let (mut over, mut bytes) = (Vec::new(), 0);
+fn too_old(
+    sources: &Sources,
+    list: &[Wanted],
+    cutoff_ms: u64,
+    now_ms: u64,
+) -> Vec<(Seq, Place, u32)> {
+    let (mut over, mut undated, mut bytes) = (Vec::new(), Vec::new(), 0);
     for some in list.chunks(16) {
         let ReadDone { found, lost, error, .. } = read_places(sources, some.to_vec());
         // A removal would take those in front of it along, whose age is unknown.
@@ -189,11 +196,16 @@ fn too_old(sources: &Sources, list: &[Wanted], cutoff_ms: u64) -> Vec<(Seq, Plac
             break;
         }
         for of in found {
+            bytes += of.bytes();
+            undated.push((of.message.seq, of.place, of.item().bytes));
+            // Its clock was ahead. It is at least as old as the next one.
+            if of.message.published_ms > now_ms {
+                continue;
+            }
             if of.message.published_ms.saturating_add(of.message.content.delay_ms) > cutoff_ms {
                 return over;
             }
-            bytes += of.bytes();
-            over.push((of.message.seq, of.place, of.item().bytes));
+            over.append(&mut undated);
         }
     }
     over
