@@ -295,7 +295,15 @@ async fn each_tenant_has_its_own_keys() {
     ] {
         let mut scene = unique(settings).await;
         assert_eq!(
-            send(&scene, vec![from("acme", "a1"), from("globex", "a2"), of("a3")]).await,
+            send(
+                &scene,
+                vec![
+                    from("acme", "a1"),
+                    from("globex", "a2"),
+                    NewMessage { tenant: None, ..from("", "a3") }
+                ]
+            )
+            .await,
             "1 2 3"
         );
         assert_eq!(send(&scene, vec![from("globex", "a4")]).await, repeat);

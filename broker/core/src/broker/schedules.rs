@@ -84,6 +84,9 @@ impl Broker {
             tenant: principal.tenant.clone(),
             payer: payer.filter(|of| is_upgraded && (of.tier.is_some() || self.limiter().is_on())),
             prefix: principal.grant.prefix.clone(),
+            is_operator: principal.grant.has(crate::access::Right::Admin)
+                && principal.tenant.is_none()
+                && principal.grant.tier.is_none(),
         });
         let (max, now_ms, copy) = (self.bounds().payload_max, self.time().wall_ms(), name.clone());
         // To find that no date matches takes milliseconds: not on a thread that carries publishes.

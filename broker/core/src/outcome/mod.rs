@@ -130,9 +130,9 @@ impl State {
             let Some(kept) = filled.min_by_key(|kept| kept.oldest()) else { return };
             let Some(first) = kept.iter().next() else { return };
             shares.valid_bytes = shares.valid_bytes.saturating_sub(first.bytes());
-            match shares.spared.contains(&first.outcome.queue) {
-                true => kept.spare(last_ms, now),
-                false => kept.evict(now),
+            match shares.large.contains(&first.outcome.queue) {
+                true => kept.evict(now),
+                false => kept.spare(last_ms, now),
             }
         }
     }

@@ -14,7 +14,8 @@ pub(crate) trait Prefixes: Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     pub(super) prefixes: Option<Arc<dyn Prefixes>>,
-    pub(super) spared: BTreeSet<QueueId>,
+    /// All others are spared, also those that have come with a shard since the count.
+    pub(super) large: BTreeSet<QueueId>,
     /// They are counted again after so many more bytes have left or been spared.
     pub(super) valid_bytes: usize,
 }
@@ -32,8 +33,8 @@ impl Shares {
             own.1.push(queue);
         }
         let least = max / 2 / all.len().max(1);
-        self.spared.clear();
-        self.spared.extend(all.into_values().filter(|of| of.0 <= least).flat_map(|of| of.1));
+        self.large.clear();
+        self.large.extend(all.into_values().filter(|of| of.0 > least).flat_map(|of| of.1));
         self.valid_bytes = max / 8;
     }
 }
@@ -67,6 +68,16 @@ mod tests {
             }
             assert_eq!(state.shards[&0].of_queue(QueueId(1), Seq(0), &now).count(), 25);
             assert_eq!(state.all_kept().map(|of| of.evicted).sum::<u64>(), 900);
+            // They leave with their shard, and come back just after a count.
+            state.all_kept().for_each(|of| of.forget(QueueId(1)));
+            let others =
+                state.shards.values().flat_map(Kept::iter).filter(|of| of.outcome.queue.0 > 1);
+            state.shares.count(others, 100_000);
+            state.shards.values_mut().for_each(|of| (0..100).for_each(|_| of.spare(5_000, &now)));
+            (0..5).for_each(|seq| state.shards.entry(2).or_default().add(entry(seq, 9)));
+            state.kept.max = 77_000;
+            state.make_room(&now);
+            assert_eq!(state.shards[&2].iter().count(), 5);
         }
     }
 }

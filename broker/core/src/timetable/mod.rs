@@ -41,6 +41,8 @@ pub(crate) struct Setter {
     pub(crate) tenant: Option<Arc<str>>,
     pub(crate) payer: Option<Who>,
     pub(crate) prefix: String,
+    /// An admin without a tenant or a tier, who does not take a tenant's schedule over by changing it.
+    pub(crate) is_operator: bool,
 }
 
 impl Schedule {

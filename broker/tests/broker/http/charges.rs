@@ -167,3 +167,17 @@ async fn what_publishes_needs_the_right_and_stays_within_the_quota() {
         assert_eq!(budget["limits"][0]["remaining"], u64::from(effect == Effect::Moves), "{id}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_who_sets_a_schedule_again_leaves_it_on_its_tenants_quota() {
+    let quota = Quota::new().await;
+    quota.served.ask_as(&quota.publisher, "POST /queue/jobs/messages", "x").await.has(201);
+    for (token, status) in [(&quota.publisher, 201), (&quota.admin, 200)] {
+        quota.served.ask_as(token, "PUT /queue/jobs/schedules/s", HOURLY).await.has(status);
+    }
+    let is_refused = async || {
+        assert_eq!(quota.get("/queue/jobs").await["totals"]["published"], 2);
+        quota.get("/queue/jobs/schedules/s").await["error"].is_string()
+    };
+    quota.scene.until(std::time::Duration::from_mins(10), is_refused).await;
+}

@@ -5,7 +5,7 @@ use super::job::{Chunk, Job, Part, Pick};
 use super::overflow::go_on_when_durable;
 use super::sharing::stage_shared;
 use super::stored::Append;
-use super::unique::{Unique, Verdict, move_tenant_to_header};
+use super::unique::{Unique, Verdict, drop_claimed_tenants, move_tenant_to_header};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
 use crate::api::{
@@ -68,6 +68,11 @@ impl Publishes {
         answer: ReplyTo<Vec<PublishAnswer>>,
     ) {
         let runtime = shard.queues.get(&queue);
+        if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty())
+            && drop_claimed_tenants(&mut messages)
+        {
+            hashes.clear();
+        }
         // All messages of an ordering key must go to one log, whoever publishes them.
         if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
             let is_unique = runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty());

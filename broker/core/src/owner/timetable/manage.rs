@@ -154,7 +154,12 @@ impl Timetables {
         if old.as_ref().is_none_or(|old| times(&old.definition) != times(&definition)) {
             progress.go_on_from(shard.time.wall_ms());
         }
-        let new = Schedule { definition, tenant: setter.tenant, payer: setter.payer, progress };
+        let (tenant, payer) =
+            match old.as_ref().filter(|of| setter.is_operator && of.who().is_some()) {
+                Some(old) => (old.tenant.clone(), old.payer.clone()),
+                None => (setter.tenant, setter.payer),
+            };
+        let new = Schedule { definition, tenant, payer, progress };
         if old.as_ref() != Some(&new) {
             let change = Change::Set(name.clone(), Box::new(new));
             shard.admit(Class::of_schedule(&change), change.encode().len() as u64)?;

@@ -65,6 +65,17 @@ pub(super) fn move_tenant_to_header(message: &mut NewMessage) -> Result<(), Faul
     check_within(message, usize::MAX)
 }
 
+/// Only the broker says whose a new message is. Tells whether any had that header.
+pub(super) fn drop_claimed_tenants(messages: &mut [NewMessage]) -> bool {
+    let is_new = |of: &&mut NewMessage| {
+        of.dead_letter.is_none()
+            && of.moved_from.is_none_or(|(from, _)| from == crate::timetable::ORIGIN)
+    };
+    let dropped =
+        |of: &mut NewMessage| of.headers.extract_if(.., |(name, _)| name == TENANT_HEADER).count();
+    messages.iter_mut().filter(is_new).map(dropped).sum::<usize>() > 0
+}
+
 /// Deletes messages that newer ones have replaced.
 fn withdraw(
     shard: &mut Shard<impl Sink>,
