@@ -51,7 +51,7 @@ pub(crate) fn delay_until(message: &NewMessage, header: &str, wall_ms: u64) -> R
         _ => {
             let like = "a time with an offset, as in 2031-01-01T12:00:00Z, at most 365 days ahead";
             return Err(Fault::Invalid(
-                format!("the header {header:?} is the queue's delay_header: expected {like}")
+                format!("the header {header:?} is the queue's delay_header: expected {like}, not {text:?}")
                     .into(),
             ));
         }

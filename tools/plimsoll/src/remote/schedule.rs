@@ -123,8 +123,24 @@ fn payload(given: &str) -> Result<Vec<u8>, Failure> {
     Ok(payload)
 }
 
+/// A field such as `*/90` for the minutes, which means every 60.
+fn overlong_step(cron: &str) -> Option<&str> {
+    let step = |field: &str| field.split_once('/')?.1.parse::<u32>().ok();
+    let mut fields = cron.split_whitespace().rev().zip([7, 12, 31, 24, 60, 60]);
+    fields.find(|(field, span)| step(field) > Some(*span)).map(|(field, _)| field)
+}
+
 impl Set {
     async fn run(&self, client: &Client) -> Result<ScheduleView, Failure> {
+        if let Some(step) = self.cron.as_deref().and_then(overlong_step) {
+            return Err(Failure::usage(format!(
+                "--cron: the step of {step:?} is longer than its field, which would begin again; use --every"
+            )));
+        }
+        let mut names = std::collections::BTreeSet::new();
+        if let Some((name, _)) = self.header.iter().find(|(name, _)| !names.insert(name)) {
+            return Err(Failure::usage(format!("--header: {name:?} comes twice")));
+        }
         let mut schedule = self.every.map(Schedule::every).unwrap_or_default();
         (schedule.cron, schedule.time_zone) = (self.cron.clone(), self.time_zone.clone());
         schedule.missed = serde_json::from_value(json!(self.missed)).unwrap_or_default();

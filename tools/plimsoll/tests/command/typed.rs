@@ -31,6 +31,11 @@ fn times_of_schedules() {
         |cron| broker.run("schedule set q s --json --cron", cron).exits(0).json()["next_ms"].take();
     assert_eq!(next("5/20 1/2 29 2 *"), next("5-59/20 1-23/2 29 2 *"));
     broker.run("schedule set q s --cron", "0 0 * * 1/2").exits(2).says(&["MON-FRI/2"]);
+    broker.run("schedule set q s --cron", "*/90 * * * *").exits(2).says(&["--every"]);
+    broker
+        .run("schedule set q s --every 1h --header a=1 --header", "a=2")
+        .exits(2)
+        .says(&["twice"]);
     for every in ["1month", "2 Months", "P1M", "0.5y"] {
         broker.run("schedule set q s --every", every).exits(2).says(&["@monthly"]);
     }

@@ -177,8 +177,18 @@ impl File {
             }
             serde_json::from_str(text).map_err(|error| json::told(text.as_bytes(), &error))
         }
-        let whole = object(text)?;
+        let whole: Value = object(text)?;
         super::shape::check(text)?;
+        // These are nested, so the name of the section would not say where.
+        serde_path_to_error::deserialize::<_, Option<Schedules>>(&whole["schedules"]).map_err(
+            |error| {
+                format!(
+                    "schedules: {}: {}",
+                    error.path().to_string().escape_debug(),
+                    json::plain(&error.inner().to_string())
+                )
+            },
+        )?;
         let Written { queues: pairs, schedules, amqp, limits, rates, tokens } =
             object::<Written<Pairs<'_, &RawValue>>>(text)?;
         let mut queues = BTreeMap::new();
