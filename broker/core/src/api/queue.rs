@@ -86,7 +86,7 @@ pub struct QueueSettings {
     #[serde(skip_serializing_if = "is_default")]
     pub concurrency_key: Vec<KeyPart>,
     /// A message without a delay is not delivered before the RFC 3339 time in this header, such as Celery's `eta`. A publish with
-    /// another text there, such as a time without an offset, is refused, except over AMQP. Left out if there is none.
+    /// another text there, such as a time without an offset, is refused, except over AMQP. Schedules ignore it. Left out if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_header: Option<String>,
     /// Only the broker sets this, while it restores the queue from a backup. The queue is not served meanwhile.

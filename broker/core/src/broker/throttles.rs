@@ -77,6 +77,25 @@ impl Broker {
         self.checked(name, self.ask(name, nack).await?).await
     }
 
+    pub(crate) async fn postpone(
+        &self,
+        name: &QueueName,
+        receipts: Vec<String>,
+        mut error: String,
+        time: Duration,
+    ) -> Result<Vec<Settled>, Fault> {
+        check_receipts(&receipts)?;
+        bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
+        error.truncate(error.floor_char_boundary(crate::event::ERROR_MAX));
+        let nack = |queue, answer| {
+            Command::Throttle(
+                queue,
+                ThrottleCommand::Postpone((receipts, error).into(), time, answer),
+            )
+        };
+        self.checked(name, self.ask(name, nack).await?).await
+    }
+
     pub(crate) async fn note_hold(
         &self,
         name: &QueueName,

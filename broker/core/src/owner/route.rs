@@ -215,6 +215,10 @@ impl Owner {
                 let next = deliveries.nack_and_hold(shard, queue, &receipts, scope, time, answer);
                 publishes.follow_up(shard, deliveries, next);
             }
+            ThrottleCommand::Postpone(nack, time, answer) => {
+                let next = deliveries.postpone(shard, queue, &nack.0, (nack.1, time), answer);
+                publishes.follow_up(shard, deliveries, next);
+            }
             ThrottleCommand::NoteHold(error, time, answer) => {
                 deliveries.note_hold(shard, queue, error, time);
                 let _ = answer.send(Ok(()));

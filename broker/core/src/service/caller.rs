@@ -104,6 +104,15 @@ impl Caller {
         &self.principal.sharer
     }
 
+    /// False while its cluster has a node of an earlier version.
+    #[doc(hidden)]
+    pub async fn can_postpone(&self) -> bool {
+        match self.broker().cluster() {
+            Some(cluster) => cluster.format().await >= 3,
+            None => true,
+        }
+    }
+
     /// Whose rate and quotas it uses. None without a token.
     #[doc(hidden)]
     pub fn account_name(&self) -> Option<&str> {

@@ -210,6 +210,15 @@ impl Local<'_> {
         Ok(self.broker.nack_and_hold(self.name, receipts, scope, time).await?)
     }
 
+    pub(super) async fn postpone(
+        &self,
+        receipts: Vec<String>,
+        error: String,
+        time: Duration,
+    ) -> Result<Vec<Settled>, Error> {
+        Ok(self.broker.postpone(self.name, receipts, error, time).await?)
+    }
+
     pub(super) async fn note_hold(&self, error: String, time: Duration) -> Result<(), Error> {
         Ok(self.broker.note_hold(self.name, &error, time).await?)
     }

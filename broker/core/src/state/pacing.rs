@@ -67,6 +67,8 @@ impl Queue {
                 tracked.state =
                     if tracked.counted() == 0 { State::Untouched } else { State::Returned };
             });
+        } else if self.entry(id).is_some_and(|of| of.state == State::Delayed && of.counted() > 0) {
+            self.update(id.place, |tracked| tracked.spent += 1);
         }
     }
 

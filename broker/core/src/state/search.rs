@@ -35,7 +35,7 @@ impl Tracked {
             State::Leased | State::Exhausted | State::Leaving => FoundState::InFlight,
             State::Dead(_) => FoundState::Dead,
             State::Untouched => FoundState::Ready,
-            State::Delayed if self.counted() == 0 => FoundState::Delayed,
+            State::Delayed if self.attempts == 0 => FoundState::Delayed,
             State::Delayed | State::Late | State::Returned => FoundState::Retrying,
         }
     }

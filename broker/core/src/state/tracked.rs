@@ -95,11 +95,12 @@ impl Tracked {
 
     /// As the smallest snapshot has it. The delay of a first delivery stays.
     pub(super) fn without_details(&self) -> Self {
-        let is_retry = self.state == State::Delayed && self.counted() > 0;
+        let is_retry = self.state == State::Delayed && self.attempts > 0;
+        let ready = if self.counted() == 0 { State::Untouched } else { State::Returned };
         Self {
             first_ms: 0,
             consumer: None,
-            state: if is_retry { State::Returned } else { self.state },
+            state: if is_retry { ready } else { self.state },
             ..*self
         }
     }

@@ -97,10 +97,11 @@ pub(super) async fn reject(mut call: Call<'_>) -> Given {
 }
 
 pub(super) async fn nack(mut call: Call<'_>) -> Given {
-    let NackRequest { receipts: many, receipt: one, error, trace, delay_ms, hold_ms, hold } =
+    let NackRequest { receipts: many, receipt: one, error, trace, delay_ms, hold_ms, hold, alone } =
         call.json().await?;
     let receipts = receipts(many, one)?;
     match (hold_ms.map(Duration::from_millis), hold, delay_ms) {
+        (None, ..) if alone => return Err(Problem::invalid("alone needs hold_ms")),
         (None, None, _) => {}
         (None, Some(_), _) => return Err(Problem::invalid("hold needs hold_ms")),
         (Some(_), _, Some(_)) => {
@@ -108,9 +109,17 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
         }
         (Some(time), scope, None) => {
             let (receipts, single) = receipts;
-            let results =
-                call.caller.nack_and_hold(call.queue()?, receipts, scope.unwrap_or_default(), time);
-            let results = results.await?;
+            let (caller, queue) = (&call.caller, call.queue()?);
+            let results = match alone && caller.can_postpone().await {
+                true => {
+                    caller
+                        .postpone(queue, receipts, error.clone().unwrap_or_default(), time)
+                        .await?
+                }
+                false => {
+                    caller.nack_and_hold(queue, receipts, scope.unwrap_or_default(), time).await?
+                }
+            };
             if let Some(error) =
                 error.filter(|of| !of.is_empty() && results.contains(&Settled::Done))
             {

@@ -81,6 +81,9 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) hold_ms: Option<u64>,
     /// What `hold_ms` closes; `key` by default.
     pub(in crate::http) hold: Option<HoldScope>,
+    /// With `hold_ms`: only these messages wait, and others pass them. It has no effect until all nodes of a cluster are upgraded.
+    #[serde(default)]
+    pub(in crate::http) alone: bool,
 }
 
 /// Deliveries whose leases to extend: either `receipts` or `receipt`.

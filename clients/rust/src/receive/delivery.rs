@@ -186,6 +186,14 @@ impl Nack {
         self.hold(time)
     }
 
+    /// As [`hold`](Self::hold), for this message alone. Brokers before 0.3.0 refuse it.
+    #[doc(hidden)]
+    #[must_use = "nothing is said before it is awaited"]
+    pub fn hold_alone(mut self, time: Duration) -> Self {
+        self.body["alone"] = true.into();
+        self.hold(time)
+    }
+
     /// Why, for those who look at the message when it is dead, or at `explain` during a hold; at most 256 bytes, what is longer is cut.
     #[must_use = "nothing is said before it is awaited"]
     pub fn error(mut self, error: impl std::fmt::Display) -> Self {

@@ -28,6 +28,7 @@ impl Command {
             | Self::TakeBack(..)
             | Self::Undo(..)
             | Self::Throttle(_, ThrottleCommand::Nack(..) | ThrottleCommand::NoteHold(..))
+            | Self::Throttle(_, ThrottleCommand::Postpone(..))
             | Self::Purge(..)
             | Self::PurgeDead(..)
             | Self::RemoveMoved(..)

@@ -13,6 +13,8 @@ pub(crate) enum ThrottleCommand {
     Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
     /// Gives receipts back with a hold.
     Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
+    /// Gives receipts back with an error and a delay, which uses no attempt.
+    Postpone(Box<(Vec<String>, String)>, Duration, ReplyTo<Vec<Settled>>),
     NoteHold(String, Duration, ReplyTo<()>),
     View(ReplyTo<QueueThrottles>),
     Waiting(Select, ReplyTo<Vec<Waiting>>),
@@ -23,7 +25,7 @@ impl ThrottleCommand {
         match self {
             Self::Declare(_, answer) => drop(answer.send(Err(fault))),
             Self::NoteHold(.., answer) => drop(answer.send(Err(fault))),
-            Self::Nack(.., answer) => drop(answer.send(Err(fault))),
+            Self::Nack(.., answer) | Self::Postpone(.., answer) => drop(answer.send(Err(fault))),
             Self::View(answer) => drop(answer.send(Err(fault))),
             Self::Waiting(_, answer) => drop(answer.send(Err(fault))),
         }

@@ -43,7 +43,7 @@ impl Deliveries {
         let cause = self.queues.get(&queue)?.cause.as_ref()?;
         let (state, now) = (shard.state.queue(queue)?, shard.time.elapsed());
         let (counts, has_hold) = (state.counts(), state.has_throttles() || state.hold().is_some());
-        let is_held = now < cause.until && has_hold && counts.ready > 0;
+        let is_held = now < cause.until && ((has_hold && counts.ready > 0) || counts.delayed > 0);
         let probes = now < cause.until + PROBES_FOR
             && cause.finished == finished(shard, queue)
             && (counts.in_flight > 0 || (counts.ready > 0 && self.waiting_receivers(queue) > 0));

@@ -3,6 +3,8 @@
 //! A failure counts against a message only if a later call succeeds, and the message then fails in the same way again. Until that
 //! call the message is kept *aside*, still leased: given back, it would be the next one again. If a whole *round* of messages
 //! fails, all go back with a hold, which uses no attempt.
+//!
+//! If the queue allows few messages in flight, one that is aside would block the others. There it is postponed in the broker.
 
 use super::verdict::{Outcome, Verdict};
 use std::collections::HashMap;
@@ -32,6 +34,18 @@ pub(super) enum Step {
     Settle(Verdict),
     /// It goes back, and its key waits so long for the target.
     Wait(Duration),
+    /// It goes back for so long, and others pass it.
+    Postpone(Duration),
+}
+
+/// Which messages wait in the broker, not here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Postponing {
+    /// The broker is too old for it.
+    Never,
+    /// Those with a rate limit of their own.
+    Limited,
+    All,
 }
 
 pub(super) type Steps<T> = Vec<(T, Step)>;
@@ -69,6 +83,7 @@ pub(super) struct Ended {
 #[derive(Debug)]
 struct Suspect {
     last: Ended,
+    at: Instant,
     failures: u32,
     stage: Stage,
 }
@@ -85,6 +100,9 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Breaker<T> {
     timing: Timing,
+    postponing: Postponing,
+    /// When the last call began, if it has succeeded.
+    succeeded: Option<Instant>,
     running: usize,
     /// The rounds that have failed in a row.
     round: u32,
@@ -104,9 +122,11 @@ pub(super) struct Breaker<T> {
 }
 
 impl<T: Leased> Breaker<T> {
-    pub(super) fn new(timing: Timing, now: Instant) -> Self {
+    pub(super) fn new(timing: Timing, postponing: Postponing, now: Instant) -> Self {
         Self {
             timing,
+            postponing,
+            succeeded: None,
             running: 0,
             round: 0,
             streak: 0,
@@ -129,6 +149,16 @@ impl<T: Leased> Breaker<T> {
     ) -> Steps<T> {
         if now < self.held_until {
             return vec![(job, Step::Wait(self.held_until - now))];
+        }
+        if self.postponing == Postponing::All
+            && let Some(suspect) = self.suspects.get_mut(&job.id())
+        {
+            if self.succeeded >= Some(suspect.at) {
+                suspect.stage = Stage::Alone;
+            } else if suspect.stage == Stage::Yields {
+                suspect.stage = Stage::Unproven;
+                return vec![(job, Step::Postpone(self.timing.wait(0)))];
+            }
         }
         if self.yields(&job) && self.aside.len() < self.width() && job.make_way() {
             self.aside.push((job, now));
@@ -158,7 +188,9 @@ impl<T: Leased> Breaker<T> {
         if self.suspects.len() >= SUSPECTS_MAX {
             self.suspects.clear();
         }
-        let suspect = |stage| Suspect { last: call, failures, stage };
+        let suspect = |stage| Suspect { last: call, at: now, failures, stage };
+        let own_wait = self.timing.wait(failures - 1);
+        self.succeeded = (call.outcome == Outcome::Sure(Verdict::Done)).then_some(call.begun);
         let mut steps = Vec::new();
         match call.outcome {
             Outcome::Sure(verdict) => {
@@ -172,9 +204,13 @@ impl<T: Leased> Breaker<T> {
             {
                 steps.push((job, Step::Settle(verdict)));
             }
+            Outcome::Limited(_) if is_own && self.postponing != Postponing::Never => {
+                self.suspects.insert(id, suspect(Stage::Alone));
+                steps.push((job, Step::Postpone(call.pause.max(own_wait))));
+            }
             Outcome::Limited(_) if is_own && job.make_way() => {
                 self.suspects.insert(id, suspect(Stage::Alone));
-                self.resting.push((job, now + call.pause.max(self.timing.wait(failures - 1))));
+                self.resting.push((job, now + call.pause.max(own_wait)));
             }
             Outcome::Limited(_) => {
                 // One short pause is ordinary, and not worth a change of order.
@@ -188,6 +224,17 @@ impl<T: Leased> Breaker<T> {
             Outcome::Unreachable => {
                 self.aside.push((job, now));
                 steps = self.end_round(now);
+            }
+            Outcome::Failed(_) if self.postponing == Postponing::All => {
+                self.suspects.insert(id, suspect(Stage::Unproven));
+                // A few that fail again and again must not hold the queue.
+                self.streak += usize::from(
+                    !job.is_retried() && (failures == 1 || self.suspects.len() >= ROUND),
+                );
+                self.is_ending |= self.streak >= self.width();
+                // Or two slow failures would take turns for ever.
+                let for_others = (now - call.begun) * failures.min(16);
+                steps.push((job, Step::Postpone(own_wait + for_others)));
             }
             Outcome::Failed(_) => {
                 self.suspects.insert(id, suspect(Stage::Unproven));

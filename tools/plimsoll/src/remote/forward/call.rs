@@ -1,7 +1,7 @@
 //! Makes the calls, and settles their deliveries as the breaker of each key says.
 
 use super::Forward;
-use super::breaker::{Breaker, Ended, MOMENT, Step, Steps, Timing};
+use super::breaker::{Breaker, Ended, MOMENT, Postponing, Step, Steps, Timing};
 use super::job::{Job, Report};
 use super::request::Template;
 use super::verdict::{self, Outcome, Verdict};
@@ -9,7 +9,7 @@ use crate::remote::queue::printable;
 use http::{HeaderMap, Response};
 use hyper::body::Bytes;
 use plimsoll_client::{
-    Advice, Delivery, Error, Key, Pacer, QueueSettings, QueueView, Stored, Target,
+    Advice, Delivery, Error, Key, Nack, Pacer, QueueSettings, QueueView, Stored, Target,
 };
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -55,6 +55,7 @@ pub(super) struct Caller<'a> {
     template: Template,
     settings: QueueSettings,
     timing: Timing,
+    postponing: Postponing,
     key: Vec<Key>,
     lanes: HashMap<Values, Lane>,
     lanes_max: usize,
@@ -72,7 +73,15 @@ impl<'a> Caller<'a> {
         target: Target,
         template: Template,
         view: QueueView,
+        can_postpone: bool,
     ) -> Self {
+        let room = ASIDE_MAX.min(view.settings.max_in_flight as usize / 2);
+        let per_key = view.other_settings.get("max_in_flight_per_key").is_some_and(|of| of != 0);
+        let postponing = match (can_postpone, per_key || room < ASIDE_MAX) {
+            (false, _) => Postponing::Never,
+            (true, false) => Postponing::Limited,
+            (true, true) => Postponing::All,
+        };
         let throttles = view.throttles.iter().map(|of| &of.throttle).chain(&options.throttle);
         let limits = throttles.clone().flat_map(|of| &of.limits);
         let spacing = limits.filter_map(|of| of.per_ms.checked_div(of.count)).max().unwrap_or(0);
@@ -82,11 +91,12 @@ impl<'a> Caller<'a> {
             target: Arc::new(target),
             template,
             timing: Timing::new(Duration::from_millis(spacing), options.probe_interval),
+            postponing,
             key: throttles.flat_map(|of| of.key.clone()).collect(),
             lanes: HashMap::new(),
             lanes_max: LANES_MAX,
             keeping: HashSet::new(),
-            room: Arc::new(Semaphore::new(ASIDE_MAX.min(view.settings.max_in_flight as usize / 2))),
+            room: Arc::new(Semaphore::new(room)),
             settings: view.settings,
             failures: 0,
             is_unreachable: false,
@@ -192,11 +202,13 @@ impl<'a> Caller<'a> {
     fn in_lane(&mut self, key: Values, decide: impl FnOnce(&mut Lane) -> Steps<Job>) {
         let lane = self.lanes.entry(key.clone()).or_insert_with(|| Lane {
             pacer: Pacer::new(1, Duration::ZERO),
-            breaker: Breaker::new(self.timing, Instant::now()),
+            breaker: Breaker::new(self.timing, self.postponing, Instant::now()),
             error: None,
         });
         let mut steps = decide(lane);
-        for (job, _) in steps.iter_mut().filter(|(_, step)| matches!(step, Step::Wait(_))) {
+        for (job, _) in
+            steps.iter_mut().filter(|(_, step)| matches!(step, Step::Wait(_) | Step::Postpone(_)))
+        {
             job.error = job.error.take().or_else(|| lane.error.clone());
         }
         if lane.breaker.keeps_any() {
@@ -227,6 +239,10 @@ impl<'a> Caller<'a> {
                 self.tasks
                     .spawn(async move { Event::Settled(job.settle(verdict, back_off).await) });
             }
+            Step::Postpone(time) => {
+                self.tasks
+                    .spawn(async move { Event::Settled(job.wait(time, Nack::hold_alone).await) });
+            }
             Step::Wait(mut time) => {
                 let holds_queue =
                     self.is_unreachable && job.status.is_none() && time <= self.timing.longest;
@@ -234,7 +250,8 @@ impl<'a> Caller<'a> {
                     let keys = u32::try_from(self.lanes.len() - 1).unwrap_or(u32::MAX);
                     time = time.max(PER_KEY * keys.min(self.failures));
                 }
-                self.tasks.spawn(async move { Event::Settled(job.wait(time, holds_queue).await) });
+                let hold = if holds_queue { Nack::hold_queue } else { Nack::hold };
+                self.tasks.spawn(async move { Event::Settled(job.wait(time, hold).await) });
             }
         }
     }

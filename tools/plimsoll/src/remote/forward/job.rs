@@ -4,7 +4,7 @@ use super::breaker::{Leased, MOMENT};
 use super::verdict::Verdict;
 use crate::output;
 use crate::remote::queue::printable;
-use plimsoll_client::{Delivery, Error, Settled};
+use plimsoll_client::{Delivery, Error, Nack, Settled};
 use serde::Serialize;
 use serde_json::json;
 use std::sync::Arc;
@@ -75,12 +75,11 @@ impl Job {
         report.after(settled)
     }
 
-    /// Holds its key or the whole queue. `explain` shows the error.
-    pub(super) async fn wait(self, time: Duration, holds_queue: bool) -> Report {
+    /// Holds it alone, its key or the whole queue. `explain` shows the error.
+    pub(super) async fn wait(self, time: Duration, hold: fn(Nack, Duration) -> Nack) -> Report {
         let (report, delivery) = self.end(Verdict::Held, time);
         let nack = delivery.nack().error(report.error.as_deref().unwrap_or_default());
-        let nack = if holds_queue { nack.hold_queue(time) } else { nack.hold(time) };
-        report.after(nack.await)
+        report.after(hold(nack, time).await)
     }
 
     fn end(self, result: Verdict, hold: Duration) -> (Report, Delivery) {

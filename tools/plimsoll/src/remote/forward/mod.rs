@@ -107,7 +107,10 @@ impl Forward {
         let signal = signals::interrupt_notice()?;
         let log = output::Log::start(as_json)?;
         let queue = client.queue(&self.queue);
-        let mut caller = Caller::new(self, target, template, queue.show().await?);
+        let view = queue.show().await?;
+        let can_postpone =
+            queue.known_fields("Nack").await.is_some_and(|of| of.get("alone").is_some());
+        let mut caller = Caller::new(self, target, template, view, can_postpone);
         let mut metrics = Metrics::bind(self.metrics_listen).await?;
         // The credit is the bound on calls at once. Nothing is fetched ahead, because a throttle counts deliveries.
         let subscribe = queue.subscribe().credit(self.concurrency).consumer("forward");

@@ -139,3 +139,44 @@ fn each_vendors_way_to_limit_holds_the_message() {
         assert!(told["hold_ms"].as_u64() > Some(seconds * 500), "{told}");
     }
 }
+
+#[test]
+fn a_limit_on_messages_in_flight_lets_others_pass_a_failing_one() {
+    for limit in ["max_in_flight", "max_in_flight_per_key"] {
+        let dir = Dir::new();
+        let messages = ["429", "500", "400", "200", "200"]
+            .map(|of| json!({ "payload": of, "fairness_key": "a" }));
+        let broker = broker(&dir, &json!({ limit: 1, "max_attempts": 1 }).to_string(), &messages);
+        let mut forward = Forwarding::start(&broker, &echo(), &dir);
+        let results = (0..50).map(|_| forward.next()["result"].take());
+        assert_eq!(results.filter(|of| of == "done").take(2).count(), 2, "{limit}");
+    }
+}
+
+#[test]
+fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    let call = |broker: &Running, method, path: &str, body: &str| {
+        ask(broker.url(), method, &format!("/api/v1/queue/jobs/{path}"), body).has(200).json()
+    };
+    let receive = |broker: &Running| {
+        call(broker, "POST", "receive", r#"{"max":1,"wait_ms":9000}"#)["messages"][0].take()
+    };
+    fill(&broker, "jobs", 1, &["limited"]);
+    for hold_ms in [1, 3_600_000] {
+        let got = receive(&broker);
+        assert_eq!(got["attempts"], 1);
+        let nack = json!({ "receipt": got["receipt"], "hold_ms": hold_ms, "alone": true, "error": "HTTP 429" });
+        call(&broker, "POST", "nack", &nack.to_string());
+    }
+    assert!(call(&broker, "GET", "explain", "").to_string().contains("HTTP 429"));
+    fill(&broker, "jobs", 1, &["other"]);
+    assert_eq!(receive(&broker)["payload"], "other");
+    drop(broker);
+    let held = call(&Running::over(&dir.data()), "GET", "messages/1", "");
+    assert_eq!(
+        json!([held["state"], held["attempts"], held["error"]]),
+        json!(["delayed", 0, "HTTP 429"])
+    );
+}

@@ -3,7 +3,7 @@
 use super::read::{Read, start_read};
 use super::throttle_event;
 use crate::api::{Fault, HoldScope, QueueId, Settled, Verb};
-use crate::event::{BucketId, DeliveryId, Hold, NO_QUEUE, Place, ThrottleEvent};
+use crate::event::{BucketId, DeliveryId, Event, Hold, NO_QUEUE, Place, ThrottleEvent};
 use crate::owner::command::ReplyTo;
 use crate::owner::deliver::settle::settle_results;
 use crate::owner::deliver::{Deliveries, FollowUp, Sink};
@@ -24,6 +24,8 @@ pub(crate) struct HeldNack {
     /// What each message closes. One without buckets closes its queue.
     buckets: BTreeMap<Place, Vec<BucketId>>,
     time: Duration,
+    /// Only its messages wait, with this error.
+    postponed: Option<String>,
     answer: ReplyTo<Vec<Settled>>,
 }
 
@@ -39,7 +41,7 @@ impl Deliveries {
     ) -> FollowUp {
         let ids =
             receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
-        let mut nack = HeldNack { ids, buckets: BTreeMap::new(), time, answer };
+        let mut nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: None, answer };
         self.pace(shard, queue);
         let rules =
             self.pacing(queue).filter(|_| scope == HoldScope::Key).map(|of| Arc::clone(&of.rules));
@@ -60,13 +62,27 @@ impl Deliveries {
         FollowUp::Nothing
     }
 
+    pub(crate) fn postpone(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+        receipts: &[String],
+        (error, time): (String, Duration),
+        answer: ReplyTo<Vec<Settled>>,
+    ) -> FollowUp {
+        let ids =
+            receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
+        let nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: Some(error), answer };
+        self.finish_nack(shard, queue, nack)
+    }
+
     pub(super) fn finish_nack(
         &mut self,
         shard: &mut Shard<impl Sink>,
         queue: QueueId,
         nack: HeldNack,
     ) -> FollowUp {
-        let HeldNack { ids, buckets, time, answer } = nack;
+        let HeldNack { ids, buckets, time, postponed, answer } = nack;
         let state = match shard.state.queue(queue) {
             Some(state) if shard.mode == Mode::Running => state,
             Some(_) => {
@@ -84,7 +100,7 @@ impl Deliveries {
         let items: Vec<_> = batch.ends.into_iter().flat_map(|(_, items)| items).collect();
         let held = Duration::from_millis(state.held_ms(|| shard.time.stamp()));
         let each = items.iter().map(|id| buckets.get(&id.place).map_or(&[][..], Vec::as_slice));
-        let mut holds_queue = each.clone().any(<[_]>::is_empty);
+        let mut holds_queue = postponed.is_none() && each.clone().any(<[_]>::is_empty);
         // The holds are written first, so that no crash leaves a message ready without them.
         for bucket in each.flatten().collect::<BTreeSet<_>>() {
             holds_queue |= hold_bucket(shard, *bucket, time, true).is_err();
@@ -95,6 +111,12 @@ impl Deliveries {
         if let Some(receivers) = self.receivers(queue).filter(|_| !items.is_empty()) {
             receivers.give_credit_back(&items);
             shard.count(queue, |totals| totals.nacked += items.len() as u64);
+            if let Some(error) = postponed {
+                let Hold { at, for_ms } = hold_for(shard, time);
+                let error = (!error.is_empty()).then(|| error.into());
+                let items = items.iter().map(|id| (*id, for_ms)).collect();
+                shard.event(Event::Returned { queue, at, error, items }, None);
+            }
             throttle_event(shard, queue, ThrottleEvent::Excused(items));
         }
         shard.answer_when_durable(answer, Ok(results));
