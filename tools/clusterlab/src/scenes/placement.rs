@@ -107,14 +107,18 @@ pub(super) fn a_move_is_cancelled(seed: u64) -> Option<Duration> {
     // Both ends of a move are down, and its target is removed.
     set_role(&mut world, target, Role::Active);
     world.settle();
+    // The meta group must keep its majority.
+    let meta = &world.member(0).view().groups[&GroupId::Meta].copies;
+    let source = if meta.iter().any(|of| of.copy.node.0 == 3 && !of.is_voter) { 3 } else { 2 };
     world.crash(target);
-    order(&mut world, 2, 4);
+    order(&mut world, source, 4);
     world.run_for(5 * SECOND);
-    world.crash(world.host_of(NodeId(2)));
+    world.crash(world.host_of(NodeId(source)));
     world.run_for(5 * SECOND);
-    world.request(0, plimsoll_cluster::meta::Command::SetRole(NodeId(4), Role::Leaving));
-    world.wait("the target does not leave", 20 * SECOND, |world| {
-        world.member(0).meta().nodes[&NodeId(4)].role == Role::Left
+    world.request(0, Command::SetRole(NodeId(4), Role::Leaving));
+    world.wait("the move waits for a node that leaves", 20 * SECOND, |world| {
+        let now = placement(world);
+        now.copies == before && now.reached == now.epoch
     });
     None
 }
