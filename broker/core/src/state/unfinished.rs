@@ -108,7 +108,8 @@ impl Shard {
         };
         // A delivery that is under way can never be acknowledged after a restore, so it does not count.
         let attempts = of.counted().saturating_sub(of.state.in_flight().into());
-        if attempts == 0 {
+        let is_postponed = of.state == State::Delayed && of.attempts > 0;
+        if attempts == 0 && !is_postponed {
             return Progress { dead, ..Progress::default() };
         }
         let error = self.errors.get(of.error).map(Into::into);
@@ -136,7 +137,11 @@ pub(crate) fn plan_restore(
     let delay_ms = retry_at_ms.unwrap_or(0).saturating_sub(now.wall_ms);
     let delay_ms = u32::try_from(delay_ms).map_or(longest, |delay| delay.min(longest));
     let mut events = match (attempts, dead) {
-        (0, None) => return Vec::new(),
+        (0, None) if delay_ms == 0 => return Vec::new(),
+        (0, None) => vec![
+            Event::Returned { queue, at: now, error, items: vec![(last, delay_ms)] },
+            Event::Throttle { queue, change: crate::event::ThrottleEvent::Excused(vec![last]) },
+        ],
         // The delivery that is undone gives it an entry, so that its removal need not search the delayed messages.
         (0, Some(Dead { reason, at_ms })) => {
             let items = vec![DeliveredItem { id: DeliveryId { attempt: 0, ..id }, bytes }];
