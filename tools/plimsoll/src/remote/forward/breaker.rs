@@ -15,6 +15,8 @@ use tokio::time::Instant;
 pub(super) const MOMENT: Duration = Duration::from_millis(1);
 /// So many failures in a row end the narrowest round.
 const ROUND: usize = 4;
+/// A target that comes back often fails again. So many such relapses do not count against a message.
+const RELAPSES: u32 = 3;
 /// Other workers may finish suspects, so they would pile up.
 const SUSPECTS_MAX: usize = 4_096;
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -86,6 +88,19 @@ struct Suspect {
     at: Instant,
     failures: u32,
     stage: Stage,
+    /// It has failed while nothing succeeded for a while.
+    saw_outage: bool,
+    /// How often it has failed again after another's success.
+    relapses: u32,
+}
+
+impl Suspect {
+    fn is_proven(&self) -> bool {
+        let may_be_target = self.saw_outage
+            && self.last.outcome != Outcome::Failed(Verdict::Rejected)
+            && self.last.outcome != Outcome::Limited(Verdict::Held);
+        self.stage == Stage::Alone && (!may_be_target || self.relapses >= RELAPSES)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +116,7 @@ enum Stage {
 pub(super) struct Breaker<T> {
     timing: Timing,
     postponing: Postponing,
-    /// When the last call began, if it has succeeded.
+    /// When the last call began, if it has succeeded. A message's own failure does not count.
     succeeded: Option<Instant>,
     running: usize,
     /// The rounds that have failed in a row.
@@ -112,6 +127,8 @@ pub(super) struct Breaker<T> {
     known: usize,
     /// The round ends with the running calls, unless one succeeds.
     is_ending: bool,
+    /// A whole round has failed since the last success.
+    is_down: bool,
     held_until: Instant,
     idle_since: Instant,
     /// Since when each waits for a success of another.
@@ -132,6 +149,7 @@ impl<T: Leased> Breaker<T> {
             streak: 0,
             known: 0,
             is_ending: false,
+            is_down: false,
             held_until: now,
             idle_since: now,
             aside: Vec::new(),
@@ -176,21 +194,27 @@ impl<T: Leased> Breaker<T> {
 
     /// Whether such a failure is the message's own.
     pub(super) fn is_own(&self, id: u64, status: Option<u16>) -> bool {
-        self.suspects
-            .get(&id)
-            .is_some_and(|of| of.stage == Stage::Alone && of.last.status == status)
+        self.suspects.get(&id).is_some_and(|of| of.is_proven() && of.last.status == status)
     }
 
     pub(super) fn finish(&mut self, mut job: T, call: Ended, now: Instant) -> Steps<T> {
         (self.running, self.idle_since) = (self.running - 1, now);
         let (id, is_own) = (job.id(), self.is_own(job.id(), call.status));
-        let failures = self.suspects.remove(&id).map_or(1, |of| of.failures.saturating_add(1));
+        let old = self.suspects.remove(&id);
+        let failures = old.as_ref().map_or(1, |of| of.failures.saturating_add(1));
+        let saw_outage =
+            self.is_down || failures > 2 || old.as_ref().is_some_and(|of| of.saw_outage);
+        let relapses =
+            old.map_or(0, |of| of.relapses.saturating_add((of.stage == Stage::Alone).into()));
         if self.suspects.len() >= SUSPECTS_MAX {
             self.suspects.clear();
         }
-        let suspect = |stage| Suspect { last: call, at: now, failures, stage };
+        let suspect =
+            |stage| Suspect { last: call, at: now, failures, stage, saw_outage, relapses };
         let own_wait = self.timing.wait(failures - 1);
-        self.succeeded = (call.outcome == Outcome::Sure(Verdict::Done)).then_some(call.begun);
+        if !is_own {
+            self.succeeded = (call.outcome == Outcome::Sure(Verdict::Done)).then_some(call.begun);
+        }
         let mut steps = Vec::new();
         match call.outcome {
             Outcome::Sure(verdict) => {
@@ -308,7 +332,7 @@ impl<T: Leased> Breaker<T> {
 
     fn succeed(&mut self, begun: Instant, now: Instant) -> Steps<T> {
         if now >= self.held_until {
-            (self.round, self.streak, self.known) = (0, 0, 0);
+            (self.round, self.streak, self.known, self.is_down) = (0, 0, 0, false);
         }
         let steps = self.retry(begun, |_| true);
         self.is_ending = !self.aside.iter_mut().all(|(job, _)| job.make_way());
@@ -331,8 +355,12 @@ impl<T: Leased> Breaker<T> {
 
     fn end_round(&mut self, now: Instant) -> Steps<T> {
         // The target may have begun to fail for all, so earlier successes prove nothing.
-        for suspect in self.suspects.values_mut().filter(|of| of.stage == Stage::Alone) {
-            suspect.stage = Stage::Yields;
+        self.is_down = true;
+        for suspect in self.suspects.values_mut() {
+            suspect.saw_outage = true;
+            if suspect.stage == Stage::Alone {
+                suspect.stage = Stage::Yields;
+            }
         }
         self.hold(self.timing.wait(self.round), now)
     }

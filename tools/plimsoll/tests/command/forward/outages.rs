@@ -180,3 +180,19 @@ fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash
         json!(["delayed", 0, "HTTP 429"])
     );
 }
+
+#[test]
+fn an_outage_that_returns_after_one_success_kills_nothing() {
+    for max_in_flight in [1, 1_000] {
+        let (dir, calls) = (Dir::new(), std::sync::atomic::AtomicU32::new(0));
+        let settings = json!({ "max_attempts": 1, "max_in_flight": max_in_flight });
+        let broker = broker(&dir, &settings.to_string(), &vec![json!({ "payload": "x" }); 12]);
+        let url = verbatim(move |_, _| {
+            let works = matches!(calls.fetch_add(1, Ordering::Relaxed), 18 | 40..);
+            response(if works { 200 } else { 503 }, "", "")
+        });
+        let options = format!("{url} --concurrency 1 --probe-interval 100ms");
+        let mut forward = Forwarding::start(&broker, &options, &dir);
+        assert_eq!([(); 12].map(|()| forward.next_end()["result"].take()), ["done"; 12]);
+    }
+}
