@@ -42,6 +42,7 @@ impl ExtraSettings {
 
 /// All settings of a queue. In JSON they are one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
 pub struct QueueConfig {
     /// The released ones.
     #[serde(flatten)]
@@ -52,6 +53,12 @@ pub struct QueueConfig {
 }
 
 impl QueueConfig {
+    /// From its two parts.
+    #[must_use]
+    pub const fn new(base: QueueSettings, extra: ExtraSettings) -> Self {
+        Self { base, extra }
+    }
+
     /// As [`QueueSettings::omitted_defaults`].
     #[must_use]
     pub fn omitted_defaults() -> Map<String, Value> {

@@ -212,7 +212,7 @@ impl QueueResponse {
         let known = |number| if of.summary.trouble.is_some() { 0 } else { number };
         Self {
             summary,
-            settings: QueueConfig { base: of.settings.clone(), extra },
+            settings: QueueConfig::new(of.settings.clone(), extra),
             depth: known(of.summary.counts.depth()),
             bytes: known(of.bytes),
             bytes_on_disk: of.bytes_on_disk,
