@@ -115,6 +115,12 @@ impl<M: Machine> Member<M> {
         self.peers.heard.get(&node).filter(|peer| peer.heard_at >= since)
     }
 
+    /// For how long each node that was ever heard has been silent.
+    #[doc(hidden)]
+    pub fn silences(&self) -> Vec<Duration> {
+        self.peers.heard.values().map(|of| self.context.now.saturating_sub(of.heard_at)).collect()
+    }
+
     /// The groups that this node leads.
     pub(super) fn leads(&self) -> impl Iterator<Item = Led> {
         let meta = self.meta.leading().map(|leading| led(GroupId::Meta, leading));

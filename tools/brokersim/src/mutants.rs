@@ -54,6 +54,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("forwarded_is_final", "forwarding", Seed(2)),
     ("silent_node_served", "forwarding", Seed(4)),
     ("unsent_delivery_counts", "forwarding", Seed(1)),
+    ("death_before_undo", "forwarding", Seed(1)),
     ("leads_without_keys", "damaged-leader", Seed(1)),
     ("address_taken_for_node", "lost-disk", Seed(2)),
     ("no_leader_check", "old-lender", Seed(1)),

@@ -5,7 +5,7 @@ use crate::os;
 use brokerlab::client::TOKEN;
 use fastrand::Rng;
 use plimsoll::fs::sim::Seeded;
-use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions};
+use plimsoll_broker::broker::{Broker, BrokerOptions, ClusterOptions, ExtraOptions};
 use plimsoll_broker::event_loop::EventLoop;
 use plimsoll_broker::http::{HttpOptions, Listener};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,6 +24,7 @@ pub(crate) struct Settings {
     pub(crate) names: bool,
     /// All have the same `--join` from the first start on.
     pub(crate) one_command_line: bool,
+    pub(crate) retention: Option<Duration>,
     threads: usize,
     sync_after: Duration,
     snapshot_bytes: u64,
@@ -36,6 +37,7 @@ impl Settings {
             nodes: [3, 3, 3, 5][chance.usize(..4)],
             names: chance.bool(),
             one_command_line: chance.bool(),
+            retention: None,
             threads: [1, 1, 2][chance.usize(..3)],
             sync_after: Duration::from_secs([3, 3, 3, 30][chance.usize(..4)]),
             snapshot_bytes: [2 << 10, 64 << 10][chance.usize(..2)],
@@ -144,9 +146,11 @@ impl Node {
         (options.payload_max, options.snapshot_bytes) = (8 << 10, settings.snapshot_bytes);
         (options.node.segment_size, options.node.recent_max) = (256 << 10, settings.recent_max);
         (options.node.committers, options.node.recovery_threads) = (3, 2);
+        let mut extra = ExtraOptions::default();
+        extra.retention = settings.retention;
         let starting = listener.listen();
         let broker = tokio::select! {
-            started = Box::pin(Broker::start_in_cluster(options, cluster)) => started?,
+            started = Box::pin(Broker::start_with(options, extra, Some(cluster))) => started?,
             () = stop.notified() => return Ok(()),
         };
         self.state().number = broker.node_number();

@@ -43,7 +43,7 @@ impl Plan {
         let scenes = subset(chance, |scene| match scene {
             Scene::Storm => 2,
             Scene::Outage => 6,
-            Scene::OldLender => 100,
+            Scene::OldLender | Scene::Retention => 100,
             _ => 20,
         });
         let features = subset(chance, |of| if of == Feature::Load { 2 } else { 3 });
@@ -58,6 +58,10 @@ impl Plan {
         }
         if self.features.is_empty() && !self.small {
             self.features = features;
+        }
+        if self.scenes.contains(&Scene::Retention) {
+            (self.scenes, self.features) = (vec![Scene::Retention], Vec::new());
+            self.faults = vec![Fault::Crash];
         }
         self.features.extend(self.scenes.iter().filter_map(|scene| scene.needs()));
         let keeps_keys = self.keeps_keys();

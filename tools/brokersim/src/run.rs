@@ -10,7 +10,7 @@ use crate::mutants;
 use crate::node::Settings;
 use crate::os;
 use crate::plan::Plan;
-use crate::scenes::{self, Scene, storm::Fault};
+use crate::scenes::{self, Scene, retention, storm::Fault};
 use fastrand::Rng;
 use std::fmt;
 use std::rc::Rc;
@@ -92,6 +92,7 @@ async fn play(args: &Args, mut chance: Rng) {
     if plan.scenes.contains(&Scene::OldLender) {
         settings.nodes = 5;
     }
+    settings.retention = plan.scenes.contains(&Scene::Retention).then_some(retention::RETENTION);
     say!("{} {settings:?}", plan.flags());
     if plan.features.contains(&Feature::Tokens) {
         tokens::require();
@@ -103,6 +104,10 @@ async fn play(args: &Args, mut chance: Rng) {
         for shard in 0..8 {
             cluster.move_replica(shard, chance).await;
         }
+        cluster.healthy().await;
+    }
+    if settings.retention.is_some() {
+        retention::play(&cluster, chance).await;
         cluster.healthy().await;
     }
     let backlog = Queues::backlog(chance).await;

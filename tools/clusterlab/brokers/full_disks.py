@@ -10,9 +10,11 @@ from argparse import Namespace
 from typing import Any
 
 from testkit import comes_true
+from users import NoAnswer
 
 LINES = "Content-Type: application/x-ndjson\r\n"
 LEASE = {"lease_ms": 3_600_000}
+LAST_ATTEMPTS = 1_000
 
 
 async def hold_full(lab: Any) -> None:
@@ -26,6 +28,31 @@ async def hold_full(lab: Any) -> None:
                 while shutil.disk_usage(host.dir).free:
                     rest.write(bytes(1_024))
         await asyncio.sleep(0.1)
+
+
+async def give_back(lab: Any) -> None:
+    """Each node in turn stands still for longer than the leases of the last attempts that it passes on. No job dies unseen."""
+    seen: set[str] = set()
+
+    async def work(host: Any, count: int) -> None:
+        while len(seen) < count:
+            with contextlib.suppress(NoAnswer):
+                answer = await lab.ask("POST /api/v1/queue/work:once/receive", {"wait_ms": 500, "lease_ms": 1_000}, host, (200, 503, 504))
+                seen.update(message["id"] for message in answer.get("messages", []))
+
+    async def pause(host: Any, count: int) -> None:
+        while len(seen) < count:
+            await asyncio.sleep(0)
+        host.freeze()
+        await asyncio.sleep(7)
+        host.thaw()
+
+    for nth, host in enumerate(lab.hosts, 1):
+        workers = [work(host, LAST_ATTEMPTS * nth // len(lab.hosts)) for _ in range(8)]
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.gather(pause(host, len(seen) + 50), *workers), 60)
+    assert len(seen) == LAST_ATTEMPTS, f"{LAST_ATTEMPTS - len(seen)} last attempts have reached no worker"
+    lab.say("paused nodes give their deliveries back")
 
 
 async def full_disks(lab: Any, options: Namespace) -> None:
@@ -55,6 +82,8 @@ async def full_disks(lab: Any, options: Namespace) -> None:
         await ask(f"PUT {queue}", {"max_queue_depth": 0})
     for queue, count, size in [("held", 1_000, 1), *[("slow", 1_000, 1)] * 5, *[("big", 10, 250_000)] * 8]:
         assert await publish(queue, count, size) == count
+    await ask("PUT once", {"max_attempts": 1})
+    assert await publish("once", LAST_ATTEMPTS, 1) == LAST_ATTEMPTS
     held = [receipt for _ in range(32) for receipt in await receive("held", LEASE["lease_ms"])]
     late = 0
 
@@ -90,6 +119,7 @@ async def full_disks(lab: Any, options: Namespace) -> None:
         # A long run leaves the processor to others. The first seconds write more than the reserved files hold.
         await asyncio.sleep(0 if now < begun + 60 else 0.2)
     lab.say(f"{rounds} extends of 1,000 leases, and {acked} receives with their acks; the slowest round took {longest:.1f} s")
+    await give_back(lab)
     for host in lab.hosts:
         host.end()
     for host in lab.hosts:

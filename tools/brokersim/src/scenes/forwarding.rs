@@ -1,7 +1,7 @@
 //! Workers at a node that does not lead their queue. A delivery counts when it reaches them, and not when it reaches their node.
 
 use super::service::shard_of;
-use super::storm::drain;
+use super::storm::{drain, hold_full};
 use crate::clients::throttled::throttle;
 use crate::clients::{declare, fill, receipts};
 use crate::cluster::{Cluster, client};
@@ -20,9 +20,10 @@ use tokio::task::JoinSet;
 const WORKERS: usize = 8;
 
 pub(super) async fn play(cluster: &Cluster, chance: &mut Rng) {
-    match chance.u8(..3) {
+    match chance.u8(..4) {
         0 => paused(cluster, chance).await,
         1 => silent(cluster, chance).await,
+        2 => beyond_the_lease(cluster, chance).await,
         _ => handed_over(cluster, chance).await,
     }
 }
@@ -38,15 +39,16 @@ async fn ends<'a>(cluster: &'a Cluster, queue: &str, chance: &mut Rng) -> (&'a N
 #[derive(Default)]
 struct Workers {
     tasks: JoinSet<()>,
+    lease: Option<Duration>,
     got: Rc<RefCell<Vec<(Duration, Message)>>>,
 }
 
 impl Workers {
     fn add(&mut self, node: &Node, queue: &'static str) {
         for _ in 0..WORKERS {
-            let (mut client, got) = (client(node.machine), self.got.clone());
+            let (mut client, got, lease) = (client(node.machine), self.got.clone(), self.lease);
             self.tasks.spawn_local(async move {
-                let ask = Receive { wait: Duration::from_secs(20), ..Receive::now(1) };
+                let ask = Receive { wait: Duration::from_secs(20), lease, ..Receive::now(1) };
                 loop {
                     let (messages, _) = done(client.receive(queue, &ask).await).unwrap_or_default();
                     let (now, receipts) = (os::when_and_where().0, receipts(&messages));
@@ -124,4 +126,32 @@ async fn handed_over(cluster: &Cluster, chance: &mut Rng) {
     workers.add(leader, QUEUE);
     drain(cluster, leader, workers.get_first_attempts(JOBS)).await;
     leader.disk.device.slow_ms.fetch_sub(slow_ms, Relaxed);
+}
+
+/// The leader or the workers' node stands still for longer than the leases of last attempts, perhaps on full disks. No job dies unseen.
+async fn beyond_the_lease(cluster: &Cluster, chance: &mut Rng) {
+    const QUEUE: &str = "forwarded-last";
+    const JOBS: usize = 200;
+    declare(QUEUE, json!({ "max_attempts": 1 })).await;
+    fill(QUEUE, JOBS).await;
+    let (leader, node) = ends(cluster, QUEUE, chance).await;
+    let mut workers = Workers { lease: Some(Duration::from_secs(1)), ..Workers::default() };
+    let full = if chance.bool() { cluster.shuffled(chance) } else { Vec::new() };
+    hold_full(&full, 0, async {
+        wait::millis(1_500).await;
+        workers.add(node, QUEUE);
+        // Just after one worker has got a job, those of the others are on their way.
+        let count = chance.usize(1..50);
+        while workers.got.borrow().len() < count {
+            wait::millis(1).await;
+        }
+        let (machine, span) =
+            ([leader, node][chance.usize(..2)].machine, chance.u64(4_000..15_000));
+        say!("machine {machine} is paused for {span} ms");
+        os::with(|os| os.machines[machine].is_paused = true);
+        wait::millis(span).await;
+        os::with(|os| os.machines[machine].is_paused = false);
+        workers.get_first_attempts(JOBS).await;
+    })
+    .await;
 }

@@ -5,6 +5,7 @@ mod forwarding;
 mod full_disks;
 mod identity;
 mod old_lender;
+pub(crate) mod retention;
 mod service;
 mod slow;
 pub(crate) mod storm;
@@ -49,6 +50,8 @@ pub(crate) enum Scene {
     SlowLeader,
     /// A lender of shared throttles runs again after it was replaced; always with five nodes
     OldLender,
+    /// Messages outlive the broker's retention during a storm; always alone
+    Retention,
 }
 
 impl Scene {
@@ -94,6 +97,8 @@ impl Scene {
             Self::Forwarding => forwarding::play(cluster, chance).await,
             Self::DamagedLeader => damage::of_successors(cluster, chance).await,
             Self::OldLender => old_lender::play(cluster, chance).await,
+            // It would take the backlog too, so it is played before that is published.
+            Self::Retention => {}
             Self::LostDisk => identity::lost_disk(cluster, chance).await,
         }
     }

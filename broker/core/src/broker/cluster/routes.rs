@@ -1,5 +1,6 @@
 //! Which node serves a queue.
 
+mod absence;
 mod stalls;
 
 use super::Cluster;
@@ -18,6 +19,7 @@ use plimsoll_cluster::member::{Member, View};
 use plimsoll_cluster::mirror::Replica;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -144,14 +146,22 @@ pub(super) async fn watch(cluster: Arc<Cluster>, inner: Arc<Inner>) {
     let listen = async {
         let look = |member: &Member<Replica>| {
             let view = member.view();
-            (heard(&view, member.id()), super::status::concerns(member, &view), view)
+            (
+                heard(&view, member.id()),
+                super::status::concerns(member, &view),
+                view,
+                member.silences(),
+            )
         };
         let mut whole_at = Instant::now();
         let mut stalls = stalls::Stalls::default();
+        let mut absence = absence::Absence::default();
         let mut logged = std::collections::BTreeSet::new();
-        while let Some((heard, (mut concerns, out_of_sync), view)) =
+        while let Some((heard, (mut concerns, out_of_sync), view, silences)) =
             cluster.running.look(look).await
         {
+            let is_away = absence.update(&silences, inner.time.elapsed());
+            inner.registry.awaits_node.store(is_away && !planted!("death_before_undo"), Relaxed);
             for node in out_of_sync.difference(&logged) {
                 tracing::warn!("copies on node {node} are out of sync");
             }

@@ -11,10 +11,13 @@ use crate::state::{HANDOFF_MS, Queue, Standing};
 use plimsoll_cluster::mirror::Lead;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The lease of an open AMQP channel goes on in steps of this length. A channel on another node gets as long to renew its leases, after a
 /// takeover or a stall.
 const PROLONG_MS: u64 = 10_000;
+/// The same for a last attempt while a node is away.
+const REPRIEVE_MS: u64 = 1_000;
 /// No working owner leaves so long between two ticks.
 const STALL_MS: u64 = 4_000;
 
@@ -121,10 +124,14 @@ impl Deliveries {
             return FollowUp::Nothing;
         }
         let grace = Some(self.grace_ms).filter(|end| *end > now && shard.store.lead().is_some());
-        let later = |name: &ConsumerName, until| match name.is_amqp() {
-            true if shard.shared.registry.holders.holds(name, until) => Some(now + PROLONG_MS),
-            true => grace,
-            false => None,
+        let registry = &shard.shared.registry;
+        // A node that is away may know that a last attempt has reached nobody.
+        let reprieve = registry.awaits_node.load(Relaxed).then_some(now + REPRIEVE_MS);
+        let later = |name: Option<&ConsumerName>, until, is_last: bool| {
+            let of_channel = name.filter(|name| name.is_amqp()).and_then(|name| {
+                if registry.holders.holds(name, until) { Some(now + PROLONG_MS) } else { grace }
+            });
+            of_channel.or(reprieve.filter(|_| is_last))
         };
         let max = shard.state.queue_mut(queue).map_or(0, |mut of| of.prolong(now, max, later));
         if let Some(state) = shard.state.queue(queue).filter(|_| adapts(shard, queue)) {

@@ -222,6 +222,8 @@ pub(crate) struct Registry {
     pub(crate) scripts: Arc<Pool>,
     pub(crate) tenancy: Arc<crate::share::Tenancy>,
     pub(crate) holders: super::holders::Holders,
+    /// A node of the cluster is away, and may still give deliveries back.
+    pub(crate) awaits_node: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
     /// Those of the backup that runs.
