@@ -5,7 +5,7 @@ import { copied, PlimsollError } from './errors.js'
 import { Fifo } from './fifo.js'
 import { type Problem, readError, unexpected } from './response.js'
 import { isTemporary, Retry } from './retry.js'
-import { now, pause } from './time.js'
+import { nextTick, now, pause } from './time.js'
 import { BRIEF_MS, type Reply, type Transport } from './transport.js'
 
 export const ITEMS_MAX = 1_000
@@ -67,7 +67,7 @@ export class Batcher {
   async #run(): Promise<void> {
     for (;;) {
       // Callers that were woken together add their items first.
-      await new Promise((resolve) => process.nextTick(resolve))
+      await nextTick()
       const first = this.#items.first
       if (!first) return this.#route.onEnd()
       let hasWaited = false

@@ -2,6 +2,7 @@
 
 import { authorization, tlsContext } from './credentials.js'
 import { refuseUnknown } from './errors.js'
+import { checkHooks, type EnqueueHook, type JobHook } from './hooks.js'
 import { JobQueue, type JobQueueOptions, planOf } from './jobs.js'
 import { Operations, Shared } from './operations.js'
 import { Queue } from './queue.js'
@@ -10,7 +11,7 @@ import { parseUrls } from './urls.js'
 import { timeLimit } from './values.js'
 import { Worker, type WorkerOptions } from './worker.js'
 
-const warn: Log = (...parts) => {
+export const warn: Log = (...parts) => {
   // The console ignores only the first failed write. Without a listener, a later one ends the process.
   if (process.stderr.listenerCount('error') === 0) process.stderr.on('error', () => undefined)
   console.warn('plimsoll:', ...parts)
@@ -34,10 +35,17 @@ export interface ClientOptions {
   timeoutMs?: number
   /** Gets warnings about retries, failed handlers and lost leases. They go to standard error by default. */
   log?: Log
+  /** Functions that run around each publish, the first one outermost. */
+  aroundEnqueue?: EnqueueHook[]
+  /** Functions that run around each handler, the first one outermost. */
+  aroundJob?: JobHook[]
 }
 
 /** One broker or cluster. Its idle connections do not keep the process alive. */
 export class Client {
+  /** The hooks in use. More may be added. */
+  readonly aroundEnqueue: EnqueueHook[]
+  readonly aroundJob: JobHook[]
   readonly #shared: Shared
 
   constructor(options: ClientOptions = {}) {
@@ -51,6 +59,8 @@ export class Client {
       keyFile,
       timeoutMs = 30_000,
       log = warn,
+      aroundEnqueue = [],
+      aroundJob = [],
       ...unknown
     } = options
     refuseUnknown(unknown)
@@ -58,7 +68,9 @@ export class Client {
     // JavaScript may pass a URL object.
     const urls = parseUrls(String(url))
     const tls = urls.some(({ protocol }) => protocol === 'https:') ? tlsContext(caFile, certFile, keyFile) : undefined
-    this.#shared = new Shared(new Transport(urls, authorization(token, tokenFile), tls, log), timeLimit(timeoutMs, 'the timeout'))
+    this.aroundEnqueue = checkHooks(aroundEnqueue, 'aroundEnqueue')
+    this.aroundJob = checkHooks(aroundJob, 'aroundJob')
+    this.#shared = new Shared(new Transport(urls, authorization(token, tokenFile), tls, log), timeLimit(timeoutMs, 'the timeout'), this)
   }
 
   /** Returns the queue with this name, without a request. */
@@ -77,13 +89,11 @@ export class Client {
     if (!areJobQueues || new Set(queues.map(({ name }) => name)).size < queues.length) {
       throw new TypeError('a worker needs an array of one or more job queues, each of them once')
     }
-    return new Worker(queues.map((queue) => planOf(queue, options)))
+    return new Worker(queues.map((queue) => planOf(queue, options)), options.graceMs)
   }
 
   /** Waits for the publishes in progress, and closes the idle connections. */
-  async close(): Promise<void> {
-    for (const check of this.#shared.unique.values()) if (check !== true) await check.catch(() => undefined)
-    await Promise.all([...this.#shared.batchers.values()].map((batcher) => batcher.flush()))
-    this.#shared.transport.close()
+  close(): Promise<void> {
+    return this.#shared.close()
   }
 }

@@ -1,17 +1,16 @@
 // Takes the messages of one queue through their handlers, and settles them.
 
 import { randomUUID } from 'node:crypto'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { PlimsollError } from './errors.js'
 import { cut } from './failure.js'
 import { Feed } from './feed.js'
 import { Fifo } from './fifo.js'
-import { handle, type Route, type Settlement, withBackoff } from './handler.js'
+import { freshContexts, GIVE_BACK, handle, type Route, type Settlement, withBackoff } from './handler.js'
 import { Lease, Leases } from './leases.js'
 import { type Delivery, type Message, readMessage } from './message.js'
-import type { Operations } from './operations.js'
+import { type Operations, RESULT_ERROR } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
-import { type Arrivals, now, pause } from './time.js'
+import { type Arrivals, nextTurn, now, pause } from './time.js'
 import { Turns } from './turns.js'
 import type { Fields } from './values.js'
 
@@ -21,6 +20,8 @@ const SESSION_RENEWAL_MS = 15_000
 const RENEWALS_MAX = 3
 // Handlers that block take turns with acks, timers and signals.
 const BLOCKING_MAX_MS = 10
+// A handler that heeds its timeout ends within this time.
+const HEEDING_MS = 100
 
 /** What a worker does with one queue. */
 export interface Plan {
@@ -32,6 +33,8 @@ export interface Plan {
   throttles: object[]
   /** Only for named jobs: the first retry delay, if the queue has none. */
   backoffMs?: number
+  /** Runs a handler in another process. */
+  elsewhere?: (lease: Lease, route: Route) => Promise<Settlement>
 }
 
 export class Consumer {
@@ -44,6 +47,11 @@ export class Consumer {
   readonly #slots: Turns
   readonly #session?: Fields
   readonly #beginning = new Fifo<() => void>()
+  readonly #inFreshContext = freshContexts()
+  readonly #unsettled = new Set<Lease>()
+  /** The settlements of messages whose handlers run on after their timeouts. */
+  readonly #overdue = new Set<Promise<void>>()
+  #isGraceOver = false
   #backoffMs = 0
   #hasWarnedOfResult = false
 
@@ -71,9 +79,23 @@ export class Consumer {
       onFailure(error)
     }
     await this.feed.allSettled()
+    for (const lease of this.#unsettled) lease.interrupt?.(GIVE_BACK)
+    await Promise.all(this.#overdue)
     this.#leases.close()
     done.abort()
     await session
+  }
+
+  stop(): void {
+    if (this.feed.poll.stopped.aborted) return
+    this.feed.stop()
+    for (const lease of this.#unsettled) lease.stopping.abort()
+  }
+
+  /** Ends the handlers that still run after a stop. Their messages lose no attempt. */
+  giveBack(): void {
+    this.#isGraceOver = true
+    for (const lease of this.#unsettled) lease.interrupt?.(GIVE_BACK)
   }
 
   /** A worker waits for its broker, however long that takes. */
@@ -81,11 +103,11 @@ export class Consumer {
     const { queue } = this.#plan
     while (!this.feed.poll.stopped.aborted) {
       try {
-        if (!(await queue.createIfMissing()).retry_delay_ms) this.#backoffMs = backoffMs
+        if (!(await queue.createIfMissing(this.feed.poll)).retry_delay_ms) this.#backoffMs = backoffMs
         return
       } catch (error) {
         if (!(error instanceof PlimsollError && isTemporary(error))) throw error
-        await queue.transport.pause(queue.path, error, 1_000, this.feed.poll)
+        if (!this.feed.poll.stopped.aborted) await queue.transport.pause(queue.path, error, 1_000, this.feed.poll)
       }
     }
   }
@@ -106,16 +128,42 @@ export class Consumer {
   async #handle(delivery: Delivery, sinceMs: number): Promise<void> {
     const lease = new Lease(delivery, sinceMs)
     this.#leases.add(lease)
+    this.#unsettled.add(lease)
+    if (this.feed.poll.stopped.aborted) lease.stopping.abort()
     try {
       const settlement = await this.#slots.run(
         () => new Promise<Settlement | undefined>((resolve) => this.#begin(() => resolve(this.#call(lease)))),
       )
-      lease.isHandled = true
-      if (settlement) await this.#settle(delivery, settlement)
+      if (!settlement?.running) return await this.#finish(lease, settlement)
+      const overdue = this.#outlast(lease, settlement.running).then(() => this.#finish(lease, settlement))
+      this.#overdue.add(overdue)
+      const settled = overdue.then(() => void this.#overdue.delete(overdue))
+      // Its place is for the next message, although its lease is kept.
+      if (await Promise.race([settled, pause(HEEDING_MS)])) await this.feed.renewCredit()
+    } finally {
+      this.feed.settled()
+    }
+  }
+
+  /** Nothing can end a handler in this process. So its lease is kept while it runs, or it would run beside its retry. */
+  #outlast(lease: Lease, running: Promise<unknown>): Promise<unknown> {
+    const over = new AbortController()
+    return new Promise((resolve) => {
+      lease.interrupt = resolve
+      void running.then(resolve)
+      void pause(lease.extendUntilMs - now(), over.signal).then(resolve)
+      void this.#plan.queue.currentSettings().then((settings) => settings && holdsNothingBack(settings, lease.delivery) && resolve(null))
+    }).finally(() => over.abort())
+  }
+
+  async #finish(lease: Lease, settlement?: Settlement): Promise<void> {
+    lease.isHandled = true
+    try {
+      if (settlement) await this.#settle(lease.delivery, settlement)
     } finally {
       this.#leases.remove(lease)
+      this.#unsettled.delete(lease)
       this.settledMs = now()
-      this.feed.settled()
     }
   }
 
@@ -136,12 +184,15 @@ export class Consumer {
     }
   }
 
-  #call(lease: Lease): Promise<Settlement> | undefined {
+  #call(lease: Lease): Promise<Settlement> | Settlement | undefined {
     if (lease.isLost) return undefined
-    const message = readMessage(lease.delivery, () => lease.lost.signal)
+    if (this.#isGraceOver) return GIVE_BACK
+    const { queue, elsewhere, extendForMs } = this.#plan
+    const message = readMessage(lease.delivery, queue.name, lease)
     const route = this.#plan.route(message)
-    lease.extendUntilMs = now() + Math.max(this.#plan.extendForMs, route.timeoutMs ?? 0)
-    return handle(route, message, lease, this.#plan.queue.transport.log)
+    if (elsewhere) return elsewhere(lease, route)
+    lease.begin(extendForMs, route.timeoutMs)
+    return this.#inFreshContext(() => handle(route, message, lease, queue))
   }
 
   async #settle(delivery: Delivery, settlement: Settlement): Promise<void> {
@@ -155,7 +206,9 @@ export class Consumer {
       await queue.ask('POST', `/${verb}`, result ? `${body.slice(0, -1)},"result":${result}}` : body, 'result', 'settle')
     } catch (error) {
       const { status, message } = error as PlimsollError
-      if (result && (status === 400 || status === 413)) return this.#settle(delivery, { verb, unfitResult: message })
+      if (result && (status === 400 || status === 413)) {
+        return this.#settle(delivery, settlement.unfitResult ? { verb } : { verb, unfitResult: message })
+      }
       // An older broker refuses a trace.
       if (fields?.trace && (status === 400 || status === 413)) {
         return this.#settle(delivery, { verb, fields: { ...fields, trace: undefined } })
@@ -167,13 +220,15 @@ export class Consumer {
   /** The work is done, so it is not repeated. A named job's caller learns why it gets no result. */
   #withoutResult(id: string, reason: string): Settlement {
     const [{ log }, text] = [this.#plan.queue.transport, `the result of message ${id} cannot be kept: ${reason}`]
-    if (this.#plan.backoffMs !== undefined) {
-      log(text)
-      return { verb: 'reject', fields: { error: cut(text) } }
-    }
-    // A plain handler may return anything by chance.
+    // A handler may return anything by chance.
     if (!this.#hasWarnedOfResult) log(`${text} (this is logged once)`)
     this.#hasWarnedOfResult = true
-    return { verb: 'ack' }
+    return { verb: 'ack', result: this.#plan.backoffMs === undefined ? undefined : JSON.stringify({ [RESULT_ERROR]: cut(text) }) }
   }
+}
+
+/** Whether the failure of this delivery lets neither a retry begin, nor a message that waits for its key. */
+function holdsNothingBack({ max_attempts, max_in_flight_per_key, ordering_key, unique_key }: Fields, { attempts }: Delivery): boolean {
+  const hasKeys = max_in_flight_per_key || [ordering_key, unique_key].some((key) => Array.isArray(key) && key.length > 0)
+  return !hasKeys && attempts >= (Number(max_attempts) || Infinity)
 }

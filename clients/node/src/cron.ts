@@ -62,7 +62,9 @@ export async function put(
   const message = { ...(JSON.parse(line.text) as Fields), idempotency_key: undefined }
   const body = JSON.stringify({ ...requestFields({ cron, timeZone, everyMs, missed, skipIfUnfinished }), message })
   try {
-    return await ask(queue, 'PUT', name, '', body)
+    const status = await ask(queue, 'PUT', name, '', body)
+    await queue.compare()
+    return status
   } catch (error) {
     if (!hasCode(error, 'QUEUE_NOT_FOUND') || !queue.createsQueue) throw error
   }

@@ -1,5 +1,7 @@
 // The errors of this package.
 
+import { brand } from './copies.js'
+
 /** A request failed. */
 export class PlimsollError extends Error {
   override name = 'PlimsollError'
@@ -65,6 +67,8 @@ export class Hold extends Error {
     this.scope = scope
   }
 }
+
+for (const [name, type] of Object.entries({ PlimsollError, RetryLater, Reject, Hold })) brand(type, name)
 
 /** JavaScript checks no names, and a misspelt option would silently have its default. */
 export function refuseUnknown(options: object): void {

@@ -1,6 +1,6 @@
 // Describes what a handler threw in the 256 bytes that the broker keeps as its error, and at length as its trace.
 
-import { inspect } from 'node:util'
+import { inspect, types } from 'node:util'
 
 const BYTES_MAX = 256
 const STACK_MAX = 80
@@ -13,7 +13,7 @@ const JOINT = '; caused by '
 export function describe(error: unknown): string {
   const chain = safely(() => causes(error), [error])
   chain.splice(2, chain.length - 3)
-  const texts = chain.map((one) => safely(() => (one instanceof Error ? String(one) : inspect(one)), '(its text cannot be made)'))
+  const texts = chain.map((one) => safely(() => (isError(one) ? String(one) : inspect(one)), '(its text cannot be made)'))
   const stack = safely(() => innermostFrames(error), '')
   let room = BYTES_MAX - Buffer.byteLength(stack) - JOINT.length * (texts.length - 1)
   const shortestFirst = [...texts.keys()].sort((one, other) => texts[one].length - texts[other].length)
@@ -27,7 +27,7 @@ export function describe(error: unknown): string {
 /** The stacks of the error and its causes. Other properties are left out, as they may hold a request with its secrets. */
 export function traceOf(error: unknown): string | undefined {
   return safely(() => {
-    const stacks = causes(error).flatMap((one) => (one instanceof Error && one.stack ? [String(one.stack)] : []))
+    const stacks = causes(error).flatMap((one) => (isError(one) && one.stack ? [String(one.stack)] : []))
     const lines = stacks.join('\nCaused by: ').split('\n')
     const text = lines.map((line) => cut(line, LINE_MAX)).join('\n')
     return cut(text.length > 2 * END_MAX ? text.slice(0, END_MAX) + text.slice(-END_MAX) : text, 6 * END_MAX) || undefined
@@ -38,6 +38,11 @@ export function traceOf(error: unknown): string | undefined {
 export function cut(text: string, size = BYTES_MAX): string {
   const bytes = Buffer.alloc(size)
   return bytes.toString('utf8', 0, bytes.write(text.slice(0, size)))
+}
+
+/** In Jest, the errors of Node's own modules have another class Error. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value)
 }
 
 /** Anything can be thrown, and any look at it can throw. */
@@ -51,7 +56,7 @@ export function safely<Value>(look: () => Value, fallback: Value): Value {
 
 function causes(error: unknown): unknown[] {
   const chain = [error]
-  for (let last = error; last instanceof Error && chain.length < 16; chain.push(last)) {
+  for (let last = error; isError(last) && chain.length < 16; chain.push(last)) {
     last = last.cause ?? (last instanceof AggregateError ? last.errors[0] : undefined)
     if (last === undefined || chain.includes(last)) break
   }
@@ -59,10 +64,11 @@ function causes(error: unknown): unknown[] {
 }
 
 function innermostFrames(error: unknown): string {
-  const own = new URL('.', import.meta.url).href
+  // This package's folder. CommonJS has no `import.meta`, and an ES module no `__dirname`.
+  const own = /\((.*[/\\])failure\.[jt]s:/.exec(String(new Error().stack))?.[1]
   let stack = ''
-  for (const line of error instanceof Error ? String(error.stack).split('\n').slice(-50) : []) {
-    if (!line.startsWith('    at ') || line.length > 1_000 || line.includes(own) || /[( ]node:/.test(line)) continue
+  for (const line of isError(error) ? String(error.stack).split('\n').slice(-50) : []) {
+    if (!line.startsWith('    at ') || line.length > 1_000 || (own && line.includes(own)) || /[( ]node:/.test(line)) continue
     // Without folders and columns.
     const frame = line
       .slice(3)

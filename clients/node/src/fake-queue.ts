@@ -1,14 +1,16 @@
 // One queue of the fake broker. The caller supplies the time.
 
+import { isUtf8 } from 'node:buffer'
 import type { Fields } from './values.js'
 
 // The settings that the fake acts on. It stores others without a look.
 export const SETTINGS = { max_attempts: 5, lease_ms: 30_000, retry_delay_ms: 0, retry_delay_max_ms: 3_600_000, result_retention_ms: 0 }
+const TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage']
 const KEY_WINDOW_MS = 300_000
 const PAYLOAD_MAX = 256 << 10
 
 /** The fields of all requests that the fake reads. */
-export interface Body extends Partial<Record<'max' | 'after' | 'limit' | 'priority' | `${string}_ms`, number>> {
+export interface Body extends Partial<Record<'max' | 'after' | 'limit' | 'next' | 'priority' | `${string}_ms`, number>> {
   payload?: string
   payload_base64?: string
   headers?: Fields
@@ -46,11 +48,12 @@ interface Stored {
 }
 
 /** The message as a receiver sees it. */
-export function readLine(line: Body) {
+export function readLine(line: Body, settings: Fields) {
   const { headers = {}, priority = 4, delay_ms = 0, content_type = null, correlation_id = null, fairness_key } = line
   const payload = line.payload === undefined ? Buffer.from(line.payload_base64 ?? '', 'base64') : Buffer.from(line.payload)
-  if (payload.length > PAYLOAD_MAX) {
-    throw new Refusal(413, 'PAYLOAD_TOO_LARGE', `the payload has ${payload.length} bytes, at most ${PAYLOAD_MAX} are allowed`)
+  const most = Number(settings.max_payload_bytes) || PAYLOAD_MAX
+  if (payload.length > most) {
+    throw new Refusal(413, 'PAYLOAD_TOO_LARGE', `the payload has ${payload.length} bytes, at most ${most} are allowed (max_payload_bytes)`)
   }
   if (!/^\d$/.test(JSON.stringify(priority)) || delay_ms < 0 || Object.values(headers).some((value) => typeof value !== 'string')) {
     throw new Refusal(400, 'INVALID_REQUEST', 'priority must be 0 to 9, delay_ms at least 0, and each header text')
@@ -75,6 +78,10 @@ export class FakeQueue {
   }
 
   setTime(nowMs: number): void {
+    // A test that sets its clock back makes no wait longer.
+    const backMs = Math.max(this.#nowMs - nowMs, 0)
+    if (backMs) for (const stored of this.#all.values()) stored.untilMs -= backMs
+    this.#heldUntilMs -= backMs
     this.#nowMs = nowMs
     for (const stored of this.#inState('in_flight').filter(({ untilMs }) => untilMs <= nowMs)) {
       this.#totals.expired++
@@ -83,11 +90,10 @@ export class FakeQueue {
   }
 
   publish(line: Body): object {
-    const fields = { ...readLine(line), published_ms: Math.floor(this.#nowMs) }
+    const fields = { ...readLine(line, this.settings), published_ms: Math.floor(this.#nowMs) }
     const earlier = this.#keys.get(line.idempotency_key)
     if (earlier && this.#nowMs < earlier.fields.published_ms + KEY_WINDOW_MS && earlier.state !== 'dead') {
-      const [before, again] = [earlier.fields, fields].map((one) => JSON.stringify([one.payload_base64, one.headers, one.content_type]))
-      if (before === again) return { status: 200, id: earlier.id, duplicate: true }
+      if (content(earlier.fields) === content(fields)) return { status: 200, id: earlier.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the idempotency key was used for other content').fields
     }
     const mode = this.settings.when_duplicate ?? 'keep'
@@ -103,8 +109,12 @@ export class FakeQueue {
     return { status: 201, id, duplicate: false }
   }
 
+  isUnfinished(id: string): boolean {
+    return (this.#open.get(id)?.state ?? 'dead') !== 'dead'
+  }
+
   peek(most: number): object[] {
-    return this.#next(most).map(({ id, fields }) => ({ id, ...fields }))
+    return this.#next(most).map(({ id, fields }) => ({ id, ...fields, ...asText(fields.payload_base64) }))
   }
 
   receive(most: number, leaseMs = this.settings.lease_ms): object[] {
@@ -127,7 +137,8 @@ export class FakeQueue {
     else if (verb === 'reject') this.#kill(stored, 'rejected')
     else if (body.hold_ms) {
       stored.attempts--
-      this.#heldUntilMs = Math.max(this.#heldUntilMs, this.#nowMs + body.hold_ms)
+      // The hold of 1 ms that gives a message back would never end on a frozen clock.
+      if (body.hold_ms > 1) this.#heldUntilMs = Math.max(this.#heldUntilMs, this.#nowMs + body.hold_ms)
       this.#requeue(stored, 0)
     } else {
       const { retry_delay_ms: firstMs, retry_delay_max_ms: maxMs } = this.settings
@@ -241,6 +252,16 @@ export class FakeQueue {
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
   }
+}
+
+/** What a repeat has in common with the first publish. */
+function content({ payload_base64, headers, content_type }: Stored['fields']): string {
+  return JSON.stringify([payload_base64, Object.entries(headers).filter(([name]) => !TRACE_HEADERS.includes(name)), content_type])
+}
+
+function asText(base64: string): object {
+  const payload = Buffer.from(base64, 'base64')
+  return isUtf8(payload) ? { payload: payload.toString(), payload_base64: undefined } : {}
 }
 
 function summary({ id, attempts, reason, error }: Stored): object {

@@ -15,13 +15,21 @@ const RECEIVE_MAX = 32
 const PAUSE_MAX_MS = 30_000
 const END_MS = 2_000
 
+interface Open extends Stream {
+  name?: string
+  count: number
+  ending?: Promise<void>
+  /** Waits less long for a silent broker. */
+  hurry?: () => void
+}
+
 export class Feed {
   unsettled = 0
   /** Until this is done, each settled message would make the stream lease another. */
   ending?: Promise<void>
   readonly poll = new Poll()
   #onSettled?: () => void
-  #stream?: Stream & { name?: string; count: number }
+  #stream?: Open
   #streamsFromMs: number
 
   constructor(
@@ -41,8 +49,20 @@ export class Feed {
   /** Messages that are on their way are still delivered. */
   stop(): void {
     this.poll.stop()
-    const socket = this.#stream?.response.socket
-    if (socket) this.ending ??= this.#askToEnd({}).then((hasEnded) => void (hasEnded || !this.#stream || socket.end()))
+    this.ending ??= this.#stream && this.#endStream(this.#stream)
+  }
+
+  /** A stream's credit counts each message that keeps its lease, so a place is free for another only after its end. */
+  async renewCredit(): Promise<void> {
+    if (this.#stream) await this.#endStream(this.#stream)
+  }
+
+  #endStream(stream: Open): Promise<void> {
+    return (stream.ending ??= this.#askToEnd({}).then((hasEnded) => {
+      if (this.#stream !== stream) return
+      if (!hasEnded) stream.response.socket?.end()
+      stream.hurry?.()
+    }))
   }
 
   /** With `onEmpty` no receive waits. One that brings nothing reports when it was sent. */
@@ -112,19 +132,23 @@ export class Feed {
   }
 
   /** Resolves at the end of the stream, with the reason if it broke. */
-  #read(stream: Stream & { name?: string; count: number }): Promise<string | undefined> {
+  #read(stream: Open): Promise<string | undefined> {
     return new Promise((resolve) => {
       const end = (failure?: string) => {
         silence.cancel()
+        stream.hurry = undefined
         stream.response.off('data', onPiece)
         resolve(failure)
       }
       // The broker sends a line after each 10 idle seconds.
-      const watch = () => new Deadline(TRY_MAX_MS, () => end('timed out'))
+      const watch = () => new Deadline(stream.ending ? END_MS : TRY_MAX_MS, () => end('timed out'))
       let [silence, rest] = [watch(), '']
-      const onPiece = (piece: string) => {
+      const watchAnew = (stream.hurry = () => {
         silence.cancel()
         silence = watch()
+      })
+      const onPiece = (piece: string) => {
+        watchAnew()
         const lines = piece.split('\n')
         lines[0] = rest + lines[0]
         rest = lines.pop() ?? ''

@@ -1,11 +1,14 @@
 // Calls a handler, and decides how its message is settled.
 
+import { AsyncResource } from 'node:async_hooks'
 import { types } from 'node:util'
 import { Hold, Reject, RetryLater } from './errors.js'
 import { cut, describe, safely, traceOf } from './failure.js'
+import { around } from './hooks.js'
 import type { Lease } from './leases.js'
 import type { Message } from './message.js'
-import { after } from './time.js'
+import type { Operations } from './operations.js'
+import { timerMs } from './time.js'
 import type { Log } from './transport.js'
 import { type Fields, toJson } from './values.js'
 
@@ -28,7 +31,12 @@ export interface Settlement {
   result?: string
   /** Why the handler's result cannot be kept. */
   unfitResult?: string
+  /** After a timeout, the end of the handler that still runs. */
+  running?: Promise<unknown>
 }
+
+/** A hold is the only nack that uses no attempt. */
+export const GIVE_BACK: Settlement = { verb: 'nack', fields: { hold_ms: 1 } }
 
 export function checkRoute<Checked>(handler: Checked, timeoutMs?: number): Checked {
   if (typeof handler !== 'function') throw new TypeError('the handler must be a function')
@@ -37,30 +45,56 @@ export function checkRoute<Checked>(handler: Checked, timeoutMs?: number): Check
   return handler
 }
 
-/** Resolves at the handler's end, or at its timeout. */
-export function handle({ handler, timeoutMs }: Route, message: Message, lease: Lease, log: Log): Promise<Settlement> {
-  if (timeoutMs === undefined) return call(handler, message, log)
+/** Returns a function that runs each piece of work in a new copy of the present context. */
+export function freshContexts(): <Result>(work: () => Result) => Result {
+  const start = new AsyncResource('PlimsollWorker')
+  // `enterWith` changes the resource in which it is called, so `AsyncLocalStorage.snapshot` would pass that on to the next job.
+  return (work) => start.runInAsyncScope(() => new AsyncResource('PlimsollJob').runInAsyncScope(work))
+}
+
+/** Resolves at the handler's end, at its timeout, or when it is interrupted. */
+export function handle(route: Route, message: Message, lease: Lease, queue: Operations): Promise<Settlement> {
   return new Promise((resolve) => {
-    const timer = after(timeoutMs, () => {
-      const text = `the handler timed out after ${timeoutMs} ms`
-      log(`${text} on message ${message.id}`)
-      resolve({ verb: 'nack', fields: { error: `TimeoutError: ${text}` } })
-      lease.lost.abort(new DOMException(text, 'TimeoutError'))
-    })
-    void call(handler, message, log)
-      .then(resolve)
-      .finally(() => clearTimeout(timer))
+    const end = (settlement: Settlement, reason?: unknown) => {
+      clearTimeout(timer)
+      lease.interrupt = undefined
+      resolve(settlement)
+      if (reason) lease.lost.abort(reason)
+    }
+    const expire = (ms: number) => end({ ...timedOut(ms, lease, queue.transport.log), running }, timeoutError(ms))
+    // On the program's clock, so that a test with fake timers can reach it.
+    const timer = route.timeoutMs === undefined ? undefined : setTimeout(expire, timerMs(route.timeoutMs), route.timeoutMs)
+    lease.interrupt = (settlement) => end(settlement, new DOMException('the worker has given the message back', 'AbortError'))
+    const running: Promise<void> = call(route, message, queue).then(end)
   })
 }
 
-async function call(handler: Handler, message: Message, log: Log): Promise<Settlement> {
-  try {
-    const value = await handler(message)
+function timeoutError(ms: number): Error {
+  return new DOMException(`the handler timed out after ${ms} ms`, 'TimeoutError')
+}
+
+export function timedOut(ms: number, { delivery }: Lease, log: Log): Settlement {
+  const { name, message } = timeoutError(ms)
+  log(`${message} on message ${delivery.id}`)
+  return { verb: 'nack', fields: { error: `${name}: ${message}` } }
+}
+
+/** Runs the hooks and the handler, and never rejects. */
+export async function call({ handler }: Route, message: Message, { aroundJob, transport }: Operations): Promise<Settlement> {
+  const work = async () => {
+    let value = await handler(message)
     // As from `items.map(async …)`.
-    return succeeded(Array.isArray(value) && value.some(types.isPromise) ? await Promise.all(value) : value)
+    if (Array.isArray(value) && value.some(types.isPromise)) value = await Promise.all(value)
+    if ((Array.isArray(value) ? value : [value]).some(isUndone)) {
+      throw new TypeError('the handler returned a generator or a function without running it')
+    }
+    return value
+  }
+  try {
+    return succeeded(await (aroundJob.length > 0 ? around(aroundJob, message, work) : work()))
   } catch (error) {
     const asked = safely(() => askedFor(error), undefined)
-    if (!asked) log(`the handler failed on message ${message.id}`, error)
+    if (!asked) transport.log(`the handler failed on message ${message.id}`, error)
     return asked ?? { verb: 'nack', fields: { error: describe(error), trace: traceOf(error) } }
   }
 }
@@ -75,9 +109,6 @@ function askedFor(error: unknown): Settlement | undefined {
 
 function succeeded(value: unknown): Settlement {
   if (value === undefined) return { verb: 'ack' }
-  if ((Array.isArray(value) ? value : [value]).some(isUndone)) {
-    throw new TypeError('the handler returned a generator or a function without running it')
-  }
   try {
     // `items.map(async …)` has results that are undefined.
     const result = toJson(Array.isArray(value) ? value.map((item) => item ?? null) : value, 'the result')

@@ -20,7 +20,7 @@ import {
 import { Queue } from './queue.js'
 import type { Throttle } from './throttle.js'
 import { type Fields, requestFields, toJson } from './values.js'
-import { makePlan, type WorkerOptions } from './worker.js'
+import { importing, makePlan, type WorkerOptions } from './worker.js'
 
 const DEFAULTS = { retry_delay_ms: 10_000, result_retention_ms: 3_600_000 }
 
@@ -46,6 +46,18 @@ export interface Job<Data, Result> {
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
 }
 
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- as from `JSON.parse`
+type Parse<Value> = (json: any) => Value | Promise<Value>
+
+interface JobOptions<Data, Result> {
+  timeoutMs?: number
+  unique?: boolean
+  /** Makes the job's data from its JSON, in which a Date is text. If it throws, the job is dead at once. */
+  parse?: Parse<Data>
+  /** Does the same for what `result` returns. */
+  parseResult?: Parse<Awaited<Result>>
+}
+
 /** Lets `Client.worker` see what is private to a queue. */
 export let planOf: (queue: JobQueue, options: WorkerOptions) => Plan
 
@@ -53,7 +65,7 @@ export let planOf: (queue: JobQueue, options: WorkerOptions) => Plan
 export class JobQueue extends Queue {
   readonly #operations: Operations
   readonly #throttles: Throttle[]
-  readonly #routes = new Map<string, Route>()
+  readonly #routes = new Map<string, Route & { parseResult?: Parse<unknown> }>()
   readonly #unique = new Set<string>()
 
   static {
@@ -74,16 +86,20 @@ export class JobQueue extends Queue {
   job<Data = void, Result = unknown>(
     name: string,
     work: (data: Data, message: Message) => Result,
-    { timeoutMs, unique, ...unknown }: { timeoutMs?: number; unique?: boolean } = {},
+    { timeoutMs, unique, parse, parseResult, ...unknown }: JobOptions<Data, Result> = {},
   ): Job<Data, Awaited<Result>> {
     refuseUnknown(unknown)
     checkRoute(work, timeoutMs)
+    if ([parse, parseResult].some((one) => one && typeof one !== 'function')) throw new TypeError('parse and parseResult must be functions')
     if (this.#routes.has(name)) throw new TypeError(`queue ${JSON.stringify(this.name)} already has a job ${JSON.stringify(name)}`)
     if (unique) {
       this.#askForUniqueKey()
       this.#unique.add(name)
     }
-    this.#routes.set(name, { handler: (message) => work(readData(message) as Data, message), timeoutMs })
+    const handler = (message: Message) =>
+      parse ? parseData(readData(message), parse).then((data) => work(data, message)) : work(readData(message) as Data, message)
+    this.#routes.set(name, { handler, timeoutMs, parseResult })
+    if (this.#routes.size === 1) importing.queues?.push((options) => this.#plan(options))
     const key = this.#operations.settings.unique_key as unknown[] | undefined
     if (this.#routes.size === 2 && key?.length && !hasHeader(key, UNIQUE_HEADER, 'job', 'plimsoll-schedule')) {
       const said = `the uniqueKey of queue ${JSON.stringify(this.name)} lacks the header "job", so one job can be a repeat of another`
@@ -95,7 +111,7 @@ export class JobQueue extends Queue {
       enqueueAll: async (items, options = {}) => {
         refuseSharedKey(options)
         const published = await this.#operations.publishAll([...items].map((data) => this.#write(name, data, options)))
-        return published.map((one) => this.#enqueued(one))
+        return published.map((one) => this.#enqueued(name, one))
       },
     }
   }
@@ -106,7 +122,7 @@ export class JobQueue extends Queue {
     data?: unknown,
     { unique, ...options }: PublishOptions & { unique?: boolean } = {},
   ): Promise<Enqueued<Result>> {
-    return this.#enqueued(await this.#operations.publish(this.#write(name, data, options, unique)))
+    return this.#enqueued(name, await this.#operations.publish(this.#write(name, data, options, unique)))
   }
 
   /** As `setSchedule`, for the job with this name. */
@@ -133,8 +149,9 @@ export class JobQueue extends Queue {
     return { ...writeJsonLine(data ?? null, { ...options, headers }), isUnique }
   }
 
-  #enqueued<Result>({ id, duplicate }: Published): Enqueued<Result> {
-    return { id, duplicate, result: (options) => this.result(id, options) as Promise<Result>, cancel: () => this.cancel(id) }
+  #enqueued<Result>(name: string, { id, duplicate }: Published): Enqueued<Result> {
+    const parse = this.#routes.get(name)?.parseResult
+    return { id, duplicate, result: (options) => this.result(id, options).then(parse) as Promise<Result>, cancel: () => this.cancel(id) }
   }
 
   #plan(options: WorkerOptions): Plan {
@@ -167,6 +184,14 @@ function readData(message: Message): unknown {
     return message.json()
   } catch (cause) {
     throw new Reject('the payload of a job must be JSON', { cause })
+  }
+}
+
+async function parseData<Data>(json: unknown, parse: Parse<Data>): Promise<Data> {
+  try {
+    return await parse(json)
+  } catch (cause) {
+    throw new Reject('the data does not fit the job', { cause })
   }
 }
 

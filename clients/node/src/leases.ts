@@ -2,16 +2,20 @@
 
 import { ITEMS_MAX } from './batch.js'
 import { PlimsollError } from './errors.js'
+import type { Settlement } from './handler.js'
 import type { Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
-import { after, now } from './time.js'
+import { after, clearTimeout, now } from './time.js'
 
 export class Lease {
   extendUntilMs = Infinity
   isHandled = false
   isLost = false
+  /** Ends the handler, as far as that can be done, and has its message settled in this way. */
+  interrupt?: (settlement: Settlement) => void
   #lost?: AbortController
+  #stopping?: AbortController
 
   /** It began at `sinceMs` or later. */
   constructor(
@@ -21,6 +25,15 @@ export class Lease {
 
   get lost(): AbortController {
     return (this.#lost ??= new AbortController())
+  }
+
+  get stopping(): AbortController {
+    return (this.#stopping ??= new AbortController())
+  }
+
+  /** The handler's time counts from now. */
+  begin(extendForMs: number, timeoutMs = 0): void {
+    this.extendUntilMs = now() + Math.max(extendForMs, timeoutMs)
   }
 
   after(part: number): number {
@@ -54,6 +67,7 @@ export class Leases {
   }
 
   close(): void {
+    this.#held.clear()
     clearTimeout(this.#timer)
   }
 

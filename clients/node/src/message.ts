@@ -26,6 +26,10 @@ export interface Message {
   deadLetter: DeadLetter | null
   /** Aborted when the lease is no longer extended, or the handler has timed out. Another worker may get the message. */
   leaseLost: AbortSignal
+  /** Aborted when the worker is asked to stop. Only a message that a test has made by hand lacks this and `queue`. */
+  stopping?: AbortSignal
+  /** The name of its queue. */
+  queue?: string
   /** Decodes the payload as UTF-8. */
   text(): string
   /** Parses the payload as JSON. */
@@ -50,10 +54,12 @@ export type Delivery = ({ payload: string } | { payload_base64: string }) & {
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-export function readMessage(delivery: Delivery, lost: () => AbortSignal): Message {
+export function readMessage(delivery: Delivery, queue: string, lease: Record<'lost' | 'stopping', AbortController>): Message {
+  let lost: AbortSignal | undefined
   const payload = 'payload' in delivery ? Buffer.from(delivery.payload) : Buffer.from(delivery.payload_base64, 'base64')
   return {
     id: delivery.id,
+    queue,
     payload,
     attempts: delivery.attempts ?? 0,
     headers: delivery.headers,
@@ -66,10 +72,13 @@ export function readMessage(delivery: Delivery, lost: () => AbortSignal): Messag
     deadLetter: delivery.dead_letter ?? null,
     // Most handlers never look, and a signal is costly to make.
     get leaseLost() {
-      return lost()
+      return lost ?? lease.lost.signal
     },
     set leaseLost(signal) {
-      lost = () => signal
+      lost = signal
+    },
+    get stopping() {
+      return lease.stopping.signal
     },
     text: () => utf8.decode(payload),
     json: () => JSON.parse(utf8.decode(payload)),

@@ -3,19 +3,32 @@
 import { Allowance } from './allowance.js'
 import { Batcher, type Results, type Route } from './batch.js'
 import { PlimsollError } from './errors.js'
+import { type EnqueueHook, type JobHook, publishThrough } from './hooks.js'
 import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
-import { Retry } from './retry.js'
+import type { Poll } from './pool.js'
+import { isTemporary, Retry } from './retry.js'
 import { now, pause } from './time.js'
 import type { Request, Transport } from './transport.js'
 import { type Fields, timeLimit } from './values.js'
 
-const LINE_MAX = 4 << 20
+// No queue takes a longer body: JSON can double a payload of 32 MiB.
+const LINE_MAX = 68 << 20
 export const POLL_MS = 5_000
 // Each takes a connection. Further callers that wait for a result ask again and again instead.
 const RESULT_POLLS_MAX = 16
 // The broker leaves out these defaults.
-const OMITTED: Fields = { unique_key: [], when_duplicate: 'keep', max_in_flight_per_key: 0, concurrency_key: [] }
+const OMITTED: Fields = {
+  unique_key: [],
+  when_duplicate: 'keep',
+  max_in_flight_per_key: 0,
+  concurrency_key: [],
+  max_payload_bytes: 0,
+  max_ready_bytes: 0,
+  dead_letter_dropped: false,
+}
 const FIXED = ['data_dir', 'ordering_key', 'unique_key']
+/** The only field of the result that stands for one which could not be kept. */
+export const RESULT_ERROR = 'plimsoll-result-error'
 
 interface Outcome extends Fields {
   how: string | null
@@ -25,16 +38,26 @@ interface Outcome extends Fields {
 export class Shared {
   readonly allowance = new Allowance()
   readonly batchers = new Map<string, Batcher>()
-  /** The queues whose settings were compared with the program's. */
+  /** Each queue's name with the settings of the program that were compared with its own. */
   readonly compared = new Set<string>()
   /** The checks that queues have the key for unique jobs: true once one has passed. */
   readonly unique = new Map<string, Promise<void> | true>()
+  /** The publishes whose hooks are running. */
+  readonly hooked = new Set<Promise<unknown>>()
   resultPolls = 0
 
   constructor(
     readonly transport: Transport,
     readonly timeoutMs: number,
+    readonly hooks: { aroundEnqueue: EnqueueHook[]; aroundJob: JobHook[] },
   ) {}
+
+  async close(): Promise<void> {
+    if (this.hooked.size > 0) await Promise.all(this.hooked)
+    for (const check of this.unique.values()) if (check !== true) await check.catch(() => undefined)
+    await Promise.all([...this.batchers.values()].map((batcher) => batcher.flush()))
+    this.transport.close()
+  }
 }
 
 export class Operations {
@@ -42,6 +65,7 @@ export class Operations {
   readonly transport: Transport
   readonly #shared: Shared
   readonly #defaults?: Fields
+  #isCompared = false
 
   /** With `defaults`, a publish creates the queue if it is missing, with those and `settings`. */
   constructor(
@@ -68,32 +92,41 @@ export class Operations {
     return this.send<Result>(request)
   }
 
-  async send<Result = Fields>(request: Request, { repeatable = true } = {}): Promise<Result> {
-    return (await this.transport.send<Result>(request, new Retry(this.#shared.timeoutMs, now(), { repeatable }))).fields
+  async send<Result = Fields>(request: Request, { repeatable = true } = {}, poll?: Poll): Promise<Result> {
+    return (await this.transport.send<Result>(request, new Retry(this.#shared.timeoutMs, now(), { repeatable }), poll)).fields
   }
 
   get createsQueue(): boolean {
     return Boolean(this.#defaults)
   }
 
-  /** Returns all settings of the queue. */
-  async declare(named: Fields): Promise<Fields> {
-    const put = async (fields: Fields) => (await this.ask<{ settings: Fields }>('PUT', '', fields, 'result')).settings
-    try {
-      return await put({ ...this.#defaults, ...this.settings, ...named })
-    } catch (conflict) {
-      // A token that may not change the queue gets 403 for other settings.
-      if (!hasCode(conflict, 'QUEUE_EXISTS', 'FORBIDDEN')) throw conflict
-      const { settings } = await this.ask<{ settings: Fields }>('GET', '', undefined, 'settings').catch(() => Promise.reject(conflict))
-      return put({ ...settings, ...named })
-    }
+  get aroundJob(): JobHook[] {
+    return this.#shared.hooks.aroundJob
   }
 
-  /** Returns the queue's settings. What an operator has changed stays, and is only logged. */
-  async createIfMissing(): Promise<Fields> {
-    const current = await this.declare({})
+  closeClient(): Promise<void> {
+    return this.#shared.close()
+  }
+
+  /** Returns all settings of the queue. What an operator has changed of those that are not `named` stays, and is only logged. */
+  async declare(named: Fields, poll?: Poll): Promise<Fields> {
+    const ask = async (method: string, resultField: string, fields?: Fields) => {
+      // A worker's request takes no lane, because a stop could not end its wait for one.
+      const request: Request = { method, path: this.path, body: JSON.stringify(fields), resultField, lane: poll ? undefined : 'other' }
+      return (await this.send<{ settings: Fields }>(request, {}, poll)).settings
+    }
+    const current = await ask('PUT', 'result', { ...this.#defaults, ...this.settings, ...named }).catch(async (conflict) => {
+      // A token that may not change the queue gets 403 for other settings.
+      if (!hasCode(conflict, 'QUEUE_EXISTS', 'FORBIDDEN')) throw conflict
+      const settings = await ask('GET', 'settings').catch((error) => Promise.reject(isTemporary(error) ? error : conflict))
+      return ask('PUT', 'result', { ...settings, ...named })
+    })
     this.#logDifferences(current)
     return current
+  }
+
+  createIfMissing(poll?: Poll): Promise<Fields> {
+    return this.declare({}, poll)
   }
 
   /** Nothing is to be waited for once it has passed, so jobs keep their order. */
@@ -114,18 +147,37 @@ export class Operations {
     return known === true ? undefined : known
   }
 
-  /** It comes after a publish and tries once, so that a warning costs no job. */
-  async #compare(): Promise<void> {
-    this.#shared.compared.add(this.name)
+  /** Tries once. Resolves to undefined if another try may help, and to no settings after a refusal. */
+  currentSettings(): Promise<Fields | undefined> {
     const request = { method: 'GET', path: this.path, resultField: 'settings', lane: 'other' } as const
-    const reply = await this.transport.send<{ settings: Fields }>(request, new Retry(0, now())).catch(() => undefined)
-    if (reply) this.#logDifferences(reply.fields.settings)
+    return this.transport.send<{ settings: Fields }>(request, new Retry(0, now())).then(
+      ({ fields }) => fields.settings,
+      (error) => (isTemporary(error) ? undefined : {}),
+    )
+  }
+
+  /** Logs the settings that do not apply. It comes after a publish, so that a warning costs no job. */
+  async compare(): Promise<void> {
+    const [{ compared }, wanted] = [this.#shared, this.#wanted]
+    this.#isCompared = true
+    if (compared.has(wanted) || Object.keys(this.settings).length === 0) return
+    compared.add(wanted)
+    const shown = await this.currentSettings()
+    if (!shown) {
+      compared.delete(wanted)
+      this.#isCompared = false
+    } else if (Object.keys(shown).length > 0) this.#logDifferences(shown)
+    else this.transport.log(`the settings of queue ${JSON.stringify(this.name)} cannot be read, so they may differ from the program's`)
+  }
+
+  get #wanted(): string {
+    return JSON.stringify([this.name, this.settings])
   }
 
   #logDifferences(shown: Fields): void {
     const current = { ...OMITTED, ...shown }
     for (const [name, value] of Object.entries(this.settings)) {
-      this.#shared.compared.add(this.name)
+      this.#shared.compared.add(this.#wanted)
       const isFixed = FIXED.includes(name) && (name in shown || !hasHeader(value, UNIQUE_HEADER))
       const advice = isFixed ? 'only a new queue can have that' : 'update() changes that'
       const [is, wanted] = [JSON.stringify(current[name]), JSON.stringify(value)]
@@ -136,7 +188,20 @@ export class Operations {
     }
   }
 
-  async publish(line: Line): Promise<Published> {
+  publish(line: Line): Promise<Published> {
+    return this.#publishEach([line])[0]
+  }
+
+  #publishEach(lines: Line[]): Promise<Published>[] {
+    const [{ hooks, hooked }, send] = [this.#shared, (line: Line) => this.#publish(line)]
+    if (hooks.aroundEnqueue.length === 0) return lines.map(send)
+    const publishes = publishThrough(hooks.aroundEnqueue, this.name, lines, send)
+    const ended: Promise<unknown> = Promise.allSettled(publishes).then(() => hooked.delete(ended))
+    hooked.add(ended)
+    return publishes
+  }
+
+  async #publish(line: Line): Promise<Published> {
     const check = line.isUnique ? this.requireUniqueKey() : undefined
     if (check) await check
     const size = Buffer.byteLength(line.text)
@@ -150,16 +215,18 @@ export class Operations {
             size,
           )
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
-    if (!this.#shared.compared.has(this.name) && Object.keys(this.settings).length > 0) await this.#compare()
+    if (!this.#isCompared) await this.compare()
     const { id, duplicate } = result as Published
     return { id, duplicate }
   }
 
   async publishAll(lines: Line[]): Promise<Published[]> {
-    const results = await Promise.all(lines.map((line) => this.publish(line).catch((error: Error) => error)))
+    // A hook can throw anything.
+    const asError = (cause: unknown) => (cause instanceof Error ? cause : new Error('a hook has failed', { cause }))
+    const results = await Promise.all(this.#publishEach(lines).map((publish) => publish.catch(asError)))
     const error = results.find((result) => result instanceof Error)
     // Not enumerable, because the list holds this error too.
-    if (error) throw Object.defineProperty(error, 'results', { value: results, enumerable: false })
+    if (error) throw Object.defineProperty(error, 'results', { value: results, enumerable: false, configurable: true })
     return results as Published[]
   }
 
@@ -244,6 +311,11 @@ export function messagePath(id: string): string {
 
 function readOutcome(outcome: Outcome): unknown {
   const subject = `message ${outcome.id} of queue ${JSON.stringify(outcome.queue)}`
+  const unfit = (outcome.result as Fields | null | undefined)?.[RESULT_ERROR]
+  if (typeof unfit === 'string') {
+    const error = new PlimsollError('RESULT_NOT_KEPT', `${subject} is done, but has no result: ${JSON.stringify(unfit)}`)
+    throw Object.assign(error, { details: { ...outcome, error: unfit } })
+  }
   if (outcome.how === 'acked' && outcome.kept_ms != null) return outcome.result
   let error = new PlimsollError('RESULT_TIMEOUT', `${subject} has not finished in time, and is ${outcome.state}`)
   if (outcome.how === 'acked') {

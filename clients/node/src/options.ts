@@ -1,6 +1,7 @@
 // The options of calls, and how a message is written for the broker.
 
 import { randomUUID } from 'node:crypto'
+import { types } from 'node:util'
 import { refuseUnknown } from './errors.js'
 import type { KeyPart, Throttle } from './throttle.js'
 import { camelCase, type Fields, requestFields, toJson, wellFormed } from './values.js'
@@ -36,6 +37,11 @@ export interface QueueSettings {
   tenantFairness?: boolean
   adaptivePrefetch?: boolean
   delayHeader?: string
+  maxReady?: number
+  maxReadyBytes?: number
+  deadLetterDropped?: boolean
+  /** The largest payload, 32 KiB to 32 MiB; 256 KiB by default. */
+  maxPayloadBytes?: number
   throttles?: (Throttle & { only?: { header: string; is: string[] } })[]
   webhook?: {
     sender?: 'github' | 'stripe' | 'slack' | 'standard'
@@ -135,6 +141,6 @@ export function refuseSharedKey({ key }: PublishOptions): void {
 function delay(delayMs?: number, at?: Date): number | undefined {
   if (at == null) return delayMs
   if (delayMs != null) throw new TypeError('give either at or delayMs')
-  if (!(at instanceof Date) || Number.isNaN(at.getTime())) throw new TypeError('at must be a valid Date')
+  if (!types.isDate(at) || Number.isNaN(at.getTime())) throw new TypeError('at must be a valid Date')
   return Math.max(at.getTime() - Date.now(), 0) || undefined
 }

@@ -1,10 +1,14 @@
 // Paces a worker's own calls to a third party.
 
+import { brand } from './copies.js'
 import { Hold, refuseUnknown } from './errors.js'
 import { type Headers, readHints } from './rate-headers.js'
 import { type PacedBy, Schedule } from './schedule.js'
-import { after, now } from './time.js'
+import { timerMs } from './time.js'
 import { timeLimit } from './values.js'
+
+// The program's clock, which its tests may replace.
+const now = () => performance.now()
 
 /** A pacer has no turn in time. If a handler lets it pass, its message is held until the turn is expected. */
 export class NotReady extends Hold {
@@ -18,6 +22,8 @@ export class NotReady extends Hold {
     this.message = `no call for ${this.ms} ms, because of the ${by}`
   }
 }
+
+brand(NotReady, 'NotReady')
 
 interface Caller {
   endMs: number
@@ -91,7 +97,7 @@ export class Pacer {
     clearTimeout(this.#timer)
     for (const caller of this.#waiting) {
       const [waitMs] = this.#schedule.turn(now(), 0)
-      if (waitMs > 0) return void (this.#timer = after(waitMs, () => this.#advance()))
+      if (waitMs > 0) return void (this.#timer = setTimeout(() => this.#advance(), timerMs(waitMs)))
       this.#schedule.take(now())
       caller.finish()
     }

@@ -10,6 +10,8 @@ import { Deadline } from './time.js'
 
 // The broker closes an idle connection after 60 s.
 const IDLE_MS = 30_000
+// A proxy may hide a half-close, and then a long poll lasts its 5 s.
+const STOPPED_MS = 6_000
 const CERTIFICATE_ALERT = /alert[ _](.*certificate|unknown[ _]ca|access[ _]denied|decrypt[ _]error)/i
 
 /** Lets a worker end a request that may be leasing messages. */
@@ -64,7 +66,8 @@ export class Pool {
     return new Promise((resolve, reject) => {
       const options = { ...this.#target, method, path: this.#base + path, headers, secureContext: this.#tls?.() }
       const outgoing = (this.#tls ? https : http).request(options)
-      const deadline = new Deadline(timeoutMs, () => outgoing.destroy(new Error('timed out')))
+      const giveUp = () => outgoing.destroy(new Error('timed out'))
+      let deadline = new Deadline(timeoutMs, giveUp)
       let [isSent, isOver] = [false, false]
       let connection: Socket | undefined
       const end = () => {
@@ -80,7 +83,12 @@ export class Pool {
       }
       // After a half-close the broker ends a long poll without leasing anything. A response that is already on its way can
       // still be read, so no message has to wait for the end of its lease.
-      if (poll) poll.onStop = () => (isSent && method === 'POST' ? connection?.end() : outgoing.destroy())
+      const halfClose = () => {
+        connection?.end()
+        deadline.cancel()
+        deadline = new Deadline(STOPPED_MS, giveUp)
+      }
+      if (poll) poll.onStop = () => (isSent && method === 'POST' ? halfClose() : outgoing.destroy())
       outgoing.on('error', fail).on('socket', (socket) => {
         connection = socket
         if (onBytes) socket.prependListener('data', onBytes)

@@ -142,8 +142,8 @@ export class Queue {
       undefined,
       'messages',
     )
-    const { signal } = new AbortController()
-    return messages.map((message) => readMessage(message, () => signal))
+    const never = new AbortController()
+    return messages.map((message) => readMessage(message, this.name, { lost: never, stopping: never }))
   }
 
   /** Dead messages by id, at most 1,000. */
@@ -236,6 +236,6 @@ export class Queue {
   /** Returns a worker that calls `handler` for each message, and extends its lease meanwhile. `Worker.run` starts it. */
   worker(handler: Handler, options: WorkerOptions = {}): Worker {
     const route = { handler: checkRoute(handler), timeoutMs: options.timeoutMs }
-    return new Worker([makePlan(this.#operations, () => route, options)])
+    return new Worker([makePlan(this.#operations, () => route, options)], options.graceMs)
   }
 }

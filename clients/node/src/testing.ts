@@ -1,19 +1,22 @@
 // A broker in memory, for tests without a server.
 
 import { type Body, FakeQueue, readLine, Refusal, SETTINGS } from './fake-queue.js'
-import { now, pause } from './time.js'
+import { FakeSchedules } from './fake-schedules.js'
+import { nextTurn, now, pause } from './time.js'
 import { type Fake, Transport } from './transport.js'
 import { timeLimit } from './values.js'
+
+const CENTURY_MS = 36_525 * 86_400_000
 
 /**
  * From `install` to `uninstall`, all clients of the process use it, whatever their URLs.
  *
- * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles,
- * limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+ * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results and schedules. It ignores
+ * throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens. Its clock follows `Date.now`.
  */
 export class FakeBroker {
-  readonly #queues = new Map<string, FakeQueue>()
-  #offsetMs = Date.now() - now()
+  readonly #queues = new Map<string, [FakeQueue, FakeSchedules]>()
+  #offsetMs = 0
   #previous?: Fake
 
   install(): this {
@@ -26,19 +29,27 @@ export class FakeBroker {
     Transport.fake = this.#previous
   }
 
-  /** Moves the broker's clock forward, past delays and back-off. */
+  /** Moves the broker's clock forward, past delays, back-off and the due times of schedules. */
   advance(ms: number): void {
-    this.#offsetMs += timeLimit(ms, 'ms')
+    this.#setTime()
+    // No Date is infinite.
+    this.#offsetMs += Math.min(timeLimit(ms, 'ms'), CENTURY_MS)
+    this.#setTime()
+  }
+
+  #setTime(): void {
+    const nowMs = Date.now() + this.#offsetMs
+    for (const part of [...this.#queues.values()].flat()) part.setTime(nowMs)
   }
 
   async #respond(method: string, target: string, content: string, stop?: AbortSignal): Promise<[number, object]> {
-    const [path, query] = target.slice('/api/v1/queue/'.length).split('?')
-    const [name, ...below] = path.split('/')
+    const [path, query] = target.split('?')
+    const [name, ...below] = path.split('/').slice('/api/v1/queue'.split('/').length)
     const lines: Body[] = JSON.parse(`[${content.split('\n')}]`)
     const body: Body = { ...Object.fromEntries([...new URLSearchParams(query)].map(([key, value]) => [key, Number(value)])), ...lines[0] }
     const endMs = now() + (body.wait_ms ?? 0)
     // A real request lets timers and signals have their turn too.
-    await new Promise(setImmediate)
+    await nextTurn()
     try {
       for (;;) {
         const fields: { messages?: object[]; how?: string } = this.#route(method, decodeURIComponent(name), below, body, lines)
@@ -51,10 +62,14 @@ export class FakeBroker {
   }
 
   #route(method: string, name: string, [verb = '', id, part]: string[], body: Body, lines: Body[]): object {
-    if (method === 'PUT' && !this.#queues.has(name)) this.#queues.set(name, new FakeQueue(name, body))
-    const queue = this.#queues.get(name)
-    if (!queue) throw new Refusal(404, 'QUEUE_NOT_FOUND', `there is no queue ${JSON.stringify(name)}`)
-    queue.setTime(now() + this.#offsetMs)
+    if (method === 'PUT' && !verb && !this.#queues.has(name)) {
+      const created = new FakeQueue(name, body)
+      this.#queues.set(name, [created, new FakeSchedules(created)])
+    }
+    const [queue, schedules] = this.#queues.get(name) ?? []
+    if (!queue || !schedules) throw new Refusal(404, 'QUEUE_NOT_FOUND', `there is no queue ${JSON.stringify(name)}`)
+    this.#setTime()
+    if (verb === 'schedules') return schedules.route(method, decodeURIComponent(id ?? ''), part, body)
     switch ([method, verb, id && 'ID', part].filter(Boolean).join(' ')) {
       case 'PUT': {
         const pairs = Object.entries({ ...SETTINGS, ...body }).map(([key, asked]) => [key, { is: queue.settings[key], asked }] as const)
@@ -74,7 +89,7 @@ export class FakeBroker {
         return queue.status()
       case 'POST messages':
         // One malformed line fails them all.
-        lines.forEach(readLine)
+        for (const line of lines) readLine(line, queue.settings)
         return { results: lines.map((line) => queue.publish(line)) }
       case 'POST receive':
         return { messages: queue.receive(body.max ?? 1, body.lease_ms) }

@@ -1,20 +1,48 @@
-// Timers that stay right when the event loop is blocked.
+// Timers that stay right when the event loop is blocked, and run on when a test has frozen the clock.
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { performance } from 'node:perf_hooks'
+import timers from 'node:timers'
+
+// Fake timers replace the globals, and some also the module's functions.
+const { setTimeout, setInterval, setImmediate } = timers
+export const { clearTimeout } = timers
 
 // Node fires a longer timer at once.
 const TIMER_MAX_MS = 2 ** 31 - 1
 const TICK_MS = 100
 
-export const now = (): number => performance.now()
+export const now: () => number = performance.now.bind(performance)
 
 /** Returns false if `stop` ended the pause. */
 export function pause(ms: number, stop?: AbortSignal): Promise<boolean> {
-  return sleep(Math.min(ms, TIMER_MAX_MS), true, { signal: stop }).catch(() => false)
+  return new Promise((resolve) => {
+    if (stop?.aborted) return resolve(false)
+    const end = () => {
+      clearTimeout(timer)
+      stop?.removeEventListener('abort', end)
+      resolve(!stop?.aborted)
+    }
+    const timer = after(ms, end)
+    stop?.addEventListener('abort', end)
+  })
+}
+
+export function nextTurn(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve))
+}
+
+/** Resolves after all promises that are ready. */
+export function nextTick(): Promise<void> {
+  // Fake timers mark their functions with their clock, and the real one may be out of reach.
+  return 'clock' in process.nextTick ? nextTurn() : new Promise((resolve) => process.nextTick(resolve))
+}
+
+export function timerMs(ms: number): number {
+  return Math.min(Math.max(Math.ceil(ms), 0), TIMER_MAX_MS)
 }
 
 export function after(ms: number, action: () => void): NodeJS.Timeout {
-  return setTimeout(action, Math.min(Math.max(Math.ceil(ms), 0), TIMER_MAX_MS))
+  return setTimeout(action, timerMs(ms))
 }
 
 /** A timeout for the other side. After a blocked event loop, timers fire before sockets are read, so the lost time is made up. */
@@ -39,6 +67,6 @@ export class Arrivals {
   readonly #timer = setInterval(() => ([this.sinceMs, this.#tickMs] = [this.#tickMs, now()]), TICK_MS)
 
   close(): void {
-    clearInterval(this.#timer)
+    clearTimeout(this.#timer)
   }
 }

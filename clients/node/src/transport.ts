@@ -3,6 +3,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { SecureContext } from 'node:tls'
 import { Addresses } from './addresses.js'
+import { common } from './copies.js'
 import { PlimsollError } from './errors.js'
 import { type Poll, Pool } from './pool.js'
 import type { Headers } from './rate-headers.js'
@@ -45,9 +46,18 @@ export interface Reply<Result> {
 
 export type Fake = (method: string, path: string, body: string, stop?: AbortSignal) => Promise<[number, object]>
 
+const installed = common<{ fake?: Fake }>('fake', {})
+
 export class Transport {
   /** Answers in place of any broker, in tests. */
-  static fake?: Fake
+  static get fake(): Fake | undefined {
+    return installed.fake
+  }
+
+  static set fake(fake: Fake | undefined) {
+    installed.fake = fake
+  }
+
   readonly log: Log
   readonly #pools: Pool[]
   readonly #addresses: Addresses

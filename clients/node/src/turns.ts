@@ -1,7 +1,7 @@
 // Limits how many tasks run at once.
 
 import { Fifo } from './fifo.js'
-import { after } from './time.js'
+import { after, clearTimeout } from './time.js'
 
 export class Turns {
   #free: number

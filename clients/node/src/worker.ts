@@ -1,12 +1,19 @@
 // Starts and stops the consumers of a worker.
 
 import { Consumer, type Plan } from './consumer.js'
+import { common } from './copies.js'
 import { refuseUnknown } from './errors.js'
 import type { Operations } from './operations.js'
 import { stopOnSignals } from './signals.js'
 import { type Throttle, writeThrottle } from './throttle.js'
-import { Arrivals } from './time.js'
-import { requestFields } from './values.js'
+import { Arrivals, pause } from './time.js'
+import { requestFields, timeLimit } from './values.js'
+
+// The time for acks and nacks after the grace period. A broker that is away gets the messages back when their leases end.
+const SETTLING_MS = 3_000
+
+/** While `plimsoll-worker` imports the user's modules, each queue adds itself here with its first job. */
+export const importing = common<{ queues?: ((options: WorkerOptions) => Plan)[] }>('importing', {})
 
 export interface WorkerOptions {
   /** How many messages of each queue are handled at once; 1 by default. */
@@ -15,8 +22,10 @@ export interface WorkerOptions {
   leaseMs?: number
   /** The lease is extended for at most this long, so that a stuck handler loses its message; an hour by default. */
   extendForMs?: number
-  /** A handler that takes longer has failed, and its `message.leaseLost` is aborted. */
+  /** A handler that takes longer has failed, and its `message.leaseLost` is aborted. Its retry waits for its end. */
   timeoutMs?: number
+  /** So long after a stop, the messages still in progress are given back without losing an attempt; never by default. */
+  graceMs?: number
   /** A name for the broker's list of consumers. */
   consumer?: string
   /** They apply to the whole queue while the worker runs. A handler throws `Hold` if its API refuses it anyway. */
@@ -24,8 +33,9 @@ export interface WorkerOptions {
 }
 
 export function makePlan(queue: Operations, route: Plan['route'], options: WorkerOptions, backoffMs?: number): Plan {
-  const { concurrency = 1, leaseMs, extendForMs = 3_600_000, timeoutMs, consumer, throttles = [], ...unknown } = options
+  const { concurrency = 1, leaseMs, extendForMs = 3_600_000, timeoutMs, graceMs, consumer, throttles = [], ...unknown } = options
   refuseUnknown(unknown)
+  timeLimit(graceMs ?? 0, 'graceMs')
   if (!(concurrency >= 1 && concurrency < Infinity)) throw new TypeError('concurrency must be at least 1, and finite')
   if (Number.isNaN(Number(extendForMs))) throw new TypeError('extendForMs must be a number of milliseconds')
   if (timeoutMs !== undefined && !(timeoutMs > 0)) throw new TypeError('the timeout of a handler must be more than 0 milliseconds')
@@ -45,10 +55,12 @@ export function makePlan(queue: Operations, route: Plan['route'], options: Worke
 /** Handles messages. `Queue.worker` and `Client.worker` make one. */
 export class Worker {
   readonly #plans: Plan[]
+  readonly #graceMs: number
   readonly #runs = new Set<() => void>()
   #isStopped = false
 
-  constructor(plans: Plan[]) {
+  constructor(plans: Plan[], graceMs?: number) {
+    this.#graceMs = graceMs ?? Infinity
     this.#plans = plans
   }
 
@@ -60,10 +72,20 @@ export class Worker {
    * Throws a PlimsollError if retries cannot help, for example if the queue is missing. The worker can then be run again.
    */
   async run({ signals = true, untilEmpty = false } = {}): Promise<void> {
+    if (importing.queues) throw new TypeError('a module for plimsoll-worker must only define jobs, and not run a worker itself')
     if (this.#isStopped) return
     const [arrivals, failures] = [new Arrivals(), [] as unknown[]]
     const consumers = this.#plans.map((plan) => new Consumer(plan, arrivals))
-    const stop = () => consumers.forEach(({ feed }) => feed.poll.stopped.aborted || feed.stop())
+    const done = new AbortController()
+    let beginGrace = () => {}
+    const graceOver = new Promise<void>((resolve) => (beginGrace = resolve)).then(async () => {
+      if (await pause(this.#graceMs, done.signal)) for (const consumer of consumers) consumer.giveBack()
+      await pause(SETTLING_MS, done.signal)
+    })
+    const stop = () => {
+      for (const consumer of consumers) consumer.stop()
+      beginGrace()
+    }
     const fail = (error: unknown) => {
       failures.push(error)
       stop()
@@ -75,7 +97,8 @@ export class Worker {
     }
     this.#runs.add(stop)
     const release = signals ? stopOnSignals(() => this.stop(), this.#plans[0].queue.transport.log) : undefined
-    await Promise.all(consumers.map((consumer) => consumer.run(fail, untilEmpty ? stopIfEmpty : undefined)))
+    await Promise.race([graceOver, Promise.all(consumers.map((consumer) => consumer.run(fail, untilEmpty ? stopIfEmpty : undefined)))])
+    done.abort()
     release?.()
     arrivals.close()
     this.#runs.delete(stop)

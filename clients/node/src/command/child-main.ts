@@ -1,0 +1,54 @@
+// The program of a child process, which runs one job at a time for its parent.
+
+import { Worker as Thread } from 'node:worker_threads'
+import { describe, traceOf } from '../failure.js'
+import { call, freshContexts } from '../handler.js'
+import { Lease } from '../leases.js'
+import { readMessage } from '../message.js'
+import { STOP_SIGNALS } from '../signals.js'
+import { load } from './application.js'
+import type { Order, Report } from './child.js'
+import { readFlags } from './flags.js'
+
+// A thread watches the parent, because a job may block the event loop for ever.
+const WATCH = `setInterval(() => {
+  try {
+    if (process.ppid === ${Number(process.argv[2])}) return process.kill(process.ppid, 0)
+  } catch (error) {
+    if (error.code === 'EPERM') return
+  }
+  process.kill(process.platform === 'win32' ? process.pid : -process.pid, 'SIGKILL')
+}, 200)`
+
+// A service manager signals all processes, but the parent decides when a job ends.
+function ignoreSignals(): void {
+  for (const name of STOP_SIGNALS) {
+    const others = process.listeners(name)
+    process.on(name, () => {})
+    for (const listener of others) process.off(name, listener)
+  }
+}
+
+function report(fields: Report): void {
+  process.send?.(fields, () => {})
+}
+
+ignoreSignals()
+new Thread(WATCH, { eval: true, execArgv: [], env: {} }).unref()
+// The watch also ends the programs that a job has started, so the process must last until then.
+setInterval(() => {}, 3_600_000)
+process.on('uncaughtExceptionMonitor', (error) => report({ plimsoll: 'crash', error: describe(error), trace: traceOf(error) }))
+const { plans, exit } = await load(readFlags(process.argv.slice(3), 1))
+ignoreSignals()
+
+const inFreshContext = freshContexts()
+let lease: Lease | undefined
+process.on('message', async (order: Order) => {
+  if (order.plimsoll === 'exit') return exit(0)
+  if (order.plimsoll === 'stopping') return lease?.stopping.abort()
+  const plan = plans.find(({ queue }) => queue.name === order.queue)
+  if (!plan) throw new Error(`the modules no longer define a job for queue ${JSON.stringify(order.queue)}`)
+  const message = readMessage(order.delivery, order.queue, (lease = new Lease(order.delivery, 0)))
+  report({ plimsoll: 'done', settlement: await inFreshContext(() => call(plan.route(message), message, plan.queue)) })
+})
+report({ plimsoll: 'ready' })

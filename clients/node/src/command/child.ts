@@ -1,0 +1,96 @@
+// One child process, as its parent sees it.
+
+import { type ChildProcess, fork, type ForkOptions } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { cut, safely } from '../failure.js'
+import type { Settlement } from '../handler.js'
+import type { Delivery } from '../message.js'
+import { after, clearTimeout } from '../time.js'
+import { EXIT_MS } from './application.js'
+
+const START_MS = 120_000
+
+// The user's modules can send on the same channel, hence the name of the tag.
+export type Order = { plimsoll: 'run'; queue: string; delivery: Delivery } | { plimsoll: 'stopping' } | { plimsoll: 'exit' }
+export type Report =
+  | { plimsoll: 'ready' }
+  | { plimsoll: 'done'; settlement: Settlement }
+  | { plimsoll: 'crash'; error: string; trace?: string }
+
+export class Child {
+  state: 'starting' | 'idle' | 'busy' | 'leaving' | 'killed' | 'dead' = 'starting'
+  jobs = 0
+  /** Resolves when the process is gone, with the reason unless the parent has ended it. */
+  readonly ended: Promise<string | undefined>
+  readonly #process: ChildProcess
+  #timer: NodeJS.Timeout
+  #settle?: (settlement: Settlement) => void
+  #crash?: { error: string; trace?: string }
+
+  constructor(place: ForkOptions, onIdle: () => void) {
+    const program = fileURLToPath(new URL('child-main.js', import.meta.url))
+    // In a process group of its own, so that a kill also reaches the programs that its job has started.
+    const options: ForkOptions = { ...place, detached: process.platform !== 'win32', stdio: ['ignore', 'inherit', 'inherit', 'ipc'] }
+    const child = (this.#process = fork(program, [String(process.pid), ...process.argv.slice(2)], options))
+    this.#timer = after(START_MS, () => {
+      this.#crash = { error: `it did not start within ${START_MS} ms` }
+      this.#killGroup()
+    })
+    child.on('message', (report: Report | null) => {
+      if (report?.plimsoll === 'crash') this.#crash = report
+      if (report?.plimsoll === 'done' && this.state === 'busy') this.#settle?.(report.settlement)
+      else if (report?.plimsoll === 'ready' && this.state === 'starting') clearTimeout(this.#timer)
+      else return
+      this.state = 'idle'
+      onIdle()
+    })
+    child.on('exit', () => this.#killGroup())
+    this.ended = new Promise<string>((resolve) => {
+      child.on('error', (error) => child.pid ?? resolve(`could not start: ${error.message}`))
+      // Unlike `exit`, this comes after the last report.
+      child.on('close', (code, signal) => resolve(signal ? `died of ${signal}` : `exited with code ${code}`))
+    }).then((how) => this.#bury(how))
+  }
+
+  /** After a crash or a kill it resolves only when the process is gone. */
+  run(queue: string, delivery: Delivery): Promise<Settlement> {
+    this.state = 'busy'
+    this.jobs++
+    this.#crash = undefined
+    this.send({ plimsoll: 'run', queue, delivery })
+    return new Promise((resolve) => (this.#settle = resolve))
+  }
+
+  send(order: Order): void {
+    this.#process.send(order, (error) => error && this.#killGroup())
+  }
+
+  /** An idle child may clean up first. */
+  dismiss(): void {
+    if (this.state === 'leaving') return
+    if (this.state !== 'idle') return this.kill()
+    this.state = 'leaving'
+    this.#timer = after(EXIT_MS + 1_000, () => this.kill())
+    this.send({ plimsoll: 'exit' })
+  }
+
+  kill(): void {
+    this.#killGroup()
+    if (this.state !== 'dead') this.state = 'killed'
+  }
+
+  #killGroup(): void {
+    const { pid } = this.#process
+    if (pid && this.state !== 'dead' && !safely(() => process.kill(-pid, 'SIGKILL'), false)) this.#process.kill('SIGKILL')
+  }
+
+  #bury(how: string): string | undefined {
+    const wasAsked = this.state === 'leaving' || this.state === 'killed'
+    const text = `the worker process ${how}`
+    const error = cut(this.#crash ? `${text}: ${this.#crash.error}` : text)
+    this.state = 'dead'
+    clearTimeout(this.#timer)
+    this.#settle?.({ verb: 'nack', fields: { error, trace: this.#crash?.trace } })
+    return wasAsked ? undefined : error.replace(/\p{Cc}/gu, ' ')
+  }
+}

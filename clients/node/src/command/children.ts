@@ -1,0 +1,112 @@
+// Keeps the child processes running, and gives each of them one job at a time.
+
+import type { ForkOptions } from 'node:child_process'
+import { setMaxListeners } from 'node:events'
+import type { Plan } from '../consumer.js'
+import { GIVE_BACK, type Route, type Settlement, timedOut } from '../handler.js'
+import type { Lease } from '../leases.js'
+import { after, clearTimeout, now, pause } from '../time.js'
+import type { Log } from '../transport.js'
+import { Child } from './child.js'
+import type { Flags } from './flags.js'
+
+const RESTART_MS = 1_000
+
+export class Children {
+  readonly #all = new Set<Child>()
+  /** The jobs that wait for a child. */
+  readonly #waiting: ((child?: Child) => void)[] = []
+  /** The slots whose last child did not start. */
+  readonly #failing = new Set<number>()
+  readonly #stop = new AbortController()
+  #onStarted?: () => void
+
+  constructor(
+    private readonly flags: Flags,
+    private readonly place: ForkOptions,
+    private readonly log: Log,
+  ) {
+    setMaxListeners(0, this.#stop.signal)
+  }
+
+  /** Resolves when a child is ready, or at a stop. `onBroken` is called if none can start, now or later. */
+  start(onBroken: () => void): Promise<void> {
+    return new Promise((resolve) => {
+      this.#onStarted = resolve
+      for (let slot = 0; slot < this.flags.concurrency; slot++) void this.#keep(slot, onBroken)
+    })
+  }
+
+  run(plan: Plan, lease: Lease, route: Route): Promise<Settlement> {
+    return new Promise((resolve) => {
+      this.#waiting.push((child) => {
+        const begins = child && !lease.isLost && !lease.stopping.signal.aborted
+        resolve(begins ? this.#runIn(child, plan, lease, route) : GIVE_BACK)
+      })
+      this.#dispatch()
+    })
+  }
+
+  /** The jobs that have not begun are given back. */
+  stop(): void {
+    this.#stop.abort()
+    this.#onStarted?.()
+    this.#dispatch()
+  }
+
+  async close(): Promise<void> {
+    this.stop()
+    for (const child of this.#all) child.dismiss()
+    await Promise.all([...this.#all].map(({ ended }) => ended))
+  }
+
+  #dispatch(): void {
+    const isStopped = this.#stop.signal.aborted
+    if (isStopped) for (const begin of this.#waiting.splice(0)) begin()
+    for (const child of this.#all) {
+      if (child.state !== 'busy' && (isStopped || child.jobs >= this.flags.maxJobs)) child.dismiss()
+      while (child.state === 'idle' && this.#waiting.length > 0) this.#waiting.shift()?.(child)
+    }
+  }
+
+  async #keep(slot: number, onBroken: () => void): Promise<void> {
+    for (let nextMs = now(); await pause(nextMs - now(), this.#stop.signal); ) {
+      nextMs = now() + RESTART_MS
+      let hasStarted = false
+      const reason = await this.#live(() => {
+        hasStarted = true
+        this.#failing.delete(slot)
+        this.#onStarted?.()
+        this.#dispatch()
+      }).catch((error) => `the worker process could not start: ${error}`)
+      if (reason) this.log(reason)
+      if (!hasStarted && this.#failing.add(slot).size === this.flags.concurrency && !this.#stop.signal.aborted) onBroken()
+    }
+  }
+
+  async #live(onIdle: () => void): Promise<string | undefined> {
+    const child = new Child(this.place, onIdle)
+    this.#all.add(child)
+    return child.ended.finally(() => this.#all.delete(child))
+  }
+
+  async #runIn(child: Child, { queue, extendForMs }: Plan, lease: Lease, { timeoutMs }: Route): Promise<Settlement> {
+    let verdict: Settlement | undefined
+    const end = (settlement: Settlement) => {
+      verdict ??= settlement
+      child.kill()
+    }
+    const [lost, stopping] = [lease.lost.signal, lease.stopping.signal]
+    const timer = timeoutMs === undefined ? undefined : after(timeoutMs, () => end(timedOut(timeoutMs, lease, queue.transport.log)))
+    lease.begin(extendForMs, timeoutMs)
+    lease.interrupt = end
+    lost.onabort = () => end({ verb: 'nack', fields: { error: String(lost.reason) } })
+    stopping.onabort = () => child.send({ plimsoll: 'stopping' })
+    const settlement = await child.run(queue.name, lease.delivery)
+    // The child may have another job by now.
+    clearTimeout(timer)
+    lost.onabort = stopping.onabort = null
+    lease.interrupt = undefined
+    return verdict ?? settlement
+  }
+}

@@ -1,0 +1,56 @@
+// Reads the arguments of `plimsoll-worker`.
+
+import { parseArgs } from 'node:util'
+
+const PROCESSES_MAX = 256
+
+export const HELP = `Usage: plimsoll-worker MODULE... [OPTIONS]
+
+Imports the modules, and runs the jobs that they define. A module is a file or an installed package.
+
+  --queue NAME       only this queue; may be repeated
+  --processes N      so many child processes, each with one job at a time; one for each processor by default, at most ${PROCESSES_MAX}
+  --concurrency N    no child processes, but so many jobs of each queue at once in this process
+  --max-jobs N       replace a child process after so many jobs
+  --grace SECONDS    the time for jobs to finish after SIGTERM or SIGINT, before they are given back; 25 by default
+  --until-empty      stop when no job is ready or in progress
+  -h, --help         show this text`
+
+export type Flags = ReturnType<typeof readFlags>
+
+export function readFlags(args: string[], processors: number) {
+  const { values, positionals: modules } = parseArgs({
+    args,
+    allowPositionals: true,
+    options: {
+      queue: { type: 'string', multiple: true },
+      processes: { type: 'string' },
+      concurrency: { type: 'string' },
+      'max-jobs': { type: 'string' },
+      grace: { type: 'string' },
+      'until-empty': { type: 'boolean' },
+      help: { type: 'boolean', short: 'h' },
+    },
+  })
+  const count = (name: 'processes' | 'concurrency' | 'max-jobs', most = 1_000_000_000) => {
+    const text = values[name]
+    if (text === undefined) return undefined
+    if (!/^[1-9]\d*$/.test(text) || Number(text) > most) throw new TypeError(`--${name} must be a whole number from 1 to ${most}`)
+    return Number(text)
+  }
+  const [processes, concurrency, maxJobs] = [count('processes', PROCESSES_MAX), count('concurrency'), count('max-jobs')]
+  const { grace = '25', help, queue: queues } = values
+  if (!/^\d*\.?\d+$/.test(grace)) throw new TypeError('--grace must be a number of seconds')
+  if (concurrency && (processes || maxJobs)) throw new TypeError('--concurrency cannot be combined with --processes or --max-jobs')
+  if (modules.length === 0 && !help) throw new TypeError('name the module that defines the jobs')
+  return {
+    help,
+    modules,
+    queues,
+    hasChildren: !concurrency,
+    concurrency: concurrency ?? processes ?? Math.min(processors, PROCESSES_MAX),
+    maxJobs: maxJobs ?? Infinity,
+    graceMs: Number(grace) * 1_000,
+    untilEmpty: values['until-empty'],
+  }
+}

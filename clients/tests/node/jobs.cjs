@@ -1,0 +1,38 @@
+// The module that node_workers.py gives to plimsoll-worker.
+/* eslint-disable @typescript-eslint/no-require-imports */
+
+const { AsyncLocalStorage } = require('node:async_hooks')
+const { spawn } = require('node:child_process')
+const { once } = require('node:events')
+const { existsSync, writeSync } = require('node:fs')
+const { Client, Reject } = require('plimsoll-client')
+
+if (process.send && !existsSync(process.env.NEEDED)) throw new Error('a file is missing')
+process.send?.('ready')
+setInterval(() => {}, 60_000)
+
+const tenant = new AsyncLocalStorage()
+const emit = (event) => writeSync(1, `${JSON.stringify({ pid: process.pid, ...event })}\n`)
+const jobs = new Client({ aroundJob: [async (_, next) => [await next(), 'hooked']] }).jobQueue(process.env.QUEUE)
+
+function block() {
+  emit({ helper: spawn('sleep', ['600']).pid })
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
+}
+
+jobs.job('block', block)
+jobs.job('late', block, { timeoutMs: 2_000 })
+jobs.job('crash', () => process.kill(process.pid, 'SIGKILL'))
+jobs.job('stray', () => new Promise(() => setImmediate(() => JSON.parse('{'))))
+jobs.job('reject', () => Promise.reject(new Reject('no')))
+jobs.job('polite', async (_, { stopping }) => {
+  emit({})
+  await once(stopping, 'abort')
+  return 'done'
+})
+jobs.job('tenant', () => {
+  emit({ tenant: tenant.getStore() })
+  tenant.enterWith('acme')
+})
+
+exports.onWorkerExit = () => emit({ exit: true })

@@ -1,0 +1,101 @@
+// Tests of the installed client on its fake broker. node_workers.py runs them.
+
+import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { createRequire } from 'node:module'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Client, Hold, NotReady, PlimsollError } from 'plimsoll-client'
+import { FakeBroker } from 'plimsoll-client/testing'
+
+function setUp(options) {
+  const [broker, logged] = [new FakeBroker().install(), []]
+  const client = new Client({ log: (text) => logged.push(text), ...options })
+  const jobs = client.jobQueue('q')
+  return { broker, client, jobs, logged, work: (options) => client.worker([jobs], options).run({ untilEmpty: true }) }
+}
+
+test('each job begins in the context of run', async () => {
+  const [{ jobs, work }, tenant, seen] = [setUp(), new AsyncLocalStorage(), []]
+  await jobs.job('a', (name) => void (seen.push(tenant.getStore()), tenant.enterWith(name))).enqueueAll('abc')
+  await tenant.run('start', () => work({ concurrency: 2 }))
+  assert.deepEqual(seen, ['start', 'start', 'start'])
+})
+
+test('hooks run in order, add headers, and keep the order of a bulk publish', async () => {
+  const [tenant, seen, waits] = [new AsyncLocalStorage(), [], [30, 0, 10]]
+  const label = async (message, next) => {
+    await sleep(waits.shift())
+    message.headers.tenant = `${tenant.getStore()} ${message.queue}`
+    await next()
+  }
+  const aroundJob = [(message, next) => tenant.run(message.headers.tenant, next), async (_, next) => `${await next()} ${tenant.getStore()}`]
+  const { client, jobs, work } = setUp({ aroundEnqueue: [label], aroundJob })
+  const sent = tenant.run('acme', () => jobs.job('a', (letter) => seen.push(letter)).enqueueAll('abc'))
+  await client.close()
+  await work()
+  assert.deepEqual([seen, await (await sent)[2].result()], [[...'abc'], '3 acme q'])
+})
+
+test('a careless hook loses no job', async () => {
+  for (const hook of [() => {}, (_, next) => void next()]) {
+    const { jobs, work } = setUp({ aroundJob: [hook] })
+    await jobs.job('a', () => sleep(1).then(() => JSON.parse(''))).enqueue()
+    await work()
+    assert.equal((await jobs.status()).totals.nacked, 1)
+  }
+  await assert.rejects(setUp({ aroundEnqueue: [() => 1] }).jobs.enqueue('a'), /next/)
+  await assert.rejects(setUp({ aroundEnqueue: [() => Promise.reject('no')] }).jobs.publishAll(['a', 'b']), { cause: 'no' })
+})
+
+test('a job is done whatever it returns, and gets the types that it declares', async () => {
+  const { jobs, work } = setUp()
+  const parse = (text) => new Date(text.trim())
+  const later = jobs.job('later', (at) => new Date(at.getTime() + 1), { parse, parseResult: parse })
+  const [odd, good, bad] = await Promise.all([jobs.job('odd', () => new Map()).enqueue(), later.enqueue(new Date(1)), later.enqueue(1)])
+  await work()
+  await assert.rejects(odd.result(), { code: 'RESULT_NOT_KEPT', message: /Map/ })
+  await assert.rejects(bad.result(), { code: 'JOB_FAILED', message: /does not fit/ })
+  assert.deepEqual([await good.result(), await jobs.redrive()], [new Date(2), 1])
+})
+
+test('each way of using a queue reports a setting that it lacks', async () => {
+  const { client, jobs, logged } = setUp()
+  await jobs.declare()
+  for (const maxAttempts of [1, 1, 2]) await client.jobQueue('q', { maxAttempts }).enqueue('a')
+  await client.jobQueue('q', { maxAttempts: 3 }).declare()
+  await client.jobQueue('q', { maxAttempts: 4 }).scheduleJob('s', 'a', null, { cron: '@daily' })
+  assert.equal(logged.map((line) => /not (\d)/.exec(line)[1]).join(''), '1234')
+})
+
+test('a trace header does not change what is a repeat', async () => {
+  const { jobs } = setUp()
+  for (const traceparent of 'ab') assert.equal((await jobs.enqueue('a', 1, { key: 'k', headers: { traceparent } })).id, '1')
+})
+
+test('after the grace period a job is given back', async () => {
+  const [{ client, jobs }, seen] = [setUp(), []]
+  let worker
+  await jobs.job('a', (_, message) => new Promise(() => (seen.push(message), worker.stop()))).enqueue()
+  for (let run = 0; run < 2; run++) await (worker = client.worker([jobs], { graceMs: 0 })).run()
+  assert.deepEqual([seen[1].attempts, seen[1].stopping.aborted, seen[1].leaseLost.aborted], [1, true, true])
+})
+
+test('schedules follow a frozen clock, also one that is set back', async (context) => {
+  const { broker, jobs } = setUp()
+  await jobs.enqueue('a')
+  for (const missed of ['all', 'latest', 'skip']) await jobs.scheduleJob(missed, 'a', null, { cron: '@hourly', missed })
+  context.mock.method(Date, 'now', () => 0)
+  broker.advance(2.5 * 3_600_000)
+  const due = (await jobs.peek()).map(({ headers }) => [headers['plimsoll-schedule'], headers['plimsoll-due-ms']].join())
+  assert.deepEqual(due, [',', 'all,3600000', 'all,7200000', 'latest,7200000'])
+})
+
+test('the copies for import and require work together', async () => {
+  const [{ jobs }, other] = [setUp(), createRequire(import.meta.url)('./node_modules/plimsoll-client/dist/cjs')]
+  await assert.rejects(new other.Client().queue('q').status(), PlimsollError)
+  await new other.Client().jobQueue('q').enqueue('a')
+  assert.equal((await jobs.status()).depth, 1)
+  assert.ok(new other.NotReady(1, 'rate') instanceof Hold)
+  for (const type of [NotReady, class extends Hold {}]) assert.ok(!(new Hold(1) instanceof type))
+})

@@ -1,0 +1,89 @@
+"""Node's worker command, hooks, contexts and fake. What takes long, or needs other packages, is in node_hosts.py."""
+
+import json
+import os
+import signal
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from case import DRIVER, Case
+from testkit import until
+
+SOURCES, PROGRAMS = Path(__file__).with_name("node"), DRIVER.with_name("node_modules") / ".bin"
+
+
+def is_running(pid):
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0] != b"Z"
+
+
+class NodeCase(Case):
+    def command(self, *flags):
+        self.ask("PATCH", result_retention_ms=600_000, retry_delay_ms=1)
+        self.environment = {"QUEUE": self.queue, "NEEDED": "/", **self.environment}
+        return self.program(PROGRAMS / "plimsoll-worker", self.file((SOURCES / "jobs.cjs").read_text(), ".cjs"), *flags)
+
+    def script(self, source):
+        start = f"import {{ Client }} from 'plimsoll-client'; const client = new Client(), jobs = client.jobQueue({json.dumps(self.queue)})"
+        return self.program(self.file(f"{start}\n{source}", ".mjs"))
+
+    def enqueue(self, *names):
+        return [self.add(payload="null", job=name) for name in names]
+
+    def assertPasses(self, program):
+        self.assertEqual(program.exit_code(), 0, program.log())
+
+
+class Workers(NodeCase):
+    def test_the_library_on_its_fake(self):
+        tests = self.file((SOURCES / "library.mjs").read_text(), ".mjs")
+        self.assertPasses(self.program("--test-reporter=tap", "--test-reporter-destination=stderr", tests))
+
+    def test_a_crash_fails_only_its_job_and_a_stop_reaches_the_others(self):
+        self.ask("PATCH", max_attempts=1)
+        self.enqueue("polite", "crash", "stray", "reject")
+        worker = self.command("--processes", "2", "--grace", "600")
+        os.kill(worker.event()["pid"], signal.SIGTERM)
+        self.until_queue("messages.dead", 3)
+        crash, stray, reject = (one["error"] for one in self.ask("GET", "/dead")["dead"])
+        self.assertEqual((crash, reject), ("the worker process died of SIGKILL", "no"))
+        self.assertIn("exited with code 1: SyntaxError", stray)
+        self.assertHas(self.ask("GET", "/consumers")["consumers"][0], name=f"{socket.gethostname()}:{worker.process.pid}")
+        worker.process.terminate()
+        self.assertPasses(worker)
+        self.assertHas(self.ask("GET", "/messages/1/result"), result=["done", "hooked"])
+
+    def test_after_the_grace_period_a_job_is_killed_and_loses_no_attempt(self):
+        self.enqueue("block")
+        worker = self.command("--processes", "1", "--grace", "0")
+        job = worker.event()
+        worker.process.terminate()
+        self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], attempts=1)
+        self.assertFalse(is_running(job["pid"]))
+        self.assertPasses(worker)
+
+    def test_a_blocked_child_and_its_programs_die_with_the_parent(self):
+        self.enqueue("block")
+        worker = self.command("--processes", "1")
+        job = worker.event()
+        worker.process.kill()
+        until(lambda: not any(map(is_running, job.values())))
+
+    def test_the_retry_waits_for_a_handler_that_outlasts_its_timeout_and_other_jobs_do_not(self):
+        self.add("hang")
+        worker = self.start("work", timeout_ms=200)
+        worker.event(), worker.event()
+        following = self.add()
+        self.assertHas(worker.event(), id=following)
+        self.assertHas(self.ask("GET")["totals"], nacked=0)
+        worker.release()
+        self.assertHas(worker.event(), id="1", attempts=2)
+
+    def test_a_stop_ends_the_wait_for_the_queue_to_be_declared(self):
+        door = self.closing(socket.create_server(("127.0.0.1", 0)))
+        worker = self.start("jobs", client={"url": f"http://127.0.0.1:{door.getsockname()[1]}", "timeout_ms": 3_600_000})
+        door.settimeout(60)
+        self.closing(door.accept()[0])
+        worker.process.terminate()
+        self.assertPasses(worker)
