@@ -225,11 +225,10 @@ impl Entry {
                 return pages::respond(self, peer, link, parts, body, id).await;
             }
             Found::Nothing => {
-                if let Some(named) = management::named(path).filter(|_| parts.method.is_safe()) {
-                    let caller = self.started().await?.login_basic(link, parts).await?;
-                    link.seat.leave_as(&caller, false)?;
-                    let query = parts.uri.query().unwrap_or_default();
-                    return Box::pin(management::queues(&caller, named, query)).await;
+                if let Some(route) = management::find(&parts.method, path) {
+                    host::check_origin(&parts.method, &parts.headers, asked.as_ref())?;
+                    let front = self.started().await?;
+                    return Box::pin(management::answer(front, link, parts, route, id)).await;
                 }
                 let message = format!("there is nothing at this path; {}", path::hint(path));
                 return Err(Problem::new(Code::NotFound, message));

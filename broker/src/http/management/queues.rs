@@ -1,28 +1,16 @@
-//! The routes for queues of RabbitMQ's management API, as far as Flower and KEDA read them.
+//! The routes for queues, as far as Flower, KEDA and NServiceBus read them.
 
-use super::answer::Answer;
-use super::error::{Code, Problem};
+use super::{beginning_with, decoded, prefix};
 use crate::api::Fault;
+use crate::http::answer::Answer;
+use crate::http::error::{Code, Problem};
 use crate::name::QueueName;
-use crate::service::{Caller, Figures, Operation, Order, Selection};
-use percent_encoding::percent_decode_str;
+use crate::service::{Caller, Figures, Operation, Service};
 use regex_lite::RegexBuilder;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const ROOT: &str = "/api/queues";
 const PATTERN_MAX: usize = 256;
-
-/// The virtual host and the queue that a path names, still percent-encoded. Flower leaves the root's name empty.
-pub(super) fn named(path: &str) -> Option<(&str, Option<&str>)> {
-    let rest = path.strip_prefix(ROOT)?;
-    let rest = if rest.is_empty() { rest } else { rest.strip_prefix('/')? };
-    Some(rest.split_once('/').map_or((rest, None), |(vhost, name)| (vhost, Some(name))))
-}
-
-fn decoded(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
-}
 
 fn field(query: &str, name: &str) -> Option<String> {
     let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
@@ -36,6 +24,7 @@ fn number(query: &str, name: &str) -> Result<Option<usize>, Problem> {
 
 /// Unknown counts are an error, because an autoscaler would stop all workers for a 0.
 fn shown(
+    service: &Service,
     consumers: &BTreeMap<QueueName, u64>,
     of: &Figures,
     vhost: &str,
@@ -45,9 +34,20 @@ fn shown(
         return Err(Fault::Unavailable(format!("queue {short:?}: {why}").into()).into());
     }
     let (counts, rate) = (&of.summary.counts, |at: usize| json!({ "rate": of.rates[at] }));
+    let flags = service.topology(|all| all.queue(&of.summary.name).cloned());
+    let durable = flags.as_ref().is_none_or(|of| of.durable);
+    let mut flags = flags.unwrap_or_default();
+    flags.arguments.0.retain(|name, _| !name.starts_with("x-plimsoll-"));
     Ok(json!({
         "name": short,
         "vhost": vhost,
+        "type": flags.arguments.0.get("x-queue-type").and_then(Value::as_str).unwrap_or("classic"),
+        "state": "running",
+        "durable": durable,
+        "auto_delete": flags.auto_delete,
+        "arguments": flags.arguments,
+        // NServiceBus waits a minute for this.
+        "effective_policy_definition": {},
         "messages": counts.ready + counts.in_flight,
         "messages_ready": counts.ready,
         "messages_unacknowledged": counts.in_flight,
@@ -56,31 +56,30 @@ fn shown(
     }))
 }
 
-pub(super) async fn queues(
+/// `path` has the virtual host and the queue. Flower leaves the root's name empty.
+pub(super) async fn answer(
+    service: &Service,
     caller: &Caller,
-    (vhost, name): (&str, Option<&str>),
+    path: &str,
     query: &str,
 ) -> Result<Answer, Problem> {
     caller.check(Operation::Monitor, None)?;
-    let (vhost, name) = (decoded(vhost), name.map(decoded));
-    let (vhost, prefix) = match vhost.strip_prefix('/').unwrap_or(&vhost) {
-        "" => ("/", String::new()),
-        short => (&*vhost, format!("{short}/")),
-    };
+    let (vhost, name) = path.split_once('/').unwrap_or((path, ""));
+    let (vhost, name) = (decoded(vhost), Some(decoded(name)).filter(|name| !name.is_empty()));
+    let prefix = prefix(&vhost);
+    let vhost = if prefix.is_empty() { "/" } else { &vhost };
     let begin = format!("{prefix}{}", name.as_deref().unwrap_or_default());
     let limit = if name.is_some() { 1 } else { usize::MAX };
     if name.is_some() {
         caller.check(Operation::Monitor, Some(&QueueName::new(&begin).map_err(Fault::from)?))?;
     }
-    let wanted =
-        Selection { prefix: begin, part: String::new(), order: Order::Name, offset: 0, limit };
-    let (all, _) = caller.survey(wanted).await?;
+    let all = beginning_with(caller, begin, limit).await?;
     let consumers = caller.amqp_consumers().await;
     let mut all = all.iter().map(|of| (of, &of.summary.name.as_str()[prefix.len()..]));
     if let Some(name) = name {
         let missing = || Problem::new(Code::NotFound, format!("there is no queue {name:?}"));
         let (of, _) = all.find(|(_, short)| *short == name).ok_or_else(missing)?;
-        return Ok(Answer::json(200, &shown(&consumers, of, vhost, &name)?));
+        return Ok(Answer::json(200, &shown(service, &consumers, of, vhost, &name)?));
     }
     let mut pattern = field(query, "name").unwrap_or_default();
     if pattern.len() > PATTERN_MAX {
@@ -91,7 +90,7 @@ pub(super) async fn queues(
     let pattern = RegexBuilder::new(&pattern).case_insensitive(true).size_limit(32 << 10).build();
     let pattern = pattern.map_err(|why| Problem::invalid(format!("name: {why}")))?;
     let found = all.filter(|(_, short)| pattern.is_match(short));
-    let found = found.map(|(of, short)| shown(&consumers, of, vhost, short));
+    let found = found.map(|(of, short)| shown(service, &consumers, of, vhost, short));
     let found = found.collect::<Result<Vec<_>, _>>()?;
     let Some(page) = number(query, "page")? else { return Ok(Answer::json(200, &found)) };
     let size = number(query, "page_size")?.unwrap_or(100);
