@@ -31,6 +31,9 @@ use std::ops::Bound;
 
 /// The most queues of a broker. Each is kept in memory.
 pub const QUEUES_MAX: usize = 100_000;
+/// The same for a cluster.
+#[doc(hidden)]
+pub const CLUSTER_QUEUES_MAX: usize = 20_000;
 
 /// The most data directories of a broker.
 pub const DIRECTORIES_MAX: usize = 256;

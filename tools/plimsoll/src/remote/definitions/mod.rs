@@ -1,6 +1,7 @@
 //! `plimsoll definitions`: a broker's queues, limits and rates as a file for version control.
 
 mod plan;
+mod rabbitmq;
 mod routing;
 mod schedules;
 mod shape;
@@ -14,6 +15,7 @@ use crate::storage::encoding;
 use clap::{Args, Subcommand};
 use plan::{Change, Existing, File, Step};
 use plimsoll::clock::{Clock, SystemClock};
+use plimsoll_amqp::import::{Export, Report};
 use plimsoll_client::{Client, Counts, Grant, QueueSummary};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -42,14 +44,19 @@ pub(crate) enum Command {
 /// Change the broker so that it matches a file, and print the differences
 ///
 /// It checks the whole file first. A setting that a queue leaves out gets its default. A second run changes nothing.
+///
+/// The file may also be RabbitMQ's export of its definitions. Then it lists what it does not take and why, and a command that creates a token for each user. docs/guides/rabbitmq-definitions.md describes that.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll definitions apply definitions.json --dry-run")]
 pub(crate) struct Apply {
     /// The file; /dev/stdin for a pipe
     file: PathBuf,
-    /// Change nothing; the exit code is 1 if something differs
+    /// Change nothing; the exit code is 1 if something differs, or for RabbitMQ's export, if something cannot move
     #[arg(long)]
     dry_run: bool,
+    /// For RabbitMQ's export of one virtual host: the one that gets it [default: the file's, or /]
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
     /// Delete the queues, schedules, exchanges and bindings that their section of the file does not name. Queues must be empty; a section that the file lacks deletes nothing
     #[arg(long)]
     prune: bool,
@@ -138,13 +145,44 @@ async fn export(client: &Client, with_tokens: bool) -> Result<(), Failure> {
 }
 
 impl Apply {
-    async fn plan(&self, client: &Client) -> Result<Vec<Step>, Failure> {
+    fn wrong(&self, why: &str) -> Failure {
         let name = self.file.display();
-        let wrong = |why: String| {
-            Failure::usage(format!("{name}: {why}; nothing was changed"))
-                .with("file", name.to_string())
-        };
-        let file = File::parse(&encoding::read("definitions", &self.file, 256)?).map_err(wrong)?;
+        Failure::usage(format!("{name}: {why}; nothing was changed")).with("file", name.to_string())
+    }
+
+    async fn plan_import(
+        &self,
+        client: &Client,
+        export: &Export,
+    ) -> Result<(Vec<Step>, Report), Failure> {
+        if self.prune || self.tokens {
+            return Err(self.wrong("--prune and --tokens are not for RabbitMQ's export"));
+        }
+        // Bindings need the right admin, and come last.
+        if !self.dry_run {
+            client.settings().await?;
+        }
+        let (queues, routing) = (queues(client).await?, routing::fetch(client, false).await?);
+        let mut import = export.import(self.vhost.as_deref(), &routing);
+        if client.amqp_connections().await?["enabled"] == false {
+            import.report.note("the broker", "it does not listen for AMQP; start it with --amqp");
+        }
+        let cluster = client.cluster().await?;
+        if cluster["format"].as_u64().is_some_and(|format| format < rabbitmq::CLUSTER_FORMAT) {
+            return Err(self.wrong("upgrade all nodes of the cluster first"));
+        }
+        let is_cluster = !cluster["node"].is_null();
+        let steps = rabbitmq::check_room(&import, (&queues, &routing), is_cluster)
+            .and_then(|()| rabbitmq::plan(&import, &queues));
+        Ok((steps.map_err(|why| self.wrong(&why))?, import.report))
+    }
+
+    async fn plan(&self, client: &Client, text: &str) -> Result<Vec<Step>, Failure> {
+        let wrong = |why: String| self.wrong(&why);
+        let file = File::parse(text).map_err(wrong)?;
+        if self.vhost.is_some() {
+            return Err(self.wrong("--vhost is only for RabbitMQ's export"));
+        }
         let mut steps = Vec::new();
         // A token without the right admin can apply a file of queues.
         if !file.limits.is_empty() || !file.rates.is_empty() {
@@ -188,11 +226,23 @@ impl Apply {
         Ok(steps)
     }
 
-    async fn run(&self, client: &Client, remote: &Remote, as_json: bool) -> Result<(), Failure> {
-        let (steps, mut client) = (self.plan(client).await?, client.clone());
+    async fn take_all(
+        &self,
+        steps: &[Step],
+        client: &Client,
+        remote: &Remote,
+        as_json: bool,
+    ) -> Result<(), Failure> {
+        let (mut client, mut batch_end, mut is_taken) = (client.clone(), 0, self.dry_run);
         for (done, step) in steps.iter().enumerate() {
+            // The broker looks at all queues after each such request. The steps of a batch that fails go singly, to name the cause.
+            if !self.dry_run && done >= batch_end {
+                let (len, batch) = routing::batch(&steps[done..]);
+                (batch_end, is_taken) =
+                    (done + len, len > 1 && client.add_routing(&batch).await.is_ok());
+            }
             let mut token = None;
-            if !self.dry_run {
+            if !is_taken {
                 let before = format!("; {} made before it", count(done as u64, "change"));
                 let failed = |failure: Failure| {
                     failure.within(format_args!("{step}: ")).and(before).with("changed", done)
@@ -201,6 +251,18 @@ impl Apply {
             }
             print(step, token, as_json)?;
         }
+        Ok(())
+    }
+
+    async fn run(&self, client: &Client, remote: &Remote, as_json: bool) -> Result<(), Failure> {
+        let text = encoding::read("definitions", &self.file, 256)?;
+        if let Some(export) = Export::parse(&text).map_err(|why| self.wrong(&printable(&why)))? {
+            let (steps, report) = self.plan_import(client, &export).await?;
+            self.take_all(&steps, client, remote, as_json).await?;
+            return rabbitmq::print(&report, steps.len() as u64, self.dry_run, as_json);
+        }
+        let steps = self.plan(client, &text).await?;
+        self.take_all(&steps, client, remote, as_json).await?;
         match steps.len() as u64 {
             0 if !as_json => output::line("nothing differs"),
             found @ 1.. if self.dry_run => Err(Failure::new(

@@ -2,10 +2,12 @@
 
 use super::plan::{Change, Step};
 use crate::output::failure::Failure;
+use plimsoll_amqp::import::has_valid_match;
 use plimsoll_broker::name::QueueName;
 use plimsoll_broker::routing::{self, Destination, Routing, built_in};
 use plimsoll_client::Client;
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 pub(super) async fn fetch(client: &Client, only_durable: bool) -> Result<Routing, Failure> {
     match client.routing(only_durable).await {
@@ -15,7 +17,7 @@ pub(super) async fn fetch(client: &Client, only_durable: bool) -> Result<Routing
     }
 }
 
-fn step(is_added: bool, change: routing::Change) -> Step {
+pub(super) fn step(is_added: bool, change: routing::Change) -> Step {
     let name = match &change {
         routing::Change::Exchange(name, _) => format!("exchange {:?}", name.as_str()),
         routing::Change::Queue(name, _) => format!("flags of queue {:?}", name.as_str()),
@@ -92,7 +94,13 @@ pub(super) fn plan(
     Ok(steps)
 }
 
-fn has_valid_match(binding: &routing::Binding) -> bool {
-    let mode = binding.arguments.0.get("x-match");
-    mode.is_none_or(|of| matches!(of.as_str(), Some("all" | "any" | "all-with-x" | "any-with-x")))
+/// The steps at the front that add routing, as one request: their number and its body.
+pub(super) fn batch(steps: &[Step]) -> (usize, Value) {
+    /// So many of the largest fit into a request.
+    const BATCH_MAX: usize = 50;
+    let parts = Vec::from_iter(steps.iter().take(BATCH_MAX).map_while(|step| match &step.change {
+        Change::Routing(true, part) => Routing::deserialize(part).ok(),
+        _ => None,
+    }));
+    (parts.len(), json!(Routing::from_iter(parts.into_iter().flat_map(Routing::additions))))
 }
