@@ -1,17 +1,19 @@
 //! One connection: reads its frames, and hands whole commands to a task for each channel.
 
 use crate::channel::{self, Command, Content, Held};
+use crate::envelope::Envelope;
 use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, Exception, FRAME_ERROR, NOT_IMPLEMENTED, PRECONDITION,
     RESOURCE_ERROR, UNEXPECTED_FRAME,
 };
-use crate::link::{Link, WAITING_MAX};
+use crate::link::{Link, PATIENCE, WAITING_MAX};
 use crate::queues::Queues;
 use crate::server::stopped;
 use crate::wire::{self, Frame, Id, Kind, Method, Properties, Publish, Request};
 use crate::{handshake, lock};
 use bytes::{Bytes, BytesMut};
-use plimsoll_broker_core::service::{BudgetPart, Counted, Error, Hold};
+use plimsoll_broker_core::api::PAYLOAD_MAX;
+use plimsoll_broker_core::service::{BudgetPart, Counted, Error, Hold, Purpose, Upload};
 use plimsoll_broker_core::tls::Certificate;
 use std::collections::BTreeMap;
 use std::io;
@@ -35,7 +37,7 @@ const LINGER: Duration = Duration::from_secs(2);
 const ORPHANED_MAX: Duration = Duration::from_secs(60);
 /// What a command counts as beside its bytes.
 const COMMAND_SIZE: usize = 256;
-/// The most bytes of messages that have begun on the channels and are not complete.
+/// The most bytes of messages that have begun on the channels and are not complete, beside large bodies.
 const INCOMPLETE_MAX: usize = 8 << 20;
 /// Reading also stops while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 8 << 20;
@@ -88,6 +90,7 @@ enum Expected {
 #[derive(Clone, Copy, Debug)]
 struct Size {
     body: usize,
+    /// Its properties, and its body unless that is large.
     all: usize,
 }
 
@@ -105,13 +108,29 @@ impl<T: Into<Exception>> From<T> for End {
     }
 }
 
+type Channels = BTreeMap<u16, (mpsc::Sender<Command>, Expected)>;
+
+fn check_pace(uploads: &mut BTreeMap<u16, Upload>, channels: &Channels) -> Result<(), End> {
+    for (channel, upload) in uploads {
+        if let Some((_, Expected::Body(_, body, _))) = channels.get(channel)
+            && upload.must_yield(body.len())
+        {
+            let why = "a large message comes too slowly, and others wait for its memory";
+            return Err(RESOURCE_ERROR.because(why).into());
+        }
+    }
+    Ok(())
+}
+
 struct Connection {
     link: Arc<Link>,
     from: ReadHalf<Io>,
     input: Input,
-    channels: BTreeMap<u16, (mpsc::Sender<Command>, Expected)>,
+    channels: Channels,
     tasks: JoinSet<()>,
     incomplete: usize,
+    /// The large bodies that are arriving, by channel.
+    uploads: BTreeMap<u16, Upload>,
 }
 
 pub(crate) async fn serve(
@@ -154,6 +173,7 @@ pub(crate) async fn serve(
         owned: Default::default(),
         failed: Default::default(),
         blocks: Default::default(),
+        stalled: Default::default(),
         allowance: Default::default(),
         owed: Default::default(),
         waiting: Arc::new(Semaphore::new(WAITING_MAX as usize)),
@@ -167,12 +187,20 @@ pub(crate) async fn serve(
         channels: BTreeMap::new(),
         tasks: JoinSet::new(),
         incomplete: 0,
+        uploads: BTreeMap::new(),
     };
     {
         let quiet = link.terms.heartbeat.map_or(Duration::MAX, |every| every / 2);
         // After a failed write, what the client has sent can still be read.
         let write = async {
-            let _ = link.output.run(to, quiet).await;
+            let large = link.queues.service.large_memory();
+            let reserve =
+                |bytes| large.try_take(Purpose::Response, Some(&link.caller.party(None)), bytes);
+            if let Err(error) = link.output.run(to, quiet, &reserve).await
+                && error.kind() == io::ErrorKind::OutOfMemory
+            {
+                link.log_close(0, &error.to_string());
+            }
             link.output.close(|_| ());
             sleep(LINGER).await;
         };
@@ -208,10 +236,15 @@ impl Connection {
         match end {
             Some(End::Gone) => return,
             Some(End::Asked) => {
-                // The reply says that all earlier publishes and acks are stored.
+                // The reply says that all earlier publishes and acks are stored, except those at a queue that stays full.
                 let tasks = &mut self.tasks;
+                let stored = async {
+                    while tasks.len() >= Arc::strong_count(&link.stalled) {
+                        let _ = timeout(PATIENCE, tasks.join_next()).await;
+                    }
+                };
                 tokio::select! {
-                    () = async { while tasks.join_next().await.is_some() {} } => {}
+                    () = stored => {}
                     _ = self.from.read_u8() => return,
                 }
                 link.output.close(|out| {
@@ -244,6 +277,7 @@ impl Connection {
     /// Ends the channels and the exclusive queues.
     fn release(&mut self) {
         self.channels.clear();
+        self.uploads.clear();
         self.link.delete_owned();
     }
 
@@ -264,14 +298,26 @@ impl Connection {
             // The rest of a message comes in one read, also after a short one.
             self.input.last_read = self.input.last_read.max(self.incomplete);
             let mut filled = pin!(async {
-                self.link.output.drained(UNREAD_MAX).await;
-                self.input.fill(&mut self.from).await
+                if self.uploads.is_empty() {
+                    self.link.output.drained(UNREAD_MAX).await;
+                    return self.input.fill(&mut self.from).await.map_err(|_| End::Gone);
+                }
+                loop {
+                    check_pace(&mut self.uploads, &self.channels)?;
+                    let filled = async {
+                        self.link.output.drained(UNREAD_MAX).await;
+                        self.input.fill(&mut self.from).await
+                    };
+                    if let Ok(filled) = Box::pin(timeout(Upload::TICK, filled)).await {
+                        return filled.map_err(|_| End::Gone);
+                    }
+                }
             });
             // Counted one by one, so that a stall of the broker counts as one at most.
             for missed in 1.. {
                 match timeout(heartbeat, &mut filled).await {
                     Ok(Ok(())) => break,
-                    Ok(Err(_)) => return Err(End::Gone),
+                    Ok(Err(end)) => return Err(end),
                     Err(_) if missed < MISSED_MAX => {}
                     Err(_) => {
                         self.link.log_close(
@@ -292,7 +338,9 @@ impl Connection {
             (Kind::Method, None | Some(Expected::Method)) => {
                 return self.method(channel, payload).await;
             }
-            (Kind::Header, Some(Expected::Header(publish))) => {
+            (Kind::Header, Some(Expected::Header(publish)))
+                if payload.starts_with(&wire::PUBLISH.0.to_be_bytes()) =>
+            {
                 self.header(channel, publish, payload).await?
             }
             (Kind::Body, Some(Expected::Body(head, mut body, size)))
@@ -313,7 +361,12 @@ impl Connection {
         match next {
             Expected::Body(head, body, size) if body.len() == size.body => {
                 self.incomplete -= size.all;
-                let ((publish, properties), held) = (*head, self.hold(size.all, true).await);
+                let ((publish, properties), upload) = (*head, self.uploads.remove(&channel));
+                let len = size.all + upload.as_ref().map_or(0, |_| size.body);
+                let mut held = self.hold(len, upload.is_none()).await;
+                if let Some(upload) = upload {
+                    held._hold = upload.memory.into();
+                }
                 let content = Content { publish, properties, body: body.into() };
                 self.pass(channel, Command::Publish(Box::new(content), held)).await;
             }
@@ -335,23 +388,43 @@ impl Connection {
         publish: Publish,
         payload: Bytes,
     ) -> Result<Expected, End> {
-        let (len, max) = (payload.len(), self.link.queues.service.bounds().payload_max);
+        let (len, max) = (payload.len(), self.link.queues.service.amqp_payload_max());
         let (size, properties) = wire::content_header(payload)?;
         let Some(body) = usize::try_from(size).ok().filter(|size| *size <= max) else {
-            let why = format!("the message has {size} bytes, and broker.payload_max is {max}");
-            let held = self.hold(0, false).await;
-            self.pass(channel, Command::Refuse(PRECONDITION.because(why), wire::PUBLISH, held))
-                .await;
-            return Ok(Expected::Refused(size));
+            let why = format!("the message has {size} bytes, and broker.amqp_payload_max is {max}");
+            return Box::pin(self.refuse(channel, PRECONDITION.because(why), size)).await;
         };
-        self.incomplete += body + len;
+        let all = if body > PAYLOAD_MAX {
+            let (exchange, key) = (publish.exchange.clone(), publish.key.clone());
+            let envelope = Box::new(Envelope { exchange, key, properties: properties.clone() });
+            let admitted =
+                Box::pin(self.link.admit_large(&envelope, body, !self.uploads.is_empty())).await;
+            match admitted {
+                Ok(upload) => drop(self.uploads.insert(channel, upload)),
+                Err(why) => return Box::pin(self.refuse(channel, why, size)).await,
+            }
+            len
+        } else {
+            body + len
+        };
+        self.incomplete += all;
         if self.incomplete > INCOMPLETE_MAX {
             return Err(RESOURCE_ERROR
                 .because("the channels have more than 8 MiB of incomplete messages")
                 .into());
         }
-        let size = Size { body, all: body + len };
+        let size = Size { body, all };
         Ok(Expected::Body(Box::new((publish, properties)), Vec::with_capacity(body), size))
+    }
+
+    /// Refuses a publish, and skips its body.
+    async fn refuse(&mut self, channel: u16, why: Exception, size: u64) -> Result<Expected, End> {
+        if why.ends_connection() {
+            return Err(End::Failed(why, wire::PUBLISH));
+        }
+        let held = self.hold(0, false).await;
+        self.pass(channel, Command::Refuse(why, wire::PUBLISH, held)).await;
+        Ok(Expected::Refused(size))
     }
 
     async fn method(&mut self, channel: u16, payload: Bytes) -> Result<(), End> {

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use plimsoll_broker_core::api::{
-    Band, ENVELOPE_HEADER, ENVELOPE_MAX, HEADERS_MAX, NewMessage, TTL_MAX_MS,
+    Band, ENVELOPE_HEADER, HEADERS_MAX, LARGE_ENVELOPE_MAX, NewMessage, TTL_MAX_MS,
 };
 
 /// A time to live of 0 is for a consumer that waits already. The message has to last until it is stored and handed over.
@@ -25,6 +25,11 @@ pub(crate) struct Envelope {
 /// A time to live within the broker's bounds.
 pub(crate) fn ttl_ms(asked: u64) -> u64 {
     if asked == 0 { TTL_OF_ZERO_MS } else { asked.min(TTL_MAX_MS) }
+}
+
+pub(crate) fn has_zero_ttl(message: &NewMessage) -> bool {
+    message.ttl_ms == Some(TTL_OF_ZERO_MS)
+        && Envelope::of(message, "").properties.text(Property::Expiration) == Some("0")
 }
 
 impl Envelope {
@@ -92,10 +97,10 @@ impl Envelope {
             .collect()
     }
 
-    /// The priority in a queue with so many.
-    pub(crate) fn priority(&self, highest: Option<u8>) -> Band {
-        let asked = self.properties.get(Property::Priority).map_or(0, |bytes| bytes[0]);
-        highest.and_then(|highest| Band::new(asked.min(highest).min(9))).unwrap_or(Band::DEFAULT)
+    /// Its priority in a queue that has this default, and this highest one.
+    pub(crate) fn priority(&self, (default, highest): (u8, u8)) -> Band {
+        let asked = self.properties.get(Property::Priority).map_or(default, |bytes| bytes[0]);
+        Band::at_most_top(asked.min(highest))
     }
 
     /// `headers` are the broker's own. Their names begin as that of the envelope does.
@@ -137,7 +142,7 @@ impl Envelope {
         wire::put_short(&mut bytes, exchange);
         wire::put_short(&mut bytes, key);
         properties.encode(&mut bytes);
-        let (len, max) = (bytes.len(), ENVELOPE_MAX / 4 * 3);
+        let (len, max) = (bytes.len(), LARGE_ENVELOPE_MAX / 4 * 3);
         if len > max {
             let why = format!(
                 "properties, exchange and routing key have {len} bytes; at most {max} are allowed"
@@ -148,10 +153,10 @@ impl Envelope {
         Ok(message)
     }
 
-    /// Appends the content header and the body.
-    pub(crate) fn write(&self, out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: usize) {
+    /// Appends the content header for a body of this length.
+    pub(crate) fn write(&self, out: &mut Vec<u8>, channel: u16, len: usize) {
         let mut properties = Vec::with_capacity(512);
         self.properties.encode(&mut properties);
-        wire::content(out, channel, &properties, body, frame_max);
+        wire::put_header(out, channel, &properties, len);
     }
 }

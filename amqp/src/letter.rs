@@ -92,9 +92,13 @@ pub(crate) fn letter(
     }
     let mut headers = hidden_headers(&mut envelope, &targets, publishers);
     headers.push((DEATHS_HEADER.to_owned(), deaths.len().to_string()));
-    let message = envelope.message(original.payload, headers).map_err(|why| why.text)?;
-    let payer = original.tenant.clone().or_else(|| Asked(flags).letter_payer().map(Arc::from));
-    let message = NewMessage { tenant: original.tenant, ..message };
+    let tenant: Option<Arc<str>> = original.owner().map(Arc::from);
+    // A queue in memory must not keep the memory that a large message was read into.
+    let is_kept = targets.iter().any(|of| queues.memory(&of.queue).is_some());
+    let payload = if is_kept { original.payload.to_vec().into() } else { original.payload };
+    let message = envelope.message(payload, headers).map_err(|why| why.text)?;
+    let payer = tenant.clone().or_else(|| Asked(flags).letter_payer().map(Arc::from));
+    let message = NewMessage { tenant, ..message };
     Ok(Letter { message, targets, is_forbidden, payer })
 }
 

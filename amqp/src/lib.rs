@@ -7,9 +7,13 @@ mod closes;
 mod connection;
 mod dead_letters;
 mod deletion;
+mod election;
 mod envelope;
 mod exception;
 mod handshake;
+#[doc(hidden)]
+pub mod import;
+mod large;
 mod letter;
 mod lifetime;
 mod link;

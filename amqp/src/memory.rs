@@ -1,9 +1,11 @@
 //! A queue in memory, for messages that matter only while their consumer is connected. It works on a full disk.
 
+use crate::arguments::Asked;
+use crate::envelope::has_zero_ttl;
 use crate::lock;
 use crate::nodes::Settlement;
-use plimsoll_broker_core::api::{NewMessage, Overflow, QueueSettings, Verb};
-use plimsoll_broker_core::service::{Dropped, Service};
+use plimsoll_broker_core::api::{NewMessage, Overflow, PAYLOAD_CEILING, QueueConfig, Verb};
+use plimsoll_broker_core::service::{Dropped, Purpose, Service};
 use plimsoll_broker_core::share::{self, Pool, Taken, Tenant};
 
 use serde::{Deserialize, Serialize};
@@ -34,6 +36,8 @@ pub(crate) struct Item {
     pub(crate) deliveries: u32,
     place: Place,
     expires: Option<Instant>,
+    /// With a time to live of 0 it is only for a consumer, and only once.
+    has_zero_ttl: bool,
     _memory: Taken,
 }
 
@@ -51,6 +55,8 @@ struct State {
     /// By receipt, each with the end of its lease.
     lent: BTreeMap<String, (Item, Instant)>,
     leases_checked: Option<Instant>,
+    /// When a consumer last ended its turn with credit left.
+    expected: Option<Instant>,
     bytes: u64,
     arrivals: u64,
     is_deleted: bool,
@@ -76,7 +82,10 @@ impl State {
             let ended = Vec::from_iter(self.lent.extract_if(.., |_, (_, end)| *end <= now));
             ended.into_iter().for_each(|(_, (item, _))| self.insert(item));
         }
-        let has_expired = |item: &Item| item.expires.is_some_and(|at| at <= Instant::now());
+        let has_expired = |item: &Item| {
+            item.has_zero_ttl && item.deliveries > 0
+                || item.expires.is_some_and(|at| at <= Instant::now())
+        };
         let before = self.ready.len();
         while self.ready.values().next().is_some_and(has_expired) {
             self.pop();
@@ -95,7 +104,8 @@ pub(crate) struct Turn {
 #[derive(Debug)]
 pub(crate) struct Memory {
     service: Arc<Service>,
-    settings: Box<QueueSettings>,
+    settings: Box<QueueConfig>,
+    has_zero_ttl: bool,
     /// The bytes of all queues in memory.
     shared: Arc<Pool>,
     /// For messages that may exceed those.
@@ -110,14 +120,15 @@ pub(crate) struct Memory {
 impl Memory {
     pub(crate) fn new(
         service: Arc<Service>,
-        settings: QueueSettings,
+        asked: Asked<'_>,
         [shared, reserve]: [Arc<Pool>; 2],
         tenant: Tenant,
     ) -> Self {
         let (state, changed, turn) = Default::default();
         Self {
             service,
-            settings: Box::new(settings),
+            settings: Box::new(asked.config()),
+            has_zero_ttl: asked.has_zero_ttl(),
             shared,
             reserve,
             tenant,
@@ -127,25 +138,53 @@ impl Memory {
         }
     }
 
-    /// Without what has expired.
+    /// Without what has expired, or is above its length and has no consumer to take it.
     fn current(&self) -> MutexGuard<'_, State> {
         let mut state = lock(&self.state);
         self.service.note_dropped(Dropped::Expired, state.expire());
+        while self.settings.overflow == Overflow::DropOldest
+            && self.is_too_long(state.ready.len(), state.bytes)
+            && !self.is_about_to_deliver(&state)
+        {
+            state.pop();
+            self.service.note_dropped(Dropped::Overflow, 1);
+        }
         state
     }
 
-    /// False if the queue refuses the message, as its arguments ask. None if there is no memory for it now.
-    pub(crate) fn push(&self, message: NewMessage, may_exceed: bool) -> Option<bool> {
+    fn is_too_long(&self, messages: usize, bytes: u64) -> bool {
+        let limits = &self.settings.extra;
+        limits.max_ready.is_some_and(|max| messages as u64 > max)
+            || (1..bytes).contains(&limits.max_ready_bytes)
+    }
+
+    fn is_about_to_deliver(&self, state: &State) -> bool {
+        Arc::strong_count(&self.turn) > 1
+            || state.expected.is_some_and(|at| at.elapsed() < TURN_MAX)
+    }
+
+    pub(crate) fn end_turn(&self, turn: Turn, has_credit: bool) {
+        if self.is_too_long(usize::MAX, u64::MAX) {
+            lock(&self.state).expected = has_credit.then(Instant::now);
+        }
+        drop(turn);
+    }
+
+    /// How many deliveries other nodes have.
+    pub(crate) fn lent(&self) -> u64 {
+        self.current().lent.len() as u64
+    }
+
+    /// False if the queue refuses the message, as its arguments ask. None if there is no room for it yet.
+    pub(crate) fn push(&self, mut message: NewMessage, may_exceed: bool) -> Option<bool> {
         let (mut state, size) = (self.current(), message.size());
-        let QueueSettings { max_messages, max_bytes, overflow, message_ttl_ms, .. } =
-            *self.settings;
-        while max_messages > 0 && state.ready.len() as u64 >= max_messages
-            || max_bytes > 0 && state.bytes + size > max_bytes
+        let (overflow, message_ttl_ms) = (self.settings.overflow, self.settings.message_ttl_ms);
+        if self.is_too_long(0, size) {
+            return Some(false);
+        } else if overflow == Overflow::Reject
+            && self.is_too_long(state.ready.len() + 1, state.bytes + size)
         {
-            if overflow == Overflow::Reject || state.pop().is_none() {
-                return Some(false);
-            }
-            self.service.note_dropped(Dropped::Overflow, 1);
+            return (state.ready.is_empty() || !self.is_about_to_deliver(&state)).then_some(false);
         }
         // One queue that is not read leaves room for the others.
         let used = state.bytes + state.ready.len() as u64 * ITEM_SIZE;
@@ -155,6 +194,14 @@ impl Memory {
         {
             return None;
         }
+        let mut size = size;
+        if message.payload.len() > PAYLOAD_CEILING {
+            let (large, len) = (self.service.large_memory(), message.payload.len() as u64);
+            let mut purposes =
+                [Purpose::Queued].into_iter().chain(may_exceed.then_some(Purpose::Urgent));
+            let memory = purposes.find_map(|of| large.try_take(of, self.tenant.as_deref(), len))?;
+            (message.payload, size) = (memory.attach_to(message.payload), size - len);
+        }
         let mut pools = [&self.shared].into_iter().chain(may_exceed.then_some(&self.reserve));
         let memory = pools.find_map(|pool| pool.try_take(&self.tenant, size + ITEM_SIZE))?;
         let ttl_ms =
@@ -162,8 +209,20 @@ impl Memory {
         let expires = ttl_ms.map(|ttl| Instant::now() + Duration::from_millis(ttl));
         state.arrivals += 1;
         let place = (Reverse(message.priority.priority()), state.arrivals);
-        state.insert(Item { message, deliveries: 0, place, expires, _memory: memory });
+        let has_zero_ttl = self.has_zero_ttl || has_zero_ttl(&message);
+        state.insert(Item {
+            message,
+            deliveries: 0,
+            place,
+            expires,
+            has_zero_ttl,
+            _memory: memory,
+        });
         self.changed.notify_waiters();
+        if overflow == Overflow::DropOldest {
+            drop(state);
+            drop(self.current());
+        }
         Some(true)
     }
 
@@ -226,6 +285,17 @@ impl Memory {
         Some(Item { deliveries: item.deliveries.saturating_add(1), ..item })
     }
 
+    /// For `basic.get`. The consumers that wait come first.
+    pub(crate) fn get(&self) -> Option<Item> {
+        while self.len() >= Arc::strong_count(&self.turn) as u64 {
+            match self.pop()? {
+                item if item.has_zero_ttl => self.service.note_dropped(Dropped::Expired, 1),
+                item => return Some(item),
+            }
+        }
+        None
+    }
+
     /// Puts a delivered message back in its old place.
     pub(crate) fn requeue(&self, item: Item) {
         lock(&self.state).insert(item);
@@ -242,6 +312,8 @@ impl Memory {
 
     /// Waits for messages, behind the consumers that wait already. None once the queue is deleted.
     pub(crate) async fn turn(&self) -> Option<Turn> {
+        // What has overflowed before it came is not for this consumer.
+        drop(self.current());
         let is_overdue = async {
             while self.filled().await {
                 let first = || self.current().ready.keys().next().copied();

@@ -5,7 +5,7 @@ use crate::memory::{Lent, Memory};
 use crate::queues::{Queues, Site};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use plimsoll_broker_core::api::{Fault, HoldScope, NewMessage, Verb};
+use plimsoll_broker_core::api::{Fault, HoldScope, NewMessage, PAYLOAD_CEILING, Verb};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::Host;
 use plimsoll_broker_core::service::{Dropped, Error};
@@ -21,7 +21,7 @@ pub(crate) const CUT_OFF_MAX: Duration = Duration::from_secs(15);
 /// So a node that has been silent for this long has no clients.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long a node is waited for when all are asked.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// What becomes of deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,12 @@ pub(crate) enum Question {
     WaitsFor,
     /// A publish that may exceed the queue's share of the memory.
     Exceed(Vec<NewMessage>),
+    /// The node's part in the [election](crate::election) of its single active consumer.
+    Standing {
+        counts_held: bool,
+    },
+    /// A candidate for that has left.
+    Vacancy,
 }
 
 /// How a queue is used on one node, or on several together.
@@ -88,9 +94,20 @@ impl Usage {
     }
 }
 
+/// Reads or writes JSON. That of a large message needs another thread, or this node would fall silent.
+async fn convert<T: Send + 'static>(
+    len: usize,
+    work: impl FnOnce() -> serde_json::Result<T> + Send + 'static,
+) -> serde_json::Result<T> {
+    if len <= PAYLOAD_CEILING {
+        return work();
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|why| serde_json::Error::io(why.into()))?
+}
+
 impl Queues {
     /// None if the node is silent, or does not have the queue.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    pub(crate) async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         node: u32,
         name: &QueueName,
@@ -98,15 +115,26 @@ impl Queues {
     ) -> Result<Option<T>, Error> {
         let unreadable =
             |why: serde_json::Error| Fault::Unknown(format!("node {node}: {why}").into());
-        let question = serde_json::to_vec(&(name, question)).map_err(unreadable)?;
+        let len = match &question {
+            Question::Publish(all) | Question::Exceed(all) => {
+                all.iter().map(|of| of.payload.len()).sum()
+            }
+            _ => 0,
+        };
+        let question = (name.clone(), question);
+        let question =
+            convert(len, move || serde_json::to_vec(&question)).await.map_err(unreadable)?;
         let Some(answer) = Box::pin(self.service.ask_amqp(node, question)).await? else {
             return Ok(None);
         };
-        Ok(serde_json::from_slice(&answer).map_err(unreadable)?)
+        Ok(convert(answer.len(), move || serde_json::from_slice(&answer))
+            .await
+            .map_err(unreadable)?)
     }
 
     pub(crate) async fn reply(self: Arc<Self>, question: Bytes) -> serde_json::Result<Vec<u8>> {
-        let (name, question): (QueueName, Question) = serde_json::from_slice(&question)?;
+        let (name, question): (QueueName, Question) =
+            convert(question.len(), move || serde_json::from_slice(&question)).await?;
         match (question, self.memory(&name)) {
             (Question::Usage, _) => serde_json::to_vec(&self.usage_here(&name)),
             (Question::Keep, _) => {
@@ -115,6 +143,13 @@ impl Queues {
             }
             (Question::PassOn, _) => serde_json::to_vec(&self.pass_on_here(&name).await),
             (Question::WaitsFor, _) => serde_json::to_vec(&self.marks.awaited_by(&name)),
+            (Question::Standing { counts_held }, _) => {
+                serde_json::to_vec(&self.standing(&name, counts_held))
+            }
+            (Question::Vacancy, _) => {
+                self.elections.wake(&name);
+                serde_json::to_vec(&())
+            }
             (_, None) => serde_json::to_vec(&()),
             (Question::Publish(messages), Some(memory)) => {
                 serde_json::to_vec(&memory.push_all(messages, false))
@@ -123,7 +158,9 @@ impl Queues {
                 serde_json::to_vec(&memory.push_all(messages, true))
             }
             (Question::Receive { max, wait }, Some(memory)) => {
-                serde_json::to_vec(&self.lend(&name, &memory, max, wait).await)
+                let lent = self.lend(&name, &memory, max, wait).await;
+                let len = lent.iter().flatten().map(|of| of.message.payload.len()).sum();
+                convert(len, move || serde_json::to_vec(&lent)).await
             }
             (Question::Settle(settlement, receipts), Some(memory)) => {
                 memory.settle(settlement, &receipts);
@@ -144,7 +181,10 @@ impl Queues {
         if !wait.is_zero() {
             self.note_remote_consumer(name);
             let Ok(turn) = timeout(wait, memory.turn()).await else { return Some(Vec::new()) };
-            return turn.map(|turn| memory.lend(max.min(turn.max), || self.next_id()));
+            let turn = turn?;
+            let lent = memory.lend(max.min(turn.max), || self.next_id());
+            memory.end_turn(turn, lent.len() < max || max >= self.service.bounds().receive_max);
+            return Some(lent);
         }
         Some(memory.lend(max, || self.next_id()))
     }

@@ -2,21 +2,42 @@
 
 use crate::lock;
 use crate::wire::{self, Kind};
+use bytes::Bytes;
+use plimsoll_broker_core::api::PAYLOAD_CEILING;
+use plimsoll_broker_core::service::{Reservation, Upload};
 use std::io;
 use std::mem::take;
+use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Frames begin a new chunk after so many bytes, because one that grows is copied.
 const CHUNK: usize = 64 << 10;
+/// What a large body counts as: enough to stop further deliveries, but not the reading of acks.
+const LARGE: u64 = 2 << 20;
+/// A client that has not read a large body after so many ticks loses its connection, if others need the memory.
+const TICKS_MAX: u32 = 30;
+
+/// Gives memory for a body that its client is slow to read.
+type Reserve<'a> = &'a (dyn Fn(u64) -> Option<Reservation> + Sync);
+
+/// A channel, and the most bytes of a frame.
+type Framing = (u16, usize);
+
+#[derive(Debug)]
+enum Chunk {
+    Frames(Vec<u8>),
+    /// A large body, which is cut into frames as the socket takes them.
+    Body(Framing, Bytes),
+}
 
 #[derive(Debug, Default)]
 struct Buffer {
     /// Chunks that come before `bytes`.
-    full: Vec<Vec<u8>>,
+    full: Vec<Chunk>,
     bytes: Vec<u8>,
     /// All bytes that were ever appended.
     total: u64,
@@ -34,27 +55,53 @@ pub(crate) struct Output {
 impl Output {
     /// Appends frames, unless the connection is closed. Returns where they end.
     pub(crate) fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
-        self.append(write, false)
+        self.append(write, None, false)
+    }
+
+    /// The same, with a body after those frames.
+    pub(crate) fn send_content(
+        &self,
+        to: Framing,
+        body: &Bytes,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<u64> {
+        if body.len() > PAYLOAD_CEILING {
+            return self.append(write, Some(Chunk::Body(to, body.clone())), false);
+        }
+        self.send(|out| {
+            write(out);
+            wire::put_body(out, to.0, body, to.1);
+        })
     }
 
     /// Appends the last frames.
     pub(crate) fn close(&self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.append(write, true);
+        self.append(write, None, true);
         self.written.send_modify(|_| ());
     }
 
-    fn append(&self, write: impl FnOnce(&mut Vec<u8>), is_last: bool) -> Option<u64> {
+    fn append(
+        &self,
+        write: impl FnOnce(&mut Vec<u8>),
+        body: Option<Chunk>,
+        is_last: bool,
+    ) -> Option<u64> {
         let mut buffer = lock(&self.buffer);
         if buffer.is_closed {
             return None;
         }
         if buffer.bytes.len() >= CHUNK {
             let chunk = take(&mut buffer.bytes);
-            buffer.full.push(chunk);
+            buffer.full.push(Chunk::Frames(chunk));
         }
         let before = buffer.bytes.len();
         write(&mut buffer.bytes);
         buffer.total += (buffer.bytes.len() - before) as u64;
+        if let Some(body) = body {
+            let frames = Chunk::Frames(take(&mut buffer.bytes));
+            buffer.full.extend([frames, body]);
+            buffer.total += LARGE;
+        }
         buffer.is_closed = is_last;
         self.filled.notify_one();
         Some(buffer.total)
@@ -96,6 +143,7 @@ impl Output {
         &self,
         mut to: impl AsyncWrite + Unpin,
         quiet: Duration,
+        reserve: Reserve<'_>,
     ) -> io::Result<()> {
         loop {
             if timeout(quiet, self.filled.notified()).await.is_err() {
@@ -105,8 +153,13 @@ impl Output {
                 let mut buffer = lock(&self.buffer);
                 (take(&mut buffer.full), take(&mut buffer.bytes), buffer.total, buffer.is_closed)
             };
-            for chunk in full.into_iter().chain([bytes]) {
-                to.write_all(&chunk).await?;
+            for chunk in full.into_iter().chain([Chunk::Frames(bytes)]) {
+                match chunk {
+                    Chunk::Frames(frames) => to.write_all(&frames).await?,
+                    Chunk::Body(framing, body) => {
+                        Box::pin(write_large(&mut to, framing, body, reserve)).await?
+                    }
+                }
             }
             to.flush().await?;
             self.written.send_replace(end);
@@ -115,4 +168,33 @@ impl Output {
             }
         }
     }
+}
+
+/// The body holds memory that other deliveries are read into. So if its client is slow, the rest is copied to that of responses.
+async fn write_large(
+    to: &mut (impl AsyncWrite + Unpin),
+    (channel, frame_max): Framing,
+    mut body: Bytes,
+    reserve: Reserve<'_>,
+) -> io::Result<()> {
+    let (mut frames, mut memory, mut ticks) = (Vec::new(), None, 0);
+    let (step, mut tick) = (CHUNK.next_multiple_of(frame_max - wire::OVERHEAD), Instant::now());
+    while !body.is_empty() {
+        frames.clear();
+        wire::put_body(&mut frames, channel, &body.split_to(step.min(body.len())), frame_max);
+        let mut written = pin!(to.write_all(&frames));
+        while timeout_at(tick + Upload::TICK, &mut written).await.ok().transpose()?.is_none() {
+            (tick, ticks) = (Instant::now(), ticks + 1);
+            if memory.is_none() {
+                memory =
+                    reserve(body.len() as u64).inspect(|_| body = Bytes::copy_from_slice(&body));
+            }
+            if ticks >= TICKS_MAX && memory.as_ref().is_none_or(Reservation::is_wanted) {
+                let why =
+                    "the client has not read a large message for 30 s, and others need its memory";
+                return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
+            }
+        }
+    }
+    Ok(())
 }

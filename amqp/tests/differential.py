@@ -7,6 +7,7 @@ import contextlib
 import os
 import random
 import time
+import zlib
 from collections import Counter
 from pathlib import Path
 
@@ -21,14 +22,20 @@ ALLOWED = {
     "a dead letter is dropped in a cycle, or if its new queue refuses it": "so are those",
     "a second declaration must repeat all arguments": "a name has the same arguments all through a program",
     "`basic.qos` applies to new consumers": "it is set when a channel opens",
-    "`x-max-length` counts ready messages": "such a queue is only read without acks",
+    "`drop-head` drops the highest priority first": "no queue has both",
+    "a quorum queue has two priorities, and serves them two to one": "it gets one message of each",
     "a dead letter with a new routing key still shows its `CC`": "only the keys in x-death are compared",
     "`x-death` omits a routing key that was once in `BCC`": "such keys are not compared",
-    "up to 255 priorities": "queues have 4",
+    "up to 255 priorities": "queues have 11 at most",
 }
+SINGLE = "x-single-active-consumer"
 STEPS, TTL_MS = 30, 40
 # The messages of "wait" expire, and "short" has a length.
 WORK, QUEUES, EXCHANGES = ["a", "b", "c"], ["a", "b", "c", "wait", "short"], ["x", "y", "z"]
+
+
+def brief(data):
+    return data if len(data) < 100 else (len(data), zlib.crc32(data))
 
 
 def shown(method, properties, body):
@@ -37,6 +44,7 @@ def shown(method, properties, body):
     for death in deaths:
         headers.pop("CC", None)
         death["routing-keys"] = [key for key in death["routing-keys"] if key not in headers["blind"]]
+    body, headers["trace"] = brief(body), brief(headers.get("trace", "").encode())
     return body, method.exchange, method.routing_key, method.redelivered, properties.priority, properties.expiration, headers, deaths
 
 
@@ -48,9 +56,9 @@ class Session:
         self.prefetch, self.got, self.probe = prefetch, got, self.connection.channel()
         self.open()
 
-    def open(self):
+    def open(self, mode="confirm_delivery"):
         self.channel, self.held, self.consumers = self.connection.channel(), {}, {}
-        self.channel.confirm_delivery()
+        getattr(self.channel, mode)()
         self.channel.basic_qos(prefetch_count=self.prefetch)
 
     def hold(self, queue, method, properties, body):
@@ -75,14 +83,18 @@ class Session:
             return type(error).__name__
         return vars(reply.method) if isinstance(reply, pika.frame.Method) else reply
 
+    def publish_large(self, exchange, key, body, header):
+        properties = pika.BasicProperties(headers={"blind": [], "trace": "t" * header})
+        self.channel.basic_publish(exchange, key, random.Random(body).randbytes(body), properties, mandatory=True)
+
     def get(self, queue, no_ack):
         got = self.channel.basic_get(queue, no_ack)
         if got[0] and not no_ack:
             self.hold(queue, *got)
         return got[0] and (shown(*got), got[0].message_count)
 
-    def consume(self, queue):
-        self.consumers[queue] = self.channel.basic_consume(queue, lambda _, *got: self.hold(queue, *got))
+    def consume(self, queue, **options):
+        self.consumers[queue] = self.channel.basic_consume(queue, lambda _, *got: self.hold(queue, *got), **options)
 
     def cancel(self, queue):
         self.channel.basic_cancel(self.consumers.pop(queue))
@@ -96,9 +108,17 @@ class Session:
         self.held = {}
         self.flush()
 
-    def reopen(self):
+    def reopen(self, *mode):
         self.channel.close()
-        self.open()
+        self.open(*mode)
+
+    def end_transaction(self, how):
+        """Gives the bodies that are returned."""
+        returned = []
+        self.channel.add_on_return_callback(lambda *got: returned.append(got[-1]))
+        getattr(self.channel, how)()
+        self.flush()
+        return sorted(returned)
 
     def counts(self, queue):
         try:
@@ -139,11 +159,14 @@ class Program:
     def queue(self, short):
         arguments = {}
         if short == "short":
-            arguments = {"x-max-length": 2, "x-overflow": self.pick("drop-head", "reject-publish")}
-        elif self.chance(0.7):
+            overflow = self.pick("drop-head", "drop-head", "reject-publish", "reject-publish-dlx")
+            arguments = {"x-max-length": self.pick(0, 1, 2) if overflow == "drop-head" else self.pick(1, 2), "x-overflow": overflow}
+        elif short in WORK and self.chance(0.5):
+            arguments = {SINGLE: True}
+        if self.chance(0.7):
             arguments["x-dead-letter-exchange"] = self.pick("", self.name(*EXCHANGES))
             arguments |= {"x-dead-letter-routing-key": self.name(*WORK, "wait")} if self.chance(0.6) else {}
-        arguments |= {"x-message-ttl": TTL_MS} if short == "wait" else {"x-max-priority": 3} if short == "c" else {}
+        arguments |= {"x-message-ttl": TTL_MS} if short == "wait" else {"x-max-priority": self.pick(3, 10, 10)} if short == "c" else {}
         return {"durable": self.chance(0.7), "exclusive": self.chance(0.1), "auto_delete": self.chance(0.2), "arguments": arguments}
 
     def both(self, who, name, *arguments, **options):
@@ -173,7 +196,7 @@ class Program:
         for pair in self.sessions:
             if pair[side].consumers:
                 pair[side].flush()
-        return counts, self.got[side]
+        return counts, self.got[side], [sorted(pair[side].held) for pair in self.sessions]
 
     def rest(self):
         """Waits until both brokers have come to rest in the same state."""
@@ -219,9 +242,13 @@ class Program:
         copies = {header: [of] for header, of in zip(("CC", "BCC"), more, strict=True) if self.chance(0.15)}
         # Elsewhere its end would race with a consumer.
         expiration = "5" if key.endswith("wait") and not exchange and not copies else "600000"
-        properties = pika.BasicProperties(priority=self.pick(None, 1, 2, 7), expiration=self.pick(None, expiration))
+        properties = pika.BasicProperties(priority=self.pick(None, 1, 2, 9, 10, 11), expiration=self.pick(None, expiration))
         properties.headers = {"n": self.pick(1, 2), "t": self.pick("u", "v"), "blind": copies.get("BCC", [])} | copies
         self.both(who, "basic_publish", exchange, key, str(len(self.lines)), properties, self.chance(0.3))
+
+    def publish_large(self, who):
+        body = self.pick(1, 300_000, 300_000, 1_100_000, 4_000_000, 16 << 20, (16 << 20) + 1)
+        self.both(who, "publish_large", self.pick("", self.name(*EXCHANGES)), self.name(*WORK), body, self.pick(1, 20_000, 128_000))
 
     def expire(self, who):
         """Publishes do not keep a queue."""
@@ -231,15 +258,32 @@ class Program:
             until(lambda session=session: session.run("basic_publish", "", queue, b"", mandatory=True) == "UnroutableError")
         self.both(who, "queue_declare", queue, passive=True)
 
+    def overflow(self, who):
+        for _ in range(3):
+            self.both(who, "basic_publish", "", self.name("short"), str(len(self.lines)), pika.BasicProperties(headers={"blind": []}))
+
+    def quorum(self, who):
+        queue = self.name("quorum")
+        self.both(who, "queue_declare", queue, durable=True, arguments={"x-queue-type": "quorum"})
+        for priority in (self.pick(None, 0, 4), self.pick(5, 10, 200)):
+            self.both(who, "basic_publish", "", queue, str(priority), pika.BasicProperties(priority=priority))
+        self.case.assertEqual(*(of.channel.basic_get(queue, True)[2] for of in self.sessions[who]))
+        for session in self.sessions[who]:
+            session.run("queue_delete", queue)
+
     def get(self, who):
         queue = self.pick(self.name(*QUEUES), *[queue for queue, (ready, _) in self.counts.items() if ready] * 3)
-        self.both(who, "get", queue, queue.endswith("short") or self.chance(0.2))
+        self.both(who, "get", queue, self.chance(0.2))
 
     def consume(self, who):
-        """A queue has one consumer at most, because neither broker promises which of two gets a message."""
-        queue = self.name(*WORK)
+        """A queue has one active consumer at most, because neither broker promises which of two gets a message."""
+        queue = self.name(*WORK, "short")
         if queue in self.sessions[who][0].consumers:
             self.both(who, "cancel", queue)
+        elif SINGLE in self.flags[queue]["arguments"]:
+            for one in (who, 1 - who):
+                if queue not in self.sessions[one][0].consumers:
+                    self.both(one, "consume", queue, exclusive=self.chance(0.05))
         elif not self.counts.get(queue, (0, 0))[1]:
             self.both(who, "consume", queue)
 
@@ -253,6 +297,22 @@ class Program:
             self.both(who, "settle", "basic_ack", self.pick(*held))
         else:
             self.both(who, "settle", self.pick("basic_nack", "basic_reject"), self.pick(*held), requeue=self.chance(0.3))
+
+    def transactions(self, who):
+        """A rejection is alone in its transaction, because its letter would race with the publishes."""
+        self.both(who, "reopen", "tx_select")
+        for _ in range(3):
+            self.get(who)
+            held = sorted(self.sessions[who][0].held)
+            if held and self.chance(0.4):
+                self.both(who, "settle", "basic_nack", self.pick(*held), requeue=self.chance(0.5))
+            else:
+                for queue in (self.name(*WORK), self.name(*WORK, "none")):
+                    self.both(who, "basic_publish", "", queue, str(len(self.lines)), pika.BasicProperties(headers={"blind": []}), True)
+                if held:
+                    self.both(who, "ack_all")
+            self.both(who, "end_transaction", self.pick("tx_commit", "tx_commit", "tx_rollback"))
+        self.both(who, "reopen")
 
     def delete(self, who):
         match self.pick("queue", "exchange", "messages"):
@@ -278,7 +338,8 @@ class Program:
         for name in self.kinds:
             self.declare_exchange(0, name)
         weights = {self.publish: 20, self.settle: 12, self.get: 6, self.consume: 5, self.bind: 3, self.declare: 3, self.delete: 3}
-        weights |= {self.close: 2, self.unbind: 1, self.declare_exchange: 1, self.expire: 0.3}
+        weights |= {self.close: 2, self.unbind: 1, self.declare_exchange: 1, self.expire: 0.3, self.transactions: 1.5}
+        weights |= {self.overflow: 2, self.quorum: 0.3, self.publish_large: 2}
         for step in [self.bind] * 5 + self.random.choices(list(weights), list(weights.values()), k=STEPS):
             step(self.pick(0, 0, 1))
         for who in (0, 1):

@@ -94,11 +94,10 @@ class Routing(Case):
             (406, "classic or quorum", lambda of: of.queue_declare("s", arguments={"x-queue-type": "stream"})),
             (406, "expiration", lambda of: of.basic_publish("", "a", b"", BasicProperties(expiration="soon"))),
             (406, "user_id", lambda of: of.basic_publish("", "a", b"", BasicProperties(user_id="other"))),
-            (406, "broker.payload_max", lambda of: of.basic_publish("", "a", bytes(300_000))),
-            (406, "at most 12288", lambda of: of.basic_publish("", "a", b"", BasicProperties(headers={"a": "x" * 13_000}))),
+            (406, "broker.amqp_payload_max", lambda of: of.basic_publish("", "a", bytes(17 << 20))),
             (406, "unknown delivery tag", lambda of: (of.basic_ack(7), of.basic_qos())),
             (406, "exchange type", lambda of: of.exchange_declare("y", "x-random")),
-            (540, "transactions", lambda of: of.tx_select()),
+            (540, "prefetch_size", lambda of: of.basic_qos(prefetch_size=1)),
         ]:
             with self.subTest(text), self.refused(code, text):
                 act(self.channel())

@@ -3,8 +3,11 @@
 use super::settle::{Claim, Delivery};
 use super::{Channel, Done, RETRY};
 use crate::arguments::{Asked, THROTTLES, consumer_timeout, throttles};
+use crate::election::Candidate;
 use crate::envelope::Envelope;
-use crate::exception::{Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing};
+use crate::exception::{
+    ACCESS_REFUSED, Exception, NOT_ALLOWED, PRECONDITION, is_no_queue, is_passing,
+};
 use crate::link::Link;
 use crate::memory::{LEASE, Lent, Turn};
 use crate::nodes::Question;
@@ -18,6 +21,7 @@ use plimsoll_broker_core::service::{Error, Operation};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -47,6 +51,8 @@ struct Source {
     timeout: Option<Duration>,
     consumer: Option<ConsumerName>,
     throttles: Option<Declaration>,
+    /// If the queue has a single active consumer. It lasts until the last receive has ended.
+    candidate: Option<Arc<Candidate>>,
 }
 
 struct Consumer {
@@ -55,6 +61,8 @@ struct Consumer {
     place: Place,
     /// Deliveries that it has not settled.
     holds: usize,
+    /// The next delivery tag when it last got messages.
+    served: u64,
     /// Dropping it ends the receive that is under way.
     fetch: Option<oneshot::Sender<()>>,
 }
@@ -136,6 +144,13 @@ impl Source {
         credit: usize,
         mut left: oneshot::Receiver<()>,
     ) -> Option<Fetched> {
+        if let Some(candidate) = &self.candidate {
+            tokio::select! {
+                biased;
+                _ = &mut left => return None,
+                () = Box::pin(candidate.elected()) => {}
+            }
+        }
         tokio::select! {
             biased;
             _ = &mut left => return None,
@@ -219,6 +234,7 @@ impl Channel {
             timeout: Asked(&flags).consumer_timeout(),
             consumer,
             throttles: None,
+            candidate: None,
         })
     }
 
@@ -258,10 +274,18 @@ impl Channel {
             }
             (None, _) => {}
         }
+        let is_single =
+            link.queues.flags(&source.queue).is_some_and(|of| Asked(&of).has_single_consumer());
+        if is_single && exclusive {
+            return Err(ACCESS_REFUSED
+                .because("a queue with x-single-active-consumer takes no exclusive consumer"));
+        }
         let place = link.queues.join(&source.queue, exclusive).await?;
-        self.consumers
-            .all
-            .insert(id, Consumer { tag: tag.clone(), source, place, holds: 0, fetch: None });
+        source.candidate = is_single.then(|| Arc::new(link.queues.nominate(&source.queue)));
+        self.consumers.all.insert(
+            id,
+            Consumer { tag: tag.clone(), source, place, holds: 0, served: 0, fetch: None },
+        );
         Ok(tag)
     }
 
@@ -355,7 +379,12 @@ impl Channel {
     pub(super) fn start_fetches(&mut self) {
         let idle = self.consumers.all.iter().filter(|(_, consumer)| consumer.fetch.is_none());
         let idle = idle.map(|(id, consumer)| (*id, self.consumers.credit(consumer)));
-        for (id, credit) in Vec::from_iter(idle.filter(|(_, credit)| *credit > 0)) {
+        let mut idle = Vec::from_iter(idle.filter(|(_, credit)| *credit > 0));
+        if self.consumers.together > 0 {
+            // Or the first one would always take the credit that they share.
+            idle.sort_by_key(|(id, _)| self.consumers.all.get(id).map(|of| of.served));
+        }
+        for (id, credit) in idle {
             let Some(consumer) = self.consumers.all.get_mut(&id) else { continue };
             let (link, source) = (Arc::clone(&self.link), consumer.source.clone());
             let (fetch, left) = oneshot::channel();
@@ -383,8 +412,10 @@ impl Channel {
         }
         let Some(consumer) = self.consumers.all.get(&id) else { return Ok(()) };
         // Other consumers may have used the room since this one asked.
-        let has_room = self.link.output.is_below(UNREAD_CEILING);
-        let credit = if has_room { self.consumers.credit(consumer) } else { 0 };
+        let has_room = self.link.output.is_below(UNREAD_CEILING)
+            && !self.link.queues.is_draining.load(Relaxed);
+        let is_active = consumer.source.candidate.as_deref().is_none_or(Candidate::is_active);
+        let credit = if has_room && is_active { self.consumers.credit(consumer) } else { 0 };
         let (tag, source) = (consumer.tag.clone(), consumer.source.clone());
         let count = match fetched {
             Fetched::Failed(error) if is_passing(&error) => 0,
@@ -395,7 +426,8 @@ impl Channel {
             }
             fetched => self.deliver(&source, fetched, credit, To::Consumer(id, &tag)),
         };
-        if let Some(consumer) = self.consumers.all.get_mut(&id) {
+        if let Some(consumer) = self.consumers.all.get_mut(&id).filter(|_| count > 0) {
+            consumer.served = self.unacked.next_tag();
             let held = if source.no_ack { 0 } else { count };
             consumer.holds += held;
             self.consumers.hold += held;
@@ -475,7 +507,8 @@ impl Channel {
         }
         if let Site::Here(memory) = &source.site {
             for _ in 0..max.min(turn.as_ref().map_or(1, |of| of.max.min(128))) {
-                let Some(item) = memory.pop() else { break };
+                let next = if turn.is_some() { memory.pop() } else { memory.get() };
+                let Some(item) = next else { break };
                 end = self.write(source, &item.message, item.deliveries, to);
                 hold(
                     self,
@@ -490,6 +523,9 @@ impl Channel {
         }
         let tags = Vec::from_iter(first..self.unacked.next_tag());
         let count = tags.len();
+        if let (Some(turn), Site::Here(memory)) = (turn, &source.site) {
+            memory.end_turn(turn, count < max);
+        }
         if let Some(end) = end.filter(|_| source.no_ack) {
             self.ack_when_sent(tags, end);
         }
@@ -509,7 +545,7 @@ impl Channel {
             let headers = envelope.properties.headers.get_or_insert_default();
             headers.set("x-delivery-count", Value::integer(i64::from(attempts) - 1));
         }
-        self.send(|out| {
+        self.send_content(&message.payload, |out| {
             let method = match to {
                 To::Consumer(_, tag) => wire::method(out, self.number, wire::DELIVER).short(tag),
                 To::Get { .. } => wire::method(out, self.number, wire::GET_OK),
@@ -517,7 +553,7 @@ impl Channel {
             let method = method.u64(self.unacked.next_tag()).bit(attempts > 1);
             let method = method.short(&envelope.exchange).short(&envelope.key);
             drop(if let To::Get { left } = to { method.u32(left) } else { method });
-            envelope.write(out, self.number, &message.payload, terms.frame_max);
+            envelope.write(out, self.number, message.payload.len());
         })
     }
 }

@@ -1,12 +1,13 @@
 //! The copies of a channel's publishes. Each queue takes its own in order, a batch at a time. What is refused for now is tried again.
 
+use super::overflow::{self, DIVERTED, Overflowing};
 use super::{Channel, Done};
 use crate::exception::{Exception, is_disk_full, is_no_queue, is_passing};
 use crate::link::{Blocked, Link, PATIENCE};
 use crate::lock;
 use crate::marks::{Mark, Marked};
 use crate::queues::{BEHIND, Target};
-use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage};
+use plimsoll_broker_core::api::{Fault, FaultKind, NewMessage, PAYLOAD_CEILING};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::{Error, ErrorKind, Refusal};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,17 +17,20 @@ use tokio::time::{Instant, sleep};
 
 /// A confirmed publish is nacked after so long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A close is answered when full queues have taken nothing for so long.
+const STALL: Duration = Duration::from_secs(3);
 /// Between two tries while a queue has no leader.
 pub(super) const FAILOVER_PAUSE: Duration = Duration::from_millis(100);
 /// No more batches begin while so many bytes are under way.
 const UNDER_WAY_MAX: u64 = 8 << 20;
 
-/// False if a queue in memory has refused the message.
+/// False if the queue has refused the message for good, as its arguments ask.
 pub(super) type PublishResult = Result<bool, Error>;
 
 /// About the memory that a copy takes on its way to the disk.
 pub(super) fn copy_size(message: &NewMessage) -> u64 {
-    2 * message.size() + 128 * message.headers.len() as u64 + 1_024
+    // All copies share a large payload, and write it a part at a time.
+    2 * message.size().min(PAYLOAD_CEILING as u64) + 128 * message.headers.len() as u64 + 1_024
 }
 
 struct Queued {
@@ -49,7 +53,11 @@ struct Line {
     under_way: u64,
     /// It waits for the queue's consumers, and cannot be nacked.
     is_full: bool,
-    /// Then these say which queues' acks wait for it, and for which full queues its own acks wait.
+    /// Since when its queue has taken nothing.
+    stalled: Option<Instant>,
+    /// What its queue refuses again goes to the dead-letter exchange.
+    diverts: bool,
+    /// While it is full, these say which queues' acks wait for it, and for which full queues its own acks wait.
     waiting: Vec<Marked>,
     awaits: Vec<QueueName>,
     awaited: Option<Marked>,
@@ -61,10 +69,18 @@ pub(super) struct Lines {
     all: BTreeMap<QueueName, Line>,
     /// Those of which no batch is under way.
     startable: VecDeque<QueueName>,
+    overflowing: Overflowing,
     under_way: u64,
 }
 
 impl Lines {
+    /// Whether all wait for consumers that do not come.
+    pub(super) fn are_stalled(&self) -> bool {
+        let is_stalled =
+            |of: &Line| of.is_full && of.stalled.is_some_and(|at| at.elapsed() >= STALL);
+        !self.all.is_empty() && self.all.values().all(is_stalled)
+    }
+
     pub(super) fn has(&self, queue: &QueueName) -> bool {
         self.all.contains_key(queue)
     }
@@ -102,7 +118,7 @@ pub(super) enum Verdict {
     Fail,
 }
 
-/// A publish without confirms is never given up, because nothing could tell its client.
+/// A publish without confirms is not given up here, because nothing could tell its client.
 fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdict {
     let error = match result {
         Ok(true) => return Verdict::Stored,
@@ -111,6 +127,7 @@ fn verdict(result: &PublishResult, has_confirm: bool, waited: Duration) -> Verdi
     };
     let is_not_stored = error.kind == ErrorKind::Fault(FaultKind::Unavailable);
     match error.refusal {
+        Some(Refusal { reason: DIVERTED, .. }) => Verdict::Nack,
         Some(Refusal { reason, retry_after }) => {
             let most = if reason == "queue_full" { PATIENCE } else { WAIT_MAX };
             let pause = retry_after.clamp(Duration::from_millis(1), PATIENCE);
@@ -167,20 +184,46 @@ impl Channel {
             let exemptions_of = |copy: &Queued| (copy.is_move, copy.may_exceed);
             let exemptions = line.copies.front().map(exemptions_of).unwrap_or_default();
             let batch = line.copies.iter().take(link.queues.service.bounds().publish_max);
+            // It must fit a call to another node.
+            let batch = batch.scan(0, |bytes, copy| {
+                let fits = *bytes <= PAYLOAD_CEILING;
+                *bytes += copy.message.payload.len();
+                fits.then_some(copy)
+            });
             let count = batch.take_while(|copy| exemptions_of(copy) == exemptions).count();
             let messages = Vec::from_iter(
                 line.copies.range(..count).map(|copy| copy.target.copy(&copy.message)),
             );
             line.under_way = messages.iter().map(copy_size).sum::<u64>().min(UNDER_WAY_MAX / 4);
             lines.under_way += line.under_way;
+            let spare = std::mem::take(&mut line.diverts).then(|| messages.clone());
             self.work.push(Box::pin(async move {
                 if !pause.is_zero() {
                     sleep(pause).await;
                 }
-                let results = store(&link, &queue, messages, exemptions).await;
+                let mut results = store(&link, &queue, messages, exemptions).await;
+                if let Some(messages) = spare {
+                    Box::pin(overflow::divert(&link, &queue, messages, &mut results)).await;
+                }
                 Done::Published(queue, results)
             }));
         }
+    }
+
+    /// What becomes of a copy that its queue has refused for its length. None while it waits.
+    fn overflowed(&mut self, line: &mut Line, copy: &Queued, now: Instant) -> Option<Verdict> {
+        let ((has_confirm, since), queue) =
+            (self.publishes.waiting(copy.number)?, &copy.target.queue);
+        let diverts = overflow::diverts(&self.link, queue);
+        // The ack that follows would end a job of which nothing is left.
+        let replaces_job = !has_confirm
+            && self.publishes.is_only_copy(copy.number)
+            && self.unacked.deliveries().any(|of| !of.no_ack);
+        if replaces_job && !diverts || !self.lines.overflowing.gives_up(queue, since, now) {
+            return None;
+        }
+        line.diverts = diverts;
+        Some(if diverts { Verdict::TryAgain(Duration::from_millis(1)) } else { Verdict::Dropped })
     }
 
     pub(super) fn published(
@@ -200,15 +243,16 @@ impl Channel {
             let making_room = acks.filter(|(of, _)| *of == queue || line.awaits.contains(of));
             making_room.map(|(_, after)| after).max().unwrap_or(0)
         });
-        for (result, mut copy) in
-            results.into_iter().zip(std::iter::from_fn(|| line.copies.pop_front()))
-        {
+        for result in results {
+            let Some(mut copy) = line.copies.pop_front() else { break };
             let Some((has_confirm, since)) = self.publishes.waiting(copy.number) else { continue };
-            let verdict = verdict(&result, has_confirm, now - since);
+            let is_too_long = result.as_ref().is_err_and(overflow::is_too_long);
+            let given_up = is_too_long.then(|| self.overflowed(&mut line, &copy, now)).flatten();
+            let verdict = given_up.unwrap_or_else(|| verdict(&result, has_confirm, now - since));
             let (Verdict::TryAgain(pause), Err(error)) = (&verdict, &result) else {
                 self.decide(copy.number, &verdict);
                 if again.is_empty() {
-                    line.pause = Duration::ZERO;
+                    (line.pause, line.stalled) = (Duration::ZERO, None);
                 }
                 failure = failure.or(result.err().filter(|_| verdict == Verdict::Fail));
                 continue;
@@ -221,15 +265,21 @@ impl Channel {
                     .allowance
                     .spend(&mut lock(&self.link.allowance), copy.message.size());
             copy.is_move |= becomes_move;
-            let is_full = !has_confirm
-                && error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
-            let exceeds_now = is_full && !copy.may_exceed && Some(copy.number) <= deadlocked;
+            let lacks_room =
+                error.refusal.is_some_and(|of| matches!(of.reason, "queue_full" | BEHIND));
+            let is_full = lacks_room && !has_confirm;
+            // A client that has left cannot be slowed down.
+            let is_left = self.is_ending && now - since >= PATIENCE && !overflow::is_strict(error);
+            let exceeds_now =
+                is_full && !copy.may_exceed && (is_left || Some(copy.number) <= deadlocked);
             copy.may_exceed |= exceeds_now;
             if again.is_empty() {
                 line.is_full = is_full;
+                line.stalled.take_if(|_| exceeds_now);
+                line.stalled.get_or_insert(now);
                 line.pause = if becomes_move || exceeds_now {
                     Duration::ZERO
-                } else if is_full {
+                } else if lacks_room {
                     // While consumers are at work, room comes much sooner than the hint says.
                     (line.pause * 2).clamp(Duration::from_millis(1), *pause)
                 } else {
@@ -242,7 +292,7 @@ impl Channel {
                     self.publishes.lose(copy.number);
                 }
             }
-            if now - since >= PATIENCE {
+            if now - since >= PATIENCE && !line.diverts {
                 line.blocked.get_or_insert_with(|| self.link.block(&error.message));
             }
             again.push(copy);

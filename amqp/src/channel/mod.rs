@@ -4,13 +4,15 @@ mod consume;
 mod declare;
 mod leases;
 mod lines;
+mod overflow;
 mod publish;
 mod settle;
+mod transaction;
 mod work;
 
-use crate::exception::{COMMAND_INVALID, Exception};
+use crate::exception::{COMMAND_INVALID, Exception, PRECONDITION};
 use crate::link::Link;
-use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Writer};
+use crate::wire::{self, Id, Method, Outcome, Properties, Publish, Request, Tx, Writer};
 use bytes::Bytes;
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::service::Hold;
@@ -64,6 +66,10 @@ impl Command {
         matches!(self, Self::Request(request, _)
             if matches!(request.method, DeclareQueue(_) | DeleteQueue { .. } | Purge { .. } | Get { .. }))
     }
+
+    fn is_get(&self) -> bool {
+        matches!(self, Self::Request(request, _) if matches!(request.method, Method::Get { .. }))
+    }
 }
 
 /// Work that has ended.
@@ -94,6 +100,7 @@ struct Channel {
     unacked: settle::Unacked,
     leases: leases::Leases,
     lines: lines::Lines,
+    transaction: Option<Box<transaction::Transaction>>,
     /// Since when the first of those commands fails, and whether it waits for its next try.
     failing_since: Option<Instant>,
     is_paused: bool,
@@ -109,6 +116,7 @@ struct Channel {
 
 /// Runs a channel until its commands have ended and all of them are done.
 pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<Command>) {
+    link.queues.is_upgraded().await;
     link.channels.fetch_add(1, Relaxed);
     let mut channel = Channel {
         link,
@@ -120,6 +128,7 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         unacked: Default::default(),
         leases: Default::default(),
         lines: Default::default(),
+        transaction: None,
         failing_since: None,
         is_paused: false,
         caught_up_for: 0,
@@ -128,7 +137,7 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
         is_ending: false,
     };
     let (mut is_open, mut owes_reply) = (true, false);
-    let work = channel.work.clone();
+    let (work, mut stalled) = (channel.work.clone(), None);
     while is_open || !channel.waiting.is_empty() || !channel.is_written() {
         tokio::select! {
             Some(done) = work.next() => work.beside(channel.done(done)).await,
@@ -145,14 +154,27 @@ pub(crate) async fn run(link: Arc<Link>, number: u16, mut inbox: mpsc::Receiver<
             else => break,
         }
         work.beside(channel.advance()).await;
+        if !is_open && channel.unacked.is_idle() && channel.lines.are_stalled() {
+            // Its publishes go on waiting, but its client does not.
+            stalled.get_or_insert_with(|| Arc::clone(&channel.link.stalled));
+            if std::mem::take(&mut owes_reply) {
+                channel.confirm_close();
+            }
+        }
     }
     if owes_reply {
-        let id = wire::reply_to(wire::CHANNEL_CLOSE);
-        channel.link.output.send(|out| drop(wire::method(out, number, id)));
+        channel.confirm_close();
     }
 }
 
 impl Channel {
+    /// From now on its number may be another channel's.
+    fn confirm_close(&mut self) {
+        let id = wire::reply_to(wire::CHANNEL_CLOSE);
+        self.link.output.send(|out| drop(wire::method(out, self.number, id)));
+        self.has_failed = true;
+    }
+
     fn is_written(&self) -> bool {
         self.publishes.is_idle() && self.unacked.is_idle() && !self.are_leaving()
     }
@@ -160,12 +182,19 @@ impl Channel {
     /// Its close, its next command or the memory for its next publish waits for the earlier ones.
     fn client_awaits_publishes(&self) -> bool {
         self.is_ending
+            || self.is_committing()
             || self.waiting.front().is_some_and(|of| self.is_paused || of.waits_for_writes())
     }
 
     /// Returns where the frames end, if they are sent.
     fn send(&self, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
         (!self.has_failed).then(|| self.link.output.send(write))?
+    }
+
+    /// The same, with a body after those frames.
+    fn send_content(&self, body: &Bytes, write: impl FnOnce(&mut Vec<u8>)) -> Option<u64> {
+        let to = (self.number, self.link.terms.frame_max);
+        (!self.has_failed).then(|| self.link.output.send_content(to, body, write))?
     }
 
     fn method(&self, id: Id, fields: impl FnOnce(Writer<'_>) -> Writer<'_>) {
@@ -185,14 +214,19 @@ impl Channel {
             _ if self.has_failed => self.discard(&command),
             Command::Settle { id, tag, multiple, outcome } => {
                 if let Err(exception) = self.settle(tag, multiple, outcome) {
-                    // In its turn, so that the publishes before it count.
-
+                    // In its turn, so that the publishes before it count. A commit after it must not take effect.
+                    self.publishes.arrived += u64::from(self.transaction.is_some());
                     if !matches!(self.waiting.back(), Some(Command::Refuse(..))) {
                         self.waiting.push_back(Command::Refuse(exception, id, Held::default()));
                     }
                 }
             }
             command => {
+                if let Command::Request(request, _) = &command
+                    && let Method::Tx(step) = request.method
+                {
+                    self.transact_acks(step);
+                }
                 self.publishes.arrived +=
                     u64::from(matches!(command, Command::Publish(..) | Command::Refuse(..)));
                 self.waiting.push_back(command);
@@ -207,13 +241,21 @@ impl Channel {
             if self.are_leaving() {
                 Box::pin(self.part()).await;
             }
-            if self.is_paused {
+            if self.is_committing()
+                && let Err(exception) = self.advance_commit()
+            {
+                Box::pin(self.fail(&exception, wire::COMMIT)).await;
+            }
+            if self.is_paused || self.is_committing() {
                 break;
             }
             let is_written = self.is_written();
-            let Some(command) =
-                self.waiting.pop_front_if(|next| is_written || !next.waits_for_writes())
-            else {
+            // A broker that stops delivers nothing, and must not call a queue empty.
+            let holds_gets = !self.is_ending && self.link.queues.is_draining.load(Relaxed);
+            let must_wait = |next: &Command| {
+                !is_written && next.waits_for_writes() || holds_gets && next.is_get()
+            };
+            let Some(command) = self.waiting.pop_front_if(|next| !must_wait(next)) else {
                 break;
             };
             let (id, result) = match command {
@@ -235,7 +277,10 @@ impl Channel {
         self.send_acks();
         self.start_publishes();
         self.start_settles();
-        self.start_fetches();
+        // Deliveries without acks would keep a commit waiting.
+        if !self.is_committing() && !self.link.queues.is_draining.load(Relaxed) {
+            self.start_fetches();
+        }
     }
 
     /// In a cluster, one that fails for now goes back to the head of the line. Acks and deliveries go on meanwhile.
@@ -258,7 +303,11 @@ impl Channel {
         Ok(())
     }
 
-    async fn request(&mut self, Request { id, method, no_wait }: Request) -> Result<(), Exception> {
+    async fn request(
+        &mut self,
+        Request { id, mut method, no_wait }: Request,
+    ) -> Result<(), Exception> {
+        method.strip_line_ends();
         let reply = |channel: &Self, fields: &dyn Fn(Writer<'_>) -> Writer<'_>| {
             if !no_wait {
                 channel.method(wire::reply_to(id), fields);
@@ -307,7 +356,14 @@ impl Channel {
             }
             Method::Get { queue, no_ack } => return self.get(&queue, no_ack).await,
             Method::Qos { count, global } => self.consumers.limit(count, global),
-            Method::Recover => self.settle(0, true, Outcome::Requeue)?,
+            Method::Recover => self.recover()?,
+            Method::Tx(Tx::Commit) => return self.transact(Tx::Commit),
+            Method::Tx(step) => self.transact(step)?,
+            Method::Confirm if self.transaction.is_some() => {
+                return Err(
+                    PRECONDITION.because("a channel with transactions cannot have confirms")
+                );
+            }
             Method::Confirm => self.publishes.confirm(),
             Method::Flow => return reply(self, &|to| to.bit(true)),
             _ => return Err(COMMAND_INVALID.because("the method is not expected on this channel")),
@@ -358,6 +414,7 @@ impl Channel {
             tracing::warn!(client = %self.link.client, why = ?exception.text, "a publish over AMQP was refused");
         }
         std::mem::take(&mut self.waiting).iter().for_each(|command| self.discard(command));
+        self.transaction.iter_mut().for_each(|of| **of = Default::default());
         self.has_failed = true;
         self.end().await;
     }

@@ -32,8 +32,8 @@ struct Pending {
 
 /// A publish whose copies are yet to be put in line.
 pub(super) struct Routed {
-    message: NewMessage,
-    targets: Vec<Target>,
+    pub(super) message: NewMessage,
+    pub(super) targets: Vec<Target>,
 }
 
 #[derive(Default)]
@@ -74,6 +74,11 @@ impl Publishes {
     /// Whether it has a confirm, and since when it waits.
     pub(super) fn waiting(&self, number: u64) -> Option<(bool, Instant)> {
         self.pending.get(&number).map(|of| (of.tag.is_some(), of.since))
+    }
+
+    /// Whether no other queue has got this publish, or may still get it.
+    pub(super) fn is_only_copy(&self, number: u64) -> bool {
+        self.pending.get(&number).is_some_and(|of| of.copies_left == 1 && !of.is_routed)
     }
 
     pub(super) fn has_lost(&self, up_to: u64) -> bool {
@@ -176,7 +181,22 @@ impl Channel {
                 link.queues.drop_if_replaced(queue);
             }
         }
-        let publishes = &mut self.publishes;
+        let routed = Routed { message, targets };
+        if self.transaction.is_some() {
+            return Box::pin(self.stage(routed, is_mandatory)).await;
+        }
+        self.accept(routed, is_mandatory.then(|| Box::new((envelope, body))), held);
+        Ok(())
+    }
+
+    /// Gives a publish its number. The channel pauses if there is no memory for its copies.
+    pub(super) fn accept(
+        &mut self,
+        Routed { message, targets }: Routed,
+        mandatory: Option<Box<(Envelope, Bytes)>>,
+        held: Held,
+    ) {
+        let (link, publishes) = (&self.link, &mut self.publishes);
         publishes.count += 1;
         publishes.last_tag = publishes.last_tag.map(|tag| tag + 1);
         let pending = Pending {
@@ -186,13 +206,12 @@ impl Channel {
             copies: None,
             is_routed: false,
             is_refused: false,
-            mandatory: is_mandatory.then(|| Box::new((envelope, body))),
+            mandatory,
             _held: held,
         };
         if targets.is_empty() {
             publishes.distributed += 1;
-            self.answer(&pending);
-            return Ok(());
+            return self.answer(&pending);
         }
         publishes.pending.insert(publishes.count, pending);
         // The first copy is paid for, and a queue in memory pays for its own.
@@ -205,12 +224,12 @@ impl Channel {
         } else if let Some(memory) = link.queues.copies.try_take(&link.tenant, bytes) {
             self.distribute(routed, Some(memory));
         } else {
+            let link = Arc::clone(link);
             self.is_paused = true;
             self.work.push(Box::pin(async move {
                 Done::Admitted(Box::new(routed), link.take(&link.queues.copies, bytes).await)
             }));
         }
-        Ok(())
     }
 
     pub(super) fn distribute(
@@ -243,12 +262,14 @@ impl Channel {
             self.link.queues.service.note_lost(1);
             self.link.queues.service.note_dropped(Dropped::Overflow, 1);
             if !std::mem::replace(&mut self.publishes.has_logged_drop, true) {
-                tracing::warn!(client = %self.link.client, channel = self.number, "a full queue in memory drops unconfirmed publishes, as its reject-publish asks");
+                tracing::warn!(client = %self.link.client, channel = self.number, "a full queue drops unconfirmed publishes, as its reject-publish asks");
             }
         }
-        // A client that has left reads no nack.
+        // A client that has left reads no nack, and a transaction has none.
         let is_lost = *verdict == Verdict::Fail
-            || self.is_ending && pending.is_refused && pending.tag.is_some();
+            || pending.is_refused
+                && pending.tag.is_some()
+                && (self.is_ending || self.transaction.is_some());
         if pending.copies_left == 0
             && let Some(pending) = self.publishes.pending.remove(&number)
         {
@@ -262,16 +283,17 @@ impl Channel {
     fn answer(&mut self, pending: &Pending) {
         if let Some((envelope, body)) = pending.mandatory.as_deref().filter(|_| !pending.is_routed)
         {
-            self.send(|out| {
+            self.send_content(&pending._held._hold.share_with(body.clone()), |out| {
                 let method =
                     wire::method(out, self.number, wire::RETURN).u16(312).short("NO_ROUTE");
                 method.short(&envelope.exchange).short(&envelope.key);
-                envelope.write(out, self.number, body, self.link.terms.frame_max);
+                envelope.write(out, self.number, body.len());
             });
         } else if !pending.is_routed {
             self.link.queues.service.note_dropped(Dropped::Unroutable, 1);
         }
         match pending.tag {
+            _ if self.transaction.is_some() => {}
             Some(tag) if pending.is_refused => self.method(wire::NACK, |to| to.u64(tag).bit(false)),
             tag => self.publishes.acks.extend(tag),
         }

@@ -180,7 +180,15 @@ pub fn method(out: &mut Vec<u8>, channel: u16, (class, method): Id) -> Writer<'_
 
 /// Appends the frames that follow a method with content.
 pub fn content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], frame_max: usize) {
-    frame(out, Kind::Header, channel).u16(BASIC).u16(0).u64(body.len() as u64).raw(properties);
+    put_header(out, channel, properties, body.len());
+    put_body(out, channel, body, frame_max);
+}
+
+pub fn put_header(out: &mut Vec<u8>, channel: u16, properties: &[u8], len: usize) {
+    frame(out, Kind::Header, channel).u16(BASIC).u16(0).u64(len as u64).raw(properties);
+}
+
+pub fn put_body(out: &mut Vec<u8>, channel: u16, body: &[u8], frame_max: usize) {
     out.reserve(body.len() + body.len().div_ceil(frame_max - OVERHEAD) * OVERHEAD);
     for part in body.chunks(frame_max - OVERHEAD) {
         frame(out, Kind::Body, channel).raw(part);

@@ -2,7 +2,7 @@
 
 use super::error::{Code, Problem};
 use super::options::Timers;
-use crate::api::Fault;
+use crate::api::{Fault, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::service::{Budget, BudgetPart, Error, Hold};
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
@@ -25,7 +25,7 @@ pub(super) const LINES_MAX: usize = 4 << 20;
 const DRAIN_MAX: u64 = 256 << 10;
 /// The same for a stream among others: there are clients that send to the end before they look at their answer, and
 /// wait for room that an ended stream does not give.
-const DRAIN_STREAM_MAX: u64 = 16 << 20;
+const DRAIN_STREAM_MAX: u64 = 68 << 20;
 /// How long the answer waits for the rest of a refused body that does not say its length: most of them are there already.
 const DRAIN_UNKNOWN: Duration = Duration::from_millis(250);
 /// A body of unknown length takes memory in such steps.
@@ -38,22 +38,40 @@ pub(super) enum Takes {
     Payload(usize),
     /// Lines of JSON, each with a payload.
     Lines,
+    /// The same, where a payload may have so many bytes.
+    LongLines(usize),
     /// Anything else.
     Json,
 }
 
 impl Takes {
-    const fn max(self) -> usize {
+    pub(super) const fn lines(payload_max: usize) -> Self {
+        if payload_max > PAYLOAD_CEILING { Self::LongLines(payload_max) } else { Self::Lines }
+    }
+
+    /// Whether a body of this length, or of an unknown one, may need the memory for large messages.
+    pub(super) fn is_large(self, len: Option<u64>) -> bool {
+        let len = len.unwrap_or(self.max() as u64);
+        match self {
+            Self::Payload(_) => len > PAYLOAD_MAX as u64,
+            Self::LongLines(_) => len > PAYLOAD_CEILING as u64,
+            Self::Lines | Self::Json => false,
+        }
+    }
+
+    pub(super) const fn max(self) -> usize {
         match self {
             Self::Payload(max) => max,
             Self::Lines => LINES_MAX,
+            // JSON doubles a text of quotation marks.
+            Self::LongLines(max) => LINES_MAX + 2 * max,
             Self::Json => JSON_MAX,
         }
     }
 
     pub(super) const fn part(self) -> BudgetPart {
         match self {
-            Self::Payload(_) | Self::Lines => BudgetPart::Publish,
+            Self::Payload(_) | Self::Lines | Self::LongLines(_) => BudgetPart::Publish,
             Self::Json => BudgetPart::Others,
         }
     }
@@ -61,7 +79,7 @@ impl Takes {
     /// Memory that so many bytes take: lines are there twice while they are parsed.
     pub(super) const fn weight(self, bytes: usize) -> u64 {
         match self {
-            Self::Lines => bytes as u64 * 2,
+            Self::Lines | Self::LongLines(_) => bytes as u64 * 2,
             Self::Payload(_) | Self::Json => bytes as u64,
         }
     }
@@ -74,16 +92,24 @@ impl Takes {
     }
 
     /// A body of so many bytes, or of more where that is all that is known of it.
-    fn too_large(self, len: u64, or_more: bool) -> Problem {
+    pub(super) fn too_large(self, len: u64, or_more: bool) -> Problem {
         let max = self.max() as u64;
         let or_more = if or_more { " or more" } else { "" };
-        let message = format!("the body has {len} bytes{or_more}, at most {max} are allowed");
+        let setting = if self == Self::Json {
+            ""
+        } else {
+            " (by the queue's max_payload_bytes, or else broker.payload_max)"
+        };
+        let message =
+            format!("the body has {len} bytes{or_more}, at most {max} are allowed{setting}");
         match self {
             Self::Payload(_) if or_more.is_empty() => Fault::PayloadTooLarge { len, max }.into(),
             Self::Payload(_) => {
                 Problem { message: message.into(), ..Fault::PayloadTooLarge { len, max }.into() }
             }
-            Self::Lines | Self::Json => Problem::new(Code::BodyTooLarge, message),
+            Self::Lines | Self::LongLines(_) | Self::Json => {
+                Problem::new(Code::BodyTooLarge, message)
+            }
         }
     }
 }
@@ -222,7 +248,6 @@ pub(super) async fn drain(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::PAYLOAD_MAX;
     use http_body_util::{Full, StreamBody};
     use std::convert::Infallible;
     use std::convert::identity;
@@ -317,8 +342,8 @@ mod tests {
         assert!(drain(&mut known(0), &none, false, &timers).await);
         assert!(drain(&mut known(256 << 10), &none, false, &timers).await);
         assert!(!drain(&mut known((256 << 10) + 1), &none, false, &timers).await);
-        assert!(drain(&mut known(16 << 20), &none, true, &timers).await);
-        assert!(!drain(&mut known((16 << 20) + 1), &none, true, &timers).await);
+        assert!(drain(&mut known(68 << 20), &none, true, &timers).await);
+        assert!(!drain(&mut known((68 << 20) + 1), &none, true, &timers).await);
         let unknown = |count, apart| pieces(count, 1 << 10, Duration::from_millis(apart));
         assert!(drain(&mut unknown(256, 0), &none, false, &timers).await);
         assert!(!drain(&mut unknown(257, 0), &none, false, &timers).await);

@@ -161,7 +161,7 @@ impl Code {
                     "The idempotency key was used for other content within its window."
                 }
                 FaultKind::PayloadTooLarge => {
-                    "A payload has more than `broker.payload_max`, 262,144 bytes by default, or a message more than the queue's `max_bytes` or its tier's `bytes_per_day`. Nothing was stored."
+                    "A payload has more than its queue's `max_payload_bytes` or else `broker.payload_max`, 262,144 bytes by default, or a message more than the queue's `max_bytes` or its tier's `bytes_per_day`. Nothing was stored."
                 }
                 FaultKind::HeadersTooLarge => {
                     "A message's headers, content type, correlation id and key have more than 4,096 bytes together. Nothing was stored."

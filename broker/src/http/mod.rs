@@ -17,6 +17,7 @@ mod front;
 mod gate;
 mod handlers;
 mod host;
+mod large;
 mod legacy;
 mod link;
 mod management;

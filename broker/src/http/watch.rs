@@ -16,6 +16,8 @@ pub(super) struct Peer {
     /// It is one of those that are kept for everything but publishes.
     pub(super) kept: bool,
     state: Mutex<Activity>,
+    /// Held by the body that waits unread on HTTP/2.
+    pub(super) unread: tokio::sync::Mutex<()>,
     /// None until it is told a budget.
     pub(super) rates: Mutex<Option<Box<super::rates::Last>>>,
 }
@@ -84,7 +86,12 @@ impl Peer {
             begun: Instant::now(),
             seen: None,
         };
-        Self { kept, state: Mutex::new(state), rates: Mutex::default() }
+        Self {
+            kept,
+            unread: tokio::sync::Mutex::default(),
+            state: Mutex::new(state),
+            rates: Mutex::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Activity> {

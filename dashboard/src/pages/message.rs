@@ -61,7 +61,8 @@ fn payload(message: &MessageOut<'_>, max: usize) -> Markup {
     let binary = message.payload_base64.as_deref();
     let whole = binary.or(message.payload.as_deref()).unwrap_or("");
     let shown = start(whole, max);
-    let size = binary.map_or(whole.len(), |text| text.trim_end_matches('=').len() * 3 / 4) as u64;
+    let size = binary.map_or(whole.len(), |text| text.trim_end_matches('=').len() * 3 / 4);
+    let size = message.whole_bytes.unwrap_or(size) as u64;
     html! {
         @if binary.is_some() { p { span.badge.idle { "binary" } " " (bytes(size)) ", shown as base64" } }
         @if whole.is_empty() { p.quiet { "The payload is empty." } } @else { (block(shown)) }
@@ -155,7 +156,8 @@ fn pairs(label: &str, pairs: Option<&PairsOut<'_>>) -> Markup {
 
 fn facts(one: &OneMessageResponse<'_>) -> Markup {
     let message = &one.message;
-    let is_retrying = matches!(&*one.state, "ready" | "delayed") && message.attempts > Some(0);
+    let is_retrying = (matches!(&*one.state, "ready" | "delayed") && message.attempts > Some(0))
+        || (one.state == "delayed" && message.first_delivered_ms.is_some());
     let state = if is_retrying { "retrying".to_owned() } else { one.state.replace('_', " ") };
     html! {
         (fact("State", Some(&state)))

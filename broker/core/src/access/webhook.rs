@@ -7,6 +7,7 @@ use ring::digest::{SHA256, digest};
 use ring::hmac;
 use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::Deserialize;
+use std::cell::LazyCell;
 
 /// The most signatures of a request that are tried. A sender has one for each of its secrets.
 const SIGNATURES_MAX: usize = 16;
@@ -105,6 +106,19 @@ fn claim(sender: Sender, headers: Headers<'_>) -> Result<Claim<'_>, String> {
     })
 }
 
+/// The headers that [`verify`] reads, or why no body can make them valid.
+pub(crate) fn signing_headers(
+    hook: &Webhook,
+    headers: Headers<'_>,
+) -> Result<Vec<(String, String)>, String> {
+    let (note, noted) = std::sync::mpsc::channel();
+    let noting = |name: &str| {
+        headers(name).inspect(|value| drop(note.send((name.to_owned(), (*value).to_owned()))))
+    };
+    claim(hook.sender, &noting)?;
+    Ok(noted.try_iter().collect())
+}
+
 /// Whether Slack only checks the certificate of a slash command's address. It wants 200, and need not sign that request.
 #[must_use]
 pub fn is_probe(hook: &Webhook, headers: Headers<'_>, body: &[u8]) -> bool {
@@ -125,15 +139,19 @@ pub fn verify(
     now_ms: u64,
 ) -> Result<Signed, String> {
     let Claim { prefix, seconds, id, signatures, asymmetric } = claim(hook.sender, headers)?;
-    let text = [prefix.as_bytes(), body].concat();
+    // A copy of the body, which most senders never need.
+    let text = LazyCell::new(|| [prefix.as_bytes(), body].concat());
     let is_signed = |key| match key {
         WebhookKey::Public(key) => asymmetric
             .iter()
             .any(|given| UnparsedPublicKey::new(&ED25519, key).verify(&text, given).is_ok()),
         WebhookKey::Shared(key) => {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &key);
+            let mut tag = hmac::Context::with_key(&key);
+            tag.update(prefix.as_bytes());
+            tag.update(body);
             // `verify` compares in constant time. Over the short tag, many signatures cost little more than one.
-            let wanted = hmac::sign(&key, hmac::sign(&key, &text).as_ref());
+            let wanted = hmac::sign(&key, tag.sign().as_ref());
             signatures.iter().any(|given| hmac::verify(&key, given, wanted.as_ref()).is_ok())
         }
     };

@@ -16,11 +16,23 @@ use std::ops::{Deref, DerefMut};
 #[serde(default)]
 #[non_exhaustive]
 pub struct ExtraSettings {
+    /// The largest payload over HTTP and of a webhook, 32,768 to 33,554,432 bytes. 0 for `broker.payload_max`, and 32 MiB of a webhook.
+    pub max_payload_bytes: usize,
+    /// The most messages that are ready; `overflow` says what happens beyond that. Left out if it is null, for no limit.
+    pub max_ready: Option<u64>,
+    /// The most bytes of these messages. Left out if it is 0, for no limit.
+    pub max_ready_bytes: u64,
+    /// Whether a message that `drop_oldest` drops is kept as dead, also without a `dead_letter_queue`. Left out if it is false.
+    pub dead_letter_dropped: bool,
     #[cfg(test)]
     pub(crate) trial: u32,
 }
 
 impl ExtraSettings {
+    pub(crate) const fn limits_ready(&self) -> bool {
+        self.max_ready.is_some() || self.max_ready_bytes > 0
+    }
+
     fn fields(&self) -> Map<String, Value> {
         match json!(self) {
             Value::Object(all) => all,
@@ -57,6 +69,21 @@ impl QueueConfig {
     #[must_use]
     pub const fn new(base: QueueSettings, extra: ExtraSettings) -> Self {
         Self { base, extra }
+    }
+
+    /// As [`QueueSettings::check`].
+    ///
+    /// # Errors
+    /// The first setting that is out of its bounds.
+    pub fn check(&self) -> Result<(), super::SettingsError> {
+        if !matches!(
+            self.extra.max_payload_bytes,
+            0 | super::PAYLOAD_FLOOR..=super::LARGE_PAYLOAD_MAX
+        ) {
+            let reason = "0, or 32768 to 33554432 are allowed";
+            return Err(super::SettingsError { field: "max_payload_bytes", reason });
+        }
+        self.base.check()
     }
 
     /// As [`QueueSettings::omitted_defaults`].

@@ -77,7 +77,9 @@ pub enum Fault {
     #[error("an unfinished message has the same unique key; redrive again when that one is done")]
     UniqueKeyTaken,
     /// A payload over the limit. 413.
-    #[error("the payload has {len} bytes, at most {max} are allowed")]
+    #[error(
+        "the payload has {len} bytes, at most {max} are allowed (the queue's max_payload_bytes, or else broker.payload_max)"
+    )]
     PayloadTooLarge {
         /// Its length.
         len: u64,
@@ -85,7 +87,7 @@ pub enum Fault {
         max: u64,
     },
     /// More than all that the queue may hold: there will never be room for it. 413.
-    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_bytes)", .queue.as_str())]
+    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_bytes or max_ready_bytes)", .queue.as_str())]
     LargerThanQueue {
         /// The queue.
         queue: QueueName,
@@ -136,6 +138,16 @@ pub enum Fault {
         /// The message's size.
         len: u64,
         /// The quota.
+        max: u64,
+    },
+    /// More than one message may take of the disk: there will never be room for it. 413.
+    #[error(
+        "the payload has {len} bytes, and a disk of this size takes at most {max} in one message"
+    )]
+    LargerThanDisk {
+        /// The payload's length.
+        len: u64,
+        /// A quarter of the disk, or in a cluster an eighth.
         max: u64,
     },
 }
@@ -197,6 +209,7 @@ impl Fault {
             Self::OtherRevision { .. } => FaultKind::OtherRevision,
             Self::KeyReused(_) | Self::UniqueKeyTaken => FaultKind::KeyReused,
             Self::PayloadTooLarge { .. }
+            | Self::LargerThanDisk { .. }
             | Self::LargerThanQueue { .. }
             | Self::LargerThanQuota { .. } => FaultKind::PayloadTooLarge,
             Self::HeadersTooLarge { .. } => FaultKind::HeadersTooLarge,

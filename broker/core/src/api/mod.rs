@@ -82,8 +82,19 @@ use std::time::Duration;
 
 /// The most bytes of one payload, unless the broker's settings say otherwise.
 pub const PAYLOAD_MAX: usize = 262_144;
-/// No setting allows more. With its headers a message stays below 1 MiB, as the index of delayed messages needs.
+/// The same over AMQP, as in RabbitMQ 4.
+#[doc(hidden)]
+pub const AMQP_PAYLOAD_MAX: usize = 16 << 20;
+/// No setting is lower: clients gather smaller messages into one request, which a single one would spoil.
+#[doc(hidden)]
+pub const PAYLOAD_FLOOR: usize = 32 << 10;
+/// The largest payload that is ever stored as one record.
 pub const PAYLOAD_CEILING: usize = 1_000 << 10;
+/// No setting allows a larger payload.
+pub const LARGE_PAYLOAD_MAX: usize = 32 << 20;
+/// The most bytes of [`ENVELOPE_HEADER`], beside [`HEADERS_MAX`]: a frame as base64, and what dead letters add.
+#[doc(hidden)]
+pub const LARGE_ENVELOPE_MAX: usize = 192 << 10;
 /// The most bytes of one message's headers: names, values, content type, correlation id and key together.
 pub const HEADERS_MAX: usize = 4_096;
 /// The header in which AMQP keeps a message's exchange, routing key and properties.
@@ -93,7 +104,7 @@ pub const ENVELOPE_HEADER: &str = "plimsoll-amqp";
 pub const PREFIX_HEADER: &str = "plimsoll-amqp-prefix";
 /// The default of a queue's `max_in_flight`, and its largest value.
 pub(crate) const IN_FLIGHT_MAX: u32 = 100_000;
-/// That header may have so many bytes, beside [`HEADERS_MAX`].
+/// The most bytes of [`ENVELOPE_HEADER`] that are stored in a message's own record.
 pub const ENVELOPE_MAX: usize = 16 << 10;
 /// The most bytes of the result that an ack carries, as JSON.
 pub const RESULT_MAX: usize = 64 << 10;
@@ -214,6 +225,13 @@ pub struct NewMessage {
 }
 
 impl NewMessage {
+    /// Its tenant, also in a queue where tenants take no turns.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owner(&self) -> Option<&str> {
+        self.tenant.as_deref().or_else(|| self.attributes.tenant())
+    }
+
     /// Which of its queue's logs it goes to.
     #[must_use]
     pub const fn band(&self) -> Band {
@@ -248,6 +266,8 @@ pub type PublishAnswer = Result<Published, Fault>;
 pub(crate) struct Exemptions {
     pub(crate) level_hard: bool,
     pub(crate) queue_length: bool,
+    /// Also of AMQP and webhooks, which have limits of their own.
+    pub(crate) payload_max: bool,
 }
 
 /// A stored message.

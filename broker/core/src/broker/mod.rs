@@ -10,6 +10,7 @@ mod cluster;
 mod dead;
 mod failure;
 mod filter;
+mod large;
 mod limits;
 mod look_up;
 mod message;
@@ -22,6 +23,7 @@ mod salvage;
 mod schedules;
 mod search;
 mod settings;
+mod sizes;
 mod start;
 mod stats;
 mod survey;
@@ -113,6 +115,7 @@ struct Inner {
     backups: backup::Backups,
     searches: search::Threads,
     digests: Digests,
+    large: Arc<crate::owner::LargeMessages>,
 }
 
 /// The tasks that write logs in the background.
@@ -357,7 +360,7 @@ impl Broker {
         settings: QueueSettings,
         if_match: Option<u64>,
     ) -> Result<Declared, Fault> {
-        self.declare_with(name, (settings, None), if_match, "").await
+        self.declare_with(name, (settings, None), if_match, None).await
     }
 
     /// The same. The queue keeps its extra settings unless they are given.
@@ -366,9 +369,9 @@ impl Broker {
         name: &'a QueueName,
         settings: (QueueSettings, Option<ExtraSettings>),
         if_match: Option<u64>,
-        prefix: &str,
+        prefix: Option<&str>,
     ) -> Boxed<'a, Result<Declared, Fault>> {
-        let (name, by) = (name.clone(), catalogue::Declarer::Client(prefix.len()));
+        let (name, by) = (name.clone(), catalogue::Declarer::Client(prefix.map(str::len)));
         self.change(move |store| store.declare(name.clone(), settings.clone(), if_match, by))
     }
 
@@ -448,12 +451,18 @@ impl Broker {
         held: Held,
         exemptions: Exemptions,
     ) -> Result<Vec<PublishAnswer>, Fault> {
-        let Bounds { payload_max, publish_max, .. } = self.bounds();
+        let publish_max = self.bounds().publish_max;
         if messages.is_empty() || messages.len() > publish_max {
             let said = format!("{} messages, 1 to {publish_max} are allowed", messages.len());
             return Err(Fault::Invalid(said.into()));
         }
-        messages.iter().try_for_each(|of| crate::message::check_within(of, payload_max))?;
+        for one in &messages {
+            let max = match exemptions.payload_max {
+                true => crate::api::LARGE_PAYLOAD_MAX,
+                false => self.payload_max(name, one.payload.len()),
+            };
+            crate::message::check_within(one, max)?;
+        }
         if messages.iter().any(|of| Duration::from_millis(of.delay_ms) > RETRY_DELAY_MAX) {
             Box::pin(self.check_upgraded("a delay can be longer than 15 days")).await?;
         }
@@ -464,7 +473,10 @@ impl Broker {
         let id = listed.id;
         // Here, because many threads can do this at once, and a shard has one task.
         let hash = |of: &NewMessage| of.key.as_ref().map_or(0, |_| self.inner.digests.content(of));
-        let hashes = messages.iter().map(hash).collect();
+        let hashes = match messages.iter().any(|of| self.is_large_message(of)) {
+            true => self.prepare_large(&messages).await?,
+            false => messages.iter().map(hash).collect(),
+        };
         // A queue that has taken the name meanwhile may have another script.
         let answers = self
             .ask_listed(name, &listed, self.inner.answer_max, |queue, answer| {

@@ -17,6 +17,10 @@ use std::time::Duration;
 pub struct ExtraOptions {
     /// Ready and dead messages of all queues go when they have not changed for so long, at least a second. None by default.
     pub retention: Option<Duration>,
+    /// The most bytes of a payload over AMQP: 16 MiB by default, and never more than 32 MiB.
+    pub amqp_payload_max: Option<usize>,
+    /// Prefixes of names, and how many bytes of messages their queues may store together. In a cluster, each node counts those that it leads.
+    pub prefix_bytes: std::collections::BTreeMap<String, u64>,
 }
 
 impl ExtraOptions {
@@ -32,7 +36,7 @@ pub struct BrokerOptions {
     pub data: Vec<PathBuf>,
     /// Settings of the storage, the same for each.
     pub node: NodeOptions,
-    /// The most bytes of a payload: 256 KiB by default, and never more than [`PAYLOAD_CEILING`](crate::api::PAYLOAD_CEILING).
+    /// The most bytes of a payload: 256 KiB by default, and never more than [`LARGE_PAYLOAD_MAX`](crate::api::LARGE_PAYLOAD_MAX).
     pub payload_max: usize,
     /// The most messages of one publish: 1,000 by default and at least, and at most [`PUBLISH_CEILING`](crate::api::PUBLISH_CEILING).
     pub publish_max: usize,
@@ -100,7 +104,7 @@ impl BrokerOptions {
     pub(super) fn bounds(&self) -> Bounds {
         let least = Bounds::DEFAULT;
         Bounds {
-            payload_max: self.payload_max.min(crate::api::PAYLOAD_CEILING),
+            payload_max: self.payload_max.min(crate::api::LARGE_PAYLOAD_MAX),
             publish_max: self.publish_max.clamp(least.publish_max, crate::api::PUBLISH_CEILING),
             receive_max: self.receive_max.clamp(least.receive_max, crate::api::RECEIVE_CEILING),
             wait_max: self.wait_max.max(least.wait_max),

@@ -7,6 +7,7 @@
 
 use super::Error;
 use super::intake::Ticket;
+use super::large::{Reservation, keeping};
 use crate::share::{Pool, Taken, Tenant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -38,7 +39,21 @@ struct Share {
 
 /// Bytes that are taken; dropping it gives them back.
 #[derive(Debug, Default)]
-pub struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>, Option<Arc<Taken>>);
+pub struct Hold(Option<OwnedSemaphorePermit>, Option<Ticket>, Option<Arc<Shared>>);
+
+/// What the parts of a hold keep together.
+#[derive(Debug)]
+enum Shared {
+    OfTenant { _share: Taken },
+    Large { _memory: Reservation },
+}
+
+#[doc(hidden)]
+impl From<Reservation> for Hold {
+    fn from(memory: Reservation) -> Self {
+        Self(None, None, Some(Arc::new(Shared::Large { _memory: memory })))
+    }
+}
 
 /// Whose share a body takes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +88,17 @@ impl Hold {
     pub fn split(&mut self, bytes: u64) -> Self {
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX).min(self.units());
         Self(self.0.as_mut().and_then(|held| held.split(units as usize)), None, self.2.clone())
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        matches!(self.2.as_deref(), Some(Shared::Large { .. }))
+    }
+
+    /// The same bytes. If they are a large body, they keep its memory too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share_with(&self, bytes: bytes::Bytes) -> bytes::Bytes {
+        if self.is_large() { keeping(bytes, self.2.clone()) } else { bytes }
     }
 
     /// The bytes count for their queue as long as they are held.
@@ -137,13 +163,14 @@ impl Budget {
         if tenant.is_some() {
             let all = u64::from(share.units(bytes)) * UNIT;
             hold.2 = None;
-            hold.2 = Some(Arc::new(match share.tenants.try_take(tenant, all) {
+            let taken = match share.tenants.try_take(tenant, all) {
                 Some(taken) => taken,
                 None if part == BudgetPart::Publish => {
                     return Err(self.refuse(share.tenants.room(tenant), bytes));
                 }
                 None => Box::pin(share.tenants.take(tenant, all)).await,
-            }));
+            };
+            hold.2 = Some(Arc::new(Shared::OfTenant { _share: taken }));
         }
         let free = Arc::clone(&share.free);
         let more = match part {
@@ -155,7 +182,7 @@ impl Budget {
         Ok(())
     }
 
-    fn refuse(&self, free: u64, bytes: u64) -> Error {
+    pub(super) fn refuse(&self, free: u64, bytes: u64) -> Error {
         self.refused.fetch_add(1, Relaxed);
         Error::no_memory(free, bytes)
     }

@@ -57,7 +57,7 @@ impl Caller {
     #[doc(hidden)]
     #[must_use]
     pub fn over_amqp(self) -> Self {
-        Self { is_amqp: true, ..self.without_suggestions() }
+        Self { is_amqp: true, ..self.without_suggestions().of_any_size() }
     }
 
     /// Its publishes replace messages that are deleted next, so they pass until a disk is at level reserve.

@@ -6,8 +6,8 @@ use super::methods;
 use super::serve::unless_deposed;
 use super::{Caller, Error, ErrorKind, Operation};
 use crate::api::{
-    Declaration, Delivered, Fault, HoldScope, NoMessages, RETRY_DELAY_MAX, Receive, Settled, Verb,
-    bounds,
+    Declaration, Delivered, Fault, HoldScope, NoMessages, PAYLOAD_CEILING, RETRY_DELAY_MAX,
+    Receive, Settled, Verb, bounds,
 };
 use crate::broker::{Credit, Handoff, Received, Terms};
 use crate::name::QueueName;
@@ -97,10 +97,13 @@ impl<'a> Remote<'a> {
         let is_offer = terms.as_ref().is_some_and(|terms| terms.is_offer);
         let take = |of: &mut Delivered| std::mem::take(&mut of.message.content.payload);
         let payloads: Vec<_> = messages.iter_mut().map(take).collect();
+        // These have the memory that they were read into.
+        let large: usize =
+            payloads.iter().map(bytes::Bytes::len).filter(|len| *len > PAYLOAD_CEILING).sum();
         let mut packet =
             methods::Receive::reply(&Ok(Deliveries { messages, why, ends_in, handoff: terms }));
         payloads.into_iter().for_each(|payload| packet.push(payload));
-        let hold = self.caller.hold_response(packet.size()).await?;
+        let hold = self.caller.hold_response(packet.size() - large).await?;
         if let Some(cluster) = self.caller.broker().cluster().filter(|_| is_offer).cloned() {
             let silence = self.responder.silence();
             let guard = move || {

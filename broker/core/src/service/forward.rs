@@ -68,6 +68,8 @@ pub(super) struct Identity<'a> {
     is_moving: bool,
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     may_exceed: bool,
+    #[serde(default, skip_serializing_if = "crate::api::is_default")]
+    any_size: bool,
     /// The token is one of the catalogue, and not the admin token of that node.
     #[serde(default, skip_serializing_if = "crate::api::is_default")]
     is_stored: bool,
@@ -119,7 +121,11 @@ impl Service {
         Caller {
             is_remote: true,
             is_own: of.is_own,
-            exemptions: Exemptions { level_hard: of.is_moving, queue_length: of.may_exceed },
+            exemptions: Exemptions {
+                level_hard: of.is_moving,
+                queue_length: of.may_exceed,
+                payload_max: of.any_size,
+            },
             is_dashboard: of.is_page,
             suggests_names: !of.without_suggestions,
             ..Caller::new(self, self.keyring.vouched(of.grant.into_owned(), of.token), of.network)
@@ -138,6 +144,7 @@ impl Caller {
             is_own: self.is_own,
             is_moving: self.exemptions.level_hard,
             may_exceed: self.exemptions.queue_length,
+            any_size: self.exemptions.payload_max,
             is_stored: self.principal.digest.is_some_and(|of| self.service.keyring.is_stored(&of)),
         }
     }

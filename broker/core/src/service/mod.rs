@@ -15,8 +15,10 @@ mod error;
 #[cfg(test)]
 mod extra_tests;
 mod forward;
+mod health;
 mod history;
 mod intake;
+mod large;
 mod lately;
 #[doc(hidden)]
 pub mod legacy;
@@ -41,6 +43,7 @@ mod schedules;
 mod search;
 mod serve;
 mod settings;
+mod sizes;
 mod subscribe;
 mod subscriptions;
 mod throttles;
@@ -66,7 +69,11 @@ pub use caller::Caller;
 pub use channels::Holder;
 pub use connections::{Connections, Counted};
 pub use error::{Error, ErrorKind, Refusal};
+#[doc(hidden)]
+pub use health::{HealthCheck, Port};
 pub use history::HistoryResponse;
+#[doc(hidden)]
+pub use large::{LargeMemory, Purpose, Reservation, Upload};
 pub use listen::{Listener, ListenerEnd};
 pub use lists::Selection;
 pub use lobby::Seat;
@@ -125,12 +132,14 @@ pub struct Service {
     keyring: Arc<Keyring>,
     logins: login::Logins,
     budget: Budget,
+    large: LargeMemory,
     intake: Arc<intake::Intake>,
     refused: refused::Refused,
     lately: lately::Lately,
     listeners: Arc<Pool>,
     subscriptions: subscriptions::Subscriptions,
     amqp: std::sync::OnceLock<std::sync::Weak<dyn Amqp>>,
+    amqp_ports: std::sync::OnceLock<Vec<Port>>,
     lost: Mutex<amqp::Lost>,
     /// By [`Dropped`].
     dropped: [std::sync::atomic::AtomicU64; Dropped::NAMES.len()],
@@ -157,6 +166,7 @@ impl Service {
             keyring: broker.keyring(),
             logins: login::Logins::new(&options),
             intake: intake::Intake::new(budget.max()),
+            large: LargeMemory::new(budget.max(), memory),
             budget,
             broker,
             options,
@@ -165,6 +175,7 @@ impl Service {
             listeners: Pool::exact(crate::feed::LISTENERS_MAX as u64),
             subscriptions: Default::default(),
             amqp: Default::default(),
+            amqp_ports: Default::default(),
             lost: Default::default(),
             dropped: Default::default(),
             history: Default::default(),

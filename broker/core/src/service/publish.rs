@@ -4,9 +4,9 @@ use super::forward::{Effect, Target};
 use super::intake::{SMALL, Ticket};
 use super::methods::Publish;
 use super::serve::unless_deposed;
-use super::{BudgetPart, Caller, Error, ErrorKind, Hold, Operation, RateBudget, Refusal};
+use super::{BudgetPart, Caller, Error, ErrorKind, Hold, Operation, Purpose, RateBudget, Refusal};
 use crate::access::network_of;
-use crate::api::{Fault, NewMessage, PublishAnswer, Published};
+use crate::api::{Fault, NewMessage, PAYLOAD_MAX, PublishAnswer, Published};
 use crate::name::QueueName;
 use crate::rates::{Payer, Reserved, Surface, Usage, Who};
 use crate::rpc::{Method, Packet};
@@ -75,7 +75,9 @@ impl Admitted<'_> {
     /// The body was read. Its bytes count for its queue as long as they are held.
     pub fn finish(self, hold: &mut Hold, len: usize) {
         let intake = &self.caller.service.intake;
-        hold.attach(self.queue.and_then(|queue| intake.count(queue.as_str(), len as u64)));
+        // Smaller bodies do not wait for a large one.
+        let queue = self.queue.filter(|_| !hold.is_large());
+        hold.attach(queue.and_then(|queue| intake.count(queue.as_str(), len as u64)));
     }
 }
 
@@ -148,7 +150,7 @@ impl Caller {
     }
 
     /// Counts an error if it is a refusal.
-    fn refuse(&self, queue: Option<&QueueName>, error: impl Into<Error>) -> Error {
+    pub(super) fn refuse(&self, queue: Option<&QueueName>, error: impl Into<Error>) -> Error {
         let error = error.into();
         self.service.note_error(queue, &error);
         self.service.refused.count(&error);
@@ -279,13 +281,20 @@ pub(super) async fn serve(
         message.payload = call.take()?;
     }
     let mut hold = Hold::default();
-    if let Err(error) =
-        service.budget.cover_for(caller.sharer(), BudgetPart::Publish, &mut hold, size).await
-    {
+    let covered = if messages.iter().any(|of| of.payload.len() > PAYLOAD_MAX) {
+        // It is read already, so a wait would save nothing. The other node has kept its tenant to a share.
+        let payloads = messages.iter().map(|of| of.payload.len() as u64).sum();
+        let memory = service.large.try_take(Purpose::Forwarded, None, payloads);
+        memory.map(|memory| hold = memory.into()).ok_or_else(|| service.budget.refuse(0, size))
+    } else {
+        let covered =
+            service.budget.cover_for(caller.sharer(), BudgetPart::Publish, &mut hold, size).await;
+        covered.map(|()| hold.attach(service.intake.count(queue.as_str(), size)))
+    };
+    if let Err(error) = covered {
         service.note_refusal(Some(queue), &error);
         return Ok(Publish::reply(&Err(caller.conceal(error))));
     }
-    hold.attach(service.intake.count(queue.as_str(), size));
     let results = unless_deposed(caller.publish(&bill, queue, messages, hold).await)?;
     Ok(Publish::reply(&Ok((results, bill.budget().map(Box::new)))))
 }

@@ -31,7 +31,7 @@ impl Service {
     #[must_use]
     pub fn own_caller(self: &Arc<Self>) -> Caller {
         let caller = Caller::new(self, self.keyring.own(), Ipv4Addr::LOCALHOST.into());
-        Caller { is_own: true, ..caller.without_suggestions() }
+        Caller { is_own: true, ..caller.without_suggestions().of_any_size() }
     }
 
     /// Looks at exchanges and bindings. Changes wait meanwhile.
@@ -104,7 +104,7 @@ impl Caller {
         if is_repeat {
             return Ok(());
         }
-        let prefix = self.grant().prefix.clone();
+        let prefix = self.principal.counted_prefix().map(str::to_owned);
         self.broker().change_routing(change, prefix).await.map_err(|error| match error {
             RoutingError::NoExchange(name) => RoutingRefusal::NoExchange(name),
             RoutingError::Other(fault) => self.present((*fault).into()).into(),

@@ -2,12 +2,14 @@
 
 use super::caller::Local;
 use super::{Caller, Error, ErrorKind, Hold, Operation, Refusal, Service};
-use crate::access::webhook::{Headers, Signed, is_probe, verify};
-use crate::access::{Digest, Grant, Right};
+use crate::access::webhook::{Headers, Signed, is_probe, signing_headers, verify};
+use crate::access::{Digest, Grant, Right, network_of};
 use crate::api::{
-    Fault, FaultKind, NewMessage, QueueConfig, Webhook, WebhookSender, WebhookSetter,
+    Fault, FaultKind, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook,
+    WebhookSender, WebhookSetter,
 };
 use crate::name::QueueName;
+use crate::task::spawn_blocking;
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ impl Service {
             let grant = Grant { tenant, tier, ..grant };
             caller.principal = self.keyring.vouched(grant, Some(Digest::with_number(token)));
         }
-        Ok(Unverified { caller: caller.without_suggestions(), queue, hook })
+        Ok(Unverified { caller: caller.without_suggestions().of_any_size(), queue, hook })
     }
 }
 
@@ -59,6 +61,31 @@ impl Unverified<'_> {
         is_probe(&self.hook, headers, body)
     }
 
+    /// GitHub sends up to 25 MB, and does not try again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn payload_max(&self) -> usize {
+        self.caller.broker().own_payload_max(self.queue).unwrap_or(LARGE_PAYLOAD_MAX)
+    }
+
+    /// Who asks for the memory of a large body, and as which party. A request that shows no signature gets none.
+    #[doc(hidden)]
+    pub fn asker(&self, headers: Headers<'_>) -> Result<(&Caller, String), Error> {
+        signing_headers(&self.hook, headers).map_err(Error::forbidden)?;
+        Ok((&self.caller, network_of(self.caller.address).to_string()))
+    }
+
+    /// On another thread, because it would hold up all other requests.
+    async fn verify_large(&self, headers: Headers<'_>, body: Bytes) -> Result<Signed, Error> {
+        let (hook, now_ms) = (Arc::clone(&self.hook), self.caller.service.wall_ms());
+        let headers = signing_headers(&hook, headers).map_err(Error::forbidden)?;
+        let signed = spawn_blocking(move || {
+            let header = |name: &str| headers.iter().find(|of| of.0 == name).map(|of| &*of.1);
+            verify(&hook, &header, &body, now_ms)
+        });
+        signed.await.map_err(|_| Error::stopping())?.map_err(Error::forbidden)
+    }
+
     /// Checks the signature, and stores the body. Returns the text for the sender.
     ///
     /// # Errors
@@ -70,8 +97,13 @@ impl Unverified<'_> {
         hold: Hold,
     ) -> Result<String, Error> {
         let Self { caller, queue, hook } = self;
-        let signed = verify(hook, headers, &body, caller.service.wall_ms());
-        let id = match signed.map_err(Error::forbidden)? {
+        let signed = match body.len() > PAYLOAD_MAX {
+            true => self.verify_large(headers, hold.share_with(body.clone())).await?,
+            false => {
+                verify(hook, headers, &body, caller.service.wall_ms()).map_err(Error::forbidden)?
+            }
+        };
+        let id = match signed {
             Signed::Challenge(text) => return Ok(text),
             Signed::Event(id) => id,
         };

@@ -4,6 +4,7 @@ use super::{Call, Given, field, number, rates, whole};
 use crate::api::{Fault, RECEIVE_MAX, Seq};
 use crate::http::answer::Answer;
 use crate::http::error::Problem;
+use crate::http::large::bytes_in;
 use crate::http::wire::{DeadMessagesResponse, DeadResponse, FilterRequest, RedriveRequest};
 use crate::name::QueueName;
 use crate::service::Redrive;
@@ -49,7 +50,13 @@ pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
 pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let (after, max) = page(fields, "max", 1, RECEIVE_MAX)?;
     let found = call.caller.peek_dead(call.queue()?, after, max).await?;
-    rates::page(call, found, |shown| Answer::json(200, &DeadMessagesResponse::from(&shown))).await
+    rates::page_with_payloads(
+        call,
+        found,
+        |shown| bytes_in(&shown.messages),
+        |shown| Answer::json(200, &DeadMessagesResponse::from(&shown)),
+    )
+    .await
 }
 
 pub(super) async fn redrive(mut call: Call<'_>) -> Given {

@@ -123,8 +123,11 @@ pub(super) async fn publish_to(
     encoding: Encoding,
     (body, mut hold): (Bytes, Hold),
 ) -> Result<Lines, Problem> {
-    let queues = messages_by_queue(&body, encoding, asker.front.service.bounds())?;
-    drop(body);
+    let bounds = asker.front.service.bounds();
+    let read = move |body: &[u8], caller: &Caller| {
+        messages_by_queue(body, encoding, bounds, |queue, len| caller.payload_max(Some(queue), len))
+    };
+    let queues = publish::parse((asker.front, asker.caller), (body, &hold), read).await?;
     let (id, count): (Arc<str>, _) = (asker.id.into(), queues.len());
     // What is left of the hold goes with the iterator, before anything is waited for.
     let lines = queues.into_iter().map(move |(name, messages)| {

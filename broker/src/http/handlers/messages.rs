@@ -1,32 +1,57 @@
 //! Messages: received, settled, looked at.
 
 use super::{Call, Given, number, rates};
-use crate::api::{Declaration, Fault, RECEIVE_MAX, Receive, SETTLE_MAX, Settled, Verb};
+use crate::api::{
+    Declaration, Fault, PAYLOAD_MAX, RECEIVE_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb,
+};
 use crate::broker::Received;
 use crate::http::answer::Answer;
 use crate::http::error::{Code, Problem};
+use crate::http::large::bytes_in;
+use crate::http::pages::FromPage;
 use crate::http::wire::{
-    CancelledResponse, ExtendRequest, MessagesResponse, NackRequest, OneMessageResponse,
-    ReceiveRequest, ReceivedResponse, RejectRequest, ResultResponse, ResultsResponse,
-    SettleRequest, millis, received,
+    CancelledResponse, ExtendRequest, MessageOut, MessagesResponse, NackRequest,
+    OneMessageResponse, ReceiveRequest, ReceivedResponse, RejectRequest, ResultResponse,
+    ResultsResponse, SettleRequest, millis, received,
 };
 use crate::name::ConsumerName;
 use std::time::Duration;
 
+/// A page shows only the start of a payload, so it gets no more. Returns the whole length of one that is cut.
+fn cut_for_page(call: &Call<'_>, message: &mut StoredMessage) -> Option<usize> {
+    let payload = &mut message.content.payload;
+    let len = Some(payload.len()).filter(|len| *len > PAYLOAD_MAX)?;
+    call.parts.extensions.get::<FromPage>()?;
+    // Between two characters, if it is text.
+    let end = (PAYLOAD_MAX - 3..PAYLOAD_MAX).find(|at| payload[*at] & 0xc0 != 0x80);
+    payload.truncate(end.unwrap_or(PAYLOAD_MAX));
+    Some(len)
+}
+
 pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let max = fields.first().map(|(name, text)| number(name, text, 1, RECEIVE_MAX)).transpose()?;
-    let found = call.caller.peek(call.queue()?, max.unwrap_or(1)).await?;
-    let encode = |messages: Vec<_>| {
-        Answer::json(200, &MessagesResponse { messages: messages.iter().map(Into::into).collect() })
+    let mut found = call.caller.peek(call.queue()?, max.unwrap_or(1)).await?;
+    let lengths =
+        Vec::from_iter(found.result.iter_mut().flatten().map(|of| cut_for_page(call, of)));
+    let encode = |messages: Vec<StoredMessage>| {
+        let shown = messages
+            .iter()
+            .zip(lengths)
+            .map(|(of, whole_bytes)| MessageOut { whole_bytes, ..of.into() });
+        Answer::json(200, &MessagesResponse { messages: shown.collect() })
     };
-    rates::page(call, found, encode).await
+    rates::page_with_payloads(call, found, |all| bytes_in(all.iter()), encode).await
 }
 
 pub(super) async fn show(call: &Call<'_>) -> Given {
-    let view = call.caller.message(call.queue()?, call.message()?).await?;
-    let answer = Answer::json(200, &OneMessageResponse::from(&view));
-    drop(view);
-    call.held(answer).await
+    let mut view = call.caller.message(call.queue()?, call.message()?).await?;
+    let whole_bytes = cut_for_page(call, &mut view.message);
+    call.encoded(bytes_in([&view.message]), move || {
+        let mut response = OneMessageResponse::from(&view);
+        response.message.whole_bytes = whole_bytes;
+        Answer::json(200, &response)
+    })
+    .await
 }
 
 pub(super) async fn cancel(call: &Call<'_>) -> Given {
@@ -49,15 +74,18 @@ pub(super) async fn receive(mut call: Call<'_>) -> Given {
     let (ask, declaration) = asked(call.json_or_default().await?)?;
     let Received { messages, why, ends_in, hand_off } =
         call.caller.receive(call.queue()?, ask, declaration).await?;
-    let answer = if messages.is_empty() {
-        let ends_in_ms = ends_in.map(millis);
-        Answer::json(200, &ReceivedResponse { messages: Vec::new(), reason: why, ends_in_ms })
-    } else {
-        Answer::typed("application/json", received(&messages))
+    let large = bytes_in(messages.iter().map(|of| &of.message));
+    let encode = move || {
+        if messages.is_empty() {
+            let ends_in_ms = ends_in.map(millis);
+            Answer::json(200, &ReceivedResponse { messages: Vec::new(), reason: why, ends_in_ms })
+        } else {
+            Answer::typed("application/json", received(&messages))
+        }
     };
-    drop(messages);
     // Without memory for it the handoff goes, and the messages to somebody else.
-    call.held(Answer { hand_off: Some(Box::new(hand_off)), ..answer }).await
+    let answer = call.encoded(large, encode).await?;
+    Ok(Answer { hand_off: Some(Box::new(hand_off)), ..answer })
 }
 
 /// Receipts of one request, and whether it is a single one.
@@ -110,7 +138,7 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
         (Some(time), scope, None) => {
             let (receipts, single) = receipts;
             let (caller, queue) = (&call.caller, call.queue()?);
-            let results = match alone && caller.can_postpone().await {
+            let results = match alone && caller.can_postpone(queue).await {
                 true => {
                     caller
                         .postpone(queue, receipts, error.clone().unwrap_or_default(), time)

@@ -174,6 +174,21 @@ impl Call<'_> {
         Ok(Answer { hold: self.caller.hold_response(answer.body.len()).await?, ..answer })
     }
 
+    /// The same for one that is yet to be encoded, and has so many bytes of large payloads.
+    async fn encoded(
+        &self,
+        large: usize,
+        encode: impl FnOnce() -> Answer + Send + 'static,
+    ) -> Given {
+        if large == 0 {
+            return self.held(encode()).await;
+        }
+        let party = self.caller.party(self.queue.as_ref());
+        let (answer, hold) =
+            Box::pin(super::large::encode((self.front, &party), large, encode)).await?;
+        Ok(Answer { hold, ..answer })
+    }
+
     async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
         request::read(&self.bytes().await?)
     }

@@ -2,17 +2,19 @@
 
 use super::{Call, Given, gathered};
 use crate::api::{
-    Attributes, Band, DELAY_MAX, Fault, HEADERS_MAX, KEY_MAX, NewMessage, TTL_MAX_MS,
+    Attributes, Band, DELAY_MAX, Fault, FaultKind, HEADERS_MAX, KEY_MAX, NewMessage,
+    PAYLOAD_CEILING, TTL_MAX_MS,
 };
 use crate::http::answer::Answer;
 use crate::http::body::Takes;
 use crate::http::error::{Code, Problem};
 use crate::http::front::{Front, with_hints};
+use crate::http::large::{Sender, apart};
 use crate::http::rates::tell;
 use crate::http::watch::Peer;
 use crate::http::wire::{LinesResponse, StoredResponse, headers_from_json, lines, message, millis};
 use crate::name::QueueName;
-use crate::service::{self, Admitted, Bill, Error, Hold, PublishResult};
+use crate::service::{self, Admitted, Bill, Caller, Error, Hold, PublishResult, Purpose};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{StatusCode, Version};
@@ -76,13 +78,58 @@ pub(super) async fn read(
     queue: Option<&QueueName>,
     message: Option<&NewMessage>,
 ) -> Result<(Bytes, Hold), Problem> {
-    let (len, bounds) = (call.body.size_hint().exact(), call.front.service.bounds());
-    let takes = message.map_or(Takes::Lines, |_| Takes::Payload(bounds.payload_max));
-    takes.check(len)?;
+    let (front, caller, len) = (call.front, call.caller, call.body.size_hint().exact());
+    let limit = || {
+        let max = caller
+            .payload_max(queue, len.and_then(|len| len.try_into().ok()).unwrap_or(usize::MAX));
+        if message.is_some() { Takes::Payload(max) } else { Takes::lines(max) }
+    };
+    let mut takes = limit();
+    if takes.check(len).is_err() {
+        // Another node may only just have raised the limit.
+        front.service.catch_up().await.map_err(|error| caller.conceal(error))?;
+        takes = limit();
+        takes.check(len)?;
+    }
     // On HTTP/2 an unread body would hold up the acks on its connection.
-    let body = service::Body { len, message, may_wait: call.parts.version < Version::HTTP_2 };
-    let admitted = call.caller.admit(bill, queue, body).await?;
-    self::admitted(admitted, call.read(takes).await)
+    let (is_alone, is_large) = (call.parts.version < Version::HTTP_2, takes.is_large(len));
+    let body = service::Body { len, message, may_wait: is_alone && !is_large };
+    let admitted = caller.admit(bill, queue, body).await?;
+    if !is_large {
+        return self::admitted(admitted, call.read(takes).await);
+    }
+    let (purpose, party) = (Purpose::Publish, caller.party(queue));
+    let (budget, multiplexed) =
+        ((front.service.budget(), caller.sharer()), (!is_alone).then_some(&**call.peer));
+    let sender = Sender { front, caller, queue, purpose, party, budget, multiplexed };
+    self::admitted(admitted, Box::pin(sender.read(call.body, takes)).await)
+}
+
+/// Parses a body of lines: a long one on another thread, and once more if another node may only just have raised a limit.
+pub(super) async fn parse<T: Send + 'static>(
+    (front, caller): (&Front, &Caller),
+    (body, hold): (Bytes, &Hold),
+    parse: impl Fn(&[u8], &Caller) -> Result<T, Problem> + Clone + Send + 'static,
+) -> Result<T, Problem> {
+    let mut is_current = false;
+    loop {
+        let parsed = if body.len() > PAYLOAD_CEILING {
+            let (parse, body, caller) =
+                (parse.clone(), hold.share_with(body.clone()), caller.clone());
+            Box::pin(apart(move || parse(&body, &caller))).await?
+        } else {
+            parse(&body, caller)
+        };
+        let is_too_large = |of: &Problem| of.code == Code::Fault(FaultKind::PayloadTooLarge);
+        if is_current
+            || !parsed.as_ref().is_err_and(is_too_large)
+            || front.service.node_number().is_none()
+        {
+            return parsed;
+        }
+        front.service.catch_up().await.map_err(|error| caller.conceal(error))?;
+        is_current = true;
+    }
 }
 
 /// Tells the service what has become of a body that it has let in.
@@ -207,8 +254,12 @@ pub(super) fn check_no_single(call: &Call<'_>) -> Result<(), Problem> {
 async fn many(mut call: Call<'_>, bill: &Bill, queue: &QueueName) -> Given {
     check_no_single(&call)?;
     let (body, hold) = read(&mut call, bill, Some(queue), None).await?;
-    let messages = lines(&body, call.front.service.bounds())?;
-    drop(body);
+    let (bounds, name) = (call.front.service.bounds(), queue.clone());
+    let read = move |body: &[u8], caller: &Caller| {
+        let payload_max = caller.payload_max(Some(&name), body.len());
+        lines(body, service::Bounds { payload_max, ..bounds })
+    };
+    let messages = parse((call.front, call.caller), (body, &hold), read).await?;
     Ok(summary(&call.caller.publish(bill, queue, messages, hold).await?, call.id))
 }
 

@@ -7,13 +7,23 @@ use crate::http::wire::{BudgetResponse, TenantsResponse};
 use crate::service::Charged;
 
 /// Responds with a page of messages, and with what is left of the rate.
-pub(super) async fn page<T>(
+pub(super) async fn page<T: Send + 'static>(
+    call: &Call<'_>,
+    found: Charged<T>,
+    encode: impl FnOnce(T) -> Answer + Send + 'static,
+) -> Given {
+    page_with_payloads(call, found, |_| 0, encode).await
+}
+
+/// The same. `large` gives the bytes of its large payloads.
+pub(super) async fn page_with_payloads<T: Send + 'static>(
     call: &Call<'_>,
     Charged { result, budget }: Charged<T>,
-    encode: impl FnOnce(T) -> Answer,
+    large: fn(&T) -> usize,
+    encode: impl FnOnce(T) -> Answer + Send + 'static,
 ) -> Given {
-    let mut given = match result.map(encode) {
-        Ok(answer) => call.held(answer).await,
+    let mut given = match result {
+        Ok(found) => call.encoded(large(&found), move || encode(found)).await,
         Err(error) => Err(error.into()),
     };
     tell(budget, call.peer, call.front.common.rate_headers, &mut given);

@@ -6,15 +6,20 @@ use crate::api::NoMessages;
 use crate::broker::Received;
 use crate::http::answer::{Answer, Sequel};
 use crate::http::error::Problem;
+use crate::http::front::Front;
+use crate::http::large;
 use crate::http::wire::{
     Encoding, EndStreamRequest, EndedResponse, ReceiveRequest, StreamNotice, StreamRequest,
 };
 use crate::service::{Caller, End, Error, Sink, Subscribe, Subscription};
 use http::header::ACCEPT;
+use std::sync::Arc;
 
 /// Writes a subscription to its response.
 struct Stream {
+    front: Arc<Front>,
     caller: Caller,
+    party: String,
     encoding: Encoding,
     sequel: Sequel,
 }
@@ -32,7 +37,8 @@ pub(super) async fn open(mut call: Call<'_>) -> Given {
     let encoding = Encoding::accepted(accept);
     let opening = encoding.notice(&StreamNotice::Open { stream: call.id });
     let (answer, sequel) = Answer::typed(encoding.media_type(), opening).continued(call.peer);
-    let stream = Stream { caller: call.caller.clone(), encoding, sequel };
+    let (front, party) = (Arc::clone(call.front), call.caller.party(call.queue.as_ref()));
+    let stream = Stream { front, caller: call.caller.clone(), party, encoding, sequel };
     tokio::spawn(stream.run(subscription, call.id.to_owned()));
     Ok(answer)
 }
@@ -68,9 +74,16 @@ impl Sink for Stream {
             self.sequel.send(self.encoding.notice(&StreamNotice::Quiet { reason })).await;
             return Ok(());
         }
-        let body = self.encoding.messages(&messages);
-        drop(messages);
-        let hold = self.caller.hold_response(body.0.len()).await?;
+        let (encoding, len) =
+            (self.encoding, large::bytes_in(messages.iter().map(|of| &of.message)));
+        let encode = move || encoding.messages(&{ messages });
+        let (body, hold) = if len == 0 {
+            let body = encode();
+            let hold = self.caller.hold_response(body.0.len()).await?;
+            (body, hold)
+        } else {
+            Box::pin(large::encode((&self.front, &self.party), len, encode)).await?
+        };
         self.sequel.hand_over(body, Box::new(hand_off), hold).await;
         Ok(())
     }

@@ -1,17 +1,21 @@
 //! Webhooks. They have no login, so they are no [`Call`](super::Call).
 
 use super::{Given, publish};
-use crate::api::FaultKind;
+use crate::api::{FaultKind, PAYLOAD_MAX};
 use crate::http::answer::Answer;
 use crate::http::body::{self, RequestBody, Takes};
 use crate::http::error::{Code, Problem};
 use crate::http::front::Front;
+use crate::http::large::Sender;
 use crate::http::link::Link;
 use crate::http::path;
 use crate::http::route::{Endpoint, Found};
 use crate::http::watch::Peer;
 use crate::name::QueueName;
+use crate::service::Purpose;
+use http::Version;
 use http::request::Parts;
+use http_body::Body;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -57,16 +61,25 @@ async fn store(
 ) -> Given {
     publish::check_connection(front, peer)?;
     let webhook = front.service.webhook(queue, front.client(link, parts)).await?;
-    let (takes, conceal) =
-        (Takes::Payload(front.service.bounds().payload_max), |of| webhook.conceal(of));
-    let (body, hold) = body::read(
-        body,
-        takes,
-        (&front.webhooks, &Some(queue.as_str().into()), &conceal),
-        &front.common.timers,
-    )
-    .await?;
     let header = |name: &str| std::str::from_utf8(parts.headers.get(name)?.as_bytes()).ok();
+    let (len, tenant) = (body.size_hint().exact(), Some(queue.as_str().into()));
+    let (takes, conceal) = (Takes::Payload(webhook.payload_max()), |of| webhook.conceal(of));
+    let (body, hold) = match takes.is_large(len).then(|| webhook.asker(&header)) {
+        Some(Ok((caller, party))) => {
+            let multiplexed = (parts.version >= Version::HTTP_2).then_some(peer);
+            let (queue, purpose, budget) =
+                (Some(queue), Purpose::Webhook, (&front.webhooks, &tenant));
+            let sender = Sender { front, caller, queue, purpose, party, budget, multiplexed };
+            Box::pin(sender.read(body, takes)).await?
+        }
+        Some(Err(unsigned)) if len.is_some() => return Err(unsigned.into()),
+        // It is small, or can only be a probe.
+        _ => {
+            let takes = Takes::Payload(takes.max().min(PAYLOAD_MAX));
+            body::read(body, takes, (&front.webhooks, &tenant, &conceal), &front.common.timers)
+                .await?
+        }
+    };
     if webhook.is_probe(&header, &body) {
         return Ok(Answer::typed(TEXT, String::new()));
     }

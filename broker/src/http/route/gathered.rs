@@ -11,7 +11,7 @@ pub(super) const PUBLISH: Route = post(
     "/api/v1/messages",
     Endpoint::PublishToQueues,
     "Publishes lines or frames that name their queues, at most 1,000 (`broker.publish_max`) and \
-     4 MiB.",
+     4 MiB, or more where `max_payload_bytes` allows large messages.",
     &[ok(
         "A line for each queue, which says whether its messages are stored.",
         lines(schema!(wire::QueueLine<wire::LineResponse>)),

@@ -134,7 +134,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         Endpoint::Publish,
         "Publishes the body as one message. With `application/x-ndjson`, `application/ndjson` or \
          `application/jsonl` each line is a message, at most 1,000 lines (`broker.publish_max`) \
-         and 4 MiB.",
+         and 4 MiB, or more where `max_payload_bytes` allows large messages.",
         &[
             ok(
                 "A single message was stored before. Of many, all are stored.",

@@ -49,6 +49,7 @@ impl MessageOut<'_> {
             receipt,
             payload,
             payload_base64,
+            whole_bytes: _,
             content_type,
             correlation_id,
             headers,

@@ -2,7 +2,7 @@
 
 use super::message::{LineIn, each_frame, each_line};
 use super::stream::Encoding;
-use crate::api::{Fault, NewMessage, SETTLE_MAX};
+use crate::api::{Fault, NewMessage, PAYLOAD_FLOOR, SETTLE_MAX};
 use crate::http::error::{Problem, ProblemBody};
 use crate::name::QueueName;
 use crate::service::Bounds;
@@ -19,11 +19,16 @@ pub(in crate::http) fn messages_by_queue(
     body: &[u8],
     encoding: Encoding,
     bounds: Bounds,
+    payload_max: impl Fn(&QueueName, usize) -> usize,
 ) -> Result<ByQueue<NewMessage>, Problem> {
     let mut all = ByQueue::new();
     let mut take = |mut line: LineIn, payload: Option<&[u8]>| {
         let queue = line.queue.take().ok_or_else(|| Problem::invalid("queue is missing"))?;
-        let message = line.into_checked(payload, bounds.payload_max)?;
+        let message =
+            line.into_checked(payload, |len| match len <= bounds.payload_max.min(PAYLOAD_FLOOR) {
+                true => len,
+                false => QueueName::new(&queue).map_or(len, |name| payload_max(&name, len)),
+            })?;
         match all.get_mut(queue.as_str()) {
             Some(messages) => messages.push(message),
             None => drop(all.insert(QueueName::new(&queue).map_err(Fault::Name)?, vec![message])),

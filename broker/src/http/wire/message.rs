@@ -148,10 +148,10 @@ impl LineIn {
     pub(super) fn into_checked(
         self,
         framed: Option<&[u8]>,
-        payload_max: usize,
+        payload_max: impl FnOnce(usize) -> usize,
     ) -> Result<NewMessage, Problem> {
         let message = self.into_message(framed).map_err(Problem::invalid)?;
-        crate::message::check_within(&message, payload_max)?;
+        crate::message::check_within(&message, payload_max(message.payload.len()))?;
         Ok(message)
     }
 
@@ -203,7 +203,7 @@ pub(in crate::http) fn lines(body: &[u8], bounds: Bounds) -> Result<Vec<NewMessa
                 "queue is for POST /api/v1/messages; here the path names it",
             ));
         }
-        messages.push(line.into_checked(None, bounds.payload_max)?);
+        messages.push(line.into_checked(None, |_| bounds.payload_max)?);
         Ok(())
     })?;
     Ok(messages)
@@ -254,7 +254,14 @@ fn read_line(
     framed: Option<&[u8]>,
     take: Take<'_>,
 ) -> Result<(), Problem> {
-    let line = super::request::object(json).map_err(Problem::invalid);
+    let line = super::request::object(json).map_err(|why| {
+        let values =
+            serde_json::Deserializer::from_slice(json).into_iter::<serde::de::IgnoredAny>();
+        let is_joined = framed.is_none() && values.take(2).flatten().count() == 2;
+        Problem::invalid(
+            why + if is_joined { "; curl keeps the ends of lines with --data-binary" } else { "" },
+        )
+    });
     line.and_then(|line| take(line, framed)).map_err(|problem| Problem {
         message: format!("line {number}: {}", problem.message).into(),
         ..problem
@@ -293,6 +300,10 @@ pub struct MessageOut<'a> {
     pub payload: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
+    /// Only for pages: the length of a payload of which this has the start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub whole_bytes: Option<usize>,
     /// As it was published.
     pub content_type: Option<Cow<'a, str>>,
     /// As it was published.
@@ -361,10 +372,11 @@ impl<'a> MessageOut<'a> {
             receipt: None,
             payload: None,
             payload_base64: None,
+            whole_bytes: None,
             content_type: content.content_type.as_deref().map(Cow::from),
             correlation_id: content.correlation_id.as_deref().map(Cow::from),
             headers: PairsOut(Cow::from(&content.headers)),
-            priority: content.priority.get(),
+            priority: content.priority.shown_priority(),
             fairness_key: content.fairness_key.as_deref().map(Cow::from),
             attributes: Some(content.attributes.pairs())
                 .filter(|all| !all.is_empty())

@@ -11,11 +11,12 @@ use crate::logs;
 use crate::name::QueueName;
 use crate::owner::command::{Handle, Pin, Pins};
 use crate::script::{Failing, Pool, QueueScript};
+use crate::share::StoredBytes;
 use crate::state::Queue;
 use crate::task::lock;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 
 /// A queue as everybody may see it.
@@ -29,6 +30,8 @@ pub(crate) struct Listed {
     delayed: AtomicU64,
     redelivered: AtomicU64,
     dead: AtomicU64,
+    /// What it counts with in [`Registry::stored`].
+    bytes: AtomicU64,
     paused: AtomicBool,
     /// Since when it has refused publishes, in Unix milliseconds, and the limit that it has reached.
     full: Mutex<Option<(u64, &'static str, u64)>>,
@@ -38,6 +41,7 @@ pub(crate) struct Listed {
     pub(crate) letters: Letters,
     script: Mutex<Option<Arc<QueueScript>>>,
     webhook: Mutex<WebhookState>,
+    payload_max: AtomicUsize,
 }
 
 /// The setting, and the state of its rate.
@@ -103,6 +107,7 @@ impl Listed {
             delayed: zero(),
             redelivered: zero(),
             dead: zero(),
+            bytes: zero(),
             paused: AtomicBool::new(false),
             full: Mutex::new(None),
             activity: Mutex::default(),
@@ -110,7 +115,13 @@ impl Listed {
             letters: Letters::default(),
             script: Mutex::new(None),
             webhook: Mutex::default(),
+            payload_max: AtomicUsize::new(0),
         })
+    }
+
+    /// Its setting `max_payload_bytes`.
+    pub(crate) fn payload_max(&self) -> Option<usize> {
+        Some(self.payload_max.load(Ordering::Relaxed)).filter(|max| *max > 0)
     }
 
     pub(crate) fn webhook(&self) -> MutexGuard<'_, WebhookState> {
@@ -171,7 +182,9 @@ impl Listed {
     }
 
     /// A script that stays the same keeps its failures.
-    fn configure(&self, pool: &Arc<Pool>, settings: &QueueSettings) {
+    fn configure(&self, pool: &Arc<Pool>, meta: &QueueEntry) {
+        let settings = &meta.settings;
+        self.payload_max.store(meta.extra.max_payload_bytes, Ordering::Relaxed);
         self.letters.set(settings);
         self.webhook().0 = settings.webhook.clone().map(Arc::from);
         let mut script = lock(&self.script);
@@ -219,6 +232,8 @@ pub(crate) struct Registry {
     queues: RwLock<Queues>,
     /// The shards that deliver nothing for lack of space. Each data directory has its own, so a number may be here twice.
     out_of_space: Mutex<Vec<u8>>,
+    /// The highest `max_payload_bytes` since the start.
+    pub(crate) highest_payload_max: AtomicUsize,
     pub(crate) scripts: Arc<Pool>,
     pub(crate) tenancy: Arc<crate::share::Tenancy>,
     pub(crate) holders: super::holders::Holders,
@@ -226,15 +241,10 @@ pub(crate) struct Registry {
     pub(crate) awaits_node: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
+    /// Set if any prefix has a bound.
+    pub(crate) stored: OnceLock<StoredBytes>,
     /// Those of the backup that runs.
     pub(crate) pins: Mutex<Weak<Pins>>,
-}
-
-impl crate::outcome::Prefixes for Registry {
-    fn prefix_of(&self, queue: QueueId) -> Option<String> {
-        let name = self.read().by_id.get(&queue)?.0.clone();
-        self.tenancy.prefix_of(name.as_str()).map(str::to_owned)
-    }
 }
 
 impl Registry {
@@ -257,14 +267,16 @@ impl Registry {
 
     /// A queue is there, or has another revision.
     pub(crate) fn put(&self, meta: &QueueEntry, owner: &Handle) {
+        self.highest_payload_max.fetch_max(meta.extra.max_payload_bytes, Ordering::Relaxed);
+        self.tenancy.add_queue(meta.id.0, meta.name.as_str(), meta.settings.restoring.is_some());
         let mut queues = self.write();
         if let Some(listed) = queues.by_name.get(&meta.name).filter(|listed| listed.id == meta.id) {
             listed.revision.store(meta.revision, Ordering::Relaxed);
-            listed.configure(&self.scripts, &meta.settings);
+            listed.configure(&self.scripts, meta);
             return;
         }
         let listed = Listed::new(meta.id, owner, meta.revision);
-        listed.configure(&self.scripts, &meta.settings);
+        listed.configure(&self.scripts, meta);
         queues.insert(&meta.name, listed);
     }
 
@@ -272,6 +284,15 @@ impl Registry {
         let mut queues = self.write();
         if let Some(listed) = queues.by_name.remove(name) {
             queues.by_id.remove(&listed.id);
+            self.tenancy.remove_queue(listed.id.0);
+            self.count_stored(name, &listed, || 0);
+        }
+    }
+
+    fn count_stored(&self, name: &QueueName, listed: &Listed, bytes: impl FnOnce() -> u64) {
+        if let Some(stored) = self.stored.get() {
+            let bytes = bytes();
+            stored.change(name.as_str(), listed.bytes.swap(bytes, Ordering::Relaxed), bytes);
         }
     }
 
@@ -283,11 +304,12 @@ impl Registry {
     #[cold]
     pub(crate) fn room_in_flight(&self, queue: &QueueName, in_flight: u64, free: u64) -> u64 {
         let Some(prefix) = self.tenancy.prefix_of(queue.as_str()) else { return free };
+        let is_own = self.tenancy.under(prefix);
         let queues = self.read();
         let own = queues.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let others = own
             .take_while(|(name, _)| name.as_str().starts_with(prefix))
-            .filter(|(name, _)| *name != queue);
+            .filter(|(name, _)| *name != queue && is_own(name.as_str()));
         let others: u64 = others.map(|(_, of)| of.in_flight.load(Ordering::Relaxed)).sum();
         crate::share::room(in_flight + others, free)
     }
@@ -312,7 +334,10 @@ impl Registry {
     /// An owner tells a queue's counts, and what happened to its messages up to this second of elapsed time.
     pub(crate) fn report(&self, id: QueueId, state: &Queue, totals: QueueTotals, second: u64) {
         let (queues, counts) = (self.read(), state.counts());
-        let Some((_, listed)) = queues.by_id.get(&id) else { return };
+        let Some((name, listed)) = queues.by_id.get(&id) else { return };
+        self.count_stored(name, listed, || {
+            state.bytes() + (counts.stored() + counts.dead) * StoredBytes::OVERHEAD
+        });
         listed.ready.store(counts.ready, Ordering::Relaxed);
         listed.in_flight.store(counts.in_flight, Ordering::Relaxed);
         listed.delayed.store(counts.delayed, Ordering::Relaxed);
@@ -329,11 +354,13 @@ impl Registry {
     pub(crate) fn forget(&self, meta: &QueueEntry) {
         let mut queues = self.write();
         let Some(old) = queues.by_id.get(&meta.id).map(|(_, old)| Arc::clone(old)) else { return };
+        self.count_stored(&meta.name, &old, || 0);
         let listed = Listed::new(meta.id, &old.owner, old.revision.load(Ordering::Relaxed));
         *lock(&listed.letters.to) = old.letters.to();
         *lock(&listed.script) = old.script();
         // Any node checks signatures, not only the owner.
         listed.webhook().clone_from(&old.webhook());
+        listed.payload_max.store(old.payload_max().unwrap_or(0), Ordering::Relaxed);
         queues.insert(&meta.name, listed);
     }
 

@@ -22,6 +22,7 @@ Examples:
   plimsoll queue declare jobs
   plimsoll queue declare jobs max_attempts=3 lease_ms=60000
   plimsoll queue declare jobs --change max_queue_depth=50000
+  plimsoll queue declare jobs --change max_payload_bytes=8388608
   plimsoll queue declare jobs --change on_enqueue=@classify.lua
   plimsoll queue declare jobs --change 'fairness_weights={\"acme\":3}'
   plimsoll queue declare jobs --change max_in_flight_per_key=3
@@ -105,6 +106,11 @@ fn named(settings: &[String]) -> Result<Map<String, Value>, Failure> {
                 "{setting:?} is not a setting: expected NAME=VALUE, without spaces"
             )));
         };
+        if named.contains_key(name) {
+            return Err(
+                Failure::usage(format!("the setting {name:?} is given twice")).with("field", name)
+            );
+        }
         if let ("on_enqueue", Some(path)) = (name, value.strip_prefix('@')) {
             named.insert(name.to_owned(), script(path)?.into());
             continue;

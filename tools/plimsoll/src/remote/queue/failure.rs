@@ -4,7 +4,8 @@ use crate::output::failure::{Exit, Failure};
 use plimsoll_client::{Advice, Error, Queue};
 
 /// Follows the refusal of a payload that was not sent.
-pub(super) const LARGER: &str = "; --payload-max allows more, up to the setting broker.payload_max";
+pub(super) const LARGER: &str =
+    "; --payload-max allows more, up to the queue's max_payload_bytes or else broker.payload_max";
 
 /// The error of a request that this option needs: an older broker refuses the whole request for a field that it does not know.
 pub(super) async fn needs(
@@ -21,6 +22,15 @@ pub(super) async fn needs(
         }
         false => error.into(),
     }
+}
+
+/// The error of a command that removes something, where a new queue would not help.
+pub(super) fn removing(error: Error) -> Failure {
+    if error.code() != Some("QUEUE_NOT_FOUND") {
+        return error.into();
+    }
+    let failure = Failure::new(Exit::Io, format!("{error}; `plimsoll queue list` shows all"));
+    failure.with("reason", error.reason()).with_some("code", error.code())
 }
 
 impl From<Error> for Failure {

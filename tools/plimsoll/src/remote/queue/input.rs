@@ -3,7 +3,7 @@
 use crate::output::failure::Failure;
 use crate::storage::bytes_json::{Pairs, decode_base64, without_place};
 use crate::storage::encoding;
-use plimsoll_broker::api::PAYLOAD_CEILING;
+use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
 use plimsoll_client::Message;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -17,7 +17,7 @@ use std::time::Duration;
 const BATCH_LINES: usize = 1_000;
 const BATCH_BYTES: usize = 1 << 20;
 /// A byte of payload takes at most six characters in JSON, as \u0000 does.
-const LINE_MAX: usize = PAYLOAD_CEILING * 6 + (64 << 10);
+const LINE_MAX: usize = LARGE_PAYLOAD_MAX * 6 + (64 << 10);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Form {

@@ -2,13 +2,14 @@
 
 use super::failure::LARGER;
 use super::input::{Form, Input};
+use super::waiting::with_note;
 use crate::output;
 use crate::output::duration;
 use crate::output::failure::Failure;
 use crate::output::numbers::{count, within};
 use clap::Args;
 use plimsoll::limits::Size;
-use plimsoll_broker::api::PAYLOAD_CEILING;
+use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
 use plimsoll_client::{Client, Error, Message, Published, Queue};
 use serde_json::json;
 use std::io::Read;
@@ -46,7 +47,7 @@ pub(crate) struct Publish {
     /// How long to try if the broker refuses the message or cannot be reached; 0s for a single try
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
     pub(super) timeout: Duration,
-    /// The broker's setting broker.payload_max; a larger payload is not sent
+    /// A larger payload is not sent; up to 32MiB, as the queue's max_payload_bytes or else broker.payload_max allows
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = payload_max)]
     pub(super) payload_max: usize,
     #[command(flatten)]
@@ -134,7 +135,8 @@ impl Publish {
         }
         let payload =
             given.map_or_else(|| all_input(self.payload_max), |payload| Ok(payload.into()))?;
-        let published = queue.publish(self.about.message(payload)).await?;
+        let published =
+            with_note(&queue, as_json, queue.publish(self.about.message(payload))).await?;
         if as_json {
             return output::line(told(&published));
         }
@@ -164,7 +166,9 @@ impl Publish {
             let batch = input.next(|payload| self.about.message(payload));
             let (lines, messages): (Vec<u64>, Vec<Message>) = batch.messages.into_iter().unzip();
             let mut failed: Option<(u64, Error)> = None;
-            for (line, result) in lines.iter().zip(queue.publish_all(messages).await) {
+            for (line, result) in
+                lines.iter().zip(with_note(queue, as_json, queue.publish_all(messages)).await)
+            {
                 match result {
                     Ok(published) => {
                         stored.all += 1;
@@ -228,7 +232,7 @@ fn told(published: &Published) -> serde_json::Value {
 fn payload_max(text: &str) -> Result<usize, String> {
     let size = text.parse().map(Size).or_else(|_| text.parse::<Size>());
     let bytes = size.map_err(|error| error.to_string())?.0;
-    Ok(usize::try_from(bytes).unwrap_or(usize::MAX).min(PAYLOAD_CEILING))
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX).min(LARGE_PAYLOAD_MAX))
 }
 
 fn all_input(payload_max: usize) -> Result<Vec<u8>, Failure> {

@@ -7,8 +7,8 @@ use crate::output::failure::Failure;
 use plimsoll::{Limits, Size};
 use plimsoll_broker::access::Proxies;
 use plimsoll_broker::api::{
-    PAYLOAD_CEILING, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX, RECEIVE_CEILING, RECEIVE_MAX,
-    Setting,
+    AMQP_PAYLOAD_MAX, LARGE_PAYLOAD_MAX, PAYLOAD_FLOOR, PAYLOAD_MAX, PUBLISH_CEILING, PUBLISH_MAX,
+    RECEIVE_CEILING, RECEIVE_MAX, Setting,
 };
 use plimsoll_broker::broker::{BrokerOptions, ExtraOptions};
 use plimsoll_broker::catalogue::QUEUES_MAX;
@@ -114,10 +114,7 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
         (!text.is_empty()).then(|| text.into())
     })?;
     let mut broker = BrokerOptions::new(data.unwrap_or_else(|| vec![DEFAULT_DATA.into()]));
-    // Clients gather smaller messages into one request, which a single one would spoil.
-    let allowed = 32 << 10..=PAYLOAD_CEILING as u64;
-    let payload_max = from.size("broker.payload_max", allowed, Some(PAYLOAD_MAX as u64))?;
-    broker.payload_max = payload_max.and_then(|max| max.try_into().ok()).unwrap_or(PAYLOAD_MAX);
+    broker.payload_max = payload_max(from, "broker.payload_max", PAYLOAD_MAX)?;
     // Clients rely on the defaults of these four, so they can only grow.
     from.number("broker.publish_max", PUBLISH_MAX..=PUBLISH_CEILING, &mut broker.publish_max)?;
     from.number("broker.receive_max", RECEIVE_MAX..=RECEIVE_CEILING, &mut broker.receive_max)?;
@@ -137,13 +134,33 @@ fn broker(from: &mut Layers) -> Result<BrokerOptions, Failure> {
     Ok(broker)
 }
 
+fn payload_max(from: &mut Layers, name: &str, default: usize) -> Result<usize, Failure> {
+    let allowed = PAYLOAD_FLOOR as u64..=LARGE_PAYLOAD_MAX as u64;
+    let max = from.size(name, allowed, Some(default as u64))?;
+    Ok(max.and_then(|max| max.try_into().ok()).unwrap_or(default))
+}
+
 fn extra(from: &mut Layers) -> Result<ExtraOptions, Failure> {
-    let (mut extra, what) = (ExtraOptions::default(), "a time from 1s to 365d, or \"off\"");
+    let (mut extra, what) =
+        (ExtraOptions::default(), "a time from 1s to 365d, without months or years, or \"off\"");
     let read = |text: &str| match text {
         "off" => Some(None),
+        time if duration::has_calendar_unit(time) => None,
         time => duration::within("1s", "365d")(time).ok().map(Some),
     };
     extra.retention = from.text("broker.retention", json!("off"), what, read)?.flatten();
+    let bound = |text: &str| {
+        let (prefix, size) = text.rsplit_once('=')?;
+        let size = size.trim().parse::<Size>().ok().filter(|size| size.0 > 0)?;
+        Some((prefix.trim().to_owned(), size.0))
+    };
+    let what = "a prefix and a size, such as \"acme.=10GiB\"";
+    for (prefix, max) in from.list("broker.prefix_bytes", &[], what, bound)?.unwrap_or_default() {
+        if extra.prefix_bytes.insert(prefix.clone(), max).is_some() {
+            return Err(Failure::usage(format!("broker.prefix_bytes has {prefix:?} twice")));
+        }
+    }
+    extra.amqp_payload_max = Some(payload_max(from, "broker.amqp_payload_max", AMQP_PAYLOAD_MAX)?);
     Ok(extra)
 }
 
@@ -305,7 +322,7 @@ mod tests {
         for (name, text, said) in [
             ("BROKER__IN_FLIGHT_MAX", "0", "expected a whole number from 1 to"),
             ("BROKER__IN_FLIGHT_MAX", &*"ä".repeat(100), "äää…, expected"),
-            ("BROKER__PAYLOAD_MAX", "1MiB", "a size from 32KiB to 1000KiB"),
+            ("BROKER__PAYLOAD_MAX", "33MiB", "a size from 32KiB to 32MiB"),
             ("HTTP__IDLE_TIMEOUT", "5", "a time from 35s to 1h"),
             ("LISTEN__PLAIN", "ja", "listen.0.plain: found \"ja\", expected true or false"),
             ("LISTEN__1__ADRESS", "", "did you mean listen.1.address?"),

@@ -1,0 +1,102 @@
+//! A large publish waits for disk space and memory before its body is read.
+
+use crate::envelope::Envelope;
+use crate::exception::{Exception, RESOURCE_ERROR};
+use crate::link::{Link, PATIENCE};
+use crate::lock;
+use crate::queues::Site;
+use plimsoll_broker_core::api::FaultKind;
+use plimsoll_broker_core::name::QueueName;
+use plimsoll_broker_core::service::{ErrorKind, Operation, Purpose, Reservation, Upload};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// After so many looks at a full disk the body is read, so that a publish with a confirm gets its nack.
+const DISK_TRIES: u32 = 60;
+/// How long a message waits for memory while others of its connection are incomplete. They may be what it waits for.
+const INTERLEAVED_WAIT: Duration = Duration::from_secs(10);
+
+impl Link {
+    /// Nothing is read from the connection meanwhile.
+    pub(crate) async fn admit_large(
+        self: &Arc<Self>,
+        envelope: &Envelope,
+        len: usize,
+        is_interleaved: bool,
+    ) -> Result<Upload, Exception> {
+        let (large, bytes) = (self.queues.service.large_memory(), len as u64);
+        self.queues.service.check_memory_limit(bytes)?;
+        // Only a forecast: its channel routes it in its turn, and says what is wrong with it.
+        let (mut targets, _) = self.queues.route(&self.terms.prefix, envelope).unwrap_or_default();
+        targets.retain(|of| self.caller.check(Operation::Publish, Some(&of.queue)).is_ok());
+        let party = self.caller.party(targets.first().map(|of| &of.queue));
+        let stored = targets.iter().find(|of| matches!(self.queues.site(&of.queue), Site::Stored));
+        if let Some(target) = stored {
+            self.wait_for_disk(&target.queue, bytes, is_interleaved).await?;
+        }
+        let memory = match large.try_take(Purpose::Publish, Some(&party), bytes) {
+            Some(memory) => memory,
+            None if is_interleaved => {
+                let either = async {
+                    tokio::select! {
+                        biased;
+                        memory = large.take(Purpose::Publish, &party, bytes) => memory,
+                        memory = large.take(Purpose::Urgent, &party, bytes) => memory,
+                    }
+                };
+                let why = "the incomplete messages of the channels need more memory than http.body_budget";
+                timeout(INTERLEAVED_WAIT, either).await.map_err(|_| RESOURCE_ERROR.because(why))?
+            }
+            None => self.wait_for_memory(&party, bytes).await,
+        };
+        Ok(Upload::new(memory, Purpose::Publish, len))
+    }
+
+    /// Then it must not wait for publishers, who may wait for these acks.
+    fn owes_acks(&self) -> bool {
+        !lock(&self.owed).is_empty()
+    }
+
+    async fn wait_for_disk(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        bytes: u64,
+        is_interleaved: bool,
+    ) -> Result<(), Exception> {
+        let mut blocked = None;
+        for _ in 0..DISK_TRIES {
+            let Err(error) = self.caller.check_disk(queue, bytes).await else { break };
+            if error.kind == ErrorKind::Fault(FaultKind::PayloadTooLarge) {
+                return Err(error.into());
+            } else if error.refusal.is_none() || is_interleaved || self.owes_acks() {
+                break;
+            }
+            blocked.get_or_insert_with(|| self.block(&error.message));
+            sleep(PATIENCE).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_memory(self: &Arc<Self>, party: &str, bytes: u64) -> Reservation {
+        let (large, mut blocked) = (self.queues.service.large_memory(), None);
+        let mut usual = pin!(large.take(Purpose::Publish, party, bytes));
+        let mut urgent = pin!(async {
+            while !self.owes_acks() {
+                sleep(PATIENCE).await;
+            }
+            large.take(Purpose::Urgent, party, bytes).await
+        });
+        loop {
+            tokio::select! {
+                biased;
+                memory = &mut usual => return memory,
+                memory = &mut urgent => return memory,
+                () = sleep(PATIENCE), if blocked.is_none() => {
+                    blocked = Some(self.block("other large messages take the memory that this one needs (http.body_budget)"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What a protocol asks before it reads a payload.
+
+use super::{Caller, Error, ErrorKind, LargeMemory, Service};
+use crate::api::FaultKind;
+use crate::name::QueueName;
+use serde_json::json;
+
+#[doc(hidden)]
+impl Service {
+    pub const fn large_memory(&self) -> &LargeMemory {
+        &self.large
+    }
+
+    pub fn amqp_payload_max(&self) -> usize {
+        self.broker.amqp_payload_max()
+    }
+
+    /// Refuses a body for which there will never be memory.
+    pub fn check_memory_limit(&self, len: u64) -> Result<(), Error> {
+        let (max, setting) = (self.large.longest, "limits.memory.limit");
+        if len <= max {
+            return Ok(());
+        }
+        let why =
+            format!("the body has {len} bytes, at most {max} are allowed (an eighth of {setting})");
+        let details = Some(Box::new(json!({ "bytes": len, "max": max, "setting": setting })));
+        Err(Error { details, ..Error::new(ErrorKind::Fault(FaultKind::PayloadTooLarge), why) })
+    }
+}
+
+#[doc(hidden)]
+impl Caller {
+    /// Its protocol has checked the sizes of its payloads.
+    pub(super) const fn of_any_size(mut self) -> Self {
+        self.exemptions.payload_max = true;
+        self
+    }
+
+    /// The limit for a payload of this length in a queue, or in any.
+    #[inline]
+    pub fn payload_max(&self, queue: Option<&QueueName>, len: usize) -> usize {
+        let (broker, usual) = (self.broker(), self.service.bounds().payload_max);
+        let Some(queue) = queue else { return broker.highest_payload_max() };
+        let max = broker.payload_max(queue, len);
+        if max == usual || self.grant().covers(queue.as_str()) { max } else { usual }
+    }
+
+    /// Whose half of the memory for large messages it uses. A queue that takes nothing then holds up no other.
+    pub fn party(&self, queue: Option<&QueueName>) -> String {
+        match self.sharer() {
+            Some(tenant) => format!("tenant {tenant}"),
+            None => format!("queue {}", queue.map_or("", QueueName::as_str)),
+        }
+    }
+
+    /// Refuses a payload that the queue's disk has no room for, now or ever.
+    pub async fn check_disk(&self, queue: &QueueName, len: u64) -> Result<(), Error> {
+        if !self.broker().is_large(len) {
+            return Ok(());
+        }
+        self.broker().check_large(queue, len).await.map_err(|fault| self.refuse(Some(queue), fault))
+    }
+
+    /// Counts the refusal of a large body that has got no memory.
+    pub fn no_large_memory(&self, len: u64) -> Error {
+        self.conceal(self.service.budget.refuse(0, len))
+    }
+}
