@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 /// The broker answers every request within 30 s, if only to say that the outcome is unknown.
 pub(crate) const ANSWER: Duration = Duration::from_secs(35);
@@ -32,6 +33,7 @@ struct Shared {
     /// The prefix of this client's idempotency keys. No other client has it.
     id: String,
     keys: AtomicU64,
+    large: Semaphore,
 }
 
 impl fmt::Debug for Client {
@@ -106,8 +108,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The broker's setting `broker.payload_max`, if it is not [`PAYLOAD_MAX`]. The client does not send a larger payload, because the
-    /// broker would refuse its whole batch.
+    /// The client does not send a larger payload; [`PAYLOAD_MAX`] by default. Raise it for a queue with `max_payload_bytes`, or a broker
+    /// with `broker.payload_max`. Messages of any size are received without it.
     #[must_use]
     pub fn payload_max(mut self, bytes: usize) -> Self {
         self.payload_max = bytes;
@@ -166,7 +168,9 @@ impl ClientBuilder {
         let transport = Arc::new(transport);
         let (publishes, acks) = (Gather::new(transport.clone()), Gather::new(transport.clone()));
         let payload_max = self.payload_max;
-        let shared = Shared { transport, publishes, acks, publish_timeout, payload_max, id, keys };
+        let large = Semaphore::new(2);
+        let shared =
+            Shared { transport, publishes, acks, publish_timeout, payload_max, id, keys, large };
         Ok(Client { shared: Arc::new(shared) })
     }
 }
@@ -247,6 +251,11 @@ impl Client {
 
     pub(crate) fn acks(&self) -> &Gather<Receipt> {
         &self.shared.acks
+    }
+
+    /// Turns for large publishes. On one connection the broker reads one while a second waits, and may refuse more.
+    pub(crate) fn large_turns(&self) -> &Semaphore {
+        &self.shared.large
     }
 
     pub(crate) fn payload_max(&self) -> usize {

@@ -8,7 +8,7 @@ use crate::queue::Queue;
 use crate::retry::{Backoff, LEAST};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// The most messages of a request.
 const LINES_MAX: usize = 1_000;
@@ -53,6 +53,11 @@ fn judge(error: Error) -> Verdict {
     if passes { Verdict::Again(error) } else { Verdict::Never(error) }
 }
 
+/// Such a message gets a request of its own, so that no other caller's waits for it.
+fn is_large(lines: &[Line]) -> bool {
+    matches!(lines, [alone] if alone.len() > BYTES_MAX)
+}
+
 impl Sender {
     pub(super) fn new(queue: Queue) -> Self {
         Self { queue, backoff: Backoff::default(), most: LINES_MAX }
@@ -71,12 +76,17 @@ impl Sender {
     /// Waits for the broker's rate, at most until `end`, and sends as many lines as it allows.
     async fn paced(&self, lines: &[Line], patience: Duration, end: Instant) -> Results<Line> {
         let (client, name, begun) = (&self.queue.client, &self.queue.name, Instant::now());
+        let is_large = is_large(lines);
+        let _large_turn = match is_large {
+            true => timeout_at(end, client.large_turns().acquire()).await.ok(),
+            false => None,
+        };
         let turn =
             client.transport().allowance().turn(lines.iter().map(Line::len).collect(), end).await;
         // Unless it had more from the start, the wait must not take a publish beyond its timeout.
         let left = (end.max(begun + patience) - Instant::now()).max(LEAST);
         let (lines, patience) = (&lines[..turn.count], patience.min(left));
-        if turn.needs_headers {
+        if turn.needs_headers || is_large {
             client.publishes().apart(name, lines, patience).await
         } else {
             client.publishes().send(name, lines.into(), patience).await
@@ -90,7 +100,8 @@ impl Sender {
         patience: Duration,
         end: Instant,
     ) -> Round {
-        let results = if self.queue.client.transport().allowance().is_limited() {
+        let results = if self.queue.client.transport().allowance().is_limited() || is_large(&lines)
+        {
             Box::pin(self.paced(&lines, patience, end)).await
         } else {
             self.queue.client.publishes().send(&self.queue.name, lines, patience).await

@@ -43,6 +43,14 @@ pub struct QueueConfig {
     pub concurrency_key: Vec<Key>,
     /// A message without a delay is not delivered before the RFC 3339 time in this header.
     pub delay_header: Option<String>,
+    /// The most messages that are ready; `overflow` says what happens beyond that.
+    pub max_ready: Option<u64>,
+    /// The most bytes of these messages; 0 for no limit.
+    pub max_ready_bytes: u64,
+    /// Whether a message that is dropped to make room is kept as dead, also without a dead-letter queue.
+    pub dead_letter_dropped: bool,
+    /// The largest payload, 32 KiB to 32 MiB; 0 for the broker's default. Publishers also set [`payload_max`](crate::ClientBuilder::payload_max).
+    pub max_payload_bytes: u64,
 }
 
 impl Settings for QueueConfig {}

@@ -41,8 +41,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// No answer is longer than a receive of 1 MiB of payloads and their headers, as JSON.
-const ANSWER_MAX: usize = 16 << 20;
+/// No answer is longer than a receive with a payload of 32 MiB, which JSON can double.
+const ANSWER_MAX: usize = 80 << 20;
 const CONNECT: Duration = Duration::from_secs(5);
 const USE_HTTP1: &str = "for a proxy that knows only HTTP/1.1 use the option http1";
 const HUNG: &str = "it does not answer /healthz either";

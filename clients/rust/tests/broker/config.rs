@@ -21,7 +21,10 @@ fn full() -> QueueConfig {
     config.when_duplicate = WhenDuplicate::Replace;
     config.max_in_flight_per_key = 2;
     config.concurrency_key = vec![Key::header("account")];
+    config.max_payload_bytes = 1 << 20;
     config.delay_header = Some("eta".into());
+    (config.max_ready, config.max_ready_bytes) = (Some(500), 1 << 20);
+    config.dead_letter_dropped = true;
     config
 }
 
