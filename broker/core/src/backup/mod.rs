@@ -1,5 +1,6 @@
 //! The file of a backup, which `broker/BACKUP-FORMAT.md` describes. Pure.
 
+mod newer;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ pub use record::{
 };
 pub use verify::{BadBackup, Summary, Verifier};
 
-use crate::api::{PAYLOAD_CEILING, QueueId};
+use crate::api::{LARGE_PAYLOAD_MAX, QueueId};
 use crate::frames;
 use crate::name::QueueName;
 use ring::digest::{Context, SHA256};
@@ -30,7 +31,10 @@ const JSON_MAX: usize = 64 << 20;
 /// Appends a record.
 pub fn put(out: &mut Vec<u8>, record: &Record, payload: &[u8]) {
     let start = out.len();
-    frames::put(out, record, payload);
+    match newer::set_aside(record) {
+        Some(written) => frames::put(out, &written, payload),
+        None => frames::put(out, record, payload),
+    }
     out.extend(crc32fast::hash(&out[start..]).to_le_bytes());
 }
 
@@ -65,7 +69,7 @@ pub struct Frame<'a> {
 /// A sentence: it is damaged, or of a later version.
 pub fn split(bytes: &[u8]) -> Result<Option<Frame<'_>>, String> {
     let length = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
-    if length(0) > Some(JSON_MAX) || length(4) > Some(PAYLOAD_CEILING) {
+    if length(0) > Some(JSON_MAX) || length(4) > Some(LARGE_PAYLOAD_MAX) {
         return Err("a record has an impossible length".to_owned());
     }
     let Some((frame, rest)) = frames::split(bytes) else { return Ok(None) };
@@ -84,6 +88,9 @@ fn without_optional(json: &[u8]) -> serde_json::Result<Option<Record>> {
     let mut kinds: serde_json::Map<String, Value> = serde_json::from_slice(json)?;
     if kinds.len() == 1 && kinds.keys().all(|kind| kind.starts_with("x_")) {
         return Ok(None);
+    }
+    if kinds.values_mut().try_for_each(newer::put_back).is_none() {
+        return Err(serde::de::Error::custom("a field of x_newer has no place"));
     }
     for fields in kinds.values_mut().filter_map(Value::as_object_mut) {
         fields.retain(|name, _| !name.starts_with("x_"));
@@ -141,7 +148,7 @@ pub fn parse(bytes: &[u8]) {
     file.extend(crc32fast::hash(&file[start..]).to_le_bytes());
     if let Ok(Some(Frame { record: Some(record), .. })) = split(&file[start..]) {
         if let Record::Message(message) = &record {
-            let _ = message.clone().stored(bytes::Bytes::new(), 1, PAYLOAD_CEILING);
+            let _ = message.clone().stored(bytes::Bytes::new(), 1, LARGE_PAYLOAD_MAX);
         }
         let mut again = Vec::new();
         put(&mut again, &record, &[]);
