@@ -87,10 +87,14 @@ impl Broker {
         check_receipts(&receipts)?;
         bounds::duration("hold_ms", time, Duration::from_millis(1), HOLD_MAX)?;
         error.truncate(error.floor_char_boundary(crate::event::ERROR_MAX));
+        let is_stored = match self.cluster() {
+            Some(cluster) => cluster.format().await >= 3,
+            None => true,
+        };
         let nack = |queue, answer| {
             Command::Throttle(
                 queue,
-                ThrottleCommand::Postpone((receipts, error).into(), time, answer),
+                ThrottleCommand::Postpone((receipts, (error, is_stored)).into(), time, answer),
             )
         };
         self.checked(name, self.ask(name, nack).await?).await

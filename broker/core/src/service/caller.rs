@@ -4,7 +4,7 @@ use super::{BudgetPart, Error, ErrorKind, Hold, Operation, Service, rights};
 use crate::access::{Digest, Grant, Principal};
 use crate::activity::Figures;
 use crate::api::{Exemptions, Explained, Fault, FaultKind, QueueSummary};
-use crate::broker::{Actor, Broker};
+use crate::broker::{Actor, Broker, Route};
 use crate::json;
 use crate::name::QueueName;
 use serde_json::Value;
@@ -104,12 +104,14 @@ impl Caller {
         &self.principal.sharer
     }
 
-    /// False while its cluster has a node of an earlier version.
+    /// False while a node of an earlier version may lead the queue.
     #[doc(hidden)]
-    pub async fn can_postpone(&self) -> bool {
-        match self.broker().cluster() {
-            Some(cluster) => cluster.format().await >= 3,
-            None => true,
+    pub async fn can_postpone(&self, queue: &QueueName) -> bool {
+        let Some(cluster) = self.broker().cluster() else { return true };
+        match self.route_now(super::forward::Target::Queue(queue)) {
+            Some(Route::Here) => true,
+            Some(Route::There(leader)) => cluster.format_of(leader.node).await >= 3,
+            None => cluster.format().await >= 3,
         }
     }
 

@@ -81,7 +81,7 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) hold_ms: Option<u64>,
     /// What `hold_ms` closes; `key` by default.
     pub(in crate::http) hold: Option<HoldScope>,
-    /// With `hold_ms`: only these messages wait, and others pass them. Until all nodes of a cluster are upgraded, `hold` applies instead.
+    /// With `hold_ms`: only these messages wait, and others pass them. While a node before 0.3.0 leads the queue, `hold` applies instead.
     #[serde(default)]
     pub(in crate::http) alone: bool,
 }

@@ -89,9 +89,11 @@ impl Delivery {
         body["receipt"] = self.receipt().into();
         self.may_settle().await;
         let mut result = settle(self.held.queue(), verb, &body).await;
-        // An older broker refuses a trace.
+        // An older broker refuses these fields.
         if result.as_ref().is_err_and(|error| error.status() == Some(400))
-            && body.as_object_mut().is_some_and(|fields| fields.remove("trace").is_some())
+            && body.as_object_mut().is_some_and(|fields| {
+                ["trace", "alone"].map(|name| fields.remove(name)) != [None, None]
+            })
         {
             result = settle(self.held.queue(), verb, &body).await;
         }
@@ -186,7 +188,7 @@ impl Nack {
         self.hold(time)
     }
 
-    /// As [`hold`](Self::hold), for this message alone. Brokers before 0.3.0 refuse it.
+    /// As [`hold`](Self::hold), for this message alone. With a broker before 0.3.0 it is that hold.
     #[doc(hidden)]
     #[must_use = "nothing is said before it is awaited"]
     pub fn hold_alone(mut self, time: Duration) -> Self {

@@ -24,8 +24,11 @@ impl Forwarding {
     }
 
     fn with(broker: &Running, rest: &str, dir: &Dir, variables: &[(&str, &str)]) -> Self {
-        let mut command =
-            command(&format!("forward --json --url {} {rest}", broker.url()), &dir.path(""));
+        Self::at(broker.url(), rest, dir, variables)
+    }
+
+    fn at(url: &str, rest: &str, dir: &Dir, variables: &[(&str, &str)]) -> Self {
+        let mut command = command(&format!("forward --json --url {url} {rest}"), &dir.path(""));
         command.envs(variables.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let told = BufReader::new(child.stdout.take().unwrap());

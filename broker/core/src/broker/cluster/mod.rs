@@ -44,7 +44,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 /// The most queues of a cluster. Their catalogue must fit one entry.
-pub(super) const QUEUES_MAX: usize = 20_000;
+pub(super) const QUEUES_MAX: usize = crate::catalogue::CLUSTER_QUEUES_MAX;
 
 /// How a broker takes part in a cluster.
 #[derive(Debug)]
@@ -131,6 +131,24 @@ impl Cluster {
         self.running.look(|member| member.meta().format).await.unwrap_or(0)
     }
 
+    /// Refuses `what` unless all nodes read this format. A node that has just started may not know yet that they do.
+    pub(super) async fn check_format(&self, format: u32, what: &str) -> Result<(), Fault> {
+        let _ = tokio::time::timeout(Duration::from_secs(1), self.reaches_format(format)).await;
+        match self.format().await {
+            0 => Err(Fault::Unavailable("this node is starting or stopping".into())),
+            known if known < format => Err(claims::needs_upgrade(what)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The latest format that one node reads.
+    pub(crate) async fn format_of(&self, node: u32) -> u32 {
+        let look = self.running.look(move |member| {
+            member.meta().nodes.iter().find(|(id, _)| id.0 == node).map(|(_, of)| of.about.format)
+        });
+        look.await.flatten().unwrap_or(0)
+    }
+
     /// Waits until all nodes read this format.
     async fn reaches_format(&self, format: u32) {
         let mut revision = self.running.revision();
@@ -180,6 +198,14 @@ impl Cluster {
         self.need(inner, async move {
             cluster.reaches_format(2).await;
             outcomes.iter().for_each(|of| of.begin_replicating());
+        });
+        let (cluster, large) = (Arc::clone(self), Arc::clone(&inner.large));
+        let registry = Arc::clone(&inner.registry);
+        registry.is_mixed.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.need(inner, async move {
+            cluster.reaches_format(super::large::FORMAT).await;
+            large.allow();
+            registry.is_mixed.store(false, std::sync::atomic::Ordering::Relaxed);
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {

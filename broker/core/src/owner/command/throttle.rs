@@ -13,8 +13,8 @@ pub(crate) enum ThrottleCommand {
     Declare(Declaration, ReplyTo<Vec<ActiveThrottle>>),
     /// Gives receipts back with a hold.
     Nack(Vec<String>, HoldScope, Duration, ReplyTo<Vec<Settled>>),
-    /// Gives receipts back with an error and a delay, which uses no attempt.
-    Postpone(Box<(Vec<String>, String)>, Duration, ReplyTo<Vec<Settled>>),
+    /// Gives receipts back with an error and a delay, which uses no attempt. The flag says whether the delay is written.
+    Postpone(Box<(Vec<String>, (String, bool))>, Duration, ReplyTo<Vec<Settled>>),
     NoteHold(String, Duration, ReplyTo<()>),
     View(ReplyTo<QueueThrottles>),
     Waiting(Select, ReplyTo<Vec<Waiting>>),

@@ -15,6 +15,8 @@ use tokio::time::Instant;
 pub(super) const MOMENT: Duration = Duration::from_millis(1);
 /// So many failures in a row end the narrowest round.
 const ROUND: usize = 4;
+/// Up to so many messages whose content is refused hold up no new one. More are taken for an outage.
+const LEFT_OVER_MAX: usize = 64;
 /// A target that comes back often fails again. So many such relapses do not count against a message.
 const RELAPSES: u32 = 3;
 /// Other workers may finish suspects, so they would pile up.
@@ -249,12 +251,12 @@ impl<T: Leased> Breaker<T> {
                 self.aside.push((job, now));
                 steps = self.end_round(now);
             }
-            Outcome::Failed(_) if self.postponing == Postponing::All => {
+            Outcome::Failed(verdict) if self.postponing == Postponing::All => {
+                let few = if verdict == Verdict::Rejected { LEFT_OVER_MAX } else { ROUND - 1 };
                 self.suspects.insert(id, suspect(Stage::Unproven));
                 // A few that fail again and again must not hold the queue.
-                self.streak += usize::from(
-                    !job.is_retried() && (failures == 1 || self.suspects.len() >= ROUND),
-                );
+                self.streak +=
+                    usize::from(!job.is_retried() && (failures == 1 || self.suspects.len() > few));
                 self.is_ending |= self.streak >= self.width();
                 // Or two slow failures would take turns for ever.
                 let for_others = (now - call.begun) * failures.min(16);
@@ -293,7 +295,7 @@ impl<T: Leased> Breaker<T> {
                 self.suspects.entry(job.id()).and_modify(|of| of.stage = Stage::Unproven);
             }
             self.known = self.streak;
-            let is_outage = self.streak >= ROUND;
+            let is_outage = !self.are_few();
             steps.extend(if is_outage { self.end_round(now) } else { self.hold(MOMENT, now) });
         }
         steps
@@ -322,10 +324,20 @@ impl<T: Leased> Breaker<T> {
         self.suspects.get(&job.id()).is_some_and(|of| of.stage == Stage::Yields)
     }
 
+    /// The bad messages at the end of a burst cannot be told from an outage, so they wait for the next message.
+    fn are_few(&self) -> bool {
+        let is_refused = |(job, _): &(T, Instant)| {
+            self.suspects
+                .get(&job.id())
+                .is_some_and(|of| of.last.outcome == Outcome::Failed(Verdict::Rejected))
+        };
+        self.streak < ROUND || (self.streak <= LEFT_OVER_MAX && self.aside.iter().all(is_refused))
+    }
+
     /// A few failed messages spend the whole wait aside, because a hold would delay new ones.
     fn idle_until(&self) -> Option<Instant> {
         let yields = self.aside.first().is_some_and(|(job, _)| self.yields(job));
-        let round = if self.streak < ROUND && !yields { self.round } else { 0 };
+        let round = if self.are_few() && !yields { self.round } else { 0 };
         (self.running == 0 && !self.aside.is_empty())
             .then(|| self.idle_since + self.timing.wait(round))
     }

@@ -65,6 +65,7 @@ pub(super) struct Caller<'a> {
     /// The calls that have failed since the last success, except for rate limits.
     pub(super) failures: u32,
     is_unreachable: bool,
+    has_advised: bool,
 }
 
 impl<'a> Caller<'a> {
@@ -77,7 +78,8 @@ impl<'a> Caller<'a> {
     ) -> Self {
         let room = ASIDE_MAX.min(view.settings.max_in_flight as usize / 2);
         let per_key = view.other_settings.get("max_in_flight_per_key").is_some_and(|of| of != 0);
-        let postponing = match (can_postpone, per_key || room < ASIDE_MAX) {
+        // Without room there is nothing to lose, and the queue may get a leader that can.
+        let postponing = match (can_postpone || room == 0, per_key || room < ASIDE_MAX) {
             (false, _) => Postponing::Never,
             (true, false) => Postponing::Limited,
             (true, true) => Postponing::All,
@@ -100,6 +102,7 @@ impl<'a> Caller<'a> {
             settings: view.settings,
             failures: 0,
             is_unreachable: false,
+            has_advised: false,
         }
     }
 
@@ -143,6 +146,15 @@ impl<'a> Caller<'a> {
         self.is_unreachable = outcome == Outcome::Unreachable;
         let status = response.as_ref().ok().map(|of| of.status().as_u16());
         job.status = status;
+        if let (Outcome::Failed(Verdict::Rejected), Some(status), 3..) =
+            (outcome, status, self.failures)
+            && !std::mem::replace(&mut self.has_advised, true)
+        {
+            crate::output::note(format_args!(
+                "messages that get {status} wait until another succeeds, because the API may be at fault; \
+                 --message-error {status} makes them dead at once"
+            ));
+        }
         job.error = (!is_done).then(|| response.as_ref().map_or_else(ToString::to_string, quote));
         let headers = response.map(|of| of.into_parts().0.headers).unwrap_or_default();
         self.in_lane(self.values(&job.delivery), |lane| {

@@ -3,7 +3,7 @@
 use super::{Forwarding, broker, counts, fill};
 use crate::support::scripted::{response, verbatim, verbatim_at};
 use crate::support::served::Running;
-use crate::support::{Dir, until};
+use crate::support::{Dir, run, until};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -154,7 +154,7 @@ fn a_limit_on_messages_in_flight_lets_others_pass_a_failing_one() {
 }
 
 #[test]
-fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash() {
+fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash_and_a_backup() {
     let dir = Dir::new();
     let broker = Running::over(&dir.data());
     let call = |broker: &Running, method, path: &str, body: &str| {
@@ -173,12 +173,24 @@ fn a_message_that_is_held_alone_keeps_its_attempts_and_its_error_through_a_crash
     assert!(call(&broker, "GET", "explain", "").to_string().contains("HTTP 429"));
     fill(&broker, "jobs", 1, &["other"]);
     assert_eq!(receive(&broker)["payload"], "other");
+    let command = |broker: &Running, line: &str| {
+        run(&format!("{line} --url {}", broker.url()), &dir.path("file")).exits(0)
+    };
+    let restored = Running::over(&dir.path("restored"));
+    command(&broker, "backup save {}");
+    command(&restored, "backup restore {} --resume");
     drop(broker);
-    let held = call(&Running::over(&dir.data()), "GET", "messages/1", "");
-    assert_eq!(
-        json!([held["state"], held["attempts"], held["error"]]),
-        json!(["delayed", 0, "HTTP 429"])
-    );
+    for broker in [Running::over(&dir.data()), restored] {
+        let held = call(&broker, "GET", "messages/1", "");
+        assert_eq!(
+            json!([held["state"], held["attempts"], held["error"]]),
+            json!(["delayed", 0, "HTTP 429"])
+        );
+        for line in ["queue message jobs 1", "queue search jobs", "queue run jobs 1"] {
+            assert!(command(&broker, line).text().contains("retrying"), "{line}");
+        }
+        assert_eq!(receive(&broker)["attempts"], 1);
+    }
 }
 
 #[test]
@@ -195,4 +207,56 @@ fn an_outage_that_returns_after_one_success_kills_nothing() {
         let mut forward = Forwarding::start(&broker, &options, &dir);
         assert_eq!([(); 12].map(|()| forward.next_end()["result"].take()), ["done"; 12]);
     }
+}
+
+#[test]
+fn bad_messages_at_the_end_of_a_burst_hold_up_no_new_one_and_die_by_its_success() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    fill(&broker, "jobs", 1, &["400"; 4]);
+    let mut forward = Forwarding::start(&broker, &echo(), &dir);
+    // Two rounds. After the second, a hold of the queue would last 2 s.
+    assert_eq!([(); 8].map(|()| forward.next()["result"].take()), ["held"; 8]);
+    let explained = ask(broker.url(), "GET", "/api/v1/queue/jobs/explain", "").json();
+    let mut reasons = explained["receive"].as_array().unwrap().iter();
+    assert!(reasons.all(|of| of["ends_in_ms"].as_u64() < Some(10)), "{explained}");
+    until("a success shows whose fault it is", || {
+        fill(&broker, "jobs", 1, &["200"]);
+        while forward.next()["result"] != "done" {}
+        counts(&broker)[3] == 4
+    });
+    forward.interrupt();
+    forward.finish().exits(0).says(&["--message-error 400"]);
+}
+
+#[test]
+#[ignore = "second tier"]
+fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
+    let Some(program) = crate::earlier::released("forward with an earlier node") else { return };
+    let (dir, mut nodes) = (Dir::new(), crate::cluster::nodes::Nodes::none());
+    let mut earlier = std::process::Command::new(program);
+    earlier
+        .args(format!("serve --json --log-level off {} --data", nodes.flags(1)).split(' '))
+        .arg(dir.data());
+    nodes.adopt(1, Running::start(earlier));
+    nodes.ask(1, "PUT /queue/jobs", r#"{"max_in_flight":1,"max_attempts":1}"#).has(201);
+    for payload in ["429", "200"] {
+        nodes.ask(1, "POST /queue/jobs/messages", payload).has(201);
+    }
+    let options = format!("jobs {} --probe-interval 100ms", echo());
+    let wait = |url: &str, result: &str| {
+        let mut forward = Forwarding::at(url, &options, &dir, &[]);
+        assert!(
+            (0..200).any(|nth| forward.next()["result"] == result && (nth > 5 || result == "done"))
+        );
+        forward.interrupt();
+        assert_eq!(forward.finish().exits(0).stderr, "");
+    };
+    wait(nodes.url(1), "held");
+    (2..=3).for_each(|node| nodes.start(node));
+    nodes.whole();
+    nodes.stop(1);
+    let (leader, other) = nodes.owner_and_other("jobs");
+    wait(nodes.url(other), "done");
+    assert_eq!(nodes.ask(leader, "GET /queue/jobs/messages/1", "").json()["attempts"], 0);
 }

@@ -52,7 +52,7 @@ impl Running {
         })
     }
 
-    fn start(mut command: Command) -> Self {
+    pub(crate) fn start(mut command: Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let told = line(&mut BufReader::new(child.stdout.take().unwrap()));
         let Ok(mut told) = serde_json::from_str::<serde_json::Value>(&told) else {

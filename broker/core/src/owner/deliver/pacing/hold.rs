@@ -24,8 +24,8 @@ pub(crate) struct HeldNack {
     /// What each message closes. One without buckets closes its queue.
     buckets: BTreeMap<Place, Vec<BucketId>>,
     time: Duration,
-    /// Only its messages wait, with this error.
-    postponed: Option<String>,
+    /// Only its messages wait, with this error. The flag says whether that is written.
+    postponed: Option<(String, bool)>,
     answer: ReplyTo<Vec<Settled>>,
 }
 
@@ -67,12 +67,12 @@ impl Deliveries {
         shard: &mut Shard<impl Sink>,
         queue: QueueId,
         receipts: &[String],
-        (error, time): (String, Duration),
+        (how, time): ((String, bool), Duration),
         answer: ReplyTo<Vec<Settled>>,
     ) -> FollowUp {
         let ids =
             receipts.iter().map(|receipt| shard.shared.receipts.read(queue, receipt)).collect();
-        let nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: Some(error), answer };
+        let nack = HeldNack { ids, buckets: BTreeMap::new(), time, postponed: Some(how), answer };
         self.finish_nack(shard, queue, nack)
     }
 
@@ -111,11 +111,16 @@ impl Deliveries {
         if let Some(receivers) = self.receivers(queue).filter(|_| !items.is_empty()) {
             receivers.give_credit_back(&items);
             shard.count(queue, |totals| totals.nacked += items.len() as u64);
-            if let Some(error) = postponed {
+            if let Some((error, is_stored)) = postponed {
                 let Hold { at, for_ms } = hold_for(shard, time);
                 let error = (!error.is_empty()).then(|| error.into());
                 let items = items.iter().map(|id| (*id, for_ms)).collect();
-                shard.event(Event::Returned { queue, at, error, items }, None);
+                let delay = Event::Returned { queue, at, error, items };
+                match is_stored {
+                    true => shard.event(delay, None),
+                    // An earlier version would count the attempt. Without this event, a failover only ends the delay early.
+                    false => shard.state.apply(&delay, &at.into()),
+                }
             }
             throttle_event(shard, queue, ThrottleEvent::Excused(items));
         }
