@@ -94,3 +94,17 @@ async fn a_message_with_a_date_in_the_future_keeps_no_other() {
     after(&scene, 1, (2, 0)).await;
     after(&scene, 100, (0, 0)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_row_with_dates_in_the_future_is_as_old_as_the_message_behind_it() {
+    let scene = retaining(json!({})).await;
+    scene.clock.0.set_wall(1_800_000_000_000);
+    for _ in 0..3 {
+        scene.publish_all(vec![of("ahead"); 700]).await;
+    }
+    scene.clock.0.set_wall(1_700_000_000_000);
+    scene.publish("old").await;
+    after(&scene, 50, (2_101, 0)).await;
+    scene.publish_all(vec![of("young"); 700]).await;
+    after(&scene, 51, (700, 0)).await;
+}

@@ -9,6 +9,7 @@ use crate::owner::shard::{
     Excerpts, LOOK_BYTES, Mode, ReadDone, Shard, Sources, Wanted, read_excerpts, read_places,
     wanted,
 };
+use plimsoll::Offset;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -188,7 +189,7 @@ fn too_old(
     cutoff_ms: u64,
     now_ms: u64,
 ) -> Vec<(Seq, Place, u32)> {
-    let (mut over, mut undated, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut over, mut row, mut bytes) = (Vec::new(), (Offset::ZERO..Offset::ZERO, 0), 0);
     for some in list.chunks(16) {
         let ReadDone { found, lost, error, .. } = read_places(sources, some.to_vec());
         // A removal would take those in front of it along, whose age is unknown.
@@ -197,16 +198,42 @@ fn too_old(
         }
         for of in found {
             bytes += of.bytes();
-            undated.push((of.message.seq, of.place, of.item().bytes));
-            // Its clock was ahead. It is at least as old as the next one.
-            if of.message.published_ms > now_ms {
-                continue;
+            let mut published_ms = of.message.published_ms;
+            // Its clock was ahead. It is at least as old as any message behind it.
+            if published_ms > now_ms {
+                if !row.0.contains(&of.place.offset) {
+                    let Some((end, ms)) = next_dated(sources, of.place, now_ms) else {
+                        return over;
+                    };
+                    row = (of.place.offset..end, ms);
+                }
+                published_ms = row.1;
             }
-            if of.message.published_ms.saturating_add(of.message.content.delay_ms) > cutoff_ms {
+            if published_ms.saturating_add(of.message.content.delay_ms) > cutoff_ms {
                 return over;
             }
-            over.append(&mut undated);
+            over.push((of.message.seq, of.place, of.item().bytes));
         }
     }
     over
+}
+
+/// The message behind a row with dates in the future, and its date. The steps double, and then halve. Blocks.
+fn next_dated(sources: &Sources, from: Place, now_ms: u64) -> Option<(Offset, u64)> {
+    let log = sources.log(from.band)?;
+    let dated = |at: u64| {
+        let mut reader = log.read_past_gap(Offset(at).max(log.head())).ok()?;
+        Some((at, reader.next_with(|_, ms, _| ms).ok()?.filter(|ms| *ms <= now_ms)?))
+    };
+    let (mut ahead, last) = (from.offset.0, log.durable().0.checked_sub(1)?);
+    let mut found = None;
+    while found.map_or(ahead < last, |(end, _)| ahead + 1 < end) {
+        let further = (2 * ahead - from.offset.0 + 1).min(last);
+        let at = found.map_or(further, |(end, _)| ahead.midpoint(end));
+        match dated(at) {
+            None => ahead = at,
+            some => found = some,
+        }
+    }
+    found.map(|(end, ms)| (Offset(end), ms))
 }
