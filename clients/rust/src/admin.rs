@@ -172,6 +172,19 @@ impl Client {
         self.get(&format!("/api/v1/queue?sort={sort}&q={part}&limit={limit}")).await?.read()
     }
 
+    /// The problems in a queue's figures. `other` gets the name of its reason.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn concerns_in(figures: &Value) -> Vec<String> {
+        let mut all = Vec::<String>::deserialize(&figures["concerns"]).unwrap_or_default();
+        let reason =
+            figures["reasons"].as_array().into_iter().flatten().find(|of| of["concern"] == "other");
+        if let Some(other) = all.iter_mut().find(|of| *of == "other") {
+            reason.and_then(|of| of["reason"].as_str()).unwrap_or("other").clone_into(other);
+        }
+        all
+    }
+
     /// The problems of each queue, the worst first.
     ///
     /// # Errors
@@ -182,7 +195,7 @@ impl Client {
             let path = format!("/api/v1/queue?sort=name&limit=1000&offset={offset}");
             let page: Value = self.get(&path).await?.read()?;
             for queue in page["queues"].as_array().into_iter().flatten() {
-                let concerns = Vec::deserialize(&queue["figures"]["concerns"]).unwrap_or_default();
+                let concerns = Self::concerns_in(&queue["figures"]);
                 all.insert(queue["name"].as_str().unwrap_or_default().to_owned(), concerns);
             }
             offset += 1_000;

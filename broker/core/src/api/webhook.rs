@@ -80,6 +80,7 @@ pub enum WebhookSender {
     /// With the header `X-Slack-Signature`.
     Slack,
     /// Standard Webhooks or Svix, with the header `webhook-signature` or `svix-signature`.
+    #[serde(alias = "svix")]
     Standard,
 }
 

@@ -120,6 +120,9 @@ fn standing(view: &MessageView) -> FoundMessage {
     let waiting = |first| if view.attempts > 0 { FoundState::Retrying } else { first };
     (found.state, found.until_ms) = match &view.state {
         MessageState::Ready => (waiting(FoundState::Ready), None),
+        MessageState::Delayed { until_ms } if view.first_delivered_ms.is_some() => {
+            (FoundState::Retrying, Some(*until_ms))
+        }
         MessageState::Delayed { until_ms } => (waiting(FoundState::Delayed), Some(*until_ms)),
         MessageState::InFlight { consumer, until_ms } => {
             found.consumer = consumer.as_ref().map(ToString::to_string);

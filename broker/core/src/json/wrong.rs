@@ -13,9 +13,7 @@ pub fn told(text: &[u8], error: &serde_json::Error) -> String {
     let before: usize = lines.by_ref().take(line.saturating_sub(1)).map(<[u8]>::len).sum();
     let at = before + column;
     if said == "trailing characters" && text.get(at.saturating_sub(1)) == Some(&b'{') {
-        return format!(
-            "another object begins at column {column}; curl keeps the ends of lines with --data-binary"
-        );
+        return format!("another object begins at column {column}");
     }
     if error.classify() == Category::Eof {
         return "it ends before its object does".to_owned();
@@ -40,6 +38,8 @@ pub fn told(text: &[u8], error: &serde_json::Error) -> String {
 /// An error of serde's without the words of its author's trade.
 #[must_use]
 pub fn plain(said: &str) -> String {
+    // Only the broker sets this field of a webhook.
+    let said = &*said.replace(", `set_by`", "");
     if let Some(meant) = meant(said) {
         return meant;
     }

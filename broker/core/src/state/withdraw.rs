@@ -125,7 +125,11 @@ impl Queue {
             State::Delayed => MessageState::Delayed { until_ms: by_wall(tracked.until_ms) },
             State::Dead(reason) => MessageState::Dead { reason, died_ms: tracked.at_ms },
         };
-        let (attempts, first_delivered_ms) = (tracked.counted(), tracked.first());
+        // That tells one which waits alone from one which was never delivered.
+        let is_retrying =
+            tracked.state == State::Delayed && tracked.attempts > 0 && tracked.first_ms > 0;
+        let first_delivered_ms = if is_retrying { Some(tracked.first_ms) } else { tracked.first() };
+        let attempts = tracked.counted();
         let (error, redriven) = (tracked.error, tracked.redriven);
         let stands = Stands { state, attempts, first_delivered_ms, error, redriven };
         (tracked.seq == seq).then_some(stands)

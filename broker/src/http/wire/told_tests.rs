@@ -27,10 +27,7 @@ fn a_line_is_told_by_its_field() {
         // One object over several lines.
         ("{", "it ends before its object does"),
         // As `curl -d @file` sends it.
-        (
-            r#"{"payload":"a"}{"payload":"b"}"#,
-            "another object begins at column 16; curl keeps the ends of lines with --data-binary",
-        ),
+        (r#"{"payload":"a"}{"payload":"b"}"#, "another object begins at column 16"),
         ("{\n\"payload\":5}", "payload: invalid type: integer `5`, expected a string"),
     ] {
         assert_eq!(of::<LineIn>(text), wanted, "{text}");

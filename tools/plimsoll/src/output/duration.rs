@@ -36,13 +36,24 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
 
 /// Reads the time between repeats. With an average month, each would come on another day and at another hour.
 pub(crate) fn interval(text: &str) -> Result<Duration, String> {
-    let (time, plain) =
-        (parse(text)?, from_iso(text.trim()).unwrap_or_else(|| text.to_lowercase()));
-    let mut units = plain.split(|char: char| !char.is_alphabetic());
-    if units.any(|unit| unit.starts_with("mo") || unit.starts_with('y')) {
+    if let Some(number) = months(text).filter(|_| from_iso(text.trim()).is_none()) {
+        return Err(format!(
+            "`M` could be minutes or months: write {number}m for minutes, or use --cron, as in --cron @monthly"
+        ));
+    }
+    let time = parse(text)?;
+    if has_calendar_unit(text) {
         return Err("months and years differ in length: write --cron @monthly, --cron @yearly, or days as in 30d".to_owned());
     }
     Ok(time)
+}
+
+/// Whether it has months or years, which differ in length.
+pub(crate) fn has_calendar_unit(text: &str) -> bool {
+    let plain = from_iso(text.trim()).unwrap_or_else(|| text.to_lowercase());
+    plain
+        .split(|char: char| !char.is_alphabetic())
+        .any(|unit| unit.starts_with("mo") || unit.starts_with('y'))
 }
 
 /// Reads a duration with bounds. They are durations too, and an error names them as they are written.

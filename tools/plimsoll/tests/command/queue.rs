@@ -326,7 +326,7 @@ fn cli_03_a_full_queue_is_75_with_the_limit_and_what_is_stored() {
 #[test]
 fn queues_are_looked_after() {
     let broker = Broker::new();
-    for line in ["show jobs", "publish jobs a", "receive jobs", "pause jobs", "delete jobs --yes"] {
+    for line in ["show jobs", "publish jobs a", "receive jobs", "pause jobs"] {
         broker.run(line).exits(3).says(&["there is no queue \"jobs\"; `plimsoll queue declare`"]);
     }
     broker.run("declare jobs max_attempts=3 lease_ms=500").exits(0);

@@ -94,3 +94,56 @@ fn a_bad_receipt_is_named_and_the_others_count() {
     let acked = broker.run(&line, "").exits(2).says(&["receipt \"first\"", "receipt \"\""]);
     assert_eq!(acked.text(), "1 message of q done\n");
 }
+
+#[test]
+fn advice_fits_the_mistake() {
+    let broker = Broker::new();
+    for (line, last, said, unsaid) in [
+        ("queue declare r max_attempts=1", "max_attempts=2", "twice", "declared"),
+        ("queue declare r", r#"webhook={"colour":1}"#, "`secret`", "set_by"),
+        ("queue delete --yes", "typo", "queue list", "declare"),
+        ("schedule set q s --every", "1M", "--cron", "1months"),
+        ("backup save", "nodir/x", "nodir/x", "plimsoll-backup-"),
+        ("serve --listen 127.0.0.1:0 --data {} --set", "broker.retention=1month", "months", "30d"),
+    ] {
+        let told = broker.run(line, last).says(&[said]);
+        assert!(!told.stderr.contains(unsaid), "{}", told.stderr);
+    }
+    for (line, is_for_curl) in [
+        ("PUT /queue/r", false),
+        ("POST /queue/q/messages\nContent-Type: application/x-ndjson", true),
+    ] {
+        let told = crate::cluster::nodes::ask(broker.0.url(), line, "{}{}").has(400);
+        assert_eq!(told.text().contains("curl"), is_for_curl, "{}", told.text());
+    }
+}
+
+#[test]
+fn svix_is_a_sender_and_a_refused_webhook_is_called_so() {
+    let broker = Broker::new();
+    broker.run("queue declare r", r#"webhook={"sender":"svix","secret":"whsec_YWJj"}"#).exits(0);
+    crate::cluster::nodes::ask(broker.0.url(), "POST /webhook/r", "x").has(403);
+    for (line, last) in
+        [("queue explain", "r"), ("queue show", "r"), ("queue", "list"), ("top", "--once")]
+    {
+        let told = broker.run(line, last).exits(0);
+        assert!(told.text().contains("  webhook\n"), "{}", told.text());
+    }
+}
+
+#[test]
+fn a_publish_that_waits_says_why() {
+    let broker = Broker::new();
+    broker.run("queue declare r", "max_queue_depth=1").exits(0);
+    broker.run("queue publish r", "x").exits(0);
+    let mut waiting = crate::support::spawn(
+        &format!("queue publish r x --url {}", broker.0.url()),
+        Path::new(""),
+    );
+    let said = crate::support::served::line(&mut std::io::BufReader::new(
+        waiting.stderr.as_mut().unwrap(),
+    ));
+    broker.run("queue receive", "r").exits(0);
+    finish(waiting).exits(0);
+    assert!(said.contains("the publish waits (queue_full"), "{said}");
+}

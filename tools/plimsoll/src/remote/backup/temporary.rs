@@ -48,6 +48,8 @@ impl Scratch {
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
+        // The error of the library would name a directory that the user has never heard of.
+        rustix::fs::access(within, rustix::fs::Access::WRITE_OK)?;
         let (mut made, private) = (made(), fs::Permissions::from_mode(0o700));
         let dir =
             tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(within)?;

@@ -2,6 +2,7 @@
 
 use super::dead::elsewhere;
 use super::failure::needs;
+use super::failure::removing;
 use crate::output;
 use crate::output::confirm;
 use crate::output::failure::Failure;
@@ -125,12 +126,12 @@ impl Delete {
         // Whatever is wrong with looking at it, it can be deleted.
         let is_known = before.as_ref().is_ok_and(|queue| queue.trouble.is_none());
         if !self.yes {
-            let held = held(&before?, all);
+            let held = held(&before.map_err(removing)?, all);
             if !confirm::ask(format_args!("Delete {} with {held}?", self.queue))? {
                 return Err(Failure::usage(format!("{} was not deleted", self.queue)));
             }
         }
-        let messages = Some(queue.delete().await?).filter(|_| is_known);
+        let messages = Some(queue.delete().await.map_err(removing)?).filter(|_| is_known);
         if as_json {
             return output::line(json!({ "deleted": self.queue, "messages": messages }));
         }

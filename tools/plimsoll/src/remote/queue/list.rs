@@ -87,6 +87,14 @@ fn state(queue: &QueueSummary, concerns: &[String]) -> (anstyle::Style, String) 
     }
 }
 
+/// The broker counts refused webhooks as `other`.
+fn concerns(explained: &Explained) -> Vec<String> {
+    let refuses = explained.publish.iter().chain(&explained.also).any(|of| of.reason == "webhook");
+    let name =
+        |of: &String| if refuses && of == "other" { "webhook".to_owned() } else { of.clone() };
+    explained.concerns.iter().map(name).collect()
+}
+
 /// A queue's concerns, in the colour of the worst.
 pub(crate) fn in_words(concerns: &[String]) -> (anstyle::Style, String) {
     let Some(worst) = concerns.first() else { return (GOOD, "ok".to_owned()) };
@@ -130,7 +138,7 @@ impl Show {
             return output::line(view);
         }
         let (style, state) =
-            state(&view.summary, explained.as_ref().map_or(&[], |of| &of.concerns));
+            state(&view.summary, &explained.as_ref().map(concerns).unwrap_or_default());
         let name = styled(BOLD, printable(&view.summary.name));
         output::line(format_args!("{name}  {}", styled(style, state)))?;
         if let Some(trouble) = &view.summary.trouble {
@@ -159,7 +167,7 @@ impl Explain {
         if as_json {
             return output::line(json!(explained));
         }
-        let (name, (style, state)) = (printable(&self.queue), in_words(&explained.concerns));
+        let (name, (style, state)) = (printable(&self.queue), in_words(&concerns(&explained)));
         output::line(format_args!("{}  {}", styled(BOLD, name), styled(style, state)))?;
         reasons(&explained).try_for_each(output::line)
     }

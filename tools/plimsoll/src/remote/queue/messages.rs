@@ -78,7 +78,9 @@ impl Message {
             return output::line(with_trace(json!(found), trace));
         }
         let id = styled(BOLD, found.message.id);
-        output::line(format_args!("{id}  {}", printable(&found.state)))?;
+        let is_retrying = found.state == "delayed" && found.first_delivered_ms.is_some();
+        let state = if is_retrying { "retrying" } else { &found.state };
+        output::line(format_args!("{id}  {}", printable(state)))?;
         job.iter().chain(&about(&found)).try_for_each(output::line)?;
         match std::str::from_utf8(&found.message.payload) {
             Ok(text) => text.lines().map(printable).try_for_each(output::line)?,

@@ -11,6 +11,7 @@ mod messages;
 mod publish;
 mod receive;
 mod search;
+mod waiting;
 
 pub(crate) use declare::warn;
 pub(crate) use list::{in_words, printable};

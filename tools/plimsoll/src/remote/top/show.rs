@@ -75,8 +75,8 @@ fn attention(items: &[Value]) -> Vec<String> {
     shown.chain(more.map(|more| format!("        and {more} more"))).collect()
 }
 
-fn state(concerns: &[Value]) -> Cell {
-    let (style, words) = in_words(&Vec::from_iter(concerns.iter().map(text)));
+fn state(figures: &Value) -> Cell {
+    let (style, words) = in_words(&plimsoll_client::Client::concerns_in(figures));
     Cell::styled(style, words)
 }
 
@@ -96,7 +96,7 @@ fn row(queue: &Value, name_max: usize) -> Vec<Cell> {
         number(&figures["consumers"]),
         rate("published_per_second"),
         rate("acked_per_second"),
-        state(all(&figures["concerns"])),
+        state(figures),
     ]
 }
 
