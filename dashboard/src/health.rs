@@ -83,7 +83,7 @@ impl Health {
     fn is_refusing(&self) -> bool {
         let refuses = |item: &AttentionItem| {
             let reason = item.reason;
-            matches!(reason, "queue_full" | "rate_limited" | "connections")
+            matches!(reason, "queue_full" | "prefix_full" | "rate_limited" | "connections")
                 || reason == "storage" && item.queue.is_some()
         };
         self.attention.iter().any(refuses)

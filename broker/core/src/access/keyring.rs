@@ -54,6 +54,11 @@ impl Principal {
         Some(Who { account: self.account.clone()?, tier: self.tier.clone() })
     }
 
+    /// Under which prefix its queues and exchanges count. None if it is no tenant's.
+    pub(crate) fn counted_prefix(&self) -> Option<&str> {
+        self.sharer.is_some().then_some(&self.grant.prefix)
+    }
+
     fn revoke(&self) {
         self.is_revoked.store(true, Ordering::SeqCst);
         self.revoked.notify_waiters();
@@ -153,11 +158,12 @@ impl Keyring {
 
     pub(crate) fn add(&self, token: Token) {
         let principal = Principal::new(token.grant.clone(), Some(&token.sha256), &self.time);
-        self.tenancy.add(
-            (token.created_ms, token.sha256.number()),
-            principal.who(),
-            &token.grant.prefix,
-        );
+        let (key, grant) = ((token.created_ms, token.sha256.number()), &token.grant);
+        self.tenancy.add(key, principal.who(), &grant.prefix);
+        if let Some(tenant) = principal.tenant.clone() {
+            let may_take = grant.has(Right::Declare) || grant.has(Right::Consume);
+            self.tenancy.add_tenant(key, tenant, &grant.prefix, may_take);
+        }
         lock(&self.principals).stored.insert(token.sha256, (token, principal));
         self.require_tokens();
     }

@@ -69,7 +69,7 @@ impl Concern {
             "storage" | "unreadable" => Self::Storage,
             "disk" => Self::Disk,
             "memory" => Self::Memory,
-            "queue_full" => Self::Full,
+            "queue_full" | "prefix_full" => Self::Full,
             "rate_limited" => Self::RateLimited,
             "connections" => Self::Connections,
             "schedule" => Self::Schedule,

@@ -229,6 +229,10 @@ pub struct Count {
     pub results: u64,
 }
 
+fn band(priority: u8) -> Option<Band> {
+    (priority <= Band::TOP).then(|| Band::at_most_top(priority))
+}
+
 impl Message {
     pub(crate) fn new(queue: QueueName, stored: StoredMessage, state: Progress) -> Self {
         let StoredMessage { seq, published_ms, content } = stored;
@@ -265,7 +269,7 @@ impl Message {
             tenant,
             delay_ms,
             ttl_ms,
-            attributes: attributes.pairs().to_vec(),
+            attributes: attributes.stored().to_vec(),
             unclassified: attributes.is_unclassified(),
             dead_letter: dead_letter.map(origin),
             state,
@@ -277,7 +281,7 @@ impl Message {
     pub fn lane(&self) -> Option<Band> {
         let has_key = self.fairness_key.is_some() || self.tenant.is_some();
         let turn = if has_key { Turn::Key } else { Turn::Arrival };
-        Some(Band::new(self.priority)?.by(if self.delay_ms > 0 { Turn::Due } else { turn }))
+        Some(band(self.priority)?.by(if self.delay_ms > 0 { Turn::Due } else { turn }))
     }
 
     /// Whether its time to live is over by then. A dead message stays.
@@ -302,7 +306,7 @@ impl Message {
         if errors.flatten().any(|error| !(1..=ERROR_MAX).contains(&error.len())) {
             return Err(invalid(&format_args!("an error has 1 to {ERROR_MAX} bytes")));
         }
-        let priority = Band::new(self.priority).filter(|_| (1..ID_MAX).contains(&id));
+        let priority = band(self.priority).filter(|_| (1..ID_MAX).contains(&id));
         let letter = |Origin { queue, id, reason, attempts, error }| {
             // No queue has this number. The old one may be another queue's here.
             DeadLetter { queue: QueueId(0), name: queue, seq: Seq(id), reason, attempts, error }

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
-use crate::api::{Fault, QueueConfig, Restoring};
+use crate::api::{Fault, LARGE_PAYLOAD_MAX, QueueConfig, Restoring};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -90,11 +90,8 @@ impl Broker {
             let queues = counted(needs.queues, "more queue");
             return Err(invalid(format_args!("broker.queues_max is {max}: too few for {queues}")));
         }
-        if needs.largest > inner.bounds.payload_max as u64 {
-            let (len, max) = (needs.largest, inner.bounds.payload_max);
-            return Err(invalid(format_args!(
-                "a payload has {len} bytes, and broker.payload_max is {max}"
-            )));
+        if self.is_large(needs.largest) {
+            self.check_storable(needs.largest).await.map_err(invalid)?;
         }
         // Each message has three copies. A node with a smaller disk than this one makes the restore wait.
         let nodes = self.cluster().map_or(1, |cluster| cluster.peers().len() as u64 + 1).max(3);
@@ -133,6 +130,11 @@ impl Broker {
                 .map_err(|why| named(&why))?;
         }
         Ok(false)
+    }
+
+    /// Restored results are shared out by these, until the backup's tokens are there.
+    pub(crate) fn expect_prefixes(&self, prefixes: Vec<String>) {
+        self.inner.registry.tenancy.expect_prefixes(prefixes);
     }
 
     async fn declare_restored(
@@ -186,9 +188,9 @@ impl Broker {
                     queue.held_until_ms = queue.held_until_ms.map(|at| at.saturating_add(shift_ms));
                     batch.queue = Some(*queue);
                 }
-                Record::Message(message) if message.queue == *name => batch
-                    .messages
-                    .push(message.stored(payload, shift_ms, self.bounds().payload_max)?),
+                Record::Message(message) if message.queue == *name => {
+                    batch.messages.push(message.stored(payload, shift_ms, LARGE_PAYLOAD_MAX)?)
+                }
                 Record::Result(saved) | Record::Trace(saved) if saved.queue == *name => {
                     let entry = Entry::restored(listed.id, saved, &payload, shift_ms, now);
                     batch.results.push(entry.ok_or_else(|| invalid("a result cannot be read"))?);
@@ -208,6 +210,20 @@ impl Broker {
             one.content.band() == next.content.band() && one.seq < next.seq
         }) {
             return Err(invalid("all messages must be of one lane, and in order"));
+        }
+        if batch
+            .messages
+            .iter()
+            .any(|(of, _)| of.content.priority.priority() == crate::api::Band::TOP)
+            && let Some(cluster) = self.cluster()
+            && cluster.format().await < 3
+        {
+            return Err(invalid(
+                "a message can have priority 10 only when all nodes of the cluster are upgraded",
+            ));
+        }
+        if batch.messages.iter().any(|(of, _)| self.is_large_message(&of.content)) {
+            self.check_reads_parts().await?;
         }
         let store = |answer| BackupStep::Restore(backup.clone(), Box::new(batch.clone()), answer);
         let stored = async {

@@ -34,11 +34,11 @@ impl Broker {
     pub(crate) fn change_routing(
         &self,
         change: Change,
-        prefix: String,
+        prefix: Option<String>,
     ) -> Boxed<'_, Result<(), RoutingError>> {
         boxed(async move {
             let store = Arc::clone(&self.inner.catalogue);
-            let work = async move { Ok(store.change_routing(change, &prefix).await) };
+            let work = async move { Ok(store.change_routing(change, prefix.as_deref()).await) };
             in_time(self.inner.answer_max, detached(work)).await?
         })
     }
@@ -65,7 +65,7 @@ impl Broker {
         if !self.topology().has(&change) {
             let deleting = self.inner.catalogue.deleting.subscribe();
             // If that fails, whoever meets the record next removes it.
-            spawn(async move { (broker.change_routing(change, String::new()).await, deleting) });
+            spawn(async move { (broker.change_routing(change, None).await, deleting) });
         }
     }
 }

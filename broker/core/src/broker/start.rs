@@ -150,7 +150,7 @@ fn random(fs: &Arc<dyn FileSystem>) -> Result<[u8; 16], StartError> {
 pub(super) fn files(fs: &Arc<dyn FileSystem>, node: &Node) -> Files {
     let mut dirs = node.pressure().disks.into_iter().flat_map(|disk| disk.dirs);
     let (store, dir) = (Store::Local(node.clone()), dirs.next().unwrap_or_default());
-    Files { store, fs: Arc::clone(fs), dir, given_up: BTreeSet::new() }
+    Files { store, fs: Arc::clone(fs), dir, given_up: BTreeSet::new(), tenancy: Arc::default() }
 }
 
 /// Refuses a directory whose catalogue, or whose mark of whose it is, was there and is not: it would be taken for a new one.
@@ -359,13 +359,13 @@ fn sweep(
     }
     let given_up = ends::given_up(names.iter().map(LogName::as_str), catalogue.format().shards);
     for name in names {
-        let Some((id, band)) = logs::parse_queue(name.as_str()) else { continue };
+        let Some(id) = logs::queue_of(name.as_str()) else { continue };
         if let Some(why) = ends::beyond_catalogue(name.as_str(), id, catalogue.next_id()) {
             return Err(data(why));
         }
         match catalogue.get_id(id) {
             Some(meta) if meta.settings.data_dir == dir => {
-                present.insert((id, band));
+                present.extend(logs::parse_queue(name.as_str()));
             }
             Some(meta) => {
                 let queue = &meta.name;
@@ -427,6 +427,10 @@ pub(super) async fn start(
     step!("start_shards");
     let format = keeper.catalogue.format().clone();
     let registry = Arc::new(Registry::default());
+    super::catalogue::Store::note_tenants(&keeper.catalogue, &registry.tenancy, &time);
+    if !extra.prefix_bytes.is_empty() {
+        registry.stored.get_or_init(|| crate::share::StoredBytes::new(&extra.prefix_bytes));
+    }
     let in_flight = Arc::new(AtomicU64::new(0));
     let first = nodes.first().ok_or_else(|| data("no data directory is named"))?;
     let (audit, audit_writer) = Audit::open(first.clone(), nodes.clone(), time.clone()).await;
@@ -440,14 +444,15 @@ pub(super) async fn start(
     let (node, clock, catalogue) = (first.clone(), time.clone(), keeper.catalogue.clone());
     let budgets =
         [(outcome::RESULTS, results_max), (outcome::TRACES, TRACES_MAX.min(results_max / 2))];
+    let tenancy = Arc::clone(&registry.tenancy);
     let open = move || {
         let exists = |id| catalogue.get_id(id).is_some();
-        budgets.map(|(subject, max)| Outcomes::open(subject, &node, clock.clone(), max, exists))
+        budgets.map(|(subject, max)| {
+            Outcomes::open(subject, &node, clock.clone(), (max, &tenancy), exists)
+        })
     };
     let [(outcomes, results_log), (traces, traces_log)] =
         spawn_blocking(open).await.map_err(data)?;
-    outcomes.share_by(registry.clone());
-    traces.share_by(registry.clone());
     let node = first.clone();
     let quotas = spawn_blocking(move || Stored::read(&node)).await.map_err(data)?;
     let number = cluster.as_ref().map_or(0, |cluster| cluster.node());
@@ -455,6 +460,8 @@ pub(super) async fn start(
     let (configured, admin) = ((&options.node.limits, &options.rates), keeper.catalogue.admin());
     let settings = Arc::new(Settings::new(configured, admin, limiter, nodes.clone(), time.clone()));
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
+    let inline_max = super::large::inline_max_on(&nodes, &options);
+    let large = Arc::new(owner::LargeMessages::new(inline_max, memory, cluster.is_some()));
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;
@@ -483,6 +490,7 @@ pub(super) async fn start(
             registry: Arc::clone(&registry),
             audit: audit.clone(),
             feed: Arc::clone(&feed),
+            large: Arc::clone(&large),
             outcomes: Arc::clone(&outcomes),
             traces: Arc::clone(&traces),
             waits: Arc::clone(&waits),
@@ -496,15 +504,11 @@ pub(super) async fn start(
             key: format.receipt_key,
             key_window_ms: options.key_window_ms(),
         };
+        let files = Files { tenancy: Arc::clone(&registry.tenancy), ..files(&fs, node) };
         if let Some(cluster) = &cluster {
             for shard in 0..format.shards {
                 let ((handle, inbox), shared) = (Inbox::open(), Arc::clone(&shared));
-                cluster.add(Vacant {
-                    shared,
-                    layout: layout(shard),
-                    files: files(&fs, node),
-                    inbox,
-                });
+                cluster.add(Vacant { shared, layout: layout(shard), files: files.clone(), inbox });
                 owners.push(handle);
             }
             let owner_of =
@@ -516,7 +520,7 @@ pub(super) async fn start(
         let present = spawn_blocking(move || sweep(&sweeping, &catalogue, dir));
         let (present, given_up) = present.await.map_err(data)??;
         let present = Arc::new(present);
-        let files = Files { given_up, ..files(&fs, node) };
+        let files = Files { given_up, ..files };
         for shard in 0..format.shards {
             let (layout, catalogue) = (layout(shard), &keeper.catalogue);
             let listed: Vec<(QueueEntry, _)> = catalogue
@@ -585,6 +589,7 @@ pub(super) async fn start(
         },
         bootstrap_failure: Mutex::default(),
         digests: crate::dedup::Digests::new(format.receipt_key),
+        large,
         searches: Default::default(),
         backups: Default::default(),
         bounds: options.bounds(),

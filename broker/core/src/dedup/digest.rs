@@ -7,6 +7,12 @@ use std::hash::Hasher;
 /// What is hashed begins with these, so that no two uses of the key meet.
 const KEY: &[u8; 8] = b"idemkey1";
 const CONTENT: &[u8; 8] = b"content1";
+const TENANT: &[u8; 8] = b"tenants1";
+
+/// The headers of W3C Trace Context and Baggage differ in each request and attempt.
+fn is_trace(name: &str) -> bool {
+    ["traceparent", "tracestate", "baggage"].iter().any(|of| name.eq_ignore_ascii_case(of))
+}
 
 /// Makes them. Cheap to copy.
 #[derive(Clone, Copy)]
@@ -37,10 +43,30 @@ impl Digests {
         u128::from_le_bytes(hasher.finish128().as_bytes())
     }
 
+    pub(crate) fn tenant(&self, message: &NewMessage) -> super::Tag {
+        let (tenant, mut hasher) = (message.owner()?, self.hasher);
+        hasher.write(TENANT);
+        hasher.write(tenant.as_bytes());
+        let [low, high, ..] = hasher.finish128().as_bytes();
+        std::num::NonZeroU16::new(u16::from_le_bytes([low, high]).max(1))
+    }
+
     /// Of what two publishes with the same key must have in common: payload, headers in their order, content type. Not the
-    /// correlation id, which may name the try. Takes time in proportion to the payload.
+    /// correlation id and trace headers, which may name the try. Takes time in proportion to the payload.
     #[must_use]
     pub fn content(&self, message: &NewMessage) -> u64 {
+        self.content_without(message, is_trace)
+    }
+
+    /// What earlier versions store, if that differs.
+    pub(crate) fn content_with_trace(&self, message: &NewMessage) -> Option<u64> {
+        let differs = message.headers.iter().any(|(name, _)| is_trace(name));
+        // They store nothing larger.
+        (differs && message.payload.len() < 1 << 20)
+            .then(|| self.content_without(message, |_| false))
+    }
+
+    fn content_without(&self, message: &NewMessage, is_left_out: fn(&str) -> bool) -> u64 {
         let mut hasher = self.hasher;
         hasher.write(CONTENT);
         // Every part with its length before it, so that no two messages are the same bytes.
@@ -52,8 +78,9 @@ impl Digests {
             Some(text) => part(text.as_bytes()),
             None => part(&[]),
         }
-        part(&(message.headers.len() as u64).to_le_bytes());
-        for (name, value) in &message.headers {
+        let headers = message.headers.iter().filter(|(name, _)| !is_left_out(name));
+        part(&(headers.clone().count() as u64).to_le_bytes());
+        for (name, value) in headers {
             part(name.as_bytes());
             part(value.as_bytes());
         }

@@ -27,9 +27,20 @@ pub use store::ENTRY_BYTES;
 use crate::api::{Band, ByQueue, QueueId, QueueSettings, Seq, StoredMessage};
 use crate::boot;
 use crate::event::{Place, Stamp};
+use crate::share::Tenancy;
 use long::{Long, Window};
 use plimsoll::Offset;
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::sync::Arc;
 use store::{Entry, KeyState, Store};
+
+/// A hash of a message's tenant, as short as the room that an entry has left.
+pub(crate) type Tag = Option<NonZeroU16>;
+pub(crate) type Tagged = (DedupEntry, Tag);
+
+/// In the dedup log, the tag is above so many bits of the offset. No version looks at the offset of a carried entry.
+const OFFSET_BITS: u32 = 48;
 
 /// What is known of a message that was published with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +99,9 @@ pub struct DedupIndex {
     newest: ByQueue<u64>,
     /// Messages could not be read for their keys. Another copy may have them.
     pub(crate) lacks_some: bool,
+    pub(crate) tenancy: Arc<Tenancy>,
+    /// When the newest key expires that has left for its tenant's share. A load skips older ones.
+    floors: BTreeMap<(QueueId, Tag), u64>,
 }
 
 impl DedupIndex {
@@ -106,6 +120,8 @@ impl DedupIndex {
             dropped: 0,
             newest: ByQueue::default(),
             lacks_some: false,
+            tenancy: Arc::default(),
+            floors: BTreeMap::new(),
         }
     }
 
@@ -131,7 +147,7 @@ impl DedupIndex {
             match entry.state {
                 KeyState::Stored { mark, carried, expires } => {
                     let expires = expires.saturating_add(new_ms).saturating_sub(old_ms);
-                    self.put(entry.id, queue, mark, carried, expires);
+                    self.put(entry.id, queue, (mark, entry.tenant), carried, expires);
                 }
                 KeyState::Claimed => self.store_mut(queue).insert(entry),
             }
@@ -185,11 +201,28 @@ impl DedupIndex {
         }
     }
 
+    /// The same for entries of any version, and the hash to store. `is_mixed` says that a node of an earlier version may read it.
+    pub(crate) fn look_for(
+        &self,
+        queue: QueueId,
+        key: &str,
+        (message, content): (&crate::api::NewMessage, u64),
+        is_mixed: bool,
+        now: u64,
+    ) -> (Look, u64) {
+        let earlier = || self.digests.content_with_trace(message).unwrap_or(content);
+        let look = match self.look(queue, key, content, now) {
+            Look::OtherContent(_) => self.look(queue, key, earlier(), now),
+            look => look,
+        };
+        (look, if is_mixed { earlier() } else { content })
+    }
+
     /// Claims a key that [`DedupIndex::look`] found new. It is to be given back with [`DedupIndex::release`], or to become an entry with
     /// [`DedupIndex::stored`].
     pub fn claim(&mut self, queue: QueueId, key: &str) {
         let id = self.digests.key(queue, key);
-        self.store_mut(queue).insert(Entry { id, queue, state: KeyState::Claimed });
+        self.store_mut(queue).insert(Entry { id, queue, tenant: None, state: KeyState::Claimed });
     }
 
     /// Gives a claim back: the publish was refused, and the key is as new. Changes nothing for a key that is not claimed.
@@ -202,6 +235,10 @@ impl DedupIndex {
 
     /// The message is durable: its key is remembered from now on.
     pub fn stored(&mut self, queue: QueueId, key: &str, mark: DedupEntry, now: u64) {
+        self.stored_tagged(queue, key, (mark, None), now);
+    }
+
+    pub(crate) fn stored_tagged(&mut self, queue: QueueId, key: &str, mark: Tagged, now: u64) {
         self.put(
             self.digests.key(queue, key),
             queue,
@@ -215,6 +252,7 @@ impl DedupIndex {
     pub fn expire(&mut self, now: u64) {
         self.store.expire(now);
         self.long.store.expire(now);
+        self.floors.clear();
         self.newest.retain(|_, expires| *expires > now);
     }
 
@@ -268,7 +306,11 @@ impl DedupIndex {
     pub fn restore_carried(&mut self, at: &Stamp, carried: &CarriedEntry, now: &Stamp) {
         let passed = boot::elapsed_ms(at, now, self.window_ms(carried.queue));
         let age = carried.age_ms.saturating_add(passed);
-        self.restore(carried.id, carried.queue, carried.mark, true, age, now);
+        let mut mark = carried.mark;
+        let tenant =
+            u16::try_from(mark.place.offset.0 >> OFFSET_BITS).ok().and_then(NonZeroU16::new);
+        mark.place.offset.0 &= (1 << OFFSET_BITS) - 1;
+        self.restore(carried.id, carried.queue, (mark, tenant), true, age, now);
     }
 
     /// At load: an entry from the message's own record, with that record's wall-clock time, which is all there is: see
@@ -281,6 +323,17 @@ impl DedupIndex {
         published_ms: u64,
         now: &Stamp,
     ) {
+        self.restore_tagged(queue, key, (mark, None), published_ms, now);
+    }
+
+    pub(crate) fn restore_tagged(
+        &mut self,
+        queue: QueueId,
+        key: &str,
+        mark: Tagged,
+        published_ms: u64,
+        now: &Stamp,
+    ) {
         let at = Stamp { boot: boot::UNKNOWN, boot_ms: 0, wall_ms: published_ms };
         let age = boot::elapsed_ms(&at, now, self.window_ms(queue));
         self.restore(self.digests.key(queue, key), queue, mark, false, age, now);
@@ -290,13 +343,14 @@ impl DedupIndex {
         &mut self,
         id: u128,
         queue: QueueId,
-        mark: DedupEntry,
+        (mark, tenant): Tagged,
         carried: bool,
         age: u64,
         now: &Stamp,
     ) {
         let left = self.window_ms(queue).saturating_sub(age);
-        if left == 0 {
+        let expires = now.boot_ms.saturating_add(left);
+        if left == 0 || self.floors.get(&(queue, tenant)) > Some(&expires) {
             return;
         }
         if let Some(KeyState::Stored { mark: old, carried: was, .. }) =
@@ -308,19 +362,30 @@ impl DedupIndex {
                 return;
             }
         }
-        self.put(id, queue, mark, carried, now.boot_ms.saturating_add(left));
+        self.put(id, queue, (mark, tenant), carried, expires);
     }
 
-    fn put(&mut self, id: u128, queue: QueueId, mark: DedupEntry, carried: bool, expires: u64) {
+    fn put(
+        &mut self,
+        id: u128,
+        queue: QueueId,
+        (mark, tenant): Tagged,
+        carried: bool,
+        expires: u64,
+    ) {
         self.store_mut(queue).insert(Entry {
             id,
             queue,
+            tenant,
             state: KeyState::Stored { mark, carried, expires },
         });
         let newest = self.newest.entry(queue).or_default();
         *newest = expires.max(*newest);
         if self.is_long(queue) {
             self.dropped += self.long.trim(long::KEPT);
+        }
+        if self.store.cost() > self.max_bytes && self.tenancy.is_used() {
+            self.make_room();
         }
         while self.store.cost() > self.max_bytes && self.store.remove_oldest() {
             self.dropped += 1;
@@ -353,9 +418,11 @@ impl DedupIndex {
 }
 
 /// An entry as the dedup log has it, unless its time is over.
-const fn live(entry: Entry, window_ms: u64, now: u64) -> Option<CarriedEntry> {
+fn live(entry: Entry, window_ms: u64, now: u64) -> Option<CarriedEntry> {
     match entry.state {
-        KeyState::Stored { mark, expires, .. } if expires > now => {
+        KeyState::Stored { mut mark, expires, .. } if expires > now => {
+            mark.place.offset.0 |=
+                u64::from(entry.tenant.map_or(0, NonZeroU16::get)) << OFFSET_BITS;
             let age_ms = window_ms.saturating_sub(expires - now);
             Some(CarriedEntry { id: entry.id, queue: entry.queue, mark, age_ms })
         }

@@ -2,39 +2,58 @@
 
 use super::store::KeyState;
 use super::{DedupIndex, ENTRY_BYTES};
-use crate::api::{ByQueue, QueueId};
-use std::collections::BTreeMap;
+use crate::api::{QueueId, Seq};
+use crate::share::{self, Sharer};
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 
 impl DedupIndex {
-    /// Another entry may push out the oldest one.
-    pub(crate) fn is_full(&self) -> bool {
-        self.store.cost() + 2 * ENTRY_BYTES > self.max_bytes
-    }
-
     /// Forgets the oldest keys of the tenants that have the most. That looks at all keys, so it frees a sixteenth.
     #[cold]
-    pub(crate) fn make_room(&mut self, prefix_of: impl Fn(QueueId) -> Option<String>) {
-        let mut queues = ByQueue::<Vec<_>>::default();
+    pub(super) fn make_room(&mut self) {
+        let mut queues = BTreeMap::<_, Vec<_>>::new();
         for entry in self.store.iter() {
             if let KeyState::Stored { expires, mark, .. } = entry.state {
-                queues.entry(entry.queue).or_default().push((expires, mark.seq, entry.id));
+                queues
+                    .entry((entry.queue, entry.tenant))
+                    .or_default()
+                    .push((expires, mark.seq, entry.id));
             }
         }
-        let mut tenants = BTreeMap::<_, Vec<_>>::new();
-        for (queue, keys) in queues {
-            tenants.entry(prefix_of(queue)).or_default().extend(keys);
+        let mut tenants = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+        for ((queue, tenant), keys) in queues {
+            let own = tenants.entry(self.tenancy.sharer(queue.0, tenant)).or_default();
+            own.0.extend(keys);
+            own.1.push((queue, tenant));
         }
-        let mut tenants = Vec::from_iter(tenants.into_values());
-        tenants.sort_by_key(Vec::len);
         let excess = self.store.cost().saturating_sub(self.max_bytes / 16 * 15);
-        let mut room = self.store.marks().saturating_sub(excess.div_ceil(ENTRY_BYTES));
-        for (left, mut keys) in (1..=tenants.len()).rev().zip(tenants) {
-            let kept = keys.len().min(room / left);
-            room -= kept;
-            let Some(last) = (keys.len() - kept).checked_sub(1) else { continue };
+        let room = self.store.marks().saturating_sub(excess.div_ceil(ENTRY_BYTES));
+        let kept = share::level(tenants.values().map(|of| of.0.len()), room);
+        for (mut keys, queues) in tenants.into_values().filter(|of| of.0.len() > kept) {
+            let last = keys.len() - kept - 1;
             keys.select_nth_unstable(last);
             keys[..=last].iter().for_each(|(.., id)| self.store.remove(*id));
+            self.floors.extend(queues.into_iter().map(|of| (of, keys[last].0)));
             self.dropped += last as u64 + 1;
         }
+    }
+
+    /// Whose these messages are. Those without a remembered key are left out.
+    pub(crate) fn sharers(
+        &self,
+        messages: &BTreeSet<(QueueId, Seq)>,
+    ) -> BTreeMap<(QueueId, Seq), Sharer<NonZeroU16>> {
+        let mut found = BTreeMap::new();
+        for entry in self.store.iter().chain(self.long.store.iter()) {
+            if let KeyState::Stored { mark, .. } = entry.state
+                && messages.contains(&(entry.queue, mark.seq))
+            {
+                found.insert(
+                    (entry.queue, mark.seq),
+                    self.tenancy.sharer(entry.queue.0, entry.tenant),
+                );
+            }
+        }
+        found
     }
 }

@@ -1,7 +1,7 @@
 //! Where entries are kept: dense, in a table that can be asked what it takes, with the orders that are needed: by age, and by
 //! place for those that are not carried.
 
-use super::DedupEntry;
+use super::{DedupEntry, Tag};
 use crate::api::{Band, QueueId, Seq};
 use crate::event::Place;
 use hashbrown::HashTable;
@@ -40,6 +40,7 @@ pub(super) enum KeyState {
 pub(super) struct Entry {
     pub(super) id: u128,
     pub(super) queue: QueueId,
+    pub(super) tenant: Tag,
     pub(super) state: KeyState,
 }
 
@@ -56,6 +57,7 @@ struct Slot {
     bytes: u32,
     previous: u32,
     next: u32,
+    tenant: Tag,
     band: Band,
     kind: Kind,
 }
@@ -74,6 +76,7 @@ impl Slot {
             low,
             high,
             queue: entry.queue,
+            tenant: entry.tenant,
             content: 0,
             seq: Seq(0),
             offset: Offset::ZERO,
@@ -103,7 +106,7 @@ impl Slot {
             KeyState::Stored { mark, carried: self.kind == Kind::Carried, expires: self.expires }
         };
         let id = u128::from(self.high) << 64 | u128::from(self.low);
-        Entry { id, queue: self.queue, state }
+        Entry { id, queue: self.queue, tenant: self.tenant, state }
     }
 
     const fn list(&self) -> (QueueId, Band) {

@@ -68,7 +68,7 @@ impl<'a> Properties<'a> {
 
 /// Appends a message's attributes to its record's headers. Only its tenant comes after them.
 pub fn put_attributes(attributes: &Attributes, out: &mut Vec<u8>) {
-    for (name, value) in attributes.pairs() {
+    for (name, value) in attributes.stored() {
         fields::put_pair(out, tag::ATTRIBUTE, name, value);
     }
     if attributes.is_unclassified() {

@@ -23,6 +23,9 @@ pub struct Excerpt {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     headers: Vec<(String, String)>,
     pub(crate) payload: String,
+    /// Whose share of the results it uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant: Option<std::sync::Arc<str>>,
 }
 
 impl Excerpt {
@@ -36,7 +39,7 @@ impl Excerpt {
         let others = message.headers.iter().filter(|of| Some(*of) != job && fits(size(of)));
         let headers = job.into_iter().chain(others).cloned().collect();
         let payload = text_of(&message.payload, room + EXCERPT_MAX / 2);
-        Self { correlation_id, headers, payload }
+        Self { correlation_id, headers, payload, tenant: message.owner().map(Into::into) }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -46,6 +49,7 @@ impl Excerpt {
 
     pub(crate) fn is_within_bounds(&self) -> bool {
         self.bytes() <= EXCERPT_MAX
+            && self.tenant.as_ref().is_none_or(|of| of.len() <= crate::api::TENANT_MAX)
     }
 }
 
@@ -72,6 +76,10 @@ impl Matcher {
     /// Whether a message that has the text so is asked for.
     pub(crate) fn wants(&self, fit: Fit) -> bool {
         self.query.fit.is_none_or(|wanted| wanted == fit)
+    }
+
+    pub(crate) const fn has_text(&self) -> bool {
+        self.text.is_some()
     }
 
     fn fit(&self, bytes: &[u8]) -> Option<Fit> {

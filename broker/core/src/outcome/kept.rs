@@ -79,15 +79,12 @@ impl Kept {
         usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX)
     }
 
-    /// Adds an entry, which replaces an earlier one of its message. `offset` is given if it comes from the log.
-    pub(super) fn push(&mut self, entry: Entry, offset: Option<Offset>, now: &Stamp) {
-        self.append(entry.life.since.wall_ms, entry, offset);
-        while self.bytes > self.max {
-            self.evict(now);
-        }
+    /// Adds an entry of the log.
+    pub(super) fn add_read(&mut self, entry: Entry, offset: Offset) {
+        self.append(entry.life.since.wall_ms, entry, Some(offset));
     }
 
-    /// The same for a new entry, where the caller makes room afterwards.
+    /// Adds an entry, which replaces an earlier one of its message. The caller makes room afterwards.
     pub(super) fn add(&mut self, entry: Entry) {
         self.append(entry.life.since.wall_ms, entry, None);
     }
@@ -104,6 +101,24 @@ impl Kept {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().map(|(entry, ..)| entry)
+    }
+
+    /// Without those that were replaced or forgotten. A log has a spared entry twice.
+    pub(super) fn current(&self) -> impl Iterator<Item = &Entry> {
+        let (all, has_no_other) =
+            ((self.first..).zip(self.iter()), self.numbers.len() == self.entries.len());
+        all.filter(move |(number, of)| has_no_other || self.numbers.get(&of.key()) == Some(number))
+            .map(|of| of.1)
+    }
+
+    /// Keeps some of the [current](Self::current) ones, with new numbers. So no write may be under way.
+    pub(super) fn retain(&mut self, mut stays: impl FnMut(&Entry) -> bool) {
+        let old = std::mem::replace(self, Self::new(self.max));
+        for (number, (entry, offset, at_ms)) in (old.first..).zip(old.entries) {
+            if old.numbers.get(&entry.key()) == Some(&number) && stays(&entry) {
+                self.append(at_ms, entry, offset);
+            }
+        }
     }
 
     /// When its first entry came, Unix milliseconds.
@@ -126,12 +141,14 @@ impl Kept {
     }
 
     /// Puts what was read from the log before the entries that have come meanwhile.
-    pub(super) fn prepend(&mut self, read: impl Iterator<Item = (Entry, Offset)>, now: &Stamp) {
+    pub(super) fn prepend(&mut self, read: impl Iterator<Item = (Entry, Offset)>) {
         let later = std::mem::replace(self, Self::new(self.max));
-        read.for_each(|(entry, offset)| self.push(entry, Some(offset), now));
-        // They were counted when they left.
+        read.for_each(|(entry, offset)| self.add_read(entry, offset));
         self.evicted = later.evicted;
-        later.entries.into_iter().for_each(|(entry, offset, _)| self.push(entry, offset, now));
+        later
+            .entries
+            .into_iter()
+            .for_each(|(entry, offset, at_ms)| self.append(at_ms, entry, offset));
     }
 
     /// Moves the entries of some queues to another log, unless that knows their messages.
@@ -140,7 +157,7 @@ impl Kept {
             if moves(entry.outcome.queue) && self.numbers.get(&entry.key()) == Some(&number) {
                 self.numbers.remove(&entry.key());
                 if entry.life.left_ms(now) > 0 && !to.numbers.contains_key(&entry.key()) {
-                    to.push(entry.clone(), None, now);
+                    to.add(entry.clone());
                 }
             }
         }
@@ -225,6 +242,15 @@ pub(super) mod tests {
 
     const QUEUE: QueueId = QueueId(1);
 
+    impl Kept {
+        fn push(&mut self, entry: Entry, offset: Option<Offset>, now: &Stamp) {
+            self.append(0, entry, offset);
+            while self.bytes > self.max {
+                self.evict(now);
+            }
+        }
+    }
+
     const fn at(ms: u64) -> Stamp {
         Stamp { boot: 7, boot_ms: ms, wall_ms: ms }
     }
@@ -278,7 +304,7 @@ pub(super) mod tests {
         let (mut kept, mut own) = (Kept::new(10_000), Kept::new(10_000));
         kept.push(entry(1, 900), Some(Offset(7)), &at(0));
         kept.push(entry(2, 900), None, &at(0));
-        kept.prepend([(entry(3, 50), Offset(4)), (entry(1, 50), Offset(5))].into_iter(), &at(0));
+        kept.prepend([(entry(3, 50), Offset(4)), (entry(1, 50), Offset(5))].into_iter());
         [2, 4].into_iter().for_each(|seq| own.push(entry(seq, 70), None, &at(0)));
         own.move_to(&mut kept, |_| true, &at(0));
         let lives = [1, 2, 3, 4].map(|seq| kept.get(QUEUE, Seq(seq), &at(0)).unwrap().life.ttl_ms);

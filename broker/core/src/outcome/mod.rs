@@ -13,7 +13,6 @@ pub(crate) use kept::Entry;
 pub use notice::Outcome;
 pub(crate) use notice::{Notice, Role};
 pub(crate) use replicated::{Replicated, read_all};
-pub(crate) use shares::Prefixes;
 
 use crate::api::{Fault, QueueId, Seq};
 use crate::boot::Time;
@@ -22,6 +21,7 @@ use crate::logs::background::Task;
 use crate::logs::{self, SHARDS};
 use crate::message::Life;
 use crate::name::QueueName;
+use crate::share::Tenancy;
 use crate::tree::CollectTree;
 use kept::Kept;
 use plimsoll::{Log, Node};
@@ -121,7 +121,7 @@ impl State {
             let Self { kept, shards, shares, .. } = self;
             let all = shards.values().chain([&*kept]);
             if shares.valid_bytes == 0 {
-                shares.count(all.clone().flat_map(Kept::iter), kept.max);
+                shares.count(all.clone().flat_map(Kept::current), kept.max);
             }
             // Behind the first entry of each log, whatever the clock does. Otherwise this might not end.
             let last_ms =
@@ -130,7 +130,7 @@ impl State {
             let Some(kept) = filled.min_by_key(|kept| kept.oldest()) else { return };
             let Some(first) = kept.iter().next() else { return };
             shares.valid_bytes = shares.valid_bytes.saturating_sub(first.bytes());
-            match shares.large.contains(&first.outcome.queue) {
+            match shares.is_large(first) {
                 true => kept.evict(now),
                 false => kept.spare(last_ms, now),
             }
@@ -172,15 +172,19 @@ impl Outcomes {
         subject: Subject,
         node: &Node,
         time: Time,
-        max_bytes: usize,
+        (max_bytes, tenancy): (usize, &Arc<Tenancy>),
         exists: impl Fn(QueueId) -> bool,
     ) -> (Arc<Self>, Option<Log>) {
-        let mut kept = Kept::new(max_bytes);
-        let log = write::read(subject.log, node, &time, exists, &mut kept).unwrap_or_else(|why| {
+        let mut state = State { kept: Kept::new(max_bytes), ..State::default() };
+        state.shares.tenancy = Arc::clone(tenancy);
+        let log = write::read(subject.log, node, exists, &mut state).unwrap_or_else(|why| {
             tracing::error!(%why, log = subject.log, "the log of results cannot be read; some results are missing");
             None
         });
-        let state = Mutex::new(State { kept, ..State::default() });
+        state.make_room(&time.stamp());
+        // They were counted when they left.
+        state.kept.evicted = 0;
+        let state = Mutex::new(state);
         (
             Arc::new(Self {
                 subject,
@@ -195,10 +199,6 @@ impl Outcomes {
 
     fn hold(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn share_by(&self, prefixes: Arc<dyn Prefixes>) {
-        self.hold().shares.prefixes = Some(prefixes);
     }
 
     /// From now on the shards of its cluster keep their own outcomes.

@@ -200,8 +200,13 @@ impl Replicated {
         }
         let entries = entries.into_iter().filter(|(of, _)| is_finished(of.outcome.queue, of.place));
         let (now, mut state) = (self.outcomes.time.stamp(), self.outcomes.hold());
-        state.shards.entry(self.shard).or_default().prepend(entries, &now);
+        let kept = state.shards.entry(self.shard).or_default();
+        kept.prepend(entries);
+        let evicted = kept.evicted;
+        state.shares.valid_bytes = 0;
         state.make_room(&now);
+        // A log still has entries that were counted when they left.
+        state.shards.entry(self.shard).or_default().evicted = evicted;
         state.unread.remove(&self.shard);
     }
 }
@@ -253,8 +258,13 @@ mod tests {
         let (dir, time) =
             (tempfile::tempdir().unwrap(), Time::new(Arc::new(plimsoll::clock::SystemClock)));
         let node = plimsoll::Node::builder(dir.path().join("data")).open().unwrap();
-        let (outcomes, _) =
-            Outcomes::open(crate::outcome::RESULTS, &node, time.clone(), 1 << 20, |_| true);
+        let (outcomes, _) = Outcomes::open(
+            crate::outcome::RESULTS,
+            &node,
+            time.clone(),
+            (1 << 20, &Arc::default()),
+            |_| true,
+        );
         let (store, life) = (Store::Local(node), Life { since: time.stamp(), ttl_ms: 3_600_000 });
         let place = |seq| Some(Place { band: Band::DEFAULT, offset: Offset(seq) });
         let entries = [1, 2].map(|seq| Entry { place: place(seq), life, ..entry(seq, 0) });

@@ -1,9 +1,7 @@
 //! Kept outcomes to the disk and back. They are written behind their acks, and wait in memory while publishes are refused.
 
-use super::kept::Kept;
-use super::{Entry, Outcomes, record};
+use super::{Entry, Outcomes, State, record};
 use crate::api::QueueId;
-use crate::boot::Time;
 use crate::logs::background::{Failed, new_failure, read_back, reopen};
 use crate::task::spawn_blocking;
 use plimsoll::{Log, Node, Offset, SegmentView, WriteClass};
@@ -23,20 +21,20 @@ const AGAIN: Duration = Duration::from_secs(2);
 pub(super) fn read(
     name: &str,
     node: &Node,
-    time: &Time,
     exists: impl Fn(QueueId) -> bool,
-    kept: &mut Kept,
+    State { kept, shares, .. }: &mut State,
 ) -> Result<Option<Log>, Failed> {
-    let now = time.stamp();
-    let log = read_back(node, name, Log::head, |found| {
+    let max = kept.max;
+    read_back(node, name, Log::head, |found| {
         let entry = record::decode(&found.headers, &found.payload);
         if let Some(entry) = entry.filter(|entry| exists(entry.outcome.queue)) {
-            kept.push(entry, Some(found.offset), &now);
+            kept.add_read(entry, found.offset);
         }
-    })?;
-    // They were counted when they left.
-    kept.evicted = 0;
-    Ok(log)
+        // The log may be from a much larger budget. What stays above this one makes the caller free its first files.
+        if kept.bytes / 2 > max {
+            shares.thin(kept, max + max / 4);
+        }
+    })
 }
 
 /// Writes and frees, until `stop` is sent or dropped.

@@ -285,10 +285,11 @@ impl Topology {
     }
 
     /// The [entries](Self::entries) and bytes of the names with a prefix.
-    pub(crate) fn used_by(&self, prefix: &str) -> (usize, usize) {
+    pub(crate) fn used_by(&self, prefix: &str, is_own: impl Fn(&str) -> bool) -> (usize, usize) {
         let rest = self.used.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let own = rest.take_while(|(name, _)| name.as_str().starts_with(prefix));
-        own.fold((0, 0), |sum, (_, of)| (sum.0 + of.0, sum.1 + of.1))
+        own.filter(|(name, _)| is_own(name.as_str()))
+            .fold((0, 0), |sum, (_, of)| (sum.0 + of.0, sum.1 + of.1))
     }
 
     fn count(&mut self, name: &QueueName, entries: usize, bytes: usize) {

@@ -129,7 +129,10 @@ fn a_prefix_counts_its_own_entries_and_bytes() {
         topology.apply(Change::Exchange(name(exchange), Exchange::default()));
         topology.apply(bind(exchange, queue("q"), "", json!({})));
     }
-    assert_eq!(topology.used_by("a."), (2, topology.bytes() / 2));
+    assert_eq!(topology.used_by("a.", |_| true), (2, topology.bytes() / 2));
     topology.apply(Change::DeleteExchange(name("a.x")));
-    assert_eq!(["a.", "b."].map(|of| topology.used_by(of)), [(0, 0), (2, topology.bytes())]);
+    assert_eq!(
+        ["a.", "b."].map(|of| topology.used_by(of, |_| true)),
+        [(0, 0), (2, topology.bytes())]
+    );
 }

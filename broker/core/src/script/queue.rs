@@ -51,6 +51,7 @@ impl QueueScript {
             |_| Fault::Unavailable("the queue's script is too slow for its publishes".into());
         let answers = tokio::time::timeout(WAIT_MAX, run).await.map_err(late)??;
         for (message, answer) in messages.iter_mut().zip(answers) {
+            let tenant = message.attributes.take_tenant();
             message.attributes = match answer {
                 Ok(attributes) => Attributes::Computed(attributes.into_iter().collect()),
                 Err(error) => {
@@ -58,6 +59,9 @@ impl QueueScript {
                     Attributes::Unclassified
                 }
             };
+            // No script says whose a message is.
+            message.attributes.take_tenant();
+            message.attributes.keep_tenant(tenant.as_deref());
         }
         Ok(())
     }

@@ -98,6 +98,11 @@ impl Caller {
         needs: RestoreNeeds,
     ) -> Result<bool, Error> {
         self.check_backup().await?;
+        let first = backup::split(&part.records).map_err(Error::invalid)?;
+        if let Some(Record::Admin(admin)) = first.and_then(|frame| frame.record) {
+            self.announce_prefixes(admin.tokens.into_iter().map(|of| of.grant.prefix).collect())
+                .await;
+        }
         Ok(self.broker().check_restore(&part.backup, needs, &part.records).await?)
     }
 

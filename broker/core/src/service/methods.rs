@@ -23,6 +23,8 @@ methods! { ClientMethod:
     Backup = "backup", (String, backup::Question) => Result<backup::Reply, crate::backup::Failed>;
     /// The server for AMQP encodes both.
     Amqp = "amqp", Bytes => Bytes;
+    /// Those of the tokens in a backup that is about to be restored.
+    Prefixes = "restore-prefixes", Vec<String> => ();
     Attention = "attention", () => Lists;
     Throttles = "throttles", () => Lists;
 }

@@ -58,6 +58,11 @@ pub(super) async fn serve_throttles(caller: &Caller) -> io::Result<Packet> {
     Ok(methods::Throttles::reply(&Lists { throttles, ..Lists::default() }))
 }
 
+pub(super) fn serve_prefixes(caller: &Caller, mut call: Packet) -> io::Result<Packet> {
+    caller.broker().expect_prefixes(methods::Prefixes::take_request(&mut call)?);
+    Ok(methods::Prefixes::reply(&()))
+}
+
 impl Service {
     /// What does not depend on who asks.
     pub(super) fn answer_peer<'a>(
@@ -122,6 +127,19 @@ impl Caller {
         &self,
     ) -> Vec<(u32, M::Reply)> {
         self.ask_peers(M::NAME).await.iter().filter_map(read::<M>).collect()
+    }
+
+    /// Tells all nodes of the prefixes in a backup. A restore also works without them.
+    pub(super) async fn announce_prefixes(&self, prefixes: Vec<String>) {
+        if let Some(cluster) = self.broker().cluster() {
+            let tell = |peer: Peer| {
+                let mut call = self.packet(methods::Prefixes::NAME, None);
+                methods::Prefixes::put_request(&mut call, &prefixes);
+                timeout(WAIT_MAX, async move { cluster.rpc.call(&peer, Lane::Other, call).await })
+            };
+            join_all(cluster.peers().into_iter().map(tell)).await;
+        }
+        self.broker().expect_prefixes(prefixes);
     }
 
     /// So a client that goes to another node next finds there what it has just changed.

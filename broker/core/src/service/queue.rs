@@ -183,7 +183,10 @@ impl Local<'_> {
         // Each node checks signatures itself.
         let concerns_peers = settings.webhook.as_deref() != old_hook.as_deref();
         let settings = (settings.base, Some(settings.extra));
-        let declared = self.broker.declare_with(self.name, settings, at, &self.grant.prefix).await;
+        let declared = self
+            .broker
+            .declare_with(self.name, settings, at, self.caller.principal.counted_prefix())
+            .await;
         let declared = declared.map_err(|fault| self.conceal_queues(fault))?;
         if declared == Declared::Created || concerns_peers {
             self.caller.let_peers_catch_up().await;

@@ -54,6 +54,7 @@ impl Service {
                 Box::pin(subscribe::serve(&caller, queue()?, call, responder)).await?
             }
             Some(ClientMethod::Backup) => Box::pin(backup::serve(&caller, call)).await?,
+            Some(ClientMethod::Prefixes) => peers::serve_prefixes(&caller, call)?,
             Some(ClientMethod::Amqp) => nodes::serve(self, call).await?,
             Some(ClientMethod::Attention) => Box::pin(peers::serve_attention(&caller)).await?,
             Some(ClientMethod::Throttles) => Box::pin(peers::serve_throttles(&caller)).await?,

@@ -1,10 +1,12 @@
 //! The bounds that all tenants have in common. Each tenant gets three quarters of what the others leave, so none can use one up.
 
 mod pool;
+mod stored;
 mod tenancy;
 
 pub use pool::{Pool, Taken, Tenant};
-pub(crate) use tenancy::{Tenancy, Who};
+pub(crate) use stored::StoredBytes;
+pub(crate) use tenancy::{Sharer, Tenancy, Who};
 
 /// How much more a tenant may take. One that has nothing may take the last.
 pub const fn room(used: u64, free: u64) -> u64 {
@@ -20,4 +22,22 @@ pub(crate) fn fits(more: usize, (all, max): (usize, usize), own: impl FnOnce() -
 /// Why a tenant gets no more of a bound.
 pub(crate) fn spent(bound: impl std::fmt::Display) -> String {
     format!("this tenant has used its share of {bound}: three quarters of what the others leave")
+}
+
+/// The most that each may keep of what it has `used`, so that all fit into `room`. Those that have the most lose first.
+pub(crate) fn level(used: impl Iterator<Item = usize>, mut room: usize) -> usize {
+    let mut used = Vec::from_iter(used);
+    used.sort_unstable();
+    for (left, own) in (1..=used.len()).rev().zip(used) {
+        if own > room / left {
+            return room / left;
+        }
+        room -= own;
+    }
+    usize::MAX
+}
+
+/// All prefixes of a name, from the empty one to the name itself.
+fn prefixes(name: &str) -> impl Iterator<Item = &str> {
+    (0..=name.len()).filter_map(|end| name.get(..end))
 }

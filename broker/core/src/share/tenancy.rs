@@ -17,13 +17,28 @@ pub(crate) struct Who {
 
 /// When a token was created, and its id.
 type TokenKey = (u64, u64);
-type Tiers = BTreeMap<(Arc<str>, TokenKey), Arc<str>>;
+type ByToken = BTreeMap<(Arc<str>, TokenKey), Arc<str>>;
+
+/// Whose share something uses that a message has left behind.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sharer<T> {
+    Tenant(T),
+    /// Empty for the queues that no prefix covers.
+    Prefix(String),
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Tenancy {
     /// By account.
-    tiers: Mutex<Tiers>,
+    tiers: Mutex<ByToken>,
+    /// The empty one stands for the tenants that may declare or consume without a prefix.
     prefixes: Mutex<BTreeMap<String, BTreeSet<TokenKey>>>,
+    /// By prefix.
+    tenants: Mutex<ByToken>,
+    /// The name of each queue, and whether it is being restored.
+    queues: Mutex<BTreeMap<u64, (Box<str>, bool)>>,
+    /// The prefixes of a backup. Its tokens are restored last.
+    expected: Mutex<Vec<String>>,
 }
 
 impl Tenancy {
@@ -34,7 +49,35 @@ impl Tenancy {
         }
     }
 
+    /// Follows [`Self::add`] for a token with a tenant.
+    pub(crate) fn add_tenant(
+        &self,
+        token: TokenKey,
+        tenant: Arc<str>,
+        prefix: &str,
+        may_take: bool,
+    ) {
+        lock(&self.tenants).insert((prefix.into(), token), tenant);
+        if may_take {
+            lock(&self.prefixes).entry(prefix.to_owned()).or_default().insert(token);
+        }
+    }
+
+    pub(crate) fn add_queue(&self, id: u64, name: &str, is_restoring: bool) {
+        lock(&self.queues).insert(id, (name.into(), is_restoring));
+    }
+
+    pub(crate) fn remove_queue(&self, id: u64) {
+        lock(&self.queues).remove(&id);
+    }
+
+    pub(crate) fn expect_prefixes(&self, mut prefixes: Vec<String>) {
+        prefixes.sort_unstable();
+        *lock(&self.expected) = prefixes;
+    }
+
     pub(crate) fn remove(&self, token: TokenKey, who: Option<Who>, prefix: &str) {
+        lock(&self.tenants).remove(&(prefix.into(), token));
         if let Some(who) = who {
             lock(&self.tiers).remove(&(who.account, token));
         }
@@ -51,14 +94,55 @@ impl Tenancy {
         Who { account, tier: newest.or(tier) }
     }
 
-    pub(crate) fn has_prefixes(&self) -> bool {
-        !lock(&self.prefixes).is_empty()
+    pub(crate) fn is_used(&self) -> bool {
+        !lock(&self.prefixes).is_empty() || !lock(&self.tenants).is_empty()
     }
 
-    /// The shortest prefix of a token that covers a name.
+    /// Whether tokens of several tenants cover a queue.
+    pub(crate) fn is_shared(&self, name: &str) -> bool {
+        let tenants = lock(&self.tenants);
+        let mut all = super::prefixes(name).flat_map(|prefix| {
+            tenants.range((Arc::from(prefix), (0, 0))..=(Arc::from(prefix), (u64::MAX, u64::MAX)))
+        });
+        all.next().is_some_and(|first| all.any(|other| other.1 != first.1))
+    }
+
+    /// The shortest prefix of a token that covers a name. It is empty for the other names, if tenants with and without one compete.
     pub(crate) fn prefix_of<'a>(&self, name: &'a str) -> Option<&'a str> {
         let prefixes = lock(&self.prefixes);
-        (1..=name.len()).filter_map(|end| name.get(..end)).find(|of| prefixes.contains_key(*of))
+        let rest = (prefixes.len() > 1).then_some("");
+        super::prefixes(name).skip(1).chain(rest).find(|of| prefixes.contains_key(*of))
+    }
+
+    /// Tells the names that count under a prefix. Under the empty one, those are all that have no other.
+    pub(crate) fn under<'a>(&self, prefix: &'a str) -> impl Fn(&str) -> bool + use<'a> {
+        let mut others = Vec::<String>::new();
+        if prefix.is_empty() {
+            others.extend(lock(&self.prefixes).keys().filter(|of| !of.is_empty()).cloned());
+            others.dedup_by(|longer, shorter| longer.starts_with(shorter.as_str()));
+        }
+        move |name| {
+            let nearest = others[..others.partition_point(|of| of.as_str() <= name)].last();
+            name.starts_with(prefix) && nearest.is_none_or(|of| !name.starts_with(of))
+        }
+    }
+
+    /// The message's tenant, or else its queue's prefix.
+    pub(crate) fn sharer<T>(&self, queue: u64, tenant: Option<T>) -> Sharer<T> {
+        let by_prefix = || {
+            let (name, is_restoring) = lock(&self.queues).get(&queue).cloned().unwrap_or_default();
+            let known = self.prefix_of(&name).unwrap_or_default();
+            if !is_restoring || !known.is_empty() {
+                return Sharer::Prefix(known.to_owned());
+            }
+            let expected = lock(&self.expected);
+            let is_expected = |of: &&str| expected.binary_search_by_key(of, String::as_str).is_ok();
+            // A node that has not heard of the backup's tokens takes each queue for a tenant.
+            Sharer::Prefix(
+                super::prefixes(&name).skip(1).find(is_expected).unwrap_or(&name).to_owned(),
+            )
+        };
+        tenant.map_or_else(by_prefix, Sharer::Tenant)
     }
 
     /// Whether the tenant of a name may take `more` of a bound. `used` has what each name takes.
@@ -70,7 +154,8 @@ impl Tenancy {
     ) -> bool {
         self.prefix_of(name).is_none_or(|prefix| {
             super::fits(more, bound, || {
-                used.filter(|of| of.0.starts_with(prefix)).map(|of| of.1).sum()
+                let is_own = self.under(prefix);
+                used.filter(|of| is_own(of.0)).map(|of| of.1).sum()
             })
         })
     }

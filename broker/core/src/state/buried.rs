@@ -5,9 +5,9 @@
 //! are part of snapshots. Version 0.1.0 cannot read that part, so those of queues without keys are forgotten before a snapshot.
 
 use crate::api::{QueueId, Seq};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The most that are remembered. When there are more, the keys of the oldest count again, until their time is over.
+/// So many are always remembered. The keys of those that are forgotten count again, until their time is over.
 pub(super) const BURIED_MAX: usize = 65_536;
 
 /// Those of a shard.
@@ -24,17 +24,34 @@ impl Buried {
         if self.all.insert((queue, seq)) {
             self.order.push_back((now_ms, queue, seq));
         }
-        // Only the owner knows how long keys count. It has the old ones forgotten before each snapshot.
-        self.expire(0);
     }
 
-    /// Forgets those from before `from_ms`, and those that are too many.
+    /// Forgets those from before `from_ms`.
     pub(super) fn expire(&mut self, from_ms: u64) {
         let is_over = |(since, ..): &(u64, QueueId, Seq)| *since < from_ms;
-        while self.order.front().is_some_and(is_over) || self.order.len() > BURIED_MAX {
+        while self.order.front().is_some_and(is_over) {
             let oldest = self.order.pop_front();
             oldest.map(|(_, queue, seq)| self.all.remove(&(queue, seq)));
         }
+    }
+
+    /// Forgets those whose keys are not remembered, and the oldest of the tenants that have the most.
+    #[cold]
+    fn trim<T: Ord>(&mut self, sharers: &BTreeMap<(QueueId, Seq), T>) {
+        let mut used = BTreeMap::<_, usize>::new();
+        sharers.values().for_each(|of| *used.entry(of).or_default() += 1);
+        let kept = crate::share::level(used.values().copied(), BURIED_MAX);
+        self.order.retain(|&(_, queue, seq)| {
+            let newer = sharers.get(&(queue, seq)).and_then(|of| used.get_mut(of));
+            let stays = newer.is_some_and(|newer| {
+                *newer -= 1;
+                *newer < kept
+            });
+            if !stays {
+                self.all.remove(&(queue, seq));
+            }
+            stays
+        });
     }
 
     pub(super) fn contains(&self, queue: QueueId, seq: Seq) -> bool {
@@ -60,12 +77,24 @@ impl Buried {
     }
 }
 
+impl super::Shard {
+    /// `sharers` tells whose they are. That looks at all keys, so it waits until there are a quarter too many.
+    pub(crate) fn trim_buried<T: Ord>(
+        &mut self,
+        sharers: impl FnOnce(&BTreeSet<(QueueId, Seq)>) -> BTreeMap<(QueueId, Seq), T>,
+    ) {
+        if self.buried.len() > BURIED_MAX + BURIED_MAX / 4 {
+            self.buried.trim(&sharers(&self.buried.all));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn they_are_remembered_as_long_as_keys_and_the_oldest_leave_first() {
+    fn they_are_remembered_as_long_as_keys_and_the_largest_tenant_loses_its_oldest() {
         let mut buried = Buried::default();
         let (one, other) = (QueueId(1), QueueId(2));
         buried.add(1_000, one, Seq(5));
@@ -80,7 +109,8 @@ mod tests {
         for seq in 0..BURIED_MAX as u64 {
             buried.add(2_001, other, Seq(seq));
         }
+        buried.trim(&buried.iter().map(|of| (of, of.0)).collect());
         assert_eq!((buried.order.len(), buried.all.len()), (BURIED_MAX, BURIED_MAX));
-        assert!(!buried.contains(one, Seq(6)) && buried.contains(other, Seq(0)));
+        assert!(buried.contains(one, Seq(6)) && !buried.contains(other, Seq(0)));
     }
 }

@@ -16,8 +16,8 @@ use std::sync::Arc;
 /// Who declares a queue.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::broker) enum Declarer {
-    /// With the length of its token's prefix, which the queue's name begins with.
-    Client(usize),
+    /// With the length of its token's prefix, which the queue's name begins with. None if it is no tenant.
+    Client(Option<usize>),
     /// With the shard for a new queue of a cluster, if one was named.
     Restore(Option<u8>),
 }
@@ -110,9 +110,12 @@ impl Store {
                 format!("no more queues are allowed: broker.queues_max is {}", self.queues_max);
             return Err(Fault::Invalid(why.into()).into());
         }
-        if let (Declared::Created, Declarer::Client(len @ 1..)) = (declared, by) {
+        if let (Declared::Created, Declarer::Client(Some(len))) = (declared, by) {
             let prefix = name.as_str().get(..len).unwrap_or_default();
-            let own = || catalogue.iter().filter(|of| of.name.as_str().starts_with(prefix)).count();
+            let own = || {
+                let is_own = self.registry.tenancy.under(prefix);
+                catalogue.iter().filter(|of| is_own(of.name.as_str())).count()
+            };
             if !share::fits(1, (catalogue.len(), self.queues_max), own) {
                 return Err(Fault::Invalid(share::spent("broker.queues_max").into()).into());
             }

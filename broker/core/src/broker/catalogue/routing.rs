@@ -52,7 +52,7 @@ impl Store {
         &self,
         topology: &Topology,
         change: &Change,
-        prefix: &str,
+        prefix: Option<&str>,
     ) -> Result<(), RoutingError> {
         let exchange = |name: &QueueName| {
             topology.exchange(name).map(drop).ok_or_else(|| RoutingError::NoExchange(name.clone()))
@@ -78,9 +78,9 @@ impl Store {
             }
             _ => {}
         }
-        if adds && !prefix.is_empty() {
+        if let Some(prefix) = prefix.filter(|_| adds) {
             let (entries, bytes) = (!matches!(change, Change::Queue(..)), self.cluster.is_some());
-            let own = || topology.used_by(prefix);
+            let own = || topology.used_by(prefix, self.registry.tenancy.under(prefix));
             if !share::fits(entries.into(), (topology.entries(), ENTRIES_MAX), || own().0)
                 || !share::fits(bytes.into(), (topology.bytes(), CLUSTER_BYTES_MAX), || own().1)
             {
@@ -95,7 +95,7 @@ impl Store {
     pub(in crate::broker) async fn change_routing(
         &self,
         change: Change,
-        prefix: &str,
+        prefix: Option<&str>,
     ) -> Result<(), RoutingError> {
         let unused = again(|| self.try_routing(change.clone(), prefix, false)).await??;
         self.delete_unused(unused).await;
@@ -106,7 +106,7 @@ impl Store {
     async fn try_routing(
         &self,
         change: Change,
-        prefix: &str,
+        prefix: Option<&str>,
         if_unused: bool,
     ) -> Result<Result<Vec<QueueName>, RoutingError>, Unchanged> {
         let mut keeper = None;
@@ -144,7 +144,7 @@ impl Store {
         while let Some(name) = unused.pop() {
             // If that fails, it only stays.
             let deleted =
-                again(|| self.try_routing(Change::DeleteExchange(name.clone()), "", true)).await;
+                again(|| self.try_routing(Change::DeleteExchange(name.clone()), None, true)).await;
             unused.extend(deleted.into_iter().flatten().flatten());
         }
     }

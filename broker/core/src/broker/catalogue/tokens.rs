@@ -5,7 +5,7 @@ use crate::access::{Digest, Grant, Keyring, Right, Secret, Token};
 use crate::api::Fault;
 use crate::audit::Action;
 use crate::boot::Time;
-use crate::catalogue::{Admin, AdminChange, Record};
+use crate::catalogue::{Admin, AdminChange, Catalogue, Record};
 use crate::share::Tenancy;
 use std::sync::Arc;
 
@@ -24,6 +24,18 @@ pub(super) fn keyring(admin: &Admin, tenancy: &Arc<Tenancy>, time: &Time) -> Arc
 }
 
 impl Store {
+    /// A start must know whose keys and results it reads, before there is a store.
+    pub(in crate::broker) fn note_tenants(
+        catalogue: &Catalogue,
+        tenancy: &Arc<Tenancy>,
+        time: &Time,
+    ) {
+        keyring(catalogue.admin(), tenancy, time);
+        for queue in catalogue.iter() {
+            tenancy.add_queue(queue.id.0, queue.name.as_str(), queue.settings.restoring.is_some());
+        }
+    }
+
     pub(in crate::broker) async fn create_token(
         self: Arc<Self>,
         grant: Grant,

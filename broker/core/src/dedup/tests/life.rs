@@ -131,11 +131,10 @@ fn the_oldest_leave_first_and_are_counted() {
 #[test]
 fn a_tenant_with_many_queues_pushes_out_only_its_own() {
     let mut marks = DedupIndex::new(KEY, 100 * ENTRY_BYTES, WINDOW);
+    marks.tenancy.add((0, 0), None, "quiet");
+    marks.tenancy.add_queue(1, "quiet", false);
     let queue = |nth| QueueId(if nth < 40 { 1 } else { 2 + nth % 9 });
     for nth in 0..1_000 {
-        if marks.is_full() {
-            marks.make_room(|of| (of.0 > 1).then(|| "noisy".into()));
-        }
         marks.stored(queue(nth), &nth.to_string(), at(nth), nth);
     }
     let is_known = |nth: u64| marks.look(queue(nth), &nth.to_string(), 7, 1_000) == stored(nth);

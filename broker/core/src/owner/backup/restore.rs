@@ -5,19 +5,21 @@
 use super::Sink;
 use crate::api::{Band, Fault, QueueId, SCHEDULE_HEADER, Seq, StoredMessage, Turn};
 use crate::backup::Scheduled;
-use crate::dedup::DedupEntry;
+use crate::dedup::{DedupEntry, Digests};
 use crate::event::{DeliveredItem, DeliveryId, Event, Hold, Place, ThrottleEvent};
 use crate::logs::Log;
 use crate::message::{self, MessageHead};
 use crate::name::QueueName;
 use crate::owner::command::{Batch, ReplyTo};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Mode, Shard, append_fault};
+use crate::owner::shard::{Mode, PartsWriter, Shard, Shared, append_fault, check_room};
 use crate::reserve::Class;
 use crate::state::plan_restore;
+use crate::task::on_other_thread;
 use crate::timetable::{self, Change};
 use plimsoll::permit::Decision;
 use plimsoll::{Offset, Record, WriteClass};
+use std::sync::Arc;
 
 /// New ids begin so much later than the saved ones end: the source has given out more ids since the backup.
 const ID_GAP: u64 = 1 << 32;
@@ -54,7 +56,7 @@ pub(super) fn store(
     let Some(band) = batch.messages.first().map(|(first, _)| first.content.band()) else {
         return finish(shard, deliveries, queue, batch, answer);
     };
-    let (log, mut total) = match open_log(shard, queue, band) {
+    let (log, total) = match open_log(shard, queue, band) {
         Ok(Some(open)) => open,
         other => return drop(answer.send(other.map(|_| false))),
     };
@@ -63,41 +65,69 @@ pub(super) fn store(
         let why = format!("the lane has {end} messages, and these follow {}", batch.first);
         return drop(answer.send(Err(Fault::Invalid(why.into()))));
     }
-    let new = (batch.first..).zip(&batch.messages).filter(|(offset, _)| *offset >= end.0);
-    let records = Vec::from_iter(new.map(|(offset, (stored, _))| {
+    let (shared, digests) = (Arc::clone(&shard.shared), shard.dedup.digests());
+    let has_large = batch.messages.iter().any(|(of, _)| shared.large.needs_parts(&of.content));
+    let writer = has_large.then(|| shard.parts_writer(queue, band)).flatten();
+    shard.lane(queue, band).into_iter().for_each(|lane| lane.busy = true);
+    shard.spawn(async move {
+        let result = append(&shared, (log, writer), digests, &batch, (end, total)).await;
+        Box::new(Done { queue, band, batch, result: result.map(|total| (end, total)), answer })
+    });
+}
+
+/// Appends the messages from `end` on, and gives all bytes of the band with them.
+async fn append(
+    shared: &Shared,
+    (log, writer): (Log, Option<PartsWriter>),
+    digests: Digests,
+    batch: &Batch,
+    (end, mut total): (Offset, u64),
+) -> Result<u64, Fault> {
+    let mut records = Vec::new();
+    for (offset, (stored, _)) in (batch.first..).zip(&batch.messages) {
+        if offset < end.0 {
+            continue;
+        }
         let (content, mut headers) = (&stored.content, Vec::new());
         total += content.size();
         // Without a stamp, delays and times to live go by the record's time.
-        message::encode_headers(
-            &MessageHead { seq: stored.seq, band, total },
-            content,
-            &mut headers,
-        );
+        let head = MessageHead { seq: stored.seq, band: content.band(), total };
+        let payload = if let Some(writer) = &writer
+            && shared.large.needs_parts(content)
+        {
+            check_room(&shared.node, content.payload.len() as u64, false)?;
+            message::encode_large_headers(&head, content, &mut headers);
+            let hash = content.key.as_ref().map_or(0, |_| digests.content(content));
+            writer.write(content, hash, WriteClass::Publish).await?.encode(&content.payload)
+        } else {
+            message::encode_headers(&head, content, &mut headers);
+            content.payload.to_vec()
+        };
         message::put_attributes(&content.attributes, &mut headers);
         message::put_tenant(content.tenant.as_deref(), &mut headers);
-        let (millis, payload) = (stored.published_ms, content.payload.to_vec());
-        Record { offset: Offset(offset), millis, headers, payload }
-    }));
+        records.push(Record {
+            offset: Offset(offset),
+            millis: stored.published_ms,
+            headers,
+            payload,
+        });
+    }
     let bytes = records.iter().map(|of| (of.headers.len() + of.payload.len()) as u64).sum();
-    let (wait, permit) = match (bytes > 0).then(|| log.admit(WriteClass::Publish, bytes)) {
-        None => Default::default(),
-        Some(Decision::Admit(permit)) => (None, Some(permit)),
-        Some(Decision::Delay { wait, permit }) => (Some(wait), Some(permit)),
-        Some(Decision::Refuse(limited)) => return drop(answer.send(Err(limited.into()))),
-    };
-    let work = shard.block(move || {
-        let Some(permit) = permit else { return Ok(()) };
-        let ticket = log.append_copies(permit, &records).map_err(append_fault)?;
-        ticket.wait().map(drop).map_err(|why| Fault::Unknown(why.to_string().into()))
-    });
-    shard.lane(queue, band).into_iter().for_each(|lane| lane.busy = true);
-    shard.spawn(async move {
-        if let Some(wait) = wait {
+    let permit = match (bytes > 0).then(|| log.admit(WriteClass::Publish, bytes)) {
+        None => return Ok(total),
+        Some(Decision::Admit(permit)) => permit,
+        Some(Decision::Delay { wait, permit }) => {
             tokio::time::sleep(wait).await;
+            permit
         }
-        let result = work.await.unwrap_or_else(|| Err(Fault::Unknown("no thread".into())));
-        Box::new(Done { queue, band, batch, result: result.map(|()| (end, total)), answer })
-    });
+        Some(Decision::Refuse(limited)) => return Err(limited.into()),
+    };
+    let _thread = shared.blocking.acquire().await;
+    on_other_thread(move || {
+        let ticket = log.append_copies(permit, &records).map_err(append_fault)?;
+        ticket.wait().map(|_| total).map_err(|why| Fault::Unknown(why.to_string().into()))
+    })
+    .await
 }
 
 /// A band's log and all its bytes. None while it is being opened, or takes another batch.
@@ -152,7 +182,8 @@ pub(crate) fn stored(shard: &mut Shard<impl Sink>, deliveries: &mut Deliveries, 
         }
         if let Some(key) = &stored.content.key {
             let entry = DedupEntry::of(shard.dedup.digests(), &stored, place);
-            shard.dedup.restore_message(queue, key, entry, stored.published_ms, &now);
+            let tenant = shard.dedup.digests().tenant(&stored.content);
+            shard.dedup.restore_tagged(queue, key, (entry, tenant), stored.published_ms, &now);
         }
         let age_ms = now.wall_ms.saturating_sub(stored.published_ms);
         let due_ms = now.boot_ms + stored.content.delay_ms.saturating_sub(age_ms);

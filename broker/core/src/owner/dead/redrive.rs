@@ -7,7 +7,9 @@ use crate::api::{Fault, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
 use crate::owner::command::{Ends, Movable, Page, ReplyTo, Which};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Loaded, ReadDone, Shard, Sources, Wanted, read_places, wanted};
+use crate::owner::shard::{
+    Completer, Loaded, ReadDone, Shard, Sources, Wanted, read_places, wanted,
+};
 use crate::state::{Departure, Queue};
 
 /// The most messages that are looked at in one step.
@@ -108,8 +110,9 @@ pub(super) fn look_for_movable(
     }
     let (candidates, more) = which.candidates(state);
     let (ranges, now) = (ranges(state), shard.time.stamp());
+    let completer = shard.completer();
     let work = shard.block(move || {
-        let (found, done) = read(&sources, &ranges, &candidates, &now)?;
+        let (found, done) = read(&sources, &completer, &ranges, &candidates, &now)?;
         let next = which.behind(&candidates, done);
         Ok(Page { found, next: next.filter(|_| more || done < candidates.len()) })
     });
@@ -159,6 +162,7 @@ pub(super) fn depart(
 /// Reads candidates until as many are found as move at once, and says how many it has looked at. Blocks.
 fn read(
     sources: &Sources,
+    completer: &Completer,
     ranges: &Ranges,
     candidates: &[Candidate],
     now: &Stamp,
@@ -185,6 +189,11 @@ fn read(
         let Some(loaded) = loaded else { continue };
         let size = loaded.bytes();
         all += size;
+        // A large one moves alone.
+        if size > MOVED_BYTES && !found.is_empty() {
+            return Ok((found, at));
+        }
+        let Some(loaded) = completer.complete(sources, loaded)? else { continue };
         if let Some(movable) = movable(sources.queue, loaded, departure, now) {
             bytes += size;
             found.push(movable);
@@ -205,5 +214,6 @@ fn movable(queue: QueueId, loaded: Loaded, departure: Departure, now: &Stamp) ->
     // It starts anew: its key was for its first publisher, and its times are over.
     (copy.key, copy.ttl_ms, copy.delay_ms) = (None, None, 0);
     copy.moved_from = Some((queue, seq));
+    copy.tenant = copy.attributes.take_tenant().map(Into::into).or(copy.tenant);
     Some(Movable { item, copy, died_in, in_flight: departure.is_in_flight })
 }

@@ -6,7 +6,7 @@ use super::recover::{
 };
 use super::{Done, Loader, Sink};
 use crate::api::{Band, Fault, QueueId};
-use crate::dedup::DedupEntry;
+use crate::dedup::Tagged;
 use crate::logs::ends::Extent;
 use crate::message::MessageHead;
 use crate::owner::shard::{Lane, LaneLog, LaneState, Mode, Shard, confirmed_bytes, no_space};
@@ -27,7 +27,7 @@ pub(crate) struct OpenedLog {
     /// What waits for its time.
     waiting: Vec<Waiting>,
     /// Keys with their dedup entries, and when their messages were written.
-    keys: Vec<(String, DedupEntry, u64)>,
+    keys: Vec<(String, Tagged, u64)>,
     has_all_keys: bool,
 }
 
@@ -93,7 +93,7 @@ impl Loader {
             let waiting = find_waiting(&log, band, cursor, &time)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();
-            let from = keys_since(&log.own, &time, window_ms).max(known);
+            let from = keys_since(&log.own, &time, window_ms, || false).max(known);
             let has_all_keys = published_keys(&log, band, digests, from, |key, entry, millis| {
                 keys.push((key.to_owned(), entry, millis));
             })?;
@@ -135,7 +135,7 @@ impl Loader {
                 }
                 let now = shard.time.stamp();
                 for (key, entry, millis) in keys {
-                    shard.dedup.restore_message(queue, &key, entry, millis, &now);
+                    shard.dedup.restore_tagged(queue, &key, entry, millis, &now);
                 }
                 let next = confirm_log(&mut shard.state, queue, band, &log, last, &shard.side_log);
                 restore_waiting(&mut shard.state, queue, band, waiting);

@@ -5,15 +5,15 @@ use super::high_water::HighWaterMarks;
 use crate::api::{Band, ByQueue, QueueId, Seq, Turn};
 use crate::boot::Time;
 use crate::catalogue::QueueEntry;
-use crate::dedup::{self, DedupEntry, DedupIndex, Digests};
+use crate::dedup::{self, DedupEntry, DedupIndex, Digests, Tagged};
 use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::ends::{self, Extent};
 use crate::logs::{Log, NotWhole, Store};
-use crate::message::{self, Life};
+use crate::message::{self, Life, Reference};
 use crate::owner::command::Ends;
 use crate::owner::shard::{
-    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Unmoved,
-    confirmed_bytes, message_of, unwrap_relocated,
+    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, PartsLog, Runtime, SharedUnmoved,
+    Unmoved, confirmed_bytes, message_of, unwrap_relocated,
 };
 use crate::state::{self, Frame, Queue, Replay, Waiting};
 use crate::tree::CollectTree;
@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most records of one log that are read for their keys: more dedup entries than this the index does not hold.
+/// The most records of one log that are read for their keys, unless tenants share that log. The index holds no more.
 const DEDUP_READ: u64 = 600_000;
 
 /// Why a shard cannot be loaded.
@@ -128,6 +128,7 @@ pub(crate) fn load(
         }
     }
     let mut dedup = DedupIndex::new(layout.key, DEDUP_BYTES, layout.key_window_ms);
+    dedup.tenancy = Arc::clone(&high_water.files.tenancy);
     listed.iter().for_each(|(meta, _)| dedup.configure(meta.id, &meta.settings));
     let (mut state, mut young, Snapshots { whole: snapshot_at, unfinished }) =
         replay(&events, &listed, time, &mut dedup)?;
@@ -172,7 +173,7 @@ pub(crate) fn load(
             let young = SharedUnmoved::new(young.finish(
                 id,
                 band,
-                own.as_ref().ok().map(Log::durable),
+                own.as_ref().ok().map(|(own, _)| own.durable()),
                 taken_to,
             ));
             unmoved.add((id, band), &young);
@@ -181,14 +182,16 @@ pub(crate) fn load(
                 let now = time.stamp();
                 let saved_to =
                     saved.get(&(id, band)).map_or(Offset(0), |to| log.own.durable().min(*to));
-                let keys_from = keys_since(&log.own, time, dedup.window_ms(id)).max(saved_to);
+                let is_shared = || dedup.tenancy.is_shared(runtime.meta.name.as_str());
+                let keys_from =
+                    keys_since(&log.own, time, dedup.window_ms(id), is_shared).max(saved_to);
                 let has_all = published_keys(
                     &log,
                     band,
                     dedup.digests(),
                     keys_from,
                     |key, entry, millis| {
-                        dedup.restore_message(id, key, entry, millis, &now);
+                        dedup.restore_tagged(id, key, entry, millis, &now);
                     },
                 )?;
                 dedup.lacks_some |= !has_all;
@@ -206,10 +209,11 @@ pub(crate) fn load(
                     continue;
                 }
             };
-            if let Some(why) =
-                shrunk(&state, id, band, &log, high_water.of(id, band)).or_else(|| {
+            if let Some(why) = shrunk(&state, id, band, &log, high_water.of(id, band))
+                .or_else(|| {
                     high_water.files.beheaded(&state, id, band, &log.own, high_water.of(id, band))
                 })
+                .or_else(|| high_water.missing_parts(id, band, &log.parts))
             {
                 runtime.refuse(why, there());
                 break;
@@ -226,6 +230,7 @@ pub(crate) fn load(
         next_seq.insert(id, next);
         queues.insert(id, runtime);
     }
+    state.trim_buried(|all| dedup.sharers(all));
     high_water.note_at_start(layout, &queues, [&events, &side_log]);
     let contents = Contents {
         least_bytes: state
@@ -247,9 +252,13 @@ pub(crate) fn load(
     Ok(LoadedShard { contents, high_water })
 }
 
-/// Opens a queue's log. Blocks.
-pub(super) fn open_band(store: &Store, id: QueueId, band: Band) -> Result<Log, LoadError> {
-    Ok(store.open(&crate::logs::queue(id, band), false)?)
+/// Opens a queue's log, and that of its parts. Blocks.
+pub(super) fn open_band(
+    store: &Store,
+    id: QueueId,
+    band: Band,
+) -> Result<(Log, Arc<PartsLog>), LoadError> {
+    Ok((store.open(&crate::logs::queue(id, band), false)?, PartsLog::open(store, id, band)?))
 }
 
 /// Finds what waits in a band for its time, and until when in boot time. Blocks.
@@ -269,7 +278,8 @@ pub(super) fn find_waiting(
     let wait = |offset, millis, NewRecord { headers, payload }: NewRecord<'_>| {
         // What is no message is passed over when it is read.
         let left_ms = Life::delay(headers, millis).map_or(0, |delay| delay.left_ms(&now));
-        let bytes = message::decode_size(headers, payload.len()).unwrap_or(0);
+        let len = Reference::of(headers, payload).map_or(payload.len(), |parts| parts.bytes());
+        let bytes = message::decode_size(headers, len).unwrap_or(0);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         Waiting::new(offset, now.boot_ms.saturating_add(left_ms), bytes)
     };
@@ -357,6 +367,7 @@ pub(crate) struct Files {
     pub(crate) dir: PathBuf,
     /// The shards that may start without events though their queues have messages.
     pub(crate) given_up: BTreeSet<u8>,
+    pub(crate) tenancy: Arc<crate::share::Tenancy>,
 }
 
 impl Files {
@@ -445,7 +456,7 @@ fn replay(
                 let place = Place { band: *band, offset: record.offset };
                 let new = NewRecord { headers: &record.headers, payload: &record.payload };
                 if let Some((key, entry)) = key_of(dedup.digests(), place, new) {
-                    dedup.restore_message(*queue, key, entry, record.millis, &now);
+                    dedup.restore_tagged(*queue, key, entry, record.millis, &now);
                 }
             }
             replay.take(entry)
@@ -499,8 +510,8 @@ fn restore_carried(
     let (now, mut saved, mut count) = (time.stamp(), BTreeMap::new(), 0);
     let has_long = dedup.long_window_ms().is_some();
     for part in dedup_parts(log) {
-        // Long entries may be in any file.
-        let has_enough = count >= DEDUP_READ;
+        // Long entries may be in any file, and so may those of a quiet tenant.
+        let has_enough = count >= DEDUP_READ && !dedup.tenancy.is_used();
         if has_enough && !has_long {
             break;
         }
@@ -546,6 +557,7 @@ pub(super) fn confirm_log(
     last: Option<message::MessageHead>,
     side: &Log,
 ) -> Seq {
+    state.with_parts.extend(log.parts.log().map(|_| id));
     let next = last.map_or(Seq(1), |head| Seq(head.seq.0 + 1));
     let Some(mut queue) = state.queue_mut(id) else { return next };
     queue.confirmed(band, log.durable(), last.map_or(0, |head| head.total), next);
@@ -567,19 +579,30 @@ pub(super) fn confirm_log(
 }
 
 /// From where on a log holds keys that still count.
-pub(super) fn keys_since(log: &Log, time: &Time, window_ms: u64) -> Offset {
+pub(super) fn keys_since(
+    log: &Log,
+    time: &Time,
+    window_ms: u64,
+    is_shared: impl FnOnce() -> bool,
+) -> Offset {
     let since = time.wall_ms().saturating_sub(window_ms);
     // Not to be told where, it reads more.
     let from = log.offset_for_time(since).unwrap_or(Offset(0)).max(log.head());
-    from.max(Offset(log.durable().0.saturating_sub(DEDUP_READ)))
+    let newest = Offset(log.durable().0.saturating_sub(DEDUP_READ));
+    if newest <= from || is_shared() { from } else { newest }
 }
 
 /// The idempotency key of a message, if it has one, and its dedup entry.
-fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str, DedupEntry)> {
+fn key_of(digests: Digests, place: Place, record: NewRecord<'_>) -> Option<(&str, Tagged)> {
     let key = message::decode_key(record.headers).ok()??;
     let (_, message) =
         message::decode(record.headers, bytes::Bytes::copy_from_slice(record.payload), 0).ok()?;
-    Some((key, DedupEntry::of(digests, &message, place)))
+    let mut entry = DedupEntry::of(digests, &message, place);
+    if let Some(parts) = Reference::of(record.headers, record.payload) {
+        entry.content = parts.content_hash;
+        entry.bytes += u32::try_from(parts.missing_bytes()).ok()?;
+    }
+    Some((key, (entry, digests.tenant(&message.content))))
 }
 
 /// Finds the messages with keys in a band's own log: key, dedup entry, and when it was written. False if some are lost. Blocks.
@@ -588,7 +611,7 @@ pub(super) fn published_keys(
     band: Band,
     digests: Digests,
     from: Offset,
-    mut each: impl FnMut(&str, DedupEntry, u64),
+    mut each: impl FnMut(&str, Tagged, u64),
 ) -> Result<bool, LoadError> {
     let result = (|| -> Result<(), ReadError> {
         let (mut reader, end) = (log.read_past_gap(from)?, log.own.durable());

@@ -121,9 +121,16 @@ fn explained(
     if let Some(Stop::Full { limit, there, max }) =
         publishes.capacity(shard, queue)?.fits(Turn::Arrival, [1]).1
     {
-        let unit = if limit == "max_bytes" { "bytes" } else { "messages" };
+        let unit =
+            if matches!(limit, "max_bytes" | "max_ready_bytes") { "bytes" } else { "messages" };
         let detail = format!("{there} {unit} of at most {max} ({limit})");
         explained.publish.push(Waits { reason: "queue_full", detail, ends_in: None });
+    }
+    if let Some((there, max)) = publishes.full_prefix(shard, queue, 0) {
+        let detail = format!(
+            "the queues of its prefix have {there} bytes of at most {max} (broker.prefix_bytes)"
+        );
+        explained.publish.push(Waits::new("prefix_full", detail));
     }
     let delayed = publishes.capacity(shard, queue)?.fits(Turn::Due, [1]).1;
     if let Some(Stop::Full { limit: "max_delayed", there, max }) = delayed {
@@ -174,7 +181,7 @@ fn explained(
     if state.retrying() > 0 && !unknown {
         explained.receive.push(retrying(state.retrying(), shard.state.error_of_retries(state)));
     }
-    let contradictions = settings.contradictions();
+    let contradictions = settings.contradictions_with(&runtime.meta.extra);
     if !contradictions.is_empty() {
         explained.also.push(Waits::new("settings", contradictions.join("; ")));
     }

@@ -27,6 +27,7 @@ impl Observer {
             publishes.report_eased(shard, *queue);
         }
         shard.dirty.extend(std::iter::from_fn(|| shard.touched.pop_first()));
+        shard.state.trim_buried(|all| shard.dedup.sharers(all));
         let dedup = shard.dedup.bytes() as u64;
         report_share(&shard.shared.dedup_bytes, &mut self.dedup_bytes, dedup);
         let all = shard.shared.dedup_bytes.load(Ordering::Relaxed);

@@ -2,6 +2,7 @@
 
 use super::capacity::{Capacity, Stop};
 use super::job::{Chunk, Job, Part, Pick};
+use super::large::first_unwritten;
 use super::overflow::go_on_when_durable;
 use super::sharing::stage_shared;
 use super::stored::Append;
@@ -9,15 +10,18 @@ use super::unique::{Unique, Verdict, drop_claimed_tenants, move_tenant_to_header
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
 use crate::api::{
-    Band, Exemptions, Fault, Full, NewMessage, PublishAnswer, Published, QueueId, Seq,
+    Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, Published, QueueId,
+    Seq,
 };
 use crate::dedup::Look;
 use crate::feed::Kind;
 use crate::logs::Log;
-use crate::message::{self, MessageHead};
+use crate::message::{self, MessageHead, Reference};
 use crate::owner::command::{Held, ReplyTo};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{After, Amount, Lane, LaneState, Mode, Runtime, Shard, append_fault};
+use crate::owner::shard::{
+    After, Amount, Lane, LaneState, Mode, NEVER_LARGE, Runtime, Shard, append_fault,
+};
 use crate::throttle::check_order;
 use crate::tree::CollectTree;
 use plimsoll::error::AppendError;
@@ -31,6 +35,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNK_MESSAGES: usize = 256;
 /// Room for the headers of a record with an idempotency key, so that they are encoded without growing.
 const USUAL_HEADERS: usize = 80;
+/// Between two tries of a burst that receivers take as fast as it is stored.
+const BURST_PAUSE: Duration = Duration::from_millis(1);
 /// The hint of a queue that is full: fixed, not computed from how fast it drains.
 const FULL_HINT: Duration = Duration::from_secs(5);
 
@@ -83,7 +89,9 @@ impl Publishes {
                     return drop(answer.send(Err(fault)));
                 }
             }
-            messages.iter_mut().for_each(|message| message.tenant = None);
+            for message in &mut messages {
+                message.attributes.keep_tenant(message.tenant.take().as_deref());
+            }
         }
         if let Some(header) = runtime.and_then(|of| of.meta.settings.delay_header.as_deref()) {
             let wall_ms = shard.time.wall_ms();
@@ -94,6 +102,18 @@ impl Publishes {
                 match message::delay_until(one, header, wall_ms) {
                     Ok(delay_ms) => one.delay_ms = delay_ms,
                     Err(fault) => return drop(answer.send(Err(fault))),
+                }
+            }
+        }
+        if let Some(ordered) = runtime.filter(|of| of.is_ordered()) {
+            // Many clients of AMQP give each message a priority, and a quorum queue takes it unasked.
+            let is_amqp = |of: &NewMessage| of.headers.iter().any(|of| of.0 == ENVELOPE_HEADER);
+            for one in &mut messages {
+                if one.priority != Band::DEFAULT
+                    && is_amqp(one)
+                    && check_order(&ordered.meta.settings, one).is_err()
+                {
+                    one.priority = Band::DEFAULT;
                 }
             }
         }
@@ -196,6 +216,10 @@ impl Publishes {
                     return go_on_when_durable(shard, job);
                 }
             };
+            if let Some(stop) = self.stop_by_prefix(shard, &job) {
+                shard.stats.queue_full += 1;
+                return job.refuse(&full_fault(shard, queue, stop));
+            }
             let lanes = match admitted(shard, &mut job, &mut picks) {
                 Admitted::Lanes(lanes) => lanes,
                 Admitted::NoLog => return self.wait_for_log(shard, job),
@@ -203,12 +227,17 @@ impl Publishes {
                 Admitted::Refuse(fault) => return job.refuse(&fault),
             };
             let first = picks.first().map_or(0, |(index, _)| *index);
-            let stop = self.let_in(shard, &job, &mut picks);
+            let stop = self.let_in(shard, deliveries, &job, &mut picks);
             if picks.is_empty() {
                 // No other message is to blame, nor to suffer.
                 if let Some(stop @ Stop::TooLarge { .. }) = stop {
                     job.answers[first] = Some(Err(full_fault(shard, queue, stop)));
                     continue;
+                }
+                if matches!(stop, Some(Stop::Full { limit: "max_ready" | "max_ready_bytes", .. }))
+                    && deliveries.keep_up(shard, queue)
+                {
+                    return delay(shard, job, BURST_PAUSE);
                 }
                 // What has expired makes room first, and what is being acknowledged. A tenant may turn out to have a share.
                 let has_tenant = job.messages[first].tenant.is_some();
@@ -226,6 +255,11 @@ impl Publishes {
             let more = Amount { messages: picks.len() as u64, bytes: sizes.sum() };
             if let Some(fault) = self.cannot_make_room(shard, deliveries, queue, more) {
                 return job.refuse(&fault);
+            }
+            if more.bytes > NEVER_LARGE as u64
+                && let Some(pick) = first_unwritten(shard, &mut job, &picks)
+            {
+                return self.write_parts(shard, job, pick);
             }
             let is_shared = match self.write_path(shard, &job, &picks, &lanes) {
                 WritePath::Own => false,
@@ -256,12 +290,18 @@ impl Publishes {
     fn let_in(
         &mut self,
         shard: &mut Shard<impl Sink>,
+        deliveries: &Deliveries,
         job: &Job,
         picks: &mut Vec<(usize, u64)>,
     ) -> Option<Stop> {
         let within_share = self.within_share(shard, job, picks).unwrap_or(0);
         let Some(capacity) = self.capacity(shard, job.queue).map(|capacity| Capacity {
             within_share,
+            wanted: if capacity.extra.limits_ready() {
+                deliveries.wanted(shard, job.queue)
+            } else {
+                0
+            },
             may_exceed: job.may_exceed,
             ..capacity
         }) else {
@@ -341,14 +381,20 @@ impl Publishes {
             part.total += message.size();
             let head = MessageHead { seq: next, band, total: part.total };
             let mut headers = Vec::with_capacity(USUAL_HEADERS);
-            message::encode_headers(&head, message, &mut headers);
+            let reference = if let Some(of) = job.written.iter().find(|of| of.index == index) {
+                message::encode_large_headers(&head, message, &mut headers);
+                Some(of.parts.encode(&message.payload).into())
+            } else {
+                message::encode_headers(&head, message, &mut headers);
+                None
+            };
             if message.ttl_ms.is_some() || message.delay_ms > 0 {
                 message::put_stamp(&at, &mut headers);
             }
             message::put_moved_from(message, &mut headers);
             message::put_attributes(&message.attributes, &mut headers);
             message::put_tenant(message.tenant.as_deref(), &mut headers);
-            part.picks.push(Pick { index, seq: next, headers, content_hash });
+            part.picks.push(Pick { index, seq: next, headers, reference, content_hash });
             next = Seq(next.0 + 1);
         }
         let mut chunk = Chunk { job, parts: Vec::with_capacity(parts.len()), at, is_shared };
@@ -436,7 +482,11 @@ fn admitted(
     let mut lanes: Vec<(Band, Log, u64)> = Vec::with_capacity(1);
     for at in 0..picks.len() {
         let message = &job.messages[picks[at].0];
-        let (band, bytes) = (message.band(), message.size() + encoding_max(message));
+        let (band, mut bytes) = (message.band(), message.size() + encoding_max(message));
+        // Parts are admitted as they are written.
+        if message.payload.len() > NEVER_LARGE && shard.shared.large.needs_parts(message) {
+            bytes -= (message.payload.len() - Reference::ENCODED_MAX) as u64;
+        }
         if let Some((.., sum)) = lanes.iter_mut().find(|(of, ..)| *of == band) {
             *sum += bytes;
             continue;
@@ -554,7 +604,8 @@ fn look_ahead(
             Some(key) => {
                 let hash = job.hashes.get(at).copied();
                 let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
-                (shard.dedup.look(job.queue, key, hash, now), hash)
+                let is_mixed = shard.shared.registry.has_older_nodes();
+                shard.dedup.look_for(job.queue, key, (message, hash), is_mixed, now)
             }
         };
         let look = match look {
@@ -637,7 +688,7 @@ pub(crate) fn full_fault(shard: &Shard<impl Sink>, queue: QueueId, stop: Stop) -
     }
 }
 
-fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
+pub(super) fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
     shard.spawn(async move {
         tokio::time::sleep(wait).await;
         Done::Delayed(Box::new(job))
@@ -647,6 +698,6 @@ fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
 /// The most bytes that a message takes beside those of its size.
 fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
-    let tenant = message.tenant.as_ref().map_or(0, |name| name.len() + 2);
+    let tenant = message.owner().map_or(0, |name| name.len() + 18);
     160 + (8 * message.headers.len() + tenant) as u64 + letter
 }

@@ -1,17 +1,17 @@
 //! What a queue's own limits let in. Pure: all that is known is in [`Capacity`].
 
-use crate::api::{Counts, Overflow, QueueSettings, Turn};
+use crate::api::{Counts, ExtraSettings, Overflow, QueueSettings, Turn};
 use crate::owner::shard::Amount;
 
 /// How far a publish that may exceed the limits can do so. It covers all that can wait in one connection of AMQP.
-const MARGIN: Amount = Amount { messages: 4_096, bytes: 4 << 20 };
+pub(super) const MARGIN: Amount = Amount { messages: 4_096, bytes: 4 << 20 };
 
 /// Why the next message has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stop {
     /// A limit is reached: the setting's name, what there is, what is allowed.
     Full { limit: &'static str, there: u64, max: u64 },
-    /// It alone is larger than `max_bytes`.
+    /// It alone is larger than `max_bytes` or `max_ready_bytes`.
     TooLarge { len: u64, max: u64 },
 }
 
@@ -19,6 +19,7 @@ pub(crate) enum Stop {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity<'a> {
     pub(super) settings: &'a QueueSettings,
+    pub(super) extra: &'a ExtraSettings,
     pub(super) counts: Counts,
     /// All that is stored and not dead.
     pub(super) stored: Amount,
@@ -34,6 +35,8 @@ pub(crate) struct Capacity<'a> {
     pub(super) freeing: Amount,
     /// So many of the next messages are within their tenant's share, and neither `max_queue_depth` nor `max_delayed` stops them.
     pub(super) within_share: u64,
+    /// Receivers wait for so many messages, which therefore need no room among the ready ones.
+    pub(super) wanted: u64,
     /// The next messages may use [`MARGIN`].
     pub(super) may_exceed: bool,
 }
@@ -91,6 +94,18 @@ impl Capacity<'_> {
         {
             return Some(Stop::Full { limit: "max_bytes", there: there.bytes, max: max_bytes });
         }
+        if self.extra.limits_ready() {
+            let (max, coming) = (self.extra.max_ready_bytes, self.staged.less(self.delaying));
+            let coming = coming.plus(more.less(later));
+            if max > 0 && size > max {
+                return Some(Stop::TooLarge { len: size, max });
+            } else if !drops && !delayed && coming.messages >= self.wanted {
+                let one = Amount { messages: 1, bytes: size };
+                if let Some(stop) = self.stop_ready(coming, one, margin) {
+                    return Some(stop);
+                }
+            }
+        }
         if delayed {
             let there = self.counts.delayed + self.delaying.messages + later.messages;
             let (limit, max) = ("max_delayed", max_delayed);
@@ -106,6 +121,29 @@ impl Capacity<'_> {
             return Some(Stop::Full { limit, there: depth, max: max_queue_depth });
         }
         None
+    }
+
+    fn ready(&self) -> Amount {
+        // Bytes may be estimates, as after damage.
+        if self.counts.ready == 0 { Amount::default() } else { self.stored.less(self.held) }
+    }
+
+    /// How far the ready messages and `coming` are above their limits.
+    pub(super) fn over_ready(&self, coming: Amount) -> Amount {
+        let ExtraSettings { max_ready, max_ready_bytes: max, .. } = *self.extra;
+        let bytes = if max == 0 { u64::MAX } else { max };
+        self.ready().plus(coming).less(Amount { messages: max_ready.unwrap_or(u64::MAX), bytes })
+    }
+
+    /// The limit on ready messages that `more` would exceed by over `margin`, after `coming`.
+    fn stop_ready(&self, coming: Amount, more: Amount, margin: Amount) -> Option<Stop> {
+        let (there, over) =
+            (self.ready().plus(coming), self.over_ready(coming.plus(more)).less(margin));
+        if let Some(max) = self.extra.max_ready.filter(|_| over.messages > 0) {
+            return Some(Stop::Full { limit: "max_ready", there: there.messages, max });
+        }
+        let (limit, max) = ("max_ready_bytes", self.extra.max_ready_bytes);
+        (over.bytes > 0).then_some(Stop::Full { limit, there: there.bytes, max })
     }
 
     /// So much more has room if all goes that can be dropped.
@@ -127,6 +165,7 @@ impl Capacity<'_> {
         }
         let over = max_bytes > 0 && then.bytes > max_bytes;
         over.then_some(Stop::Full { limit: "max_bytes", there: there.bytes, max: max_bytes })
+            .or_else(|| self.stop_ready(self.staged.less(self.delaying), more, Amount::default()))
     }
 
     /// A tenth of what a limit allows is free: a queue that only just goes below it is full again at once.
@@ -134,6 +173,8 @@ impl Capacity<'_> {
         let (there, max) = match limit {
             "max_messages" => (self.stored.messages, self.settings.max_messages),
             "max_bytes" => (self.stored.bytes, self.settings.max_bytes),
+            "max_ready" => (self.counts.ready, self.extra.max_ready.unwrap_or(0)),
+            "max_ready_bytes" => (self.ready().bytes, self.extra.max_ready_bytes),
             "max_delayed" => (self.counts.delayed, self.settings.max_delayed),
             _ => (self.counts.depth(), self.settings.max_queue_depth),
         };
@@ -165,6 +206,8 @@ mod tests {
         let amount = |messages| Amount { messages, bytes: messages * 10 };
         Capacity {
             settings,
+            extra: Box::leak(Box::default()),
+            wanted: 0,
             counts: Counts { ready, in_flight, ..Counts::default() },
             stored: amount(ready + in_flight),
             held: amount(in_flight),
@@ -246,6 +289,24 @@ mod tests {
         let held = Amount { messages: 2, bytes: 20 };
         let capacity = Capacity { settings: &drops, held, ..capacity };
         assert_eq!(capacity.fits(Turn::Due, [1; 9]), (1, full("max_messages", 4, 4)));
+    }
+
+    #[test]
+    fn limits_on_ready_messages_leave_out_what_is_held_or_wanted() {
+        let [reject, drops] = [Overflow::Reject, Overflow::DropOldest].map(|of| settings(0, 0, of));
+        let extra =
+            &ExtraSettings { max_ready: Some(4), max_ready_bytes: 50, ..Default::default() };
+        let queue = Capacity { extra, ..capacity(&reject, 2, 9, 1) };
+        assert_eq!(queue.fits(Turn::Arrival, [10; 3]), (1, full("max_ready", 4, 4)));
+        assert_eq!(queue.fits(Turn::Arrival, [21]), (0, full("max_ready_bytes", 30, 50)));
+        assert_eq!(queue.fits(Turn::Due, [10; 3]).1, None);
+        assert_eq!(Capacity { wanted: 8, ..queue }.fits(Turn::Arrival, [10; 9]).0, 7);
+        let queue = Capacity { extra, ..capacity(&drops, 6, 9, 0) };
+        assert_eq!(
+            queue.fits(Turn::Arrival, [50, 51]),
+            (1, Some(Stop::TooLarge { len: 51, max: 50 }))
+        );
+        assert_eq!(queue.over_ready(Amount::default()), Amount { messages: 2, bytes: 10 });
     }
 
     #[test]

@@ -6,7 +6,9 @@ mod admit;
 mod capacity;
 mod idempotency;
 mod job;
+mod large;
 mod overflow;
+mod prefix_bytes;
 mod publishing;
 mod shares;
 mod sharing;
@@ -34,6 +36,8 @@ pub(super) enum Done {
     Append(Box<PublishDone>),
     /// A publish has waited out its delay, or for events to be durable.
     Delayed(Box<Job>),
+    /// The parts of one of its messages are in the log of that band, or have failed.
+    Parts(crate::api::Band, Box<Job>),
     Tenants(QueueId, tenants::Looked),
     Unique(QueueId, Box<Result<unique::Found, String>>),
 }
@@ -48,6 +52,7 @@ pub(super) struct Publishes {
     queues: ByQueue<Publishing>,
     key_waiters: KeyWaiters,
     sharing: Sharing,
+    large: large::Line,
     /// Publishes that go on with the next turn.
     woken: Vec<Job>,
     /// Queues with new messages that receivers were not offered yet.
@@ -64,7 +69,15 @@ impl Publishes {
 
     /// After the shard was loaded again: what waited still does. All else was answered before.
     pub(super) fn reset(&mut self) {
-        let Self { queues, key_waiters: _, sharing: _, woken: _, grown: _, stored_bytes: _ } = self;
+        let Self {
+            queues,
+            key_waiters: _,
+            sharing: _,
+            large: _,
+            woken: _,
+            grown: _,
+            stored_bytes: _,
+        } = self;
         queues.values_mut().for_each(Publishing::reset);
     }
 
@@ -113,6 +126,7 @@ impl Publishes {
             Done::Append(done) => self.publish_done(shard, deliveries, *done),
             // A job that waits for the log goes before those that come now; a delayed one takes its turn among them.
             Done::Delayed(job) => self.publish(shard, deliveries, *job),
+            Done::Parts(band, job) => self.parts_written(shard, deliveries, band, *job),
             Done::Tenants(queue, looked) => self.tenants_read(shard, deliveries, queue, looked),
             Done::Unique(queue, found) => self.unique_read(shard, deliveries, queue, *found),
         }
@@ -126,13 +140,18 @@ impl Publishes {
         queue: QueueId,
     ) {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
-        if shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
-            if shard.queues.get(&queue).is_some_and(|of| !of.meta.settings.unique_key.is_empty()) {
+        while shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
+            let runtime = shard.queues.get(&queue);
+            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
+            if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty()) {
                 // Where keys cannot be read, what there is goes out.
                 let _ = self.knows_unique(shard, queue);
                 self.drop_superseded(shard, deliveries, queue);
             }
             deliveries.serve(shard, queue);
+            if !trims || !self.trim_ready(shard, deliveries, queue) {
+                return;
+            }
         }
     }
 
@@ -179,7 +198,7 @@ impl Publishes {
 
     /// The owner ends: refuses all receivers, and all publishes that are not on their way to the disk.
     pub(super) fn turn_away(&mut self, deliveries: &mut Deliveries, fault: &Fault) {
-        let woken = std::mem::take(&mut self.woken);
+        let woken = self.woken.drain(..).chain(self.large.waiting.drain(..));
         for job in self.key_waiters.take_all(None).into_iter().chain(woken) {
             job.refuse(fault);
         }

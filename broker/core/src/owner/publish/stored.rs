@@ -8,7 +8,6 @@ use crate::dedup::DedupEntry;
 use crate::event::Place;
 use crate::logs::{Log, Ticket};
 use crate::message::Life;
-use crate::outcome::Prefixes;
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{After, Shard, append_fault, confirmed_bytes};
 use plimsoll::Appended;
@@ -249,11 +248,8 @@ impl Publishes {
                     let bytes = u32::try_from(size).unwrap_or(u32::MAX);
                     let entry =
                         DedupEntry { content: pick.content_hash, seq, bytes, place: place(nth) };
-                    let registry = &shard.shared.registry;
-                    if shard.dedup.is_full() && registry.tenancy.has_prefixes() {
-                        shard.dedup.make_room(|queue| registry.prefix_of(queue));
-                    }
-                    shard.dedup.stored(queue, key, entry, boot);
+                    let tenant = shard.dedup.digests().tenant(message);
+                    shard.dedup.stored_tagged(queue, key, (entry, tenant), boot);
                 }
                 job.answers[pick.index] =
                     Some(Ok(Published { seq, bytes: size, duplicate: false }));

@@ -239,6 +239,8 @@ pub(crate) struct Registry {
     pub(crate) holders: super::holders::Holders,
     /// A node of the cluster is away, and may still give deliveries back.
     pub(crate) awaits_node: AtomicBool,
+    /// Set until all nodes of the cluster are known to read format 3.
+    pub(crate) is_mixed: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
     /// Set if any prefix has a bound.
@@ -248,6 +250,10 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    pub(crate) fn has_older_nodes(&self) -> bool {
+        self.is_mixed.load(Ordering::Relaxed)
+    }
+
     pub(in crate::owner) fn pin(&self, id: QueueId) -> Option<Arc<Pin>> {
         let pins = lock(&self.pins).upgrade()?;
         lock(&pins).get(&id).cloned()

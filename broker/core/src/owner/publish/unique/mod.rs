@@ -57,7 +57,7 @@ fn now_of(shard: &Shard<impl Sink>, queue: QueueId) -> Option<Now<'_>> {
 
 /// For a queue that stores no tenants, because a tenant decides its message's lane.
 pub(super) fn move_tenant_to_header(message: &mut NewMessage) -> Result<(), Fault> {
-    let Some(tenant) = message.tenant.take().filter(|_| message.dead_letter.is_none()) else {
+    let Some(tenant) = message.tenant.clone().filter(|_| message.dead_letter.is_none()) else {
         return Ok(());
     };
     message.headers.retain(|(name, _)| name != TENANT_HEADER);
