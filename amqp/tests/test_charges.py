@@ -8,6 +8,7 @@ from testkit import until
 
 # The variants of `Method`, by the test that holds them.
 METHODS = {
+    "test_a_transaction_pays_when_it_is_committed": "Tx",
     "test_a_publisher_pays_for_each_copy": "Publish Bind DeclareExchange",
     "test_a_dead_letter_pays_for_its_further_copies": "Settle Recover Close CloseChannel DeleteQueue",
     "test_only_a_publisher_diverts_the_messages_of_a_queue": "DeclareQueue",
@@ -48,6 +49,18 @@ class Charges(Case):
         with self.refused(403, "publish"):
             self.channel(password=self.manager).basic_publish("all", "", b"")
         self.acme.basic_publish("all", "", b"")
+        self.assertEqual((self.copies(), self.left()), (3, 1))
+
+    def test_a_transaction_pays_when_it_is_committed(self):
+        manager, publisher = (self.connect(password=of).channel() for of in (self.manager, self.publisher))
+        for channel in (manager, publisher):
+            channel.tx_select()
+        with self.refused(403, "publish"):
+            manager.basic_publish("all", "", b"")
+            manager.tx_commit()
+        for end in (publisher.tx_rollback, publisher.tx_commit):
+            publisher.basic_publish("all", "", b"")
+            end()
         self.assertEqual((self.copies(), self.left()), (3, 1))
 
     def test_a_dead_letter_pays_for_its_further_copies(self):

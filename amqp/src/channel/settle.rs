@@ -6,7 +6,7 @@ use crate::exception::{Exception, PRECONDITION, is_passing};
 use crate::lock;
 use crate::memory::{Item, Memory};
 use crate::nodes::Settlement;
-use crate::wire::Outcome;
+use crate::wire::{Outcome, Tx};
 use futures_util::future::join_all;
 use plimsoll_broker_core::api::{SETTLE_MAX, Verb};
 use plimsoll_broker_core::name::QueueName;
@@ -54,6 +54,9 @@ pub(super) struct Unacked {
     by_tag: BTreeMap<u64, Delivery>,
     /// Acks and rejections, each with the number of the last publish before it.
     deferred: VecDeque<(u64, Delivery, Outcome)>,
+    /// Those of an open transaction, each with its tag, and how many publishes had come when it began.
+    uncommitted: Option<Vec<(u64, Delivery, Outcome)>>,
+    committed: u64,
     pub(super) allowance: Allowance,
     /// Receipts that wait for the request under way, so that many share the next one.
     outbox: Outbox,
@@ -88,7 +91,13 @@ impl Unacked {
     }
 
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
-        self.by_tag.values().chain(self.deferred.iter().map(|(_, delivery, _)| delivery))
+        let settled = self.deferred.iter().chain(self.uncommitted.iter().flatten());
+        self.by_tag.values().chain(settled.map(|(_, delivery, _)| delivery))
+    }
+
+    fn roll_back(&mut self) {
+        let settled = self.uncommitted.iter_mut().flat_map(std::mem::take);
+        self.by_tag.extend(settled.map(|(tag, delivery, _)| (tag, delivery)));
     }
 
     /// Gives back a delivery that no client has got.
@@ -125,6 +134,10 @@ impl Channel {
         if again.is_empty() {
             return;
         } else if since.elapsed() >= RETRY_MAX {
+            if self.transaction.is_some() {
+                // Its commit must not say that they are stored.
+                self.publishes.fail_rest();
+            }
             return self.doubt_leases();
         }
         self.unacked.failing_since = Some(since);
@@ -151,7 +164,9 @@ impl Channel {
         };
         let tags = by_tag.range(tags).filter(|(_, delivery)| !delivery.no_ack).map(|(tag, _)| *tag);
         for tag in Vec::from_iter(tags) {
-            if outcome == Outcome::Requeue
+            if let Some(uncommitted) = &mut self.unacked.uncommitted {
+                uncommitted.extend(self.unacked.by_tag.remove(&tag).map(|of| (tag, of, outcome)));
+            } else if outcome == Outcome::Requeue
                 || self.publishes.first_open() > self.publishes.arrived
                     && self.unacked.deferred.is_empty()
                     && !self.publishes.has_lost(u64::MAX)
@@ -162,6 +177,33 @@ impl Channel {
             }
         }
         Ok(())
+    }
+
+    /// Requeues all that are not settled. That is no part of a transaction.
+    pub(super) fn recover(&mut self) -> Result<(), Exception> {
+        let uncommitted = self.unacked.uncommitted.take();
+        let result = self.settle(0, true, Outcome::Requeue);
+        self.unacked.uncommitted = uncommitted;
+        result
+    }
+
+    /// Acks are taken as they arrive, ahead of the commands that wait. So for them a transaction begins and ends on arrival too.
+    pub(super) fn transact_acks(&mut self, step: Tx) {
+        let (unacked, arrived) = (&mut self.unacked, self.publishes.arrived);
+        match (step, &mut unacked.uncommitted) {
+            (Tx::Select, None) => {
+                (unacked.uncommitted, unacked.committed) = (Some(Vec::new()), arrived)
+            }
+            (Tx::Commit, Some(settled)) => {
+                unacked.deferred.extend(settled.drain(..).map(|(_, of, how)| (arrived, of, how)));
+                unacked.committed = arrived;
+            }
+            (Tx::Rollback, Some(_)) => {
+                unacked.roll_back();
+                self.publishes.arrived = unacked.committed;
+            }
+            _ => {}
+        }
     }
 
     /// Lets the acks take effect whose earlier publishes are stored or nacked. If one of those is lost, the message goes back instead.
@@ -194,6 +236,7 @@ impl Channel {
 
     /// Requeues all, except what needed no ack and has reached the socket.
     pub(super) fn give_back(&mut self) {
+        self.unacked.roll_back();
         while let Some((&tag, delivery)) = self.unacked.by_tag.first_key_value() {
             let is_sent = delivery.end.is_some_and(|end| self.link.output.has_reached(end));
             self.finish(tag, if is_sent { Outcome::Ack } else { Outcome::Requeue });

@@ -20,6 +20,7 @@ pub const GET_OK: Id = (60, 71);
 pub const GET_EMPTY: Id = (60, 72);
 pub const ACK: Id = (60, 80);
 pub const NACK: Id = (60, 120);
+pub const COMMIT: Id = (90, 20);
 
 /// The method that answers this one.
 pub const fn reply_to(id: Id) -> Id {
@@ -85,6 +86,14 @@ pub enum Outcome {
     Reject,
 }
 
+/// The methods of transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tx {
+    Select,
+    Commit,
+    Rollback,
+}
+
 #[derive(Clone, Debug)]
 pub enum Method {
     StartOk {
@@ -141,10 +150,29 @@ pub enum Method {
     },
     Recover,
     Confirm,
+    Tx(Tx),
     /// It needs nothing done.
     Ignored,
     /// With a sentence.
     Unsupported(&'static str),
+}
+
+impl Method {
+    /// RabbitMQ takes a name that was read from a file with its line end.
+    pub(crate) fn strip_line_ends(&mut self) {
+        let strip = |name: &mut String| name.retain(|of| !matches!(of, '\r' | '\n'));
+        match self {
+            Self::DeclareExchange(DeclareExchange { name, .. })
+            | Self::DeclareQueue(DeclareQueue { name, .. })
+            | Self::DeleteExchange { name, .. }
+            | Self::DeleteQueue { queue: name, .. } => strip(name),
+            Self::Bind(bind) => {
+                strip(&mut bind.source);
+                strip(&mut bind.destination);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// A method frame.
@@ -198,7 +226,9 @@ fn connection(id: Id, from: &mut Reader) -> Result<Method, Malformed> {
         (20, 20) => Method::Unsupported("channel.flow cannot stop deliveries; use basic.cancel"),
         (20, 40) => Method::CloseChannel,
         (20, 41) => Method::CloseChannelOk,
-        (90, _) => Method::Unsupported("there are no transactions; use publisher confirms"),
+        (90, 10) => Method::Tx(Tx::Select),
+        COMMIT => Method::Tx(Tx::Commit),
+        (90, 30) => Method::Tx(Tx::Rollback),
         _ => UNKNOWN,
     })
 }

@@ -46,7 +46,7 @@ impl Pool {
     }
 
     /// Everything counts in full. But a tenant that holds nothing may take any amount, as its whole share.
-    pub(crate) fn exact(total: u64) -> Arc<Self> {
+    pub fn exact(total: u64) -> Arc<Self> {
         Self::with(total, None)
     }
 
