@@ -3,6 +3,7 @@
 use crate::arguments::Asked;
 use crate::closes::Refusals;
 use crate::dead_letters::DeadLetters;
+use crate::election::Elections;
 use crate::envelope::Envelope;
 use crate::exception::{ACCESS_REFUSED, Exception, PRECONDITION, no_exchange};
 use crate::link::Link;
@@ -20,7 +21,7 @@ use plimsoll_broker_core::routing::{Exchange, Host, QueueFlags, Route};
 use plimsoll_broker_core::service::{Amqp, AmqpConnection, Caller, Error, Hold, Refusal, Service};
 use plimsoll_broker_core::share::{Pool, Taken, Tenant};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -109,7 +110,12 @@ pub(crate) struct Queues {
     /// For what no client asks.
     pub(crate) own: Caller,
     pub(crate) stopping: watch::Sender<bool>,
+    /// The broker is about to stop, and delivers no more.
+    pub(crate) is_draining: AtomicBool,
+    /// The memory of publishes in transactions.
+    pub(crate) transactions: Arc<Pool>,
     pub(crate) dead_letters: DeadLetters,
+    pub(crate) elections: Elections,
     pub(crate) marks: Marks,
     pub(crate) refusals: Refusals,
     /// The bytes of tenants' publishes that are not stored yet.
@@ -122,6 +128,7 @@ pub(crate) struct Queues {
     /// Held while the queues of nodes that have gone are removed.
     pub(crate) removing: Arc<tokio::sync::Mutex<()>>,
     listens: bool,
+    is_upgraded: AtomicBool,
     started: Instant,
     ids: AtomicU64,
     entries: Mutex<BTreeMap<QueueName, Entry>>,
@@ -166,6 +173,9 @@ impl Queues {
             ids: (service.wall_ms() * 1_000).into(),
             own: service.own_caller(),
             stopping: Default::default(),
+            is_draining: Default::default(),
+            // A tenant's share holds the largest message.
+            transactions: Pool::exact((bytes / 2).max(48 << 20)),
             dead_letters: Default::default(),
             links: Default::default(),
             logins: Default::default(),
@@ -173,6 +183,8 @@ impl Queues {
             memory_bytes: [bytes / 2, bytes / 32].map(Pool::new),
             publishes: service.budget().publishers(),
             copies: Pool::new(bytes / 2),
+            elections: Default::default(),
+            is_upgraded: service.node_number().is_none().into(),
             marks: Default::default(),
             refusals: Default::default(),
             memory_queues: Pool::new(IN_MEMORY_MAX),
@@ -190,6 +202,14 @@ impl Queues {
             }
         });
         queues
+    }
+
+    /// False while its cluster has a node of an earlier version. Routing goes by the last answer.
+    pub(crate) async fn is_upgraded(&self) -> bool {
+        if !self.is_upgraded.load(Relaxed) && Box::pin(self.service.has_format(3)).await {
+            self.is_upgraded.store(true, Relaxed);
+        }
+        self.is_upgraded.load(Relaxed)
     }
 
     pub(crate) fn all_links(&self) -> Vec<Arc<Link>> {
@@ -345,7 +365,7 @@ impl Queues {
         let Some(counted) = self.memory_queues.try_take(tenant, 1) else { return false };
         let memory = Memory::new(
             Arc::clone(&self.service),
-            asked.settings(),
+            asked,
             self.memory_bytes.clone(),
             tenant.clone(),
         );
@@ -523,8 +543,10 @@ impl Queues {
             };
             let target = |(queue, is_delayed): (QueueName, bool)| {
                 let asked = topology.queue(&queue).map(Asked);
+                let top = if self.is_upgraded.load(Relaxed) { 10 } else { 9 };
+                let priorities = asked.and_then(|of| of.priorities(top));
                 Ok(Target {
-                    priority: envelope.priority(asked.and_then(Asked::highest_priority)),
+                    priority: priorities.map_or(Band::DEFAULT, |of| envelope.priority(of)),
                     delay_ms: if is_delayed { envelope.delay_ms()? } else { 0 },
                     keeps_keys: matches!(asked.and_then(Asked::dead_letters), Some((_, None))),
                     queue,

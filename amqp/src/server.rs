@@ -1,12 +1,14 @@
 //! Accepts connections.
 
 use crate::connection::{self, Accepted};
+use crate::lock;
 use crate::queues::Queues;
 use plimsoll_broker_core::service::Service;
 use plimsoll_broker_core::tls::Certificate;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
@@ -15,6 +17,8 @@ use tokio::time::{sleep, timeout};
 
 /// How long a stop waits for publishes and acks that were read already.
 const STOP_WAIT: Duration = Duration::from_secs(10);
+/// How long consumers have to settle their deliveries before that.
+const DRAIN_WAIT: Duration = Duration::from_secs(5);
 
 /// An address that is taken until the last clone is dropped. Connections wait until it is served.
 #[derive(Clone, Debug)]
@@ -58,9 +62,29 @@ impl Server {
     /// Each node of a cluster needs one, even without listeners: it moves the dead letters of the queues that it leads.
     #[must_use]
     pub fn start(listeners: Vec<Listener>, service: &Arc<Service>) -> Self {
+        let ports = listeners.iter().map(|of| (of.address.port(), of.tls.clone()));
+        service.set_amqp_ports(ports.collect());
         let queues = Queues::start(service, !listeners.is_empty());
         let listeners = listeners.into_iter().map(|of| accept(of, Arc::clone(&queues))).collect();
         Self { queues, listeners }
+    }
+
+    /// Ends deliveries for good, and gives consumers up to 5 s to settle what they hold, because a close costs each of those
+    /// messages an attempt. Call it before this server and that of HTTP stop.
+    pub async fn drain(&self) {
+        self.queues.is_draining.store(true, Relaxed);
+        let settled = async {
+            let mut links = self.queues.all_links();
+            while !links.is_empty() {
+                // Also at first, for a delivery that is just being written.
+                sleep(Duration::from_millis(20)).await;
+                for link in &links {
+                    link.output.drained(0).await;
+                }
+                links.retain(|link| !lock(&link.owed).is_empty());
+            }
+        };
+        let _ = timeout(DRAIN_WAIT, settled).await;
     }
 
     /// Closes all connections, and gives their unacknowledged messages back. Call it while the broker still runs.

@@ -25,6 +25,12 @@ pub(super) fn start(listeners: &[Listener], http: &http::Server) -> Option<Serve
     Some(Server::start(listeners.to_vec(), service))
 }
 
+pub(super) async fn drain(amqp: Option<&Server>) {
+    if let Some(amqp) = amqp {
+        amqp.drain().await;
+    }
+}
+
 pub(super) async fn stop_both(http: http::Server, amqp: Option<Server>) {
     tokio::join!(http.stop(), async {
         if let Some(amqp) = amqp {

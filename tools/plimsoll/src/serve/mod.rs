@@ -373,6 +373,7 @@ async fn serve(
             }
             read = reload::watch(secrets, &flags, &broker, &hangup) => read,
         };
+        amqp::drain(amqp.as_ref()).await;
         let next = listener.clone().showing(wanted.show_in(&shown));
         let reopening = async {
             tracing::info!("founding a cluster: requests wait meanwhile");
@@ -403,6 +404,7 @@ async fn serve(
     tell_systemd("STOPPING=1\n");
     broker.hand_over().await;
     tracing::info!("shutting down: finishing requests in progress");
+    amqp::drain(amqp.as_ref()).await;
     amqp::stop_both(server, amqp).await;
     // While the directories are still this broker's.
     holders.write(Holder::write_stopped).await;
