@@ -5,6 +5,7 @@
 #   .ci/checks/check-amqp.sh PROGRAM
 #   .ci/checks/check-amqp.sh PROGRAM differential    random programs beside RabbitMQ (micromamba); SEEDS=0:2000 runs more than 50
 #   .ci/checks/check-amqp.sh PROGRAM partitions      bindings that change while nodes are cut off or paused (root)
+#   .ci/checks/check-amqp.sh PROGRAM suites          the tests of three more clients, beside RabbitMQ (root, micromamba, Debian 12, a JDK)
 #
 # Needs python3 3.11 or later, openssl, and at first the registries of pip and cargo. The tests of full disks need root.
 # shellcheck source=../../tools/testkit/shell/testkit.sh
@@ -21,11 +22,13 @@ install_clients() {
 }
 install_once "$VENV" "$VENV $(cksum <"$LIST")" install_clients || fail "the packages of $LIST need python3-venv, and pip's registry"
 
+rabbitmq() { conda_tools rabbitmq rabbitmq-server=4.2; }
+
 cd "$ROOT/amqp/tests"
 case ${2:-} in
 differential)
-    if conda_tools rabbitmq rabbitmq-server=4.2; then
-        "$VENV/bin/python" -W ignore -m unittest differential
+    if rabbitmq; then
+        "$VENV/bin/python" -W ignore -m unittest differential differential_import
     else
         skipped "AMQP beside RabbitMQ: it needs micromamba, and conda-forge"
     fi
@@ -39,7 +42,21 @@ partitions)
     fi
     exit
     ;;
-?*) fail "expected differential or partitions, not $2" ;;
+suites)
+    if ! { unshare --net javac -version && grep -qs bookworm /etc/apt/sources.list.d/debian.sources && rabbitmq; }; then
+        skipped "the suites of AMQP clients: they need network namespaces, a JDK, Debian 12, and micromamba"
+        exit
+    fi
+    export SUITES=$TOOLS/suites
+    install_once "$SUITES" "$(cat suites/{install.sh,requirements.txt,Run.java,docker_client.py} | cksum)" suites/install.sh "$SUITES"
+    against() { RESULTS=$SUITES/$1 timeout 3600 unshare --net "$VENV/bin/python" -W ignore -m unittest "suites.run.Against.$1"; }
+    # RabbitMQ's results are kept.
+    install_once "$SUITES/rabbitmq" "$(cat suites/run.py "$TOOLS/rabbitmq/.installed" | cksum)" against rabbitmq
+    against plimsoll
+    python3 suites/compare.py "$SUITES"/{rabbitmq,plimsoll} || fail "see the logs in $SUITES/plimsoll"
+    exit
+    ;;
+?*) fail "expected differential, partitions or suites, not $2" ;;
 esac
 
 # The tests in lapin's package, in a crate of their own, with the versions that the benchmark uses.

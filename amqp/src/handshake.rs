@@ -48,7 +48,9 @@ fn server_properties() -> Table {
     ];
     Table::of([
         ("product", Value::text("Plimsoll")),
-        ("version", Value::text(env!("CARGO_PKG_VERSION"))),
+        // Tools such as NServiceBus compare this with RabbitMQ's versions, whatever the product is.
+        ("version", Value::text("4.2.0")),
+        ("plimsoll_version", Value::text(env!("CARGO_PKG_VERSION"))),
         ("capabilities", Value::table(&Table::of(capabilities.map(|name| (name, Value::truth()))))),
     ])
 }
@@ -70,7 +72,7 @@ fn credentials(mechanism: &str, response: Bytes) -> Option<(String, String)> {
 }
 
 /// What a virtual host puts before names, if a token with the prefix `covered` has any use for it.
-fn prefix(vhost: &str, covered: &str) -> Result<String, Exception> {
+pub(crate) fn prefix(vhost: &str, covered: &str) -> Result<String, Exception> {
     let prefix = match vhost.strip_prefix('/').unwrap_or(vhost) {
         "" => return Ok(String::new()),
         name => format!("{name}/"),

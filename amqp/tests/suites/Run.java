@@ -1,0 +1,26 @@
+import java.util.concurrent.*;
+import org.junit.runner.*;
+
+/** Runs each test of these classes with a time limit, and prints its result as `go test` does. */
+public class Run {
+    public static void main(String[] names) throws Exception {
+        ExecutorService threads = Executors.newCachedThreadPool();
+        for (String name : names) {
+            Class<?> tests = Class.forName("com.rabbitmq.client.test.functional." + name);
+            for (Description test : Request.aClass(tests).getRunner().getDescription().getChildren()) {
+                // They need rabbitmqctl, and the first would leave a queue behind that fails 25 others.
+                if (test.getMethodName().matches("restartingExpiry|impersonatedUserId")) continue;
+                Future<Result> result = threads.submit(() -> new JUnitCore().run(Request.method(tests, test.getMethodName())));
+                String verdict = "FAIL";
+                try {
+                    result.get(600, TimeUnit.SECONDS).getFailures().forEach(failure -> System.out.println(failure.getTrimmedTrace()));
+                    verdict = result.get().wasSuccessful() ? "PASS" : verdict;
+                } catch (TimeoutException late) {
+                    result.cancel(true);
+                }
+                System.out.printf("%n--- %s: %s.%s%n", verdict, name, test.getMethodName());
+            }
+        }
+        System.exit(0);
+    }
+}
