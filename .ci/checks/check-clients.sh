@@ -134,9 +134,10 @@ from_python_package() {
     suites threads 4 threads python_only.py
     suites asyncio 4 asyncio
     side python-hosts suite threads python_hosts.py
-    FAKE=1 side python-fake suite threads test_jobs.py test_publish.py test_worker.py
+    LONG=$FULL side python-workers suite threads python_command.py python_jobs.py python_django.py
+    FAKE=1 side python-fake suite threads test_schedules.py test_jobs.py test_publish.py test_worker.py
     side python-types python_types "${typed[@]}"
-    side python-names venv/bin/python "$TESTS/released/names.py" "$TESTS/released/python.txt"
+    PYTHONPATH=$HOSTS side python-names venv/bin/python "$TESTS/released/names.py" "$TESTS/released/python.txt"
     join
 }
 
@@ -145,8 +146,8 @@ from_node_package() {
     install node 2
     copy_programs 'm?s'
     mapfile -t typed < <(find . -maxdepth 2 -name '*.mts')
-    suites node 4 node node_only.py
-    FAKE=1 side node-fake suite node test_jobs.py test_publish.py test_worker.py
+    suites node 4 node node_only.py node_workers.py
+    FAKE=1 side node-fake suite node test_jobs.py test_publish.py test_schedules.py test_worker.py
     # This also compiles the first release's driver.
     side node-types "$tools/.bin/tsc" --strict --skipLibCheck --module nodenext --lib es2022 \
         --typeRoots "$tools/@types" --types node "${typed[@]}"
@@ -162,6 +163,12 @@ in_web_servers() {
     done
     SERVER=uvicorn suites uvicorn-asyncio 2 asyncio
     join
+}
+
+in_node_hosts() {
+    cd "$SCRATCH/node-2"
+    xargs npm install --no-audit --ignore-scripts <"$TESTS/node/packages.txt"
+    suite node node_hosts.py
 }
 
 released_suites() {
@@ -197,6 +204,8 @@ from_python_url() {
 
 from_node_url() {
     install node 1
+    node_modules/.bin/plimsoll-worker --help >/dev/null
+    node -e 'require("./node_modules/plimsoll-client")'
     node --input-type=module -e 'import "plimsoll-client"; import "plimsoll-client/testing"; console.log("installed from a git URL")'
 }
 
@@ -238,6 +247,7 @@ together from_python_package from_node_package from_python_url from_node_url
 if [[ $FULL == 1 ]]; then
     together released_suites
     together in_web_servers
+    together in_node_hosts
 else
-    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, and the whole suite under ${servers[*]}"
+    echo "left out without PLIMSOLL_FULL=1: the suites of ${RELEASES[*]}, node_hosts.py, and the whole suite under ${servers[*]}"
 fi

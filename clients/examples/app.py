@@ -1,4 +1,4 @@
-"""Run `python app.py web` once, and `python app.py worker` as often as you like."""
+"""Run `python app.py web` once, and `plimsoll-worker app` (processes) or `python app.py worker` (threads) as often as you like."""
 
 import json
 import os

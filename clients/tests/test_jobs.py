@@ -98,12 +98,14 @@ class Jobs(Case):
         self.assertHas(self.ask("GET")["settings"], retry_delay_ms=0)
 
     @also_on_fake
-    def test_a_job_whose_payload_or_result_is_not_json_dies_at_once(self):
+    def test_a_job_dies_of_a_payload_that_is_not_json_but_not_of_such_a_result(self):
+        self.ask("PATCH", result_retention_ms=600_000)
         ids = [self.add(payload="{", job="add"), self.add("answer", '{"a":"$nan"}', job="answer")]
         self.start("jobs")
-        payload, result = (one["details"] for one in self.calls(*(["result", id, {}] for id in ids)))
-        self.assertHas(payload, reason="rejected", attempts=1)
-        self.assertIn("cannot be kept", result["error"])
+        payload, result = self.calls(*(["result", id, {}] for id in ids))
+        self.assertHas(payload["details"], reason="rejected", attempts=1)
+        self.assertEqual((result["code"], result["details"]["how"]), ("RESULT_NOT_KEPT", "acked"))
+        self.assertIn("cannot be kept", result["message"])
 
     @also_on_fake
     def test_an_operators_change_does_not_stop_the_next_start(self):

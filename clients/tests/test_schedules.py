@@ -1,10 +1,11 @@
 """Schedules."""
 
-from case import Case
+from case import Case, also_on_fake
 from testkit import until
 
 
 class Schedules(Case):
+    @also_on_fake
     def test_a_schedule_is_set_shown_paused_run_and_deleted(self):
         name, times = "a/ü ?%", {"cron": "0 3 29 2 *", "time_zone": "Asia/Tokyo", "missed": "all", "skip_if_unfinished": True}
         _, shown, paused, ran, listed, resumed, deleted, again, missing, wrong, unknown = self.calls(

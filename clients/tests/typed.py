@@ -4,6 +4,7 @@ from datetime import timedelta
 from pathlib import Path
 
 from plimsoll_client import AsyncClient, Client, DeadLetter, Hold, Limit, Message, PlimsollError, Published, Queue, Reject, Throttle, Worker
+from plimsoll_client.django import on_commit
 
 
 def released(message: Message) -> tuple[object, ...]:
@@ -40,6 +41,7 @@ async def jobs_keep_their_types() -> int:
     async def fetch(x: int) -> int:
         return x
 
+    on_commit(add).enqueue("text")  # type: ignore[arg-type]
     add.enqueue("text")  # type: ignore[arg-type]
     await fetch.options(priority=1).enqueue(y=1)  # type: ignore[call-arg]
     return add(1) + add.enqueue(1).result() + await fetch(1) + await (await fetch.enqueue(1)).result()

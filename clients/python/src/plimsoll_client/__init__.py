@@ -4,6 +4,7 @@ from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, 
 from ._client import Client, Enqueued, Job, JobQueue, Queue
 from ._cron import ScheduleOptions
 from ._errors import Hold, PlimsollError, Reject, RetryLater
+from ._hooks import Outgoing
 from ._message import DeadLetter, Message, current_message
 from ._operations import Published
 from ._options import PublishOptions, QueueConfig, QueueSettings, WorkerOptions
@@ -27,6 +28,7 @@ __all__ = [
     "Limit",
     "Message",
     "NotReady",
+    "Outgoing",
     "Pacer",
     "PlimsollError",
     "PublishOptions",

@@ -24,6 +24,9 @@ class Allowance:
         self._per_ms_max = math.inf
         self._unanswered = 0
 
+    def is_limited(self) -> bool:
+        return self._policy is not None
+
     def tokens(self, now_ms: float) -> float:
         return min(self._left + (now_ms - self._at_ms) * self._per_ms, policy[0]) if (policy := self._policy) else math.inf
 

@@ -27,6 +27,8 @@ C = TypeVar("C")
 class AsyncClient(BaseClient):
     """As `Client`. It belongs to no event loop, so it can be made at import time. A cancelled publish may have been stored."""
 
+    _is_async = True
+
     def queue(self, name: str) -> AsyncQueue:
         return AsyncQueue(Operations(self, name))
 
@@ -60,15 +62,15 @@ class AsyncQueue:
         await wait(self._operations.update(settings))
 
     async def publish(self, payload: Payload, **options: Unpack[PublishOptions]) -> Published:
-        return await wait(self._operations.publish(write_line(payload, options)))
+        return await self._operations.publish_async(write_line(payload, options))
 
     async def publish_json(self, value: object, **options: Unpack[PublishOptions]) -> Published:
-        return await wait(self._operations.publish(write_json_line(value, options)))
+        return await self._operations.publish_async(write_json_line(value, options))
 
     async def publish_all(
         self, messages: Iterable[Payload | tuple[Payload, PublishOptions]], **options: Unpack[PublishOptions]
     ) -> list[Published]:
-        return await wait(self._operations.publish_all(write_lines(messages, options)))
+        return await self._operations.publish_all_async(write_lines(messages, options))
 
     async def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
         return await wait(self._operations.result(id, timeout_ms))
@@ -179,7 +181,7 @@ class AsyncJobQueue(AsyncQueue):
     async def enqueue(
         self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]
     ) -> AsyncEnqueued[Any]:
-        return AsyncEnqueued(self._operations, await wait(self._operations.publish(self._registry.write(name, arguments, options, unique))))
+        return AsyncEnqueued(self._operations, await self._operations.publish_async(self._registry.write(name, arguments, options, unique)))
 
 
 class AsyncJob(BaseJob, Generic[P, R, C]):
@@ -192,10 +194,10 @@ class AsyncJob(BaseJob, Generic[P, R, C]):
         return self._with(options)
 
     async def enqueue(self, *positional: P.args, **named: P.kwargs) -> AsyncEnqueued[R]:
-        return AsyncEnqueued(self._queue, await wait(self._queue.publish(self._line(positional, named))))
+        return AsyncEnqueued(self._queue, await self._queue.publish_async(self._line(positional, named)))
 
     async def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[AsyncEnqueued[R]]:
-        return [AsyncEnqueued(self._queue, one) for one in await wait(self._queue.publish_all(self._lines(calls)))]
+        return [AsyncEnqueued(self._queue, one) for one in await self._queue.publish_all_async(self._lines(calls))]
 
 
 class AsyncEnqueued(Generic[R]):

@@ -1,39 +1,85 @@
 """Begins a handler only on a fresh lease, and ends the wait for it at its timeout."""
 
 import asyncio
-from typing import Any
+import contextvars
+from typing import Any, NamedTuple
 
-from ._handler import Awaiting, Loop, Route, Settlement, call_in_thread
+from ._children import Child, Children
+from ._handler import GIVE_BACK, Awaiting, Loop, Route, Settlement, call_in_thread
 from ._io import Threads, io_loop, resolve
 from ._leases import Lease
 from ._process import now_ms
 from ._waits import warn
 
 
-class Attempt:
-    def __init__(self, route: Route, lease: Lease, extend_for_ms: float, *, needs_fresh_lease: bool) -> None:
-        self._route, self._lease, self._extend_for_ms, self._needs_fresh_lease = route, lease, extend_for_ms, needs_fresh_lease
-        self._timer: asyncio.TimerHandle | None = None
-        self._io = io_loop().mailbox
+class Runners(NamedTuple):
+    """Where the handlers of one run are called."""
 
-    async def run(self, threads: Threads, loop: Loop | None) -> Settlement | None:
+    context: contextvars.Context
+    threads: Threads
+    loop: Loop | None
+    children: Children | None
+
+
+class Attempt:
+    running: "asyncio.Future[Any] | None" = None
+    """After a timeout, this is done only when the handler has ended."""
+    _outcome: "asyncio.Future[Any] | None" = None
+    _timer: asyncio.TimerHandle | None = None
+    _child: Child | None = None
+
+    def __init__(self, route: Route, lease: Lease, runners: Runners, extend_for_ms: float, *, needs_fresh_lease: bool) -> None:
+        self._route, self._lease, self._extend_for_ms, self._needs_fresh_lease = route, lease, extend_for_ms, needs_fresh_lease
+        self._runners, self._io = runners, io_loop().mailbox
+
+    async def run(self) -> Settlement | None:
         """None if the handler has not begun, because the lease is nearly over."""
-        route, message, self._loop = self._route, self._lease.message, loop
-        self._outcome: asyncio.Future[Any]
+        route, message, (context, threads, loop, children) = self._route, self._lease.message, self._runners
         try:
+            if children:
+                return await self._run_in_child(children)
+            started: asyncio.Future[Any]
             if loop and route.is_async:
-                self._outcome = loop.start(lambda: route.call(message), message, self._begin)
+                started = loop.start(lambda: route.call(message), message, self._begin)
             else:
-                self._outcome = threads.submit(lambda: call_in_thread(route, message, bool(loop)) if self._begin() else None)
-            outcome: Settlement | Awaiting | None = await self._outcome
+                started = threads.submit(lambda: context.copy().run(call_in_thread, route, message, bool(loop)) if self._begin() else None)
+            outcome: Settlement | Awaiting | None = await self._watch(started)
             if not isinstance(outcome, Awaiting):
                 return outcome
             assert loop
-            self._outcome = awaited = loop.start(lambda: outcome.value, message, lambda: True)
-            return await awaited
+            return await self._watch(loop.start(lambda: outcome.value, message, lambda: True))
         finally:
+            self._lease.on_lost = None
             if self._timer:
                 self._timer.cancel()
+
+    def interrupt(self, settlement: Settlement) -> None:
+        """Ends the handler as far as that is possible, and the attempt with this settlement."""
+        if not self.running or not self._outcome or self.running.done():
+            return
+        if self._child:
+            return self._child.kill(settlement)
+        io_loop().outside(self._lease.message.lease_lost.set)
+        resolve(self._outcome, settlement)
+        if self._runners.loop:
+            self._runners.loop.interrupt(self.running)
+
+    async def _run_in_child(self, children: Children) -> Settlement | None:
+        if not (child := await children.take()):
+            return GIVE_BACK
+        if not self._begin():
+            children.offer(child)
+            return None
+        self._child = child
+        self._lease.on_lost = lambda reason: self.interrupt(Settlement("nack", {"error": f"the lease was lost: {reason}"}))
+        return await self._watch(child.run(self._lease.message))
+
+    def _watch(self, running: "asyncio.Future[Any]") -> "asyncio.Future[Settlement | None]":
+        self.running = self._outcome = running
+        if self._route.timeout_ms is not None:
+            self._outcome = outcome = self._io.loop.create_future()
+            running.add_done_callback(lambda _: resolve(outcome, running.result()))
+        return self._outcome
 
     def _begin(self) -> bool:
         """Runs where the handler does, right before it."""
@@ -50,11 +96,8 @@ class Attempt:
         self._timer = self._io.loop.call_later(timeout_ms / 1_000, self._time_out, timeout_ms)
 
     def _time_out(self, timeout_ms: float) -> None:
-        if self._outcome.done():
+        if not self._outcome or self._outcome.done():
             return
         text = f"the handler timed out after {timeout_ms:.0f} ms"
         warn(f"{text} on message {self._lease.message.id}")
-        io_loop().outside(self._lease.message.lease_lost.set)
-        resolve(self._outcome, Settlement("nack", {"error": f"TimeoutError: {text}"}))
-        if self._loop:
-            self._loop.time_out(self._outcome)
+        self.interrupt(Settlement("nack", {"error": f"TimeoutError: {text}"}))

@@ -160,12 +160,14 @@ class Batcher:
                 # An exception has interrupted the caller that was about to do this.
                 self._finish(submission)
             else:
-                yield from (items[index] for index in range(first, submission.count) if index not in submission.outcomes)
+                for index in range(first, submission.count):
+                    if index not in submission.outcomes:
+                        yield items[index]
 
     async def _send_next(self) -> None:
         if (pause_ms := self._resume_ms - now_ms()) > 0:
             await sleep(pause_ms)
-        has_waited = await self._pace()
+        has_waited = self._allowance.is_limited() and await self._pace()
         if batch := self._take():
             await self._round(batch, has_waited)
 
@@ -198,8 +200,9 @@ class Batcher:
         return batch
 
     async def _round(self, batch: list[Item], has_waited: bool) -> None:
-        sent_ms, tokens, headers = now_ms(), sum(cost(len(item.data)) for item in batch), None
+        sent_ms, tokens, headers = now_ms(), 0, None
         for item in batch:
+            tokens += cost(len(item.data))
             item.unanswered_ms = sent_ms
         self._allowance.spend(tokens, sent_ms)
         try:

@@ -66,17 +66,17 @@ class Queue:
 
     def publish(self, payload: Payload, **options: Unpack[PublishOptions]) -> Published:
         """Returns when the message is on the broker's disk. After a refusal it waits, and tries again until the timeout."""
-        return block(self._operations.publish(write_line(payload, options)))
+        return self._operations.publish(write_line(payload, options))
 
     def publish_json(self, value: object, **options: Unpack[PublishOptions]) -> Published:
         """Publishes a value as JSON. Refuses what JSON would change, such as NaN or a key that is not text."""
-        return block(self._operations.publish(write_json_line(value, options)))
+        return self._operations.publish(write_json_line(value, options))
 
     def publish_all(
         self, messages: Iterable[Payload | tuple[Payload, PublishOptions]], **options: Unpack[PublishOptions]
     ) -> list[Published]:
         """Publishes payloads, or pairs of a payload and its options. If any fails, it raises that error, with `results` for all."""
-        return block(self._operations.publish_all(write_lines(messages, options)))
+        return self._operations.publish_all(write_lines(messages, options))
 
     def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
         """Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT."""
@@ -207,7 +207,7 @@ class JobQueue(Queue):
         self, name: str, arguments: Mapping[str, Any] | None = None, *, unique: bool = False, **options: Unpack[PublishOptions]
     ) -> Enqueued[Any]:
         """Publishes a job whose code this program does not have."""
-        return Enqueued(self._operations, block(self._operations.publish(self._registry.write(name, arguments, options, unique))))
+        return Enqueued(self._operations, self._operations.publish(self._registry.write(name, arguments, options, unique)))
 
 
 class Job(BaseJob, Generic[P, R]):
@@ -222,11 +222,11 @@ class Job(BaseJob, Generic[P, R]):
 
     def enqueue(self, *positional: P.args, **named: P.kwargs) -> Enqueued[R]:
         """Returns when the job is on the broker's disk."""
-        return Enqueued(self._queue, block(self._queue.publish(self._line(positional, named))))
+        return Enqueued(self._queue, self._queue.publish(self._line(positional, named)))
 
     def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[Enqueued[R]]:
         """Enqueues one job for each mapping of arguments, as `Queue.publish_all` does."""
-        return [Enqueued(self._queue, one) for one in block(self._queue.publish_all(self._lines(calls)))]
+        return [Enqueued(self._queue, one) for one in self._queue.publish_all(self._lines(calls))]
 
 
 class Enqueued(Generic[R]):

@@ -8,15 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from ._attempt import Attempt
+from ._attempt import Attempt, Runners
 from ._errors import PlimsollError
-from ._failure import BYTES_MAX, cut
 from ._feed import Feed
-from ._handler import ACK, Loop, Route, Settlement, with_backoff
-from ._io import Threads, spawn
+from ._handler import ACK, GIVE_BACK, Route, Settlement, with_backoff
+from ._io import io_loop, resolve, spawn
 from ._leases import Arrivals, Lease, Leases
-from ._message import Message, read_message
-from ._operations import Operations
+from ._message import Event, Message, read_message
+from ._operations import RESULT_ERROR, Operations
 from ._process import now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Request, pause
@@ -25,8 +24,10 @@ from ._waits import warn
 
 # A set of throttles lapses after 60 s without a request.
 SESSION_RENEWAL_MS = 15_000
-# A thread cannot be killed. With so many handlers still running after their timeouts, further messages wait.
+# A thread cannot be killed. With so many handlers still running after their timeouts, the worker ends.
 TIMED_OUT_MAX = 1_000
+# Most handlers that are told of their timeout end in this time.
+WIND_UP_SECONDS = 0.1
 # If even fresh extensions arrive half used up, the lease is too short for the network, and waiting does not help.
 RENEWALS_MAX = 3
 
@@ -43,18 +44,24 @@ class Plan:
     throttles: list[dict[str, Any]]
     backoff_ms: int | None
     """Only for named jobs: the first retry delay, if the queue has none."""
+    grace_ms: float
 
 
 class Consumer:
-    def __init__(self, plan: Plan, loop: Loop | None, arrivals: Arrivals, on_failure: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self, plan: Plan, runners: Runners, stopping: Event, arrivals: Arrivals, on_failure: Callable[[BaseException], None]
+    ) -> None:
         self.settled_ms = 0.0
         self.empty_ms = -math.inf
         """When the last receive was sent that brought nothing."""
-        self._plan, self._loop, self._arrivals, self._on_failure = plan, loop, arrivals, on_failure
+        self._plan, self._runners, self._stopping, self._arrivals, self._on_failure = plan, runners, stopping, arrivals, on_failure
         self._session = {"session": uuid.uuid4().hex, "throttles": plan.throttles} if plan.throttles else {}
         self.feed = Feed(plan.queue, plan.concurrency, {**plan.receive_fields, **self._session}, self._accept)
         self._leases = Leases(plan.queue, on_failure)
-        self._threads = Threads(plan.concurrency + TIMED_OUT_MAX)
+        self._attempts: dict[Lease, Attempt] = {}
+        self._timed_out: set[asyncio.Future[Any]] = set()
+        self._stopped: asyncio.Future[None] = io_loop().create_future()
+        self._is_abandoned = self._has_broken_pool = False
         self._slots = asyncio.Semaphore(plan.concurrency)
         self._handling: set[asyncio.Task[None]] = set()
         self._backoff_ms = 0
@@ -65,6 +72,13 @@ class Consumer:
 
     def stop(self) -> None:
         self.feed.stop(self._feeding)
+        resolve(self._stopped, None)
+
+    def abandon(self) -> None:
+        """After a stop: ends the handlers, and gives their messages back."""
+        self._is_abandoned = True
+        for attempt in list(self._attempts.values()):
+            attempt.interrupt(GIVE_BACK)
 
     async def finish(self) -> None:
         """Returns after a stop, when the messages in progress are settled."""
@@ -77,7 +91,6 @@ class Consumer:
             for task in (renewing, self._feeding, *self._handling):
                 task.cancel()
             self._leases.close()
-            self._threads.close()
         if self._session:
             await self._declare_session({**self._session, "throttles": []}, 0)
 
@@ -117,17 +130,24 @@ class Consumer:
             await self._plan.queue.transport.send(request, Retry(timeout_ms, now_ms()))
 
     def _accept(self, delivery: dict[str, Any]) -> None:
-        lease = Lease(read_message(delivery), delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
+        message = read_message(delivery, self._plan.queue.name, self._stopping)
+        lease = Lease(message, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
         self._leases.add(lease)
         task = asyncio.create_task(self._handle(lease))
         self._handling.add(task)
         task.add_done_callback(self._handling.discard)
 
     async def _handle(self, lease: Lease) -> None:
+        has_place = True
         try:
             async with self._slots:
                 settlement = await self._run_handler(lease)
             lease.is_handled = True
+            attempt = self._attempts.pop(lease, None)
+            running = attempt.running if attempt else None
+            if running and not running.done() and await self._runs_on(running, WIND_UP_SECONDS):
+                has_place = False
+                await self._set_aside(lease, running)
             if settlement:
                 await self._settle(lease, settlement)
         except Exception as error:
@@ -135,15 +155,49 @@ class Consumer:
         finally:
             self._leases.remove(lease)
             self.settled_ms = now_ms()
-            self.feed.settled()
+            if has_place:
+                self.feed.settled()
+
+    async def _set_aside(self, lease: Lease, running: "asyncio.Future[Any]") -> None:
+        """A handler that outlives its timeout gives up its place. It keeps its lease, so that its retry does not run beside it."""
+        self._timed_out.add(running)
+        running.add_done_callback(self._timed_out.discard)
+        self.feed.set_aside()
+        if len(self._timed_out) >= TIMED_OUT_MAX:
+            self._on_failure(RuntimeError(f"{TIMED_OUT_MAX} handlers are still running after their timeouts"))
+        elif await self._may_be_followed(lease.message):
+            await self._runs_on(running, (lease.extend_until_ms - now_ms()) / 1_000)
+
+    async def _runs_on(self, running: "asyncio.Future[Any]", seconds: float) -> bool:
+        """Waits so long for the end of a handler that has timed out, or for a stop."""
+        done, _ = await asyncio.wait([running, self._stopped], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        return not done
+
+    async def _may_be_followed(self, message: Message) -> bool:
+        """Whether a nack would let a retry begin, or another message with the same key."""
+        queue = self._plan.queue
+        with suppress(PlimsollError):
+            reply = await queue.transport.send(Request(queue.path, b"", "settings", "GET"), Retry(3_000, now_ms()))
+            settings = reply.fields["settings"]
+            has_keys = any(map(settings.get, ("ordering_key", "unique_key", "max_in_flight_per_key")))
+            return has_keys or not 0 < settings["max_attempts"] <= message.attempts
+        return True
 
     async def _run_handler(self, lease: Lease) -> Settlement | None:
         """None if the lease was lost before the handler could begin."""
         route, renewals = self._plan.route(lease.message), 0
         while not lease.message.lease_lost.is_set():
-            attempt = Attempt(route, lease, self._plan.extend_for_ms, needs_fresh_lease=renewals < RENEWALS_MAX)
-            if settlement := await attempt.run(self._threads, self._loop):
-                return settlement
+            if self._is_abandoned:
+                return GIVE_BACK
+            attempt = Attempt(route, lease, self._runners, self._plan.extend_for_ms, needs_fresh_lease=renewals < RENEWALS_MAX)
+            self._attempts[lease] = attempt
+            try:
+                if settlement := await attempt.run():
+                    return settlement
+            except RuntimeError as error:
+                # No thread could be started, which is not the job's fault.
+                self._on_failure(error)
+                return GIVE_BACK
             renewals += 1
             await asyncio.wait([self._leases.renew()])
         return None
@@ -151,21 +205,25 @@ class Consumer:
     async def _settle(self, lease: Lease, settlement: Settlement) -> None:
         if settlement.exit:
             self._on_failure(settlement.exit)
+        # Once may be a pool that the job has made for itself.
+        if settlement.broken_pool and self._has_broken_pool:
+            self._on_failure(settlement.broken_pool)
+        self._has_broken_pool = bool(settlement.broken_pool)
         if self.feed.ending:
             await asyncio.wait([self.feed.ending])
         if self._backoff_ms:
             settlement = with_backoff(settlement, self._backoff_ms, lease.message.attempts)
-        if settlement.unfit_result:
-            settlement = self._without_result(lease.message, settlement.unfit_result)
+        if (unfit := settlement.unfit_result) is not None:
+            settlement = self._without_result(lease.message, unfit)
         try:
-            if settlement == ACK:
+            if settlement is ACK:
                 return await self._plan.queue.ack(lease.receipt)
             body = encode_request({"receipt": lease.receipt, **settlement.fields})
             body = body[:-1] + b',"result":' + settlement.result + b"}" if settlement.result else body
             await self._plan.queue.send(Request(f"{self._plan.queue.path}/{settlement.verb}", body, "result", lane="settle"))
         except PlimsollError as error:
             if settlement.result and error.status in (400, 413):
-                return await self._settle(lease, Settlement("ack", unfit_result=error.message))
+                return await self._settle(lease, ACK if unfit is not None else Settlement("ack", unfit_result=error.message))
             # An older broker refuses a trace.
             if "trace" in settlement.fields and error.status in (400, 413):
                 fields = {name: value for name, value in settlement.fields.items() if name != "trace"}
@@ -175,11 +233,8 @@ class Consumer:
     def _without_result(self, message: Message, reason: str) -> Settlement:
         """The work is done, so it is not repeated. A named job's caller learns why it gets no result."""
         text = f"the result of message {message.id} cannot be kept: {reason}"
-        if self._plan.backoff_ms is not None:
-            warn(text)
-            return Settlement("reject", {"error": cut(text, BYTES_MAX)})
-        # A plain handler may return anything by chance.
+        # A handler may return anything by chance.
         if not self._has_warned_of_result:
             self._has_warned_of_result = True
             warn(f"{text} (this is logged once)")
-        return ACK
+        return ACK if self._plan.backoff_ms is None else Settlement("ack", result=encode_request({RESULT_ERROR: text}))

@@ -53,12 +53,14 @@ async def put(queue: Operations, name: str, line: Line, options: ScheduleOptions
     if line.is_unique:
         await queue.require_unique_key()
     try:
-        return await queue.send(request)
+        shown = await queue.send(request)
     except PlimsollError as error:
         if error.code != "QUEUE_NOT_FOUND" or not queue._defaults:
             raise
-    await queue.create_if_missing()
-    return await queue.send(request)
+        await queue.create_if_missing()
+        shown = await queue.send(request)
+    await queue.compare_once()
+    return shown
 
 
 async def ask(queue: Operations, method: str, name: str, below: str) -> dict[str, Any]:

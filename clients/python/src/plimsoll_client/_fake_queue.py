@@ -31,20 +31,31 @@ class Stored:
     receipt: str | None = None
     reason: str | None = None
     error: str | None = None
+    trace: str | None = None
     result: object = None
     kept_until_ms: float | None = None
 
 
-def read_line(line: Fields) -> Fields:
+def read_line(line: Fields, settings: Fields) -> Fields:
     """The message as a receiver sees it."""
     payload = line["payload"].encode() if "payload" in line else base64.b64decode(line["payload_base64"])
-    if len(payload) > PAYLOAD_MAX:
-        raise Refusal(413, "PAYLOAD_TOO_LARGE", f"the payload has {len(payload)} bytes, at most {PAYLOAD_MAX} are allowed")
+    if len(payload) > (most := settings.get("max_payload_bytes") or PAYLOAD_MAX):
+        raise Refusal(413, "PAYLOAD_TOO_LARGE", f"the payload has {len(payload)} bytes, at most {most} are allowed (max_payload_bytes)")
     headers = line.get("headers", {})
     if line.get("priority", 4) not in range(10) or line.get("delay_ms", 0) < 0 or not all(isinstance(one, str) for one in headers.values()):
         raise Refusal(400, "INVALID_REQUEST", "priority must be 0 to 9, delay_ms at least 0, and each header text")
     shown = {name: line.get(name) for name in ("content_type", "correlation_id", "fairness_key")}
-    return {**shown, "payload_base64": base64.b64encode(payload).decode(), "headers": headers, "priority": line.get("priority", 4)}
+    try:
+        shown["payload"] = payload.decode()
+    except UnicodeDecodeError:
+        shown["payload_base64"] = base64.b64encode(payload).decode()
+    return {**shown, "headers": headers, "priority": line.get("priority", 4)}
+
+
+def _content(fields: Fields) -> object:
+    """What a repeat must share with the first publish."""
+    headers = {name: value for name, value in fields["headers"].items() if name not in ("traceparent", "tracestate", "baggage")}
+    return fields.get("payload"), fields.get("payload_base64"), fields["content_type"], headers
 
 
 class FakeQueue:
@@ -64,11 +75,11 @@ class FakeQueue:
                 self._requeue(stored, 0)
 
     def publish(self, line: Fields) -> Fields:
-        fields, key = read_line(line), line.get("idempotency_key")
+        fields, key = read_line(line, self.settings), line.get("idempotency_key")
         if key in self._keys:
             stored, content, end_ms = self._keys[key]
             if self._now_ms < end_ms and stored.state != "dead":
-                if any(content[name] != fields[name] for name in ("payload_base64", "headers", "content_type")):
+                if _content(content) != _content(fields):
                     return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the idempotency key was used for other content").fields
                 return {"status": 200, "id": stored.id, "duplicate": True}
         mode = self.settings.get("when_duplicate", "keep")
@@ -77,7 +88,7 @@ class FakeQueue:
                 return {"status": 200, "id": holder.id, "duplicate": True}
             if holder.state != "in_flight":
                 self._replace(holder)
-        stored = Stored(str(len(self._all) + 1), {**fields, "published_ms": int(self._now_ms)}, self._now_ms + line.get("delay_ms", 0))
+        stored = Stored(str(len(self._all) + 1), {**fields, "published_ms": int(self._now_ms)}, self._after(line.get("delay_ms", 0)))
         self._all[stored.id] = self._open[stored.id] = stored
         if key:
             self._keys[key] = stored, fields, self._now_ms + KEY_WINDOW_MS
@@ -106,6 +117,7 @@ class FakeQueue:
         if not stored or stored.receipt != receipt or stored.state == "dead" or (stored.state != "in_flight" and verb != "ack"):
             return "gone"
         stored.error = body.get("error") or stored.error
+        stored.trace = body.get("trace") or stored.trace
         if verb == "extend":
             stored.until_ms = self._now_ms + body["lease_ms"]
         elif verb == "ack":
@@ -132,6 +144,10 @@ class FakeQueue:
         self._finish(stored, "cancelled", None)
         return {"id": id, "was": was}
 
+    def show(self, id: str) -> Fields:
+        stored = self._find(self._open, id)
+        return {**stored.fields, **self._summary(stored), "state": self._state(stored), "trace": stored.trace}
+
     def outcome(self, id: str) -> Fields:
         stored = self._find(self._all, id)
         is_finished = stored.state not in ("waiting", "in_flight")
@@ -155,6 +171,10 @@ class FakeQueue:
         counts = {state: len(self._in_state(state)) for state in ("ready", "delayed", "in_flight", "dead")}
         depth = counts["ready"] + counts["in_flight"]
         return {"name": self.name, "settings": self.settings, "messages": counts, "depth": depth, "totals": dict(self._totals)}
+
+    def _after(self, delay_ms: float) -> float:
+        """What is ready stays so, even if a test sets the clock back."""
+        return self._now_ms + delay_ms if delay_ms else -math.inf
 
     def _unique_key(self, fields: Fields) -> list[str | None]:
         """Empty if the message has none."""
@@ -187,7 +207,7 @@ class FakeQueue:
         return [stored for stored in self._open.values() if self._state(stored) == state]
 
     def _requeue(self, stored: Stored, delay_ms: float) -> None:
-        stored.state, stored.until_ms = "waiting", self._now_ms + delay_ms
+        stored.state, stored.until_ms = "waiting", self._after(delay_ms)
         if 0 < self.settings["max_attempts"] <= stored.attempts:
             self._kill(stored, "attempts")
         elif len(self._holders(stored.fields)) > 1:

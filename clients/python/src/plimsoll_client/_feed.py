@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ._errors import PlimsollError
-from ._io import spawn
+from ._io import io_loop, spawn
 from ._operations import POLL_MS, Operations
 from ._process import now_ms
 from ._retry import TRY_MAX_MS, Retry
@@ -40,13 +40,22 @@ class Feed:
         self.unsettled -= 1
         self._has_room.set()
 
+    def set_aside(self) -> None:
+        """Frees the place of a message that stays leased. A stream would go on counting it."""
+        self.settled()
+        if self._stream:
+            spawn(self._end(self._stream))
+
     def stop(self, task: "asyncio.Task[None]") -> None:
-        """Ends the task that runs this feed. Messages that are on their way are still delivered."""
+        """Ends the task that runs this feed. Messages that are on their way are still delivered, unless the broker hangs."""
         self._poll.is_stopped = True
         if self._stream:
             self.ending = spawn(self._end(self._stream))
+            self.ending.add_done_callback(lambda _: io_loop().call_later(END_MS / 1_000, task.cancel))
         elif self._poll.connection:
             self._poll.connection.half_close()
+            # A proxy may not pass that on, so that the poll takes its whole time.
+            io_loop().call_later((POLL_MS + END_MS) / 1_000, task.cancel)
         else:
             task.cancel()
 
@@ -115,13 +124,17 @@ class Feed:
         self._streams_from_ms = now_ms() + 1_000
 
     async def _read(self, stream: Stream) -> None:
-        rest = b""
+        begun: list[bytes] = []
 
         def take(piece: bytes) -> None:
-            nonlocal rest
             # The broker sends a line after each 10 idle seconds.
             stream.connection.socket.set_deadline(now_ms() + TRY_MAX_MS)
-            *lines, rest = (rest + piece).split(b"\n")
+            begun.append(piece)
+            # A long line comes in thousands of pieces, and is joined only once.
+            if b"\n" not in piece:
+                return
+            *lines, rest = b"".join(begun).split(b"\n")
+            begun[:] = [rest]
             notices = json.loads(b"[" + b",".join(filter(None, lines)) + b"]")
             deliveries = [notice for notice in notices if "receipt" in notice]
             self._count += len(deliveries)

@@ -7,6 +7,7 @@ import functools
 import inspect
 import random
 import sys
+import traceback
 import types
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -42,6 +43,8 @@ class Settlement:
     unfit_result: str | None = None
     """Why the handler's result cannot be kept."""
     exit: BaseException | None = None
+    broken_pool: BaseException | None = None
+    """The error of a pool that was broken before the handler gave it work."""
 
 
 ACK = Settlement("ack")
@@ -66,7 +69,9 @@ def check_handler(handler: object, may_be_async: bool) -> bool:
     return inspect.iscoroutinefunction(handler)
 
 
-def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement | Awaiting:
+def finished(value: object) -> object:
+    """Waits for the work that a handler has given to a pool."""
+
     def finish(value: Any) -> object:
         # A program that has not imported the pools has none of their results.
         pools = sys.modules.get("multiprocessing.pool")
@@ -74,15 +79,22 @@ def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement
             return value.get()
         return value.result() if isinstance(value, concurrent.futures.Future) else value
 
-    token = handled.set(message)
+    return [finish(one) for one in _parts(value)] if type(value) in (list, tuple) else finish(value)
+
+
+async def awaited(value: object) -> object:
+    value = await _awaited(value)
+    return [await _awaited(one) for one in _parts(value)] if type(value) in (list, tuple) else value
+
+
+def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement | Awaiting:
+    """The caller supplies a fresh context."""
+    handled.set(message)
     try:
-        value = route.call(message)
-        value = [finish(one) for one in _parts(value)] if type(value) in (list, tuple) else finish(value)
+        value = finished(route.call(message))
         return Awaiting(value) if has_loop and any(map(inspect.isawaitable, _parts(value))) else succeeded(value)
     except BaseException as error:
         return failed(error, message)
-    finally:
-        handled.reset(token)
 
 
 class Loop:
@@ -97,10 +109,13 @@ class Loop:
     def start(self, call: Callable[[], object], message: Message, begin: Callable[[], bool]) -> "asyncio.Future[Settlement | None]":
         """For the I/O thread. The result is None if `begin` refused."""
         outcome = self._io.loop.create_future()
-        self._mailbox.post(self._start, outcome, self._call(outcome, call, message, begin))
+        self._mailbox.post(self._start, outcome, self._call(call, message, begin))
         return outcome
 
-    def time_out(self, outcome: "asyncio.Future[Any]") -> None:
+    def is_closed(self) -> bool:
+        return self._mailbox.loop.is_closed()
+
+    def interrupt(self, outcome: "asyncio.Future[Any]") -> None:
         """For the I/O thread."""
         self._mailbox.post(lambda: outcome in self._tasks and self._tasks[outcome].cancel())
 
@@ -118,20 +133,17 @@ class Loop:
         self._tasks[outcome] = self._context.run(self._mailbox.loop.create_task, call)
         self._tasks[outcome].add_done_callback(end)
 
-    async def _call(
-        self, outcome: "asyncio.Future[Any]", call: Callable[[], object], message: Message, begin: Callable[[], bool]
-    ) -> Settlement | None:
+    async def _call(self, call: Callable[[], object], message: Message, begin: Callable[[], bool]) -> Settlement | None:
         if self._is_cancelled:
             return GIVE_BACK
         if not begin():
             return None
         handled.set(message)
         try:
-            value = await _awaited(call())
-            return succeeded([await _awaited(one) for one in _parts(value)] if type(value) in (list, tuple) else value)
+            return succeeded(await awaited(call()))
         except BaseException as error:
             # Any other cancellation is the job's own failure.
-            if isinstance(error, asyncio.CancelledError) and (self._is_cancelled or outcome.done()):
+            if isinstance(error, asyncio.CancelledError) and (self._is_cancelled or message.lease_lost.is_set()):
                 return GIVE_BACK
             return failed(error, message)
 
@@ -174,6 +186,8 @@ def failed(error: BaseException, message: Message) -> Settlement:
             return Settlement("nack", {"error": describe(error), "delay_ms": error.ms, "trace": trace_of(error)})
         log.warning("the handler failed on message %s", message.id, exc_info=error)
     fields = {"error": describe(error), "trace": trace_of(error)}
+    if isinstance(error, concurrent.futures.BrokenExecutor) and traceback.extract_tb(error.__traceback__)[-1].name == "submit":
+        return Settlement("nack", fields, broken_pool=error)
     return Settlement("nack", fields, exit=error if isinstance(error, (SystemExit, KeyboardInterrupt)) else None)
 
 

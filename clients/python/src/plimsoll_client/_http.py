@@ -2,14 +2,13 @@
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from typing import NamedTuple
 
 from ._socket import Socket
 
 HEAD_MAX = 64 << 10
-# The longest response is a page of 32 messages, which JSON can make six times as long.
-BODY_MAX = 64 << 20
+# The longest response has a payload of 32 MiB, which JSON can double.
+BODY_MAX = 80 << 20
 STATUS_LINE = re.compile(r"HTTP/1\.([01]) (\d{3})")
 
 
@@ -80,6 +79,10 @@ class Connection:
             if len(whole) > BODY_MAX:
                 raise ConnectionError("the response is too long")
 
+        if "content-length" in head.headers and "transfer-encoding" not in head.headers:
+            data = await self._exactly(_length(head.headers["content-length"], 10))
+            self.is_reusable = self.socket.is_open and self._keeps_alive
+            return data
         whole = bytearray()
         await self.read(head, take)
         return bytes(whole)
@@ -105,7 +108,9 @@ class Connection:
 
 
 def _length(text: str | bytes, base: int) -> int:
-    with suppress(ValueError):
+    try:
         if 0 <= (length := int(text, base)) <= BODY_MAX:
             return length
+    except ValueError:
+        pass
     raise ConnectionError("the response has a wrong length")

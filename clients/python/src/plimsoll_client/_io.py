@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar
 
 from ._process import PerProcess, now_ms
 
@@ -76,7 +76,7 @@ class Threads:
     def submit(self, function: Callable[[], T]) -> "asyncio.Future[T]":
         loop = io_loop()
         if self._started <= self.busy < self._limit:
-            loop.outside(threading.Thread(target=self._serve, args=(loop.mailbox,), name="plimsoll-call", daemon=True).start)
+            loop.outside(threading.Thread(target=self.serve, args=(loop.mailbox,), name="plimsoll-call", daemon=True).start)
             self._started += 1
         self.busy += 1
         future = loop.create_future()
@@ -92,7 +92,8 @@ class Threads:
         with suppress(RuntimeError):
             self._wake_up.release()
 
-    def _serve(self, mailbox: Mailbox) -> None:
+    def serve(self, mailbox: Mailbox) -> None:
+        """Runs functions on the calling thread until `close`."""
         while not self._is_closed or self._work:
             try:
                 function, future = self._work.popleft()
@@ -178,7 +179,7 @@ class IoLoop(asyncio.SelectorEventLoop):
 
 def io_loop() -> IoLoop:
     """For an I/O thread: its loop."""
-    return cast(IoLoop, asyncio.get_running_loop())
+    return asyncio.get_running_loop()  # type: ignore[return-value]
 
 
 def is_io_thread() -> bool:

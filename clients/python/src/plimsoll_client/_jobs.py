@@ -6,22 +6,25 @@ import hashlib
 import inspect
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
+from ._arguments import Fields
 from ._consumer import Plan
 from ._errors import Reject
 from ._handler import Route, check_handler
+from ._io import write_warning
 from ._message import Message
 from ._operations import BaseClient, Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
 from ._throttle import Throttle
 from ._values import Duration, to_json
-from ._waits import warn
 from ._worker import handler_timeout, make_plan
 
 HEADER = "job"
 TELL_JOBS_APART = (UNIQUE_PART, {"header": HEADER}, {"header": "plimsoll-schedule"})
 DEFAULTS = {"retry_delay_ms": 10_000, "result_retention_ms": 3_600_000}
+# Checking a call is slow, so a job remembers so many ways to call it.
+SHAPES_MAX = 64
 
 J = TypeVar("J", bound="BaseJob")
 
@@ -35,24 +38,31 @@ def _digest(name: str, arguments: dict[str, Any]) -> str:
 class Registry:
     """The jobs of one queue."""
 
+    found: ClassVar[list["Registry"] | None] = None
+    """While the worker command imports modules: the queues that get jobs."""
+
     def __init__(self, client: BaseClient, name: str, throttles: Sequence[Throttle], settings: Mapping[str, Any]) -> None:
         self.queue = Operations(client, name, DEFAULTS, settings)
         self._throttles = throttles
         self._routes: dict[str, Route] = {}
+        self._fields: dict[str, Fields] = {}
         self._unique: set[str] = set()
 
     def add(self, name: str, function: Callable[..., object], timeout: Duration | None, may_be_async: bool, unique: bool) -> None:
         if name in self._routes:
             raise ValueError(f"queue {self.queue.name!r} already has a job {name!r}")
         is_async = check_handler(function, may_be_async)
-        call = functools.partial(_call_async if is_async else _call, function)
+        self._fields[name] = Fields(function)
+        call = functools.partial(_call_async if is_async else _call, function, self._fields[name])
         if unique:
             self._ask_for_unique_key()
             self._unique.add(name)
+        if Registry.found is not None and self not in Registry.found:
+            Registry.found.append(self)
         self._routes[name] = Route(call, is_async, handler_timeout(timeout))
         key = self.queue.settings.get("unique_key")
         if len(self._routes) == 2 and key and not any(part in key for part in TELL_JOBS_APART):
-            warn(f"the unique_key of queue {self.queue.name!r} lacks the header {HEADER!r}, so one job can be a repeat of another")
+            write_warning(f"the unique_key of queue {self.queue.name!r} lacks the header {HEADER!r}, so one job can be a repeat of another")
 
     def _ask_for_unique_key(self) -> None:
         if UNIQUE_PART not in self.queue.settings.setdefault("unique_key", [UNIQUE_PART]):
@@ -60,12 +70,15 @@ class Registry:
 
     def write(self, name: str, arguments: Mapping[str, Any] | None, options: PublishOptions, unique: bool = False) -> Line:
         arguments, headers = dict(arguments or {}), {**(options.get("headers") or {}), HEADER: name}
+        if fields := self._fields.get(name):
+            arguments = fields.write(arguments)
         # A job may pass its own headers on to the next one.
         headers.pop(UNIQUE_PART["header"], None)
         if unique := unique or name in self._unique:
             self._ask_for_unique_key()
             headers[UNIQUE_PART["header"]] = _digest(name, arguments)
-        return write_json_line(arguments, {**options, "headers": headers})._replace(is_unique=unique)
+        line = write_json_line(arguments, {**options, "headers": headers})
+        return line._replace(is_unique=True) if unique else line
 
     def plan(self, options: WorkerOptions) -> Plan:
         if not self._routes:
@@ -73,7 +86,7 @@ class Registry:
         timeout_ms = handler_timeout(options.get("timeout_ms"))
 
         def route(message: Message) -> Route:
-            found = self._routes.get(message.headers.get(HEADER, ""), Route(_unknown, False, None))
+            found = self._routes.get(message.headers.get(HEADER, "")) or Route(_unknown, False, None)
             return found if found.timeout_ms or not timeout_ms else found._replace(timeout_ms=timeout_ms)
 
         options = {**options, "throttles": [*self._throttles, *options.get("throttles", ())]}
@@ -96,16 +109,16 @@ def _arguments(message: Message) -> dict[str, Any]:
     return arguments or {}
 
 
-def _call(function: Callable[..., object], message: Message) -> object:
+def _call(function: Callable[..., object], fields: Fields, message: Message) -> object:
     try:
-        return function(**_arguments(message))
+        return function(**fields.read(_arguments(message)))
     except SystemExit as error:
         raise RuntimeError("the job called exit") from error
 
 
-async def _call_async(function: Callable[..., Any], message: Message) -> object:
+async def _call_async(function: Callable[..., Any], fields: Fields, message: Message) -> object:
     try:
-        return await function(**_arguments(message))
+        return await function(**fields.read(_arguments(message)))
     except SystemExit as error:
         raise RuntimeError("the job called exit") from error
 
@@ -121,6 +134,7 @@ class BaseJob:
         self.name: str = name or function.__name__
         self._queue, self._function, self._signature = registry.queue, function, inspect.signature(function)
         self._write = registry.write
+        self._valid_calls: set[tuple[object, ...]] = set()
         self._options: PublishOptions = {}
         parameters = self._signature.parameters.values()
         if any(parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL) for parameter in parameters):
@@ -133,7 +147,10 @@ class BaseJob:
 
     def _line(self, positional: Sequence[object], named: Mapping[str, object]) -> Line:
         # A wrong call fails here, and not later in a worker.
-        self._signature.bind(*positional, **named)
+        if (shape := (len(positional), *named)) not in self._valid_calls:
+            self._signature.bind(*positional, **named)
+            if len(self._valid_calls) < SHAPES_MAX:
+                self._valid_calls.add(shape)
         return self._write(self.name, {**dict(zip(self._signature.parameters, positional, strict=False)), **named}, self._options)
 
     def _lines(self, calls: Iterable[Mapping[str, object]]) -> list[Line]:

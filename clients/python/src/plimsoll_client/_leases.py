@@ -28,6 +28,7 @@ class Lease:
     """It began then or later."""
     extend_until_ms: float = math.inf
     is_handled: bool = False
+    on_lost: Callable[[str], None] | None = None
 
     def after(self, part: float) -> float:
         return self.since_ms + self.length_ms * part
@@ -124,4 +125,6 @@ class Leases:
         if lease in self._held and not lease.is_handled:
             warn(f"the lease of message {lease.message.id} is no longer extended: {reason}")
             io_loop().outside(lease.message.lease_lost.set)
+            if lease.on_lost:
+                lease.on_lost(reason)
         self.remove(lease)

@@ -18,11 +18,11 @@ class DeadLetter(TypedDict):
     error: str | None
 
 
-class _Event(threading.Event):
+class Event(threading.Event):
     """Lets a message be pickled for a process pool. The copy keeps the state that it had then."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _Event, (), self.is_set()
+        return Event, (), self.is_set()
 
     def __setstate__(self, is_set: bool) -> None:
         if is_set:
@@ -44,10 +44,13 @@ class Message:
     fairness_key: str | None = None
     published_ms: int = 0
     dead_letter: DeadLetter | None = None
-    lease_lost: threading.Event = field(default_factory=_Event, repr=False, compare=False)
+    lease_lost: threading.Event = field(default_factory=Event, repr=False, compare=False)
     """Set when the lease is no longer extended, or the handler has timed out. Another worker may get the message."""
     attributes: dict[str, str] = field(default_factory=dict)
     """What the queue's script computed."""
+    queue: str = field(default="", compare=False)
+    stopping: threading.Event = field(default_factory=Event, repr=False, compare=False)
+    """Set when the worker has been asked to stop."""
 
     def text(self) -> str:
         """Decodes the payload as UTF-8."""
@@ -66,7 +69,7 @@ def current_message() -> Message:
     return handled.get()
 
 
-def read_message(delivery: dict[str, Any]) -> Message:
+def read_message(delivery: dict[str, Any], queue: str, stopping: Event) -> Message:
     return Message(
         id=delivery["id"],
         payload=delivery["payload"].encode() if "payload" in delivery else base64.b64decode(delivery["payload_base64"]),
@@ -79,4 +82,6 @@ def read_message(delivery: dict[str, Any]) -> Message:
         published_ms=delivery["published_ms"],
         attributes=delivery.get("attributes", {}),
         dead_letter=delivery.get("dead_letter"),
+        queue=queue,
+        stopping=stopping,
     )

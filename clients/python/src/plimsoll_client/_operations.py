@@ -1,34 +1,41 @@
-"""What a client does with a queue, as coroutines. The blocking and the asyncio classes only wrap them."""
+"""What a client does with a queue, as coroutines. The blocking and the asyncio classes only wrap them.
+
+Publishes have a form for each, because hooks run where the caller does.
+"""
 
 import os
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from ._allowance import Allowance
 from ._batch import ITEMS_MAX, Batcher
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
-from ._io import io_loop
-from ._message import Message, read_message
+from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
+from ._io import io_loop, wait
+from ._message import Event, Message, read_message
 from ._options import UNIQUE_PART, Line, write_settings
 from ._process import PerProcess, now_ms
 from ._retry import Retry, is_temporary
 from ._transport import Lane, Reply, Request, Transport
 from ._urls import parse_urls
 from ._values import Duration, encode_request, request_fields, time_limit
-from ._waits import caller, sleep, warn
+from ._waits import block, caller, sleep, warn
 
-LINE_MAX = 4 << 20
+# No queue takes a longer body: JSON can double a payload of 32 MiB.
+LINE_MAX = 68 << 20
 POLL_MS = 5_000
 # Each takes a connection. Further callers that wait for a result ask again and again instead.
 RESULT_POLLS_MAX = 16
 # The broker leaves out these defaults.
-OMITTED = {"unique_key": [], "when_duplicate": "keep", "max_in_flight_per_key": 0, "concurrency_key": []}
+OMITTED = {"unique_key": [], "when_duplicate": "keep", "max_in_flight_per_key": 0, "concurrency_key": [], "max_payload_bytes": 0}
 FIXED = ("data_dir", "ordering_key", "unique_key")
+# The one field of a result that stands for a value which could not be kept.
+RESULT_ERROR = "plimsoll-result-error"
 
+T = TypeVar("T")
 State = Literal["ready", "delayed", "retrying", "in_flight", "dead", "finished"]
 
 
@@ -50,13 +57,15 @@ class Shared:
         self.batchers: dict[tuple[object, object], Batcher] = {}
         """By `_sharers`, and by what they send."""
         self.result_polls = 0
-        self.compared: set[str] = set()
-        """The queues whose settings were compared with the program's."""
+        self.compared: dict[str, list[dict[str, Any]]] = {}
+        """By queue: the program's settings that were compared with the broker's."""
         self.unique: set[str] = set()
         """Those that have the key for unique jobs."""
 
 
 class BaseClient:
+    _is_async = False
+
     def __init__(
         self,
         url: str | None = None,
@@ -67,12 +76,18 @@ class BaseClient:
         cert_file: File | None = None,
         key_file: File | None = None,
         timeout_ms: Duration = 30_000,
+        around_enqueue: Iterable[EnqueueHook] = (),
+        around_job: Iterable[JobHook] = (),
     ) -> None:
         """`url`, `token` and `ca_file` default to PLIMSOLL_URL, PLIMSOLL_TOKEN and PLIMSOLL_CA_FILE. A CA file replaces the
         system's roots. Files are read again when they change. A failed request is repeated for `timeout_ms`; 0 means a single try.
 
         For a cluster, `url` holds up to 64 URLs with commas between them. The client uses one until it fails.
+
+        A hook takes a message and `next`, and returns `next()`. The first of a list is the outermost.
         """
+        self.around_enqueue, self.around_job = list(around_enqueue), list(around_job)
+        check_hooks([*self.around_enqueue, *self.around_job], self._is_async)
         self._timeout_ms = time_limit(timeout_ms, "the timeout")
         urls = parse_urls((os.environ.get("PLIMSOLL_URL", "").strip() or "http://127.0.0.1:7272") if url is None else url)
         if token and token_file:
@@ -114,8 +129,13 @@ class Operations:
     async def send(self, request: Request) -> dict[str, Any]:
         return (await self.transport.send(request, Retry(self._client._timeout_ms, now_ms()))).fields
 
-    async def declare(self, settings: Mapping[str, Any]) -> Any:
-        named = write_settings(settings)
+    async def declare(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the queue's settings."""
+        current: dict[str, Any] = (await self._put(write_settings(settings))).get("settings", {})
+        self._log_differences(current)
+        return current
+
+    async def _put(self, named: Mapping[str, object]) -> Any:
         try:
             return await self.ask("PUT", "", {**self._defaults, **self.settings, **named}, "result")
         except PlimsollError as conflict:
@@ -130,9 +150,7 @@ class Operations:
 
     async def create_if_missing(self) -> dict[str, Any]:
         """Returns the queue's settings. What an operator has changed stays, and is only logged."""
-        current: dict[str, Any] = (await self.declare({}))["settings"]
-        self._log_differences(current)
-        return current
+        return await self.declare({})
 
     async def require_unique_key(self) -> None:
         known = self._client._shared.get().unique
@@ -141,17 +159,25 @@ class Operations:
             raise PlimsollError("QUEUE_EXISTS", f"queue {self.name!r} cannot keep a job unique: {advice}", 409)
         known.add(self.name)
 
-    async def _compare_once(self) -> None:
+    async def compare_once(self) -> None:
         """It comes after a publish and tries once, so that a warning costs no job."""
-        if self.name not in (compared := self._client._shared.get().compared):
-            compared.add(self.name)
-            with suppress(PlimsollError):
+        if self._is_uncompared():
+            self._note_compared()
+            try:
                 reply = await self.transport.send(Request(self.path, b"", "settings", "GET"), Retry(0, now_ms()))
                 self._log_differences(reply.fields["settings"])
+            except PlimsollError as error:
+                warn(f"cannot tell whether queue {self.name!r} has this program's {', '.join(self.settings)}: {error.message}")
+
+    def _is_uncompared(self) -> bool:
+        return bool(self.settings) and self.settings not in self._client._shared.get().compared.get(self.name, ())
+
+    def _note_compared(self) -> None:
+        if self._is_uncompared():
+            self._client._shared.get().compared.setdefault(self.name, []).append(dict(self.settings))
 
     def _log_differences(self, current: Mapping[str, Any]) -> None:
-        if self.settings:
-            self._client._shared.get().compared.add(self.name)
+        self._note_compared()
         current = {**OMITTED, **current}
         for name, value in self.settings.copy().items():
             # The broker hides its secret, and no log may have this one.
@@ -172,7 +198,7 @@ class Operations:
 
     async def peek(self, limit: int) -> list[Message]:
         page = await self.ask("GET", f"/messages?{urlencode({'max': limit})}", None, "messages")
-        return [read_message(one) for one in page["messages"]]
+        return [read_message(one, self.name, Event()) for one in page["messages"]]
 
     async def dead(self, after: str | None, limit: int) -> list[dict[str, Any]]:
         query = urlencode(request_fields({"after": after, "limit": limit}))
@@ -219,13 +245,33 @@ class Operations:
                 count += done["redriven"]
         return count
 
-    async def publish(self, line: Line) -> Published:
-        [result] = await self._publish([line])
+    def publish(self, line: Line) -> Published:
+        return self._send_blocking(self._publish_one, [line])
+
+    def publish_all(self, lines: Sequence[Line]) -> list[Published]:
+        return self._send_blocking(self._publish_all, lines)
+
+    def publish_async(self, line: Line) -> Awaitable[Published]:
+        return self._send_async(self._publish_one, [line])
+
+    def publish_all_async(self, lines: Sequence[Line]) -> Awaitable[list[Published]]:
+        return self._send_async(self._publish_all, lines)
+
+    def _send_blocking(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
+        hooks = self._client.around_enqueue
+        return cast(T, Sending(self.name, lines, send).run(hooks)) if hooks and lines else block(send(lines))
+
+    def _send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> Awaitable[T]:
+        hooks = self._client.around_enqueue
+        return Sending(self.name, lines, send).run_async(hooks) if hooks and lines else wait(send(lines))
+
+    async def _publish_one(self, lines: Sequence[Line]) -> Published:
+        [result] = await self._publish(lines)
         if isinstance(result, PlimsollError):
             raise result
         return result
 
-    async def publish_all(self, lines: Sequence[Line]) -> list[Published]:
+    async def _publish_all(self, lines: Sequence[Line]) -> list[Published]:
         results = await self._publish(lines)
         for error in results:
             if isinstance(error, PlimsollError):
@@ -253,8 +299,8 @@ class Operations:
             outcomes.update(zip(indexes, results, strict=True))
             if isinstance(results[-1], PlimsollError) and is_temporary(results[-1]):
                 failing_since_ms = max(begun_ms, now_ms() - self._client._timeout_ms)
-        if self.settings and not all(isinstance(one, PlimsollError) for one in outcomes.values()):
-            await self._compare_once()
+        if self._is_uncompared() and not all(isinstance(one, PlimsollError) for one in outcomes.values()):
+            await self.compare_once()
         return [_published(line, outcomes[index]) for index, line in enumerate(lines)]
 
     async def _send_lines(self, lines: Sequence[bytes], retry: Retry) -> Reply:
@@ -338,9 +384,11 @@ def _published(line: Line, result: Any) -> Published | PlimsollError:
 
 def _read_outcome(outcome: dict[str, Any]) -> Any:
     subject = f"message {outcome['id']} of queue {outcome['queue']!r}"
-    if outcome["how"] == "acked":
+    if isinstance(result := outcome.get("result"), dict) and result.keys() == {RESULT_ERROR}:
+        error = PlimsollError("RESULT_NOT_KEPT", f"{subject} is done, but {result[RESULT_ERROR]}")
+    elif outcome["how"] == "acked":
         if outcome.get("kept_ms") is not None:
-            return outcome.get("result")
+            return result
         error = PlimsollError("RESULT_NOT_KEPT", f"{subject} is done, but its result was not kept; set result_retention_ms")
     elif outcome["how"]:
         error = PlimsollError("JOB_FAILED", f"{subject} is {outcome['how']}" + (f": {outcome['error']!r}" if outcome.get("error") else ""))

@@ -54,6 +54,10 @@ class QueueSettings(TypedDict, total=False):
     max_in_flight_per_key: int
     concurrency_key: Sequence[KeyPart]
     delay_header: str | None
+    max_ready: int | None
+    max_ready_bytes: int
+    dead_letter_dropped: bool
+    max_payload_bytes: int
     webhook: Webhook | None
 
 
@@ -87,6 +91,8 @@ class WorkerOptions(TypedDict, total=False):
     """The lease is extended for at most this long, so that a stuck handler loses its message; an hour by default."""
     timeout_ms: Duration | None
     """A handler that takes longer has failed."""
+    grace_ms: Duration | None
+    """So long after a stop, the messages in progress go back without losing an attempt. By default the worker waits for them."""
     consumer: str | None
     """A name for the broker's list of consumers."""
     throttles: Sequence[Throttle]
@@ -122,9 +128,10 @@ def write_line(payload: Payload, options: PublishOptions) -> Line:
         if options.get("delay_ms") is not None:
             raise ValueError("give either at or delay_ms")
         fields.update(at=None, delay_ms=delay_until(at, time.time()) or None)
+    fields.pop("headers", None)
+    fields = request_fields(fields)
     if (headers := options.get("headers")) is not None:
         fields["headers"] = dict(headers or {})
-    fields = request_fields(fields)
     key = fields["idempotency_key"] = fields.pop("key") if "key" in fields else os.urandom(16).hex()
     # JSON would make control characters six times as long.
     if isinstance(payload, str) and payload.isprintable():

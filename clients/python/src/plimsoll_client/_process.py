@@ -58,6 +58,7 @@ class PerProcess(Generic[T]):
         self._made: dict[Process, T] = {}
 
     def get(self) -> T:
-        if (current := process()) not in self._made:
-            self._made.setdefault(current, self._make())
-        return self._made[current]
+        try:
+            return self._made[_processes[os.getpid()]]
+        except KeyError:
+            return self._made.setdefault(process(), self._make())

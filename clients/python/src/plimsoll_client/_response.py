@@ -13,7 +13,7 @@ from ._rate_headers import retry_after_ms
 def read_response(status: int, headers: Mapping[str, str], body: bytes, field: str) -> dict[str, Any]:
     """Returns the fields of a successful response, which has `field`. Raises PlimsollError for any other response."""
     try:
-        fields = json.loads(body)
+        fields = json.loads(body.decode())
     except ValueError:
         fields = None
     if not isinstance(fields, dict):

@@ -1,5 +1,6 @@
-"""Stops all workers of the process at SIGTERM or SIGINT."""
+"""Stops all workers of the process at SIGTERM or SIGINT, and passes the signal on to the program's own handler."""
 
+import functools
 import os
 import signal
 import threading
@@ -32,7 +33,11 @@ def stopping_on_signals(stop: Callable[[], None], io: IoLoop) -> Iterator[None]:
     if is_main:
         _runs_in_main_thread += 1
         if _runs_in_main_thread == 1:
-            _previous.update({number: signal.signal(number, _on_signal) for number in NUMBERS})
+            for number in NUMBERS:
+                # Python can neither call nor restore the handler of a host that is written in C.
+                if (previous := signal.getsignal(number)) is not None:
+                    _previous[number] = previous
+                    signal.signal(number, functools.partial(_handle, previous))
     try:
         if _first_signal is not None:
             stop()
@@ -45,8 +50,38 @@ def stopping_on_signals(stop: Callable[[], None], io: IoLoop) -> Iterator[None]:
                 _restore()
 
 
+def ignore_signals() -> None:
+    """For a worker's child process. Unlike SIG_IGN, this does not pass to the programs that a job starts or forks."""
+    for number in NUMBERS:
+        _previous[number] = signal.SIG_DFL
+        signal.signal(number, functools.partial(_handle, lambda *_: None))
+        signal.siginterrupt(number, False)
+
+
 def linger_seconds() -> float:
     return 0 if _first_signal is None else max(_first_signal + LINGER_SECONDS - now_ms() / 1_000, 0)
+
+
+def _handle(previous: Any, number: int, frame: object) -> None:
+    # Python's own handlers for Control-C would interrupt the jobs.
+    is_pythons = previous is signal.default_int_handler or getattr(getattr(previous, "func", None), "__module__", "") == "asyncio.runners"
+    if not _previous:
+        # A host that began after the worker has kept this handler beyond the worker's end.
+        if callable(previous):
+            previous(number, frame)
+        elif _is_installed(number):
+            signal.signal(number, previous)
+            signal.raise_signal(number)
+    elif is_pythons or not callable(previous):
+        _on_signal(number, frame)
+    else:
+        if _first_signal is None:
+            _on_signal(number, frame)
+        previous(number, frame)
+
+
+def _is_installed(number: int) -> bool:
+    return getattr(signal.getsignal(number), "func", None) is _handle
 
 
 def _on_signal(number: int, _frame: object) -> None:
@@ -74,7 +109,8 @@ def _restore() -> None:
     global _first_signal
     while _previous:
         number, handler = _previous.popitem()
-        signal.signal(number, signal.SIG_DFL if handler is None else handler)
+        if _is_installed(number):
+            signal.signal(number, handler)
     _first_signal = None
 
 

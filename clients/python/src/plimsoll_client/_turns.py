@@ -4,7 +4,7 @@ There is no lock, which a signal handler could find taken, or an exception leave
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 from ._process import now_ms
 from ._waits import Waker
@@ -61,8 +61,10 @@ class Turns:
 
     def _remove(self, place: Place) -> None:
         if place.is_queued:
-            with suppress(ValueError):
+            try:
                 self.places.remove(place)
+            except ValueError:
+                pass
             place.is_queued = False
             for first in self.places[: self._limit]:
                 if first.is_waiting:

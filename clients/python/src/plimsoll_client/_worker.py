@@ -1,25 +1,35 @@
 """Starts and stops the consumers of a worker."""
 
 import asyncio
+import contextvars
+import math
 import operator
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from typing import ClassVar
 
+from ._attempt import Runners
+from ._children import Children
 from ._consumer import Consumer, Plan
 from ._handler import Loop, Route, check_handler
-from ._io import Call, IoLoop, caller_mailbox, io_loop, resolve, shared_loop
+from ._hooks import check_hooks
+from ._io import Call, IoLoop, Threads, caller_mailbox, io_loop, resolve, shared_loop
 from ._leases import Arrivals
-from ._message import Message
+from ._message import Event, Message
 from ._operations import Operations
 from ._options import WorkerOptions, refuse_unknown
 from ._signals import linger_seconds, stopping_on_signals
+from ._surround import with_hooks
 from ._throttle import write_throttles
 from ._values import Duration, milliseconds, request_fields, time_limit
 
 # A signal that reaches another thread does not wake the main one, which has to run its handler.
 WAKE_SECONDS = 0.5
+# After the grace period, the broker gets so long to take the messages back.
+GIVE_BACK_SECONDS = 3
 
 
 def make_plan(queue: Operations, route: Callable[[Message], Route], options: WorkerOptions, backoff_ms: int | None = None) -> Plan:
@@ -29,7 +39,10 @@ def make_plan(queue: Operations, route: Callable[[Message], Route], options: Wor
         raise ValueError("concurrency must be at least 1")
     extend_for_ms = milliseconds(options.get("extend_for_ms", 3_600_000), "extend_for_ms")
     fields = request_fields({"lease_ms": options.get("lease_ms"), "consumer": options.get("consumer")})
-    return Plan(queue, route, concurrency, extend_for_ms, fields, write_throttles(options.get("throttles", ())), backoff_ms)
+    grace_ms = math.inf if (grace := options.get("grace_ms")) is None else time_limit(grace, "grace_ms")
+    client, throttles = queue._client, write_throttles(options.get("throttles", ()))
+    check_hooks(client.around_job, client._is_async)
+    return Plan(queue, lambda one: with_hooks(route(one), client), concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms)
 
 
 def handler_timeout(timeout: Duration | None) -> float | None:
@@ -46,8 +59,10 @@ def plan_for_handler(queue: Operations, handler: Callable[[Message], object], op
 class Run:
     """One call of `run`. A failure ends only this, so that the worker can be run again."""
 
-    def __init__(self, plans: Sequence[Plan], io: IoLoop, loop: Loop | None, until_empty: bool) -> None:
-        self._plans, self._loop, self._until_empty = plans, loop, until_empty
+    def __init__(self, plans: Sequence[Plan], io: IoLoop, runners: Runners, until_empty: bool) -> None:
+        self._plans, self._runners, self._until_empty = plans, runners, until_empty
+        self._stopping = Event()
+        self._timers: dict[object, asyncio.TimerHandle] = {}
         self._io = io.mailbox
         self._consumers: list[Consumer] = []
         self._is_stopped = False
@@ -61,22 +76,58 @@ class Run:
         """Returns the failure, because asyncio would end the I/O thread at a SystemExit."""
         if self._is_stopped:
             return None
-        arrivals = Arrivals()
-        self._consumers = [Consumer(plan, self._loop, arrivals, self._fail) for plan in self._plans]
-        for consumer in self._consumers:
-            consumer.start(self._stop_if_empty if self._until_empty else None)
+        arrivals, children = Arrivals(), self._runners.children
+        self._consuming = asyncio.create_task(self._consume(arrivals))
         try:
-            await asyncio.gather(*(consumer.finish() for consumer in self._consumers))
+            self._watch_loop()
+            await asyncio.wait([self._consuming])
         finally:
+            self._is_stopped = True
+            self._consuming.cancel()
+            for timer in self._timers.values():
+                timer.cancel()
             arrivals.close()
+            self._runners.threads.close()
+            if children:
+                await children.close()
         await io_loop().flush_log()
-        return self._failure
+        return self._failure or (None if self._consuming.cancelled() else self._consuming.exception())
+
+    async def _consume(self, arrivals: Arrivals) -> None:
+        if self._runners.children:
+            await self._runners.children.start(self._fail)
+        if not self._is_stopped:
+            self._consumers = [Consumer(plan, self._runners, self._stopping, arrivals, self._fail) for plan in self._plans]
+            for consumer in self._consumers:
+                consumer.start(self._stop_if_empty if self._until_empty else None)
+            await asyncio.gather(*(consumer.finish() for consumer in self._consumers))
+
+    def _later(self, seconds: float, function: Callable[[], object]) -> None:
+        self._timers[function] = io_loop().call_later(seconds, function)
+
+    def _watch_loop(self) -> None:
+        """A program may close its event loop without cancelling `run`."""
+        if (loop := self._runners.loop) and loop.is_closed():
+            self._stop()
+            self._abandon()
+        elif loop:
+            self._later(WAKE_SECONDS, self._watch_loop)
 
     def _stop(self) -> None:
         if not self._is_stopped:
             self._is_stopped = True
             for consumer in self._consumers:
                 consumer.stop()
+            io_loop().outside(self._stopping.set)
+            if self._runners.children:
+                self._runners.children.stop()
+            if self._consumers and math.isfinite(grace_ms := self._plans[0].grace_ms):
+                self._later(grace_ms / 1_000, self._abandon)
+
+    def _abandon(self) -> None:
+        for consumer in self._consumers:
+            consumer.abandon()
+        self._later(GIVE_BACK_SECONDS, self._consuming.cancel)
 
     def _fail(self, error: BaseException) -> None:
         self._failure = self._failure or error
@@ -90,8 +141,11 @@ class Run:
 
 
 class BaseWorker:
-    def __init__(self, plans: Sequence[Plan]) -> None:
-        self._plans = plans
+    _is_importing: ClassVar[bool] = False
+    """The worker command is importing the program's modules."""
+
+    def __init__(self, plans: Sequence[Plan], children: Children | None = None) -> None:
+        self._plans, self._children = plans, children
         self._runs: list[Run] = []
         self._is_stopped = False
 
@@ -102,8 +156,10 @@ class BaseWorker:
             run.stop()
 
     @contextmanager
-    def _running(self, io: IoLoop, loop: Loop | None, signals: bool, until_empty: bool) -> Iterator[Run]:
-        run = Run(self._plans, io, loop, until_empty)
+    def _running(self, io: IoLoop, threads: Threads, loop: Loop | None, signals: bool, until_empty: bool) -> Iterator[Run]:
+        if self._is_importing:
+            raise RuntimeError('a module for plimsoll-worker must not run a worker itself; put that below `if __name__ == "__main__":`')
+        run = Run(self._plans, io, Runners(contextvars.copy_context(), threads, loop, self._children), until_empty)
         self._runs.append(run)
         try:
             if self._is_stopped:
@@ -117,27 +173,38 @@ class BaseWorker:
 class Worker(BaseWorker):
     """Handles messages in threads of its own. `Queue.worker` and `Client.worker` make one."""
 
+    _is_inline: ClassVar[Callable[[], bool] | None] = None
+    """The fake broker says whether handlers run on the thread that calls `run`."""
+
     def run(self, *, signals: bool = True, until_empty: bool = False) -> None:
         """Works until `stop`, SIGTERM or SIGINT, and returns when the messages in progress are settled.
 
         A second signal ends the process at once. Signals are handled only with `signals`, while the main thread runs a worker.
+        If the program has a handler of its own, that gets each signal too, and decides when the process ends.
         With `until_empty` it also returns when no message is ready or in progress.
         Raises PlimsollError if retries cannot help, for example if the queue is missing or the token is revoked.
         """
         ended, io = threading.Event(), IoLoop()
-        with self._running(io, None, signals, until_empty) as run:
+        is_inline = Worker._is_inline and Worker._is_inline()
+        threads = Threads(0 if is_inline else sys.maxsize)
+        with self._running(io, threads, None, signals, until_empty) as run:
 
             def end() -> None:
                 io.stop()
+                threads.close()
                 io.outside(ended.set)
 
             call = Call(io, run.work(), end)
             try:
+                if is_inline:
+                    threads.serve(io.mailbox)
                 while not ended.wait(WAKE_SECONDS):
                     pass
             finally:
                 # After a KeyboardInterrupt too, the messages in progress are finished.
                 run.stop()
+                if is_inline:
+                    call.cancel()
                 ended.wait()
             io.thread.join()
             time.sleep(linger_seconds())
@@ -152,7 +219,7 @@ class AsyncWorker(BaseWorker):
         """As `Worker.run`. If it is cancelled, it cancels the async handlers, and their messages go back without losing an attempt."""
         loop, mailbox = Loop(), caller_mailbox()
         ended: asyncio.Future[None] = mailbox.loop.create_future()
-        with self._running(shared_loop(), loop, signals, until_empty) as run:
+        with self._running(shared_loop(), Threads(sys.maxsize), loop, signals, until_empty) as run:
             call = Call(shared_loop(), run.work(), lambda: mailbox.post(resolve, ended, None))
             try:
                 while not ended.done():

@@ -5,11 +5,14 @@ import threading
 import time
 from urllib.parse import parse_qsl, unquote
 
+from ._django import is_in_transaction
 from ._fake_queue import SETTINGS, FakeQueue, Fields, Refusal, read_line
+from ._fake_schedule import FakeSchedule
 from ._process import PerProcess, now_ms
 from ._transport import Transport
 from ._values import Duration, time_limit
 from ._waits import sleep
+from ._worker import Worker
 
 __all__ = ["FakeBroker"]
 
@@ -17,29 +20,45 @@ __all__ = ["FakeBroker"]
 class FakeBroker:
     """Inside `with FakeBroker():` all clients of the process use it, whatever their URLs.
 
-    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages and results. It ignores throttles,
-    limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results and schedules. It ignores
+    throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, inline: bool | None = None) -> None:
+        """With `inline`, a blocking worker runs one job after the other on the thread that calls `run`, so that they see the test's
+        transaction. That is the default inside a transaction of Django.
+        """
+        self._is_inline = is_in_transaction if inline is None else lambda: inline
+        self._schedules: dict[str, dict[str, FakeSchedule]] = {}
         self._queues: dict[str, FakeQueue] = {}
         self._lock = PerProcess(lambda: threading.RLock())
-        # Unlike the client's clock, this one follows a test that freezes or moves the time.
-        self._offset_ms = (time.time() - time.monotonic()) * 1_000
+        self._offset_ms = 0.0
 
     def __enter__(self) -> "FakeBroker":
-        self._previous, Transport.fake = Transport.fake, self._respond
+        self._previous = Transport.fake, Worker._is_inline
+        Transport.fake, Worker._is_inline = self._respond, self._is_inline
         return self
 
     def __exit__(self, *_: object) -> None:
-        Transport.fake = self._previous
+        Transport.fake, Worker._is_inline = self._previous
 
     def advance(self, ms: Duration) -> None:
-        """Moves the broker's clock forward, past delays and back-off."""
+        """Moves the broker's clock forward, past delays, back-off and the due times of schedules."""
         self._offset_ms += time_limit(ms, "ms")
+        with self._lock.get():
+            for queue in self._queues.values():
+                self._set_time(queue)
+
+    def _set_time(self, queue: FakeQueue) -> float:
+        # Unlike the client's clock, this one follows a test that freezes or moves the time.
+        unix_ms = time.time() * 1_000 + self._offset_ms
+        queue.set_time(unix_ms)
+        for schedule in self._schedules.get(queue.name, {}).values():
+            schedule.set_time(unix_ms)
+        return unix_ms
 
     async def _respond(self, method: str, target: str, content: bytes) -> tuple[int, Fields]:
-        path, _, query = target.removeprefix("/api/v1/queue/").partition("?")
+        path, _, query = target.removeprefix("/api/v1/queue/").removeprefix("/api/v1/queues/").partition("?")
         name, *below = path.split("/")
         lines = [json.loads(line) for line in content.splitlines()]
         body = {**{key: int(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
@@ -55,11 +74,11 @@ class FakeBroker:
             return refusal.status, refusal.fields
 
     def _route(self, method: str, name: str, below: list[str], body: Fields, lines: list[Fields]) -> Fields:
-        if method == "PUT":
+        if method == "PUT" and not below:
             self._queues.setdefault(name, FakeQueue(name, body))
         if not (queue := self._queues.get(name)):
             raise Refusal(404, "QUEUE_NOT_FOUND", f"there is no queue {name!r}")
-        queue.set_time(time.monotonic() * 1_000 + self._offset_ms)
+        unix_ms = self._set_time(queue)
         match method, *below:
             case ["PUT"]:
                 pairs = {key: {"is": queue.settings.get(key), "asked": value} for key, value in {**SETTINGS, **body}.items()}
@@ -74,7 +93,7 @@ class FakeBroker:
             case ["POST", "messages"]:
                 # One malformed line fails them all.
                 for line in lines:
-                    read_line(line)
+                    read_line(line, queue.settings)
                 return {"results": [queue.publish(line) for line in lines]}
             case ["POST", "receive"]:
                 return {"messages": queue.receive(body.get("max", 1), body.get("lease_ms"))}
@@ -94,6 +113,30 @@ class FakeBroker:
                 return queue.outcome(id)
             case ["DELETE", "messages", id]:
                 return queue.cancel(id)
+            case ["GET", "messages", id] | ["GET", "messages", id, "trace"]:
+                return queue.show(id)
+            case ["GET", "schedules"]:
+                listed = sorted(self._schedules.get(name, {}).items())
+                return {"schedules": [{**one.show(1), "message": None} for _, one in listed], "next": None}
+            case [_, "schedules", schedule, *action]:
+                return self._route_schedule(queue, unquote(schedule), action[0] if action else method, body, unix_ms)
             case ["GET", "dead"]:
                 return {"dead": queue.dead(body.get("after", 0), body.get("limit", 100))}
         raise Refusal(404, "NOT_FOUND", "the fake broker does not have this route")
+
+    def _route_schedule(self, queue: FakeQueue, name: str, action: str, body: Fields, unix_ms: float) -> Fields:
+        schedules = self._schedules.setdefault(queue.name, {})
+        if name not in schedules and action != "PUT":
+            raise Refusal(404, "SCHEDULE_NOT_FOUND", f"there is no schedule {name!r} in queue {queue.name!r}")
+        schedule = schedules.get(name) or FakeSchedule(queue, name)
+        match action:
+            case "PUT":
+                schedule.define(body, unix_ms)
+                schedules[name] = schedule
+            case "DELETE":
+                del schedules[name]
+            case "pause" | "resume":
+                schedule.is_paused = action == "pause"
+            case "run":
+                return {"id": schedule.run(unix_ms)}
+        return schedule.show(body.get("next", 5))

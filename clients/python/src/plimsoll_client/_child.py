@@ -1,0 +1,86 @@
+"""The program of a worker's child process, which runs one job at a time. `_children` is the other side."""
+
+import asyncio
+import contextvars
+import faulthandler
+import fcntl
+import json
+import marshal
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+
+from ._children import LENGTH_BYTES, frame
+from ._command import load
+from ._consumer import Plan
+from ._handler import ACK, Awaiting, Settlement, awaited, call_in_thread, failed, succeeded
+from ._message import Event, Message
+from ._signals import ignore_signals
+
+
+def main() -> None:
+    modules, queues = json.loads(sys.argv[1])
+    channel, until_stop, lifeline = map(int, sys.argv[2:])
+    stopping = Event()
+    ignore_signals()
+    for descriptor in (channel, until_stop, lifeline):
+        os.set_inheritable(descriptor, False)
+    _die_with_parent(lifeline)
+    _at_close(until_stop, stopping.set)
+    faulthandler.enable(all_threads=False)
+    plans = {registry.queue.name: registry.plan({}) for registry in load(modules, queues)}
+    # The modules may have set handlers of their own.
+    ignore_signals()
+    with suppress(ConnectionError):
+        _serve(channel, plans, stopping)
+
+
+def _die_with_parent(lifeline: int) -> None:
+    # Linux then kills the whole group when the pipe closes, even while C code holds the GIL.
+    with suppress(AttributeError, OSError):
+        fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
+        fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
+        fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
+    _at_close(lifeline, lambda: os.killpg(os.getpid(), signal.SIGKILL))
+
+
+def _at_close(pipe: int, function: Callable[[], object]) -> None:
+    threading.Thread(target=lambda: os.read(pipe, 1) or function(), name="plimsoll-parent", daemon=True).start()
+
+
+def _serve(channel: int, plans: dict[str, Plan], stopping: Event) -> None:
+    # One loop for all jobs, because their pools of connections belong to it.
+    loop = asyncio.new_event_loop() if any(plan.queue._client._is_async for plan in plans.values()) else None
+    done, pid = ACK, os.getpid()
+    with open(channel, "rb", closefd=False) as reader, open(channel, "wb") as writer:
+        # A job's fork may come back here.
+        while os.getpid() == pid:
+            fields = None if done is ACK else (done.verb, done.fields, done.result, done.unfit_result)
+            writer.write(frame((fields, bool(done.exit or done.broken_pool))))
+            writer.flush()
+            if not (length := int.from_bytes(reader.read(LENGTH_BYTES), "big")):
+                return
+            message = Message(**marshal.loads(reader.read(length)), stopping=stopping)
+            done = contextvars.copy_context().run(_run, plans[message.queue], message, loop)
+            # A later job may get this process killed.
+            with suppress(Exception):
+                sys.stdout.flush()
+    os._exit(0)
+
+
+def _run(plan: Plan, message: Message, loop: asyncio.AbstractEventLoop | None) -> Settlement:
+    outcome = call_in_thread(plan.route(message), message, plan.queue._client._is_async)
+    if not isinstance(outcome, Awaiting):
+        return outcome
+    assert loop
+    try:
+        return succeeded(loop.run_until_complete(awaited(outcome.value)))
+    except BaseException as error:
+        return failed(error, message)
+
+
+if __name__ == "__main__":
+    main()

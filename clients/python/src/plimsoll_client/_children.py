@@ -1,0 +1,226 @@
+"""The parent's side of a worker with processes: starts the children, hands them jobs, and replaces them.
+
+A child is a new interpreter, because a fork would inherit the locks and connections of the parent's threads.
+"""
+
+import asyncio
+import marshal
+import os
+import signal
+import socket
+import subprocess
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from ._handler import ACK, GIVE_BACK, Settlement
+from ._io import io_loop, resolve, spawn
+from ._message import Message
+from ._process import now_ms
+from ._waits import warn
+
+LENGTH_BYTES = 4
+RESTART_MS = 1_000
+START_SECONDS = 300
+FAILED_STARTS_MAX = 3
+# For exit handlers, such as those that send traces.
+EXIT_MS = 5_000
+
+
+class CannotStart(Exception):
+    pass
+
+
+class Command(NamedTuple):
+    words: Sequence[str]
+    directory: str
+    environment: dict[str, str]
+
+
+def frame(value: Any) -> bytes:
+    data = marshal.dumps(value)
+    return len(data).to_bytes(LENGTH_BYTES, "big") + data
+
+
+def describe_exit(code: int) -> str:
+    names = {one.value: one.name for one in signal.Signals}
+    return f"exited with code {code}" if code >= 0 else f"died of {names.get(-code, f'signal {-code}')}"
+
+
+class Child(asyncio.Protocol):
+    """One process. Its first frame says that it is ready, and each further one settles a job."""
+
+    def __init__(self, on_free: Callable[["Child"], None]) -> None:
+        self.jobs = 0
+        self.is_ready = self.is_retired = False
+        self.started: asyncio.Future[None] = io_loop().create_future()
+        self.ending: asyncio.Future[None] = io_loop().create_future()
+        self._on_free, self._received = on_free, bytearray()
+        self._job: asyncio.Future[Settlement] | None = None
+        self._verdict: Settlement | None = None
+
+    async def start(self, command: Command, stopping: int) -> None:
+        """The child learns of a stop and of its parent's death when the other ends of `stopping` and of its lifeline close."""
+        ours, theirs = socket.socketpair()
+        lifeline, self._lifeline = os.pipe()
+        try:
+            passed = theirs.fileno(), stopping, lifeline
+            # In a group of its own, so that the programs which a job starts are killed with it.
+            self._process = subprocess.Popen(
+                [*command.words, *map(str, passed)],
+                cwd=command.directory,
+                env=command.environment,
+                stdin=subprocess.DEVNULL,
+                pass_fds=passed,
+                start_new_session=True,
+            )
+        except OSError:
+            ours.close()
+            os.close(self._lifeline)
+            raise
+        finally:
+            theirs.close()
+            os.close(lifeline)
+        await io_loop().create_unix_connection(lambda: self, sock=ours)
+
+    def run(self, message: Message) -> "asyncio.Future[Settlement]":
+        job: asyncio.Future[Settlement] = io_loop().create_future()
+        if self.ending.done():
+            job.set_result(GIVE_BACK)
+        else:
+            self._job, self.jobs = job, self.jobs + 1
+            self._transport.write(frame({name: value for name, value in vars(message).items() if name not in ("lease_lost", "stopping")}))
+        return job
+
+    def kill(self, verdict: Settlement) -> None:
+        """Its job is settled so when the process is gone."""
+        self._verdict = self._verdict or verdict
+        self._end()
+
+    def retire(self) -> None:
+        self.is_retired = True
+        self._end()
+
+    async def wait(self) -> str:
+        """Returns how the process has ended."""
+        # A process that C code has forked may keep the socket open.
+        while not self.ending.done() and self._process.poll() is None:
+            await asyncio.wait([self.ending], timeout=1)
+        self._end()
+        self._transport.abort()
+        end_ms = now_ms() + (0 if self._verdict or (self.is_retired and not self.is_ready) else EXIT_MS)
+        while self._process.poll() is None and now_ms() < end_ms:
+            await asyncio.sleep(0.005)
+        with suppress(OSError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        while (code := self._process.poll()) is None:
+            await asyncio.sleep(0.005)
+        os.close(self._lifeline)
+        how = describe_exit(code)
+        if not self._verdict and not self.is_retired:
+            warn(f"worker process {self._process.pid} {how}")
+        if self._job:
+            resolve(self._job, self._verdict or Settlement("nack", {"error": f"the worker process {how}"}))
+        return how
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport: asyncio.Transport = transport
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._end()
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if self.ending.done() or len(self._received) < LENGTH_BYTES + int.from_bytes(self._received[:LENGTH_BYTES], "big"):
+            return
+        fields, is_spent = marshal.loads(self._received[LENGTH_BYTES:])
+        self._received.clear()
+        if self._job:
+            resolve(self._job, Settlement(*fields) if fields else ACK)
+        self._job, self.is_ready = None, True
+        resolve(self.started, None)
+        if is_spent:
+            self.retire()
+        self._on_free(self)
+
+    def _end(self) -> None:
+        resolve(self.started, None)
+        resolve(self.ending, None)
+
+
+class Children:
+    """The processes of one run. All its queues share them."""
+
+    def __init__(self, command: Command, count: int, max_jobs: int | None) -> None:
+        self._command, self._count, self._max_jobs = command, count, max_jobs
+        self._all: set[Child] = set()
+        self._idle: list[Child] = []
+        self._waiting: deque[asyncio.Future[Child | None]] = deque()
+        self._keepers: list[asyncio.Task[None]] = []
+        self._starting = asyncio.Semaphore(os.cpu_count() or 1)
+        self._stopping, self._until_stop = os.pipe()
+        self._is_stopped = False
+
+    async def start(self, on_failure: Callable[[BaseException], None]) -> None:
+        """Returns when one is ready, or at a stop."""
+        self._keepers = [spawn(self._keep_one(on_failure)) for _ in range(self._count)]
+        if child := await self.take():
+            self.offer(child)
+
+    async def take(self) -> Child | None:
+        """After a stop nobody waits for one."""
+        if self._idle or self._is_stopped:
+            return self._idle.pop() if self._idle else None
+        self._waiting.append(io_loop().create_future())
+        return await self._waiting[-1]
+
+    def offer(self, child: Child) -> None:
+        if child.jobs == self._max_jobs:
+            child.retire()
+        if child.ending.done():
+            return
+        if self._waiting:
+            resolve(self._waiting.popleft(), child)
+        else:
+            self._idle.append(child)
+
+    def stop(self) -> None:
+        if not self._is_stopped:
+            self._is_stopped = True
+            os.close(self._until_stop)
+        while self._waiting:
+            resolve(self._waiting.pop(), None)
+
+    async def close(self) -> None:
+        self.stop()
+        for child in self._all:
+            child.retire()
+        if self._keepers:
+            await asyncio.wait(self._keepers, timeout=EXIT_MS / 1_000 + 1)
+        os.close(self._stopping)
+
+    async def _keep_one(self, on_failure: Callable[[BaseException], None]) -> None:
+        failed_starts = 0
+        while not self._is_stopped:
+            child, begun_ms = Child(self.offer), now_ms()
+            self._all.add(child)
+            try:
+                async with self._starting:
+                    if self._is_stopped:
+                        return
+                    await child.start(self._command, self._stopping)
+                    await asyncio.wait([child.started], timeout=START_SECONDS)
+                if not child.started.done():
+                    child.kill(GIVE_BACK)
+                how = await child.wait()
+            except OSError as error:
+                how = f"failed with {error}"
+            self._all.remove(child)
+            with suppress(ValueError):
+                self._idle.remove(child)
+            failed_starts = 0 if child.is_ready or self._is_stopped else failed_starts + 1
+            if failed_starts == FAILED_STARTS_MAX:
+                return on_failure(CannotStart(f"a worker process did not start in {FAILED_STARTS_MAX} tries; the last {how}"))
+            if not child.is_retired and not self._is_stopped:
+                await asyncio.sleep((begun_ms + RESTART_MS - now_ms()) / 1_000)

@@ -1,0 +1,36 @@
+"""Enqueues jobs when a transaction of Django commits. A worker looks after Django's connections without this module."""
+
+import contextvars
+from collections.abc import Callable, Iterable, Mapping
+from importlib import import_module
+from typing import Any, Generic, ParamSpec
+
+from ._client import Job
+
+__all__ = ["OnCommit", "on_commit"]
+
+P = ParamSpec("P")
+
+
+class OnCommit(Generic[P]):
+    """Takes the arguments and the context as they are now, so a wrong call fails inside the transaction."""
+
+    def __init__(self, job: Job[P, Any], using: str | None) -> None:
+        if not isinstance(job, Job):
+            raise TypeError("on_commit needs a job of Client, because Django's transactions are not async")
+        self._job, self._using = job, using
+
+    def enqueue(self, /, *positional: P.args, **named: P.kwargs) -> None:
+        self._defer(self._job._queue.publish, self._job._line(positional, named))
+
+    def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> None:
+        self._defer(self._job._queue.publish_all, self._job._lines(calls))
+
+    def _defer(self, publish: Callable[[Any], object], written: object) -> None:
+        context = contextvars.copy_context()
+        import_module("django.db.transaction").on_commit(lambda: context.run(publish, written), using=self._using)
+
+
+def on_commit(job: Job[P, Any], *, using: str | None = None) -> OnCommit[P]:
+    """The job, to be enqueued after the commit in the database `using`: never after a rollback, and at once outside a transaction."""
+    return OnCommit(job, using)

@@ -1,0 +1,169 @@
+"""Python's worker command, and how workers end. With LONG=1 also the cases that take seconds."""
+
+import os
+import signal
+import sys
+import textwrap
+import unittest
+from pathlib import Path
+
+from plimsoll_client import Client, PlimsollError
+from python_hosts import OPEN, Host
+from testkit import until
+
+long = unittest.skipUnless(os.environ.get("LONG") == "1", "only with PLIMSOLL_FULL=1")
+JOBS = """
+import asyncio, contextvars, multiprocessing, os, resource, signal, subprocess, sys, time
+from plimsoll_client import *
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+jobs, tenant = Client().job_queue(os.environ["QUEUE"]), contextvars.ContextVar("tenant")
+tenant.set("import")
+def say(*values):
+    os.write(1, f"{list(values)}\\n".encode())
+def do(code):
+    return eval(code)
+jobs.job(do), jobs.job(name="brief", timeout_ms=2_000)(do)
+"""
+# It holds the GIL, and has started a program.
+STUCK = "say(os.getpid(), subprocess.Popen(['sleep', '600']).pid), sum(range(10**12))"
+ASLEEP = STUCK.replace("sum(range(10**12))", "time.sleep(600)")
+
+
+def is_gone(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "Z"
+    except OSError:
+        return True
+
+
+class WithCommand(Host):
+    def setUp(self):
+        super().setUp()
+        self.ask("PATCH", max_attempts=1, retry_delay_ms=1, result_retention_ms=600_000)
+        self.jobs = self.closing(Client(self.broker.url)).job_queue(self.queue)
+
+    def command(self, *flags, text=JOBS):
+        self.module = Path(self.file(textwrap.dedent(text), ".py"))
+        self.environment.update(QUEUE=self.queue, PYTHONPATH=f"{self.module.parent}:{os.environ['PYTHONPATH']}")
+        return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, *flags)
+
+    def do(self, code, name="do"):
+        return self.jobs.enqueue(name, {"code": code})
+
+    def assertFails(self, job, text):
+        self.assertRaisesRegex(PlimsollError, text, job.result)
+
+
+class Command(WithCommand):
+    def test_a_crash_fails_only_its_job_and_a_stop_lets_the_others_end(self):
+        worker = self.command("--processes=2")
+        neighbour = self.do("say(os.getpid()), current_message().stopping.wait()")
+        [pid] = worker.event()
+        self.assertFails(self.do("signal.raise_signal(signal.SIGSEGV)"), "the worker process died of SIGSEGV")
+        self.assertFails(self.do("tenant.set('acme'), 1 / 0"), "ZeroDivisionError")
+        self.assertEqual(self.do("tenant.get()").result(), "import")
+        forks = "(p := multiprocessing.get_context('fork').Process(target=signal.pause)).start(), p.terminate(), p.join(), p.exitcode"
+        self.assertEqual(self.do(forks).result()[-1], -signal.SIGTERM)
+        self.assertRegex(self.ask("GET", "/consumers")["consumers"][0]["name"], f":{worker.process.pid}$")
+        os.kill(pid, signal.SIGTERM), os.kill(pid, signal.SIGINT)
+        worker.process.terminate()
+        self.assertEqual((neighbour.result(), worker.exit_code()), ([None, True], 0))
+
+    def test_after_the_grace_period_a_job_goes_back_with_its_attempt(self):
+        self.do("say(), time.sleep(600)")
+        for where in ("--processes=1", "--concurrency=1"):
+            worker = self.command(where, "--grace=0.1")
+            worker.event()
+            worker.process.terminate()
+            self.assertEqual(worker.exit_code(), 0)
+        self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], attempts=1)
+
+    def test_children_and_their_programs_die_with_the_parent(self):
+        worker = self.command("--processes=1")
+        self.do(STUCK)
+        pids = worker.event()
+        worker.process.kill()
+        until(lambda: all(map(is_gone, pids)))
+
+    def test_a_timeout_kills_the_child_before_the_nack(self):
+        worker, job = self.command("--processes=1"), self.do(ASLEEP, "brief")
+        child, program = worker.event()
+        self.assertFails(job, "timed out after 2000 ms")
+        self.assertTrue(is_gone(child))
+        until(lambda: is_gone(program))
+
+    @long
+    def test_a_lost_lease_kills_the_child(self):
+        self.ask("PATCH", lease_ms=6_000)
+        self.proxy(extend=[(410, {}, b'{"code":"GONE","message":"gone"}')])
+        worker, job = self.command("--processes=1"), self.do(ASLEEP)
+        self.assertFails(job, "the lease was lost")
+        self.assertTrue(is_gone(worker.event()[0]))
+
+    @long
+    def test_queues_share_children_which_are_renewed_and_keep_their_event_loop(self):
+        more = """
+            @AsyncClient().job_queue(os.environ["QUEUE"] + " 2").job
+            async def where():
+                return os.getpid(), id(asyncio.get_running_loop())
+        """
+        others = self.closing(Client(self.broker.url)).job_queue(f"{self.queue} 2")
+        sent, plain = [others.enqueue("where") for _ in range(5)], self.do("1")
+        self.assertEqual(self.command("--processes=1", "--max-jobs=3", "--until-empty", text=JOBS + textwrap.dedent(more)).exit_code(), 0)
+        self.assertEqual((len({tuple(one.result(0)) for one in sent}), plain.result(0)), (2, 1))
+
+    @long
+    def test_a_worker_whose_children_cannot_start_ends_and_costs_no_attempt(self):
+        worker = self.command("--processes=1")
+        self.do("1").result()
+        self.module.write_text("1 / 0")
+        self.assertFails(self.do("os._exit(3)"), "exited with code 3")
+        self.do("1")
+        self.assertEqual(worker.exit_code(), 1)
+        self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], attempts=1)
+
+    @long
+    def test_mistakes_are_named(self):
+        cases = [("--processes=257", JOBS, "at most 256"), ("--queue=other", JOBS, "has no jobs"), ("absent", JOBS, "no module")]
+        cases += [("--grace=1", "", "no job is defined"), ("--grace=1", f"{JOBS}Client().worker(jobs).run()", "must not run a worker")]
+        for flag, text, said in cases:
+            worker = self.command(flag, text=text)
+            self.assertNotEqual(worker.exit_code(), 0)
+            self.assertIn(said, worker.log())
+
+    @long
+    def test_a_stop_waits_neither_for_imports_nor_for_a_broker_that_hangs(self):
+        self.do(ASLEEP)
+        slow = f"{JOBS}if %s: say(), time.sleep(600)"
+        workers = [self.command("--processes=1", "--grace=0", text=slow % when) for when in (False, True, "os.getpid() == os.getsid(0)")]
+        for worker in workers:
+            worker.event()
+        self.broker.program.pause()
+        self.addCleanup(self.broker.program.resume)
+        for worker in workers:
+            worker.process.terminate()
+            self.assertEqual(worker.exit_code(), 0)
+
+
+class Embedded(Host):
+    def test_the_hosts_handler_gets_the_signal_too_and_a_later_one_stays(self):
+        text = """
+            signal.signal(signal.SIGTERM, lambda *_: (print("host"), signal.signal(signal.SIGINT, print)))
+            queue.worker(lambda _: os.kill(os.getpid(), signal.SIGTERM)).run()
+            print(signal.getsignal(signal.SIGINT) is print)
+        """
+        self.add()
+        self.assertPrints(self.script(OPEN, text), "host", "True")
+
+    def test_a_worker_whose_event_loop_was_closed_gives_its_messages_back(self):
+        text = """
+            async def handle(_message):
+                loop.stop()
+                await asyncio.sleep(600)
+            loop = asyncio.new_event_loop()
+            running = loop.create_task(AsyncClient().queue(queue.name).worker(handle).run())
+            loop.run_forever(), loop.close(), print("closed"), await_release()
+        """
+        self.add()
+        self.script(OPEN, text).line()
+        self.assertEqual([one["attempts"] for one in self.ask("POST", "/receive", wait_ms=20_000)["messages"]], [1])

@@ -1,0 +1,132 @@
+"""Django: its connections, its transactions, and its tasks."""
+
+import os
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+from python_command import WithCommand, long
+from testkit import until
+
+SITE = """
+import django, os, sys
+from django.conf import settings
+from plimsoll_client import *
+client = Client()
+backend = {"BACKEND": "plimsoll_client.django_tasks.Backend", "QUEUES": [os.environ["QUEUE"]], "OPTIONS": {"max_attempts": 1}}
+settings.configure(DATABASES={"default": %r}, TASKS={"default": backend})
+django.setup()
+from django.db import connection, transaction
+tasks = __import__("importlib").import_module("django.tasks" if django.VERSION >= (6,) else "django_tasks")
+task = lambda **options: tasks.task(queue_name=os.environ["QUEUE"], **options)
+def sql(text):
+    with connection.cursor() as cursor:
+        cursor.execute(text)
+        return cursor.description and cursor.fetchone()[0]
+"""
+TESTS = """
+import contextlib, datetime, unittest, django.test
+from plimsoll_client.django import on_commit
+from plimsoll_client.testing import FakeBroker
+jobs = client.job_queue("django")
+query = jobs.job(sql)
+sql("create table orders (id)")
+
+@task(takes_context=True, priority=1)
+def divide(context, x, by):
+    return [x / by, context.attempt]
+@task()
+async def odd():
+    return object()
+
+class InTransaction(django.test.TestCase):
+    def test_a_job_is_enqueued_at_the_commit_and_sees_the_tests_rows(self):
+        with FakeBroker():
+            jobs.declare()
+            with self.captureOnCommitCallbacks(execute=True):
+                with contextlib.suppress(ZeroDivisionError), transaction.atomic():
+                    on_commit(query).enqueue("rolled back"), 1 / 0
+                on_commit(query).enqueue("select count(*) from orders"), sql("insert into orders values (1)")
+                self.assertRaises(TypeError, on_commit(query).enqueue)
+                self.assertEqual(jobs.peek(), [])
+            client.worker(jobs, concurrency=4).run(until_empty=True)
+            self.assertEqual(jobs.result("1", 0), 1)
+
+class Plain(unittest.TestCase):
+    def test_a_job_does_not_get_the_broken_connection_of_another(self):
+        jobs.job(lambda: (sql("select 1"), connection.connection.close())).enqueue()
+        sent = query.enqueue("select 2")
+        client.worker(jobs).run(until_empty=True)
+        self.assertEqual(sent.result(0), 2)
+
+    def test_tasks(self):
+        tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)
+        for broker in (contextlib.nullcontext(), FakeBroker()):
+            with broker:
+                queue = tasks.default_task_backend.job_queue(os.environ["QUEUE"])
+                sent = odd.enqueue(), divide.enqueue(6, by=3), divide.enqueue(1, 0), odd.using(run_after=tomorrow).enqueue()
+                self.assertEqual([one.priority for one in queue.peek()], [5, 5, 4])
+                client.worker(queue).run(until_empty=True)
+                _, done, failed, _ = found = [one.task.get_result(one.id) for one in sent]
+                self.assertEqual([one.status for one in found], ["SUCCESSFUL", "SUCCESSFUL", "FAILED", "READY"])
+                self.assertEqual((done.return_value, done.args, done.kwargs, done.attempts), ([2, 1], [6], {"by": 3}, 1))
+                self.assertEqual((failed.errors[0].exception_class, failed.args), (ZeroDivisionError, [1, 0]))
+                for id in ("a", "1:other", "9" + done.id):
+                    self.assertRaises(tasks.exceptions.TaskResultDoesNotExist, divide.get_result, id)
+unittest.main()
+"""
+PLAIN = """
+client.job_queue(os.environ["QUEUE"]).job(name="look")(lambda: sql("select 1"))
+"""
+ASYNC = """
+from asgiref.sync import sync_to_async
+@AsyncClient().job_queue(os.environ["QUEUE"]).job
+async def look():
+    return await sync_to_async(sql)("select 1")
+"""
+TASK = """
+@task()
+def look():
+    return sql("select 1")
+"""
+
+
+class Django(WithCommand):
+    def test_the_tests_of_a_site(self):
+        program = self.script(SITE % {"ENGINE": "django.db.backends.sqlite3", "NAME": self.file("", ".db")}, TESTS)
+        self.assertEqual(program.exit_code(), 0, program.log())
+
+    @long
+    def test_no_job_fails_after_a_restart_of_postgresql(self):
+        if not (programs := max((one.parent for one in Path("/usr/lib/postgresql").glob("*/bin/initdb")), default=None)):
+            with open(os.environ.get("SKIPPED", os.devnull), "a") as skipped:
+                print("SKIPPED Django through a restart of PostgreSQL: it is not installed", file=skipped)
+            self.skipTest("no PostgreSQL")
+        folder = tempfile.TemporaryDirectory(dir="/tmp")
+        self.addCleanup(folder.cleanup)
+        os.chmod(folder.name, 0o777)
+        how = {"cwd": folder.name, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, "user": None if os.geteuid() else "nobody"}
+        subprocess.run([programs / "initdb", "-D", "data", "-U", "shop", "-A", "trust", "--no-sync"], check=True, **how)
+
+        def start():
+            self.server = subprocess.Popen([programs / "postgres", "-D", "data", "-h", "", "-k", folder.name, "-F"], **how)
+            until(lambda: not subprocess.run([programs / "pg_isready", "-h", folder.name], **how).returncode)
+
+        def stop():
+            self.server.send_signal(signal.SIGINT)
+            self.server.wait()
+
+        self.addCleanup(stop)
+        start()
+        database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "shop", "HOST": folder.name}
+        kept = {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
+        for where in ("--processes=2", "--concurrency=2"):
+            for jobs, more in ((PLAIN, {}), (ASYNC, kept), (TASK, kept)):
+                worker = self.command(where, text=SITE % (database | more) + jobs)
+                for _ in range(2):
+                    for job in [self.jobs.enqueue(f"{self.module.stem}.look" if jobs is TASK else "look") for _ in range(20)]:
+                        job.result()
+                    stop(), start()
+                worker.process.terminate()
+                self.assertEqual(worker.exit_code(), 0)

@@ -1,0 +1,187 @@
+"""What surrounds a Python job: its context, hooks, traces, typed arguments, and the fake."""
+
+import asyncio
+import contextvars
+import enum
+import threading
+from concurrent.futures import BrokenExecutor, ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, NamedTuple, NewType, TypedDict
+from uuid import UUID
+
+import freezegun
+import time_machine
+from case import Case
+from plimsoll_client import AsyncClient, Client, PlimsollError, current_message
+from plimsoll_client.testing import FakeBroker
+from python_command import long
+from testkit import DEADLINE_SECONDS
+
+tenant = contextvars.ContextVar("tenant", default="none")
+Size = enum.IntEnum("Size", "SMALL LARGE")
+
+
+@dataclass
+class Part:
+    price: Decimal
+    parts: list["Part"]
+
+
+class Span(NamedTuple):
+    day: date
+
+
+class Row(TypedDict):
+    id: UUID
+
+
+class Jobs(Case):
+    def setUp(self):
+        super().setUp()
+        self.queue += " new"
+        self.client = self.closing(Client(self.broker.url))
+        self.jobs = self.client.job_queue(self.queue, max_attempts=2, retry_delay_ms=1)
+
+    def work(self):
+        self.client.worker(self.jobs).run(until_empty=True)
+
+    def test_each_job_begins_in_the_context_of_run(self):
+        sent = self.jobs.job(lambda: [tenant.get(), tenant.set("acme")][0]).enqueue_all([{}] * 3)
+        self.addCleanup(tenant.reset, tenant.set("run"))
+        self.work()
+        self.assertEqual([one.result(0) for one in sent], ["run"] * 3)
+
+    def test_hooks_add_headers_and_see_results(self):
+        def stamp(message, next):
+            message.headers["tenant"] = f"{message.count} of {message.queue}"
+            next()
+
+        self.client.around_enqueue.append(stamp)
+        self.client.around_job += [lambda _, next: [next()], lambda message, next: tenant.set(message.headers["tenant"]) and next()]
+        job = self.jobs.job(name="a")(lambda: tenant.get())
+        sent = [job.enqueue(), *self.jobs.publish_all(["{}", ("{}", {"headers": {"job": "a", "tenant": "own"}})], headers={"job": "a"})]
+        self.work()
+        self.assertEqual([self.jobs.result(one.id) for one in sent], [[f"1 of {self.queue}"], [f"2 of {self.queue}"], ["own"]])
+        self.client.around_enqueue.append(lambda *_: None)
+        self.assertRaisesRegex(RuntimeError, "next", job.enqueue)
+        self.assertRaises(TypeError, AsyncClient, self.broker.url, around_job=[stamp])
+
+    def test_one_trace_joins_a_request_and_its_jobs(self):
+        from opentelemetry.sdk.trace import TracerProvider, export
+        from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+        from plimsoll_client.opentelemetry import instrument
+
+        provider, spans, client = TracerProvider(), InMemorySpanExporter(), AsyncClient(self.broker.url)
+        provider.add_span_processor(export.SimpleSpanProcessor(spans))
+        instrument(client, tracer_provider=provider), instrument(self.client, tracer_provider=provider)
+        jobs, last = client.job_queue("first"), self.jobs.job(lambda: 1 / 0)
+        in_thread = jobs.job(lambda: last.enqueue().id)
+
+        @jobs.job
+        async def first():
+            await in_thread.enqueue()
+
+        with FakeBroker(), time_machine.travel(0, tick=False), self.assertLogs("plimsoll_client"):
+            with provider.get_tracer("web").start_as_current_span("request"):
+                self.assertEqual([asyncio.run(first.options(key="a").enqueue()).duplicate for _ in range(2)], [False, True])
+            asyncio.run(client.worker(jobs).run(until_empty=True))
+            self.work()
+        by_id, chain = {span.context.span_id: span for span in spans.get_finished_spans()}, [spans.get_finished_spans()[-1]]
+        while chain[-1].parent:
+            chain.append(by_id[chain[-1].parent.span_id])
+        self.assertEqual([span.name.split()[0] for span in chain], ["process", "send"] * 3 + ["request"])
+        self.assertEqual(chain[0].attributes["error.type"], "ZeroDivisionError")
+
+    def test_a_timed_out_thread_frees_its_place_and_its_retry_waits_for_it(self):
+        @self.jobs.job(timeout_ms=200)
+        def slow():
+            if current_message().attempts == 1:
+                released.wait(DEADLINE_SECONDS)
+            else:
+                worker.stop()
+
+        @self.jobs.job
+        def other():
+            seen.append(self.jobs.status()["totals"]["nacked"])
+            released.set()
+
+        slow.enqueue(), other.enqueue()
+        worker, released, seen = self.client.worker(self.jobs), threading.Event(), []
+        with self.assertLogs("plimsoll_client"):
+            worker.run()
+        self.assertEqual(seen, [0])
+
+    def test_a_broken_pool_ends_the_worker(self):
+        with self.assertLogs(), ThreadPoolExecutor(initializer=lambda: 1 / 0) as pool:
+            self.jobs.job(lambda: pool.submit(int)).enqueue_all([{}] * 9)
+            self.assertRaises(BrokenExecutor, self.work)
+
+    def typed(self, hint):
+        def job(value: hint, other: "Unknown" = None):  # noqa: F821
+            return repr(value)
+
+        return self.jobs.job(name=str(hint))(job)
+
+    def test_arguments_arrive_as_they_are_declared(self):
+        id, now = UUID(int=1), datetime.now(timezone.utc)
+        values = [id, now, now.date(), time(1), timedelta(1, 2, 3), Decimal("9.90"), b"\xff", Path("a"), Size.LARGE, {1, 2}, (1,)]
+        cases = {type(value): value for value in [*values, Part(Decimal(1), [Part(Decimal(2), [])]), Span(now.date())]}
+        cases |= {"UUID | None": id, date | None: None, str | UUID: str(id), datetime | date: now.date(), Row: {"id": id}}
+        cases |= {dict[Size, list[UUID]]: {Size.SMALL: [id]}, dict[int, str]: {1: "a"}, tuple[int, UUID]: (1, id)}
+        cases |= {NewType("Id", UUID): id, Annotated[UUID, "a"]: id}
+        sent = [self.typed(hint).enqueue(value) for hint, value in cases.items()]
+        from_node = self.jobs.publish_json({"value": "1970-01-01T00:00:00.000Z"}, headers={"job": str(datetime)})
+        self.work()
+        self.assertEqual([one.result(0) for one in sent], list(map(repr, cases.values())))
+        self.assertEqual(self.jobs.result(from_node.id), repr(datetime.fromtimestamp(0, timezone.utc)))
+        for hint, value in ((list[UUID], ["a"]), (set[str], "ab"), (object, id)):
+            self.assertRaises(TypeError, self.typed(hint).enqueue, value)
+
+    @long
+    def test_a_model_of_pydantic_arrives_whole_or_is_refused(self):
+        from pydantic import SecretStr, create_model
+
+        order, login = create_model("Order", id=UUID), create_model("Login", password=SecretStr)
+        sent = self.typed(order).enqueue(order(id=UUID(int=1)))
+        self.work()
+        self.assertEqual(sent.result(0), repr(order(id=UUID(int=1))))
+        self.assertRaises(TypeError, self.typed(login).enqueue, login(password="a"))
+
+    def test_each_use_of_a_declaration_reports_what_it_could_not_apply(self):
+        self.jobs.enqueue("a")
+        uses = lambda jobs: jobs.enqueue("a"), lambda jobs: jobs.declare(), lambda jobs: jobs.schedule_job("a", "a", cron="@yearly")
+        for attempts, use in enumerate(uses, 3):
+            with self.assertLogs("plimsoll_client"):
+                use(self.client.job_queue(self.queue, max_attempts=attempts))
+        keyed = self.client.job_queue(self.queue, unique_key=["fairness_key"])
+        with self.assertLogs("plimsoll_client"):
+            keyed.job(name="a")(lambda: None), keyed.job(name="b")(lambda: None)
+
+    def test_the_fakes_schedules_follow_a_frozen_clock(self):
+        runs = []
+        self.jobs.job(name="a")(lambda: runs.append((int(current_message().headers["plimsoll-due-ms"]), threading.get_ident())))
+        with FakeBroker(inline=True) as broker, freezegun.freeze_time("1970-01-01 12:00") as clock:
+            self.jobs.schedule_job("nightly", "a", cron="@daily")
+            for move, days in ((broker.advance, 0.25), (broker.advance, 1), (clock.tick, 3)):
+                move(timedelta(days))
+                self.work()
+        self.assertEqual(runs, [(day * 86_400_000, threading.get_ident()) for day in (1, 4)])
+
+    def test_the_fakes_due_times_are_the_brokers(self):
+        def times(cron):
+            try:
+                self.jobs.schedule_job("a", "a", cron=cron, time_zone="Europe/Berlin")
+                return self.jobs.schedule("a", 60)["next_ms"]
+            except PlimsollError as error:
+                return error.code
+
+        crons = ["30 2 25-31 3,10 *", "*/30 2 25-31 MAR,oct *", "5/20 1 L * *", "0 0 * * FRI#2", "0 0 1 * MON", "7 0 9 * * MON-FRI/2"]
+        for cron in [*crons, "@weekly", "0 0 * * SAT-SUN", "0 0 */9 * 7", "0 0 30 2 *", "61 * * * *", "*/0 * * * *"]:
+            with self.subTest(cron):
+                before = times(cron)
+                with FakeBroker():
+                    faked = times(cron)
+                self.assertIn(faked, (before, times(cron)))
