@@ -19,9 +19,8 @@ sys.path.insert(0, str(HERE.parents[1] / "tools/testkit/python"))
 
 from testkit import Broker, Program, clear_environment, until  # noqa: E402
 
-PEERS = {"node": ["bullmq"], "threads": ["celery", "dramatiq"], "asyncio": ["celery", "dramatiq"]}
+PEERS = {"node": ["bullmq"], "threads": ["celery", "dramatiq"], "asyncio": ["celery", "dramatiq"], "processes": ["prefork"]}
 BULK = 5_000
-SYSTEMS = ["node", "bullmq", "threads", "asyncio", "celery", "dramatiq"]
 
 
 @contextmanager
@@ -33,7 +32,7 @@ def servers(program: str, valkey: str) -> Iterator[dict[str, str]]:
         durable = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
         with closing(Program([valkey, "--bind", "127.0.0.1", "--port", port, "--dir", data, *durable])) as server:
             until(lambda: "Ready to accept" in server.line())
-            yield {"PLIMSOLL_URL": broker.url, "VALKEY_PORT": port}
+            yield {"PLIMSOLL_URL": broker.url, "VALKEY_PORT": port, "COUNTERS": data}
 
 
 class System:
@@ -74,7 +73,7 @@ def compare(systems: dict[str, System], rounds: int, jobs: int) -> None:
     for row, of in figures.items():
         print(f"{row}:", ", ".join(f"{name} {statistics.median(values):.5g}" for name, values in of.items()))
         best = min if row.endswith("ms") else max
-        for name, peers in PEERS.items():
+        for name, peers in ((name, PEERS[name]) for name in systems if name in PEERS):
             ratios = sorted(of[name][nth] / best(of[peer][nth] for peer in peers) for nth in range(rounds))
             print(f"  {name} to the best of {' and '.join(peers)}: {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
 
@@ -94,13 +93,17 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--jobs", type=int, default=2_000, help="in each turn with 64 callers")
     parser.add_argument("--memory", nargs="+", choices=PEERS, help="send --jobs through these workers instead")
+    parser.add_argument("--only", nargs="+", choices=PEERS, default=PEERS, help="these, with their peers")
+    parser.add_argument("--processes", type=int, default=4, help="the children of the worker command, and of Celery's prefork")
     arguments = parser.parse_args()
     clear_environment()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     # Node looks for packages beside a program.
     shutil.copy(HERE / "jobs.mjs", ".")
     with servers(arguments.program, arguments.valkey) as environment, ExitStack() as stack:
-        systems = {name: System(name, environment, stack) for name in arguments.memory or SYSTEMS}
+        environment["PROCESSES"] = str(arguments.processes)
+        names = arguments.memory or dict.fromkeys(name for ours in arguments.only for name in (ours, *PEERS[ours]))
+        systems = {name: System(name, environment, stack) for name in names}
         if not arguments.memory:
             return compare(systems, arguments.rounds, arguments.jobs)
         for name, system in systems.items():

@@ -15,8 +15,10 @@ from importlib import import_module
 
 from plimsoll_client import AsyncClient, Client
 
-SYSTEM, ROLE = sys.argv[1:]
+# The worker command and its children import this file.
+SYSTEM, ROLE = sys.argv[1:] if __name__ == "__main__" else ("processes", "import")
 CONCURRENCY = 64
+PROCESSES = os.environ["PROCESSES"]
 VALKEY = f"redis://127.0.0.1:{os.environ['VALKEY_PORT']}"
 counting, handled = threading.Lock(), 0
 
@@ -26,6 +28,15 @@ def nothing(count: int) -> None:
     with counting:
         handled = (handled + 1) % count
         if not handled:
+            os.write(1, f"{time.monotonic()}\n".encode())
+
+
+def nothing_in_child(count: int) -> None:
+    """Processes count by the length of a file, which is empty at the start of each turn."""
+    with open(f"{os.environ['COUNTERS']}/{SYSTEM}", "ab", buffering=0) as counter:
+        counter.write(b".")
+        if counter.tell() == count:
+            counter.truncate(0)
             os.write(1, f"{time.monotonic()}\n".encode())
 
 
@@ -57,6 +68,15 @@ def with_threads() -> None:
     publish(job.enqueue, lambda count: job.enqueue_all([{"count": count}] * count))
 
 
+def with_processes() -> None:
+    job = Client().job_queue(SYSTEM, max_queue_depth=0, result_retention_ms=0).job(nothing_in_child)
+    if ROLE == "work":
+        os.chdir(os.path.dirname(__file__))
+        os.execv(sys.executable, [sys.executable, "-m", "plimsoll_client", "jobs", "--processes", PROCESSES])
+    if ROLE == "publish":
+        publish(job.enqueue, lambda count: job.enqueue_all([{"count": count}] * count))
+
+
 async def with_asyncio() -> None:
     client = AsyncClient()
     jobs = client.job_queue(SYSTEM, max_queue_depth=0, result_retention_ms=0)
@@ -81,12 +101,14 @@ async def with_asyncio() -> None:
 
 
 def with_celery() -> None:
-    app = import_module("celery").Celery("jobs", broker=f"{VALKEY}/1")
+    kinds = {"celery": (1, ["-Psolo", "-c1"], nothing), "prefork": (3, ["-Pprefork", f"-c{PROCESSES}"], nothing_in_child)}
+    database, pool, job = kinds[SYSTEM]
+    app = import_module("celery").Celery("jobs", broker=f"{VALKEY}/{database}")
     # With a limit on its prefetch, the solo pool stalls.
     app.conf.update(task_acks_late=True, task_ignore_result=True, worker_prefetch_multiplier=0, broker_pool_limit=64)
-    task = app.task(name="nothing")(nothing)
+    task = app.task(name="nothing")(job)
     if ROLE == "work":
-        app.worker_main(["--quiet", "worker", "-Psolo", "-c1", "--without-gossip", "--without-mingle", "--without-heartbeat"])
+        app.worker_main(["--quiet", "worker", *pool, "--without-gossip", "--without-mingle", "--without-heartbeat"])
     else:
         publish(task.delay)
 
@@ -105,4 +127,5 @@ def with_dramatiq() -> None:
 if SYSTEM == "asyncio":
     asyncio.run(with_asyncio())
 else:
-    {"threads": with_threads, "celery": with_celery, "dramatiq": with_dramatiq}[SYSTEM]()
+    peers = {"celery": with_celery, "prefork": with_celery, "dramatiq": with_dramatiq}
+    {"threads": with_threads, "processes": with_processes, **peers}[SYSTEM]()
