@@ -40,6 +40,8 @@ pub const CLUSTER_META: &str = "cluster/meta";
 
 /// What the names of all queues' logs begin with.
 pub const QUEUES: &str = "broker/queue/";
+/// The same, of the logs that have the parts of large messages.
+pub(crate) const PARTS: &str = "broker/parts/";
 /// The same, of the logs of results that a cluster replicates.
 pub(crate) const OUTCOMES: &str = "broker/outcomes/";
 /// The same, of its logs of stack traces.
@@ -113,6 +115,21 @@ pub fn parse_queue(name: &str) -> Option<(QueueId, Band)> {
     (queue(id, band) == name).then_some((id, band))
 }
 
+/// The log of the parts of a band's large messages.
+pub(crate) fn parts(queue: QueueId, band: Band) -> String {
+    format!("{PARTS}{queue}/{}", band.get())
+}
+
+/// Whose log this is, if it has parts.
+pub(crate) fn parse_parts(name: &str) -> Option<(QueueId, Band)> {
+    parse_queue(&format!("{QUEUES}{}", name.strip_prefix(PARTS)?))
+}
+
+/// The queue that a log is deleted with.
+pub(crate) fn queue_of(name: &str) -> Option<QueueId> {
+    parse_queue(name).or_else(|| parse_parts(name)).map(|(queue, _)| queue)
+}
+
 /// The shard of its data directory that a queue belongs to, of so many.
 #[must_use]
 #[allow(clippy::cast_possible_truncation, reason = "less than `shards`")]
@@ -125,7 +142,7 @@ pub(crate) fn shard_of(name: &str) -> Option<u8> {
     let is_own = |shard: &u8| {
         [events, dedup, side, ends, arrivals, results, failures].iter().any(|of| of(*shard) == name)
     };
-    parse_queue(name).map(|(id, _)| shard(id, SHARDS)).or_else(|| (0..SHARDS).find(is_own))
+    queue_of(name).map(|id| shard(id, SHARDS)).or_else(|| (0..SHARDS).find(is_own))
 }
 
 #[cfg(test)]

@@ -84,3 +84,17 @@ pub(crate) fn drop_large(entries: usize, collection: impl Send + 'static) {
         spawn_blocking(move || drop(collection));
     }
 }
+
+/// Bytes that keep `guard` until their last clone is dropped.
+pub(crate) fn guarded_bytes(bytes: Vec<u8>, guard: impl Send + 'static) -> bytes::Bytes {
+    struct Guarded<T> {
+        bytes: Vec<u8>,
+        _guard: T,
+    }
+    impl<T> AsRef<[u8]> for Guarded<T> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    bytes::Bytes::from_owner(Guarded { bytes, _guard: guard })
+}

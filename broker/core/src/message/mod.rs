@@ -4,6 +4,7 @@
 //! sequence of bytes is either a message or an error.
 
 mod fields;
+mod large;
 mod life;
 mod needle;
 mod origin;
@@ -12,6 +13,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use large::{Reference, encode_large_headers, long_envelope};
 pub use life::{Life, put_stamp};
 pub use origin::put_moved_from;
 pub use properties::{Properties, put_attributes, put_tenant};
@@ -20,7 +22,8 @@ pub(crate) use search::Matcher;
 
 use crate::api::{
     Attributes, Band, DELAY_MAX, ENVELOPE_HEADER, ENVELOPE_MAX, Fault, HEADERS_MAX, KEY_MAX,
-    NewMessage, PAYLOAD_MAX, QueueId, Seq, StoredMessage, TENANT_MAX, TTL_MAX_MS, Turn,
+    LARGE_ENVELOPE_MAX, NewMessage, PAYLOAD_MAX, QueueId, Seq, StoredMessage, TENANT_MAX,
+    TTL_MAX_MS, Turn,
 };
 use bytes::Bytes;
 use fields::{Field, Fields, tag};
@@ -142,16 +145,22 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
     }
 }
 
-/// Reads what [`encode_headers`] wrote; `millis` is the record's wall-clock time.
+/// Reads what [`encode_headers`] wrote; `millis` is the record's wall-clock time. The record of a large message has only the
+/// start of its payload.
 ///
 /// # Errors
 /// [`BadMessage`], whatever the bytes.
 pub fn decode(
     headers: &[u8],
-    payload: Bytes,
+    mut payload: Bytes,
     millis: u64,
 ) -> Result<(MessageHead, StoredMessage), BadMessage> {
     let (head, fields) = split(headers)?;
+    // Some callers want only the headers.
+    if headers[0] == large::VERSION && !payload.is_empty() {
+        Reference::of(headers, &payload).ok_or(BadMessage::Short)?;
+        payload = payload.slice(Reference::LEN..);
+    }
     let priority = head.band.by(Turn::Arrival);
     let mut content = NewMessage { payload, priority, ..NewMessage::default() };
     for field in fields {
@@ -251,7 +260,7 @@ fn split(headers: &[u8]) -> Result<(MessageHead, Fields<'_>), BadMessage> {
     let mut bytes = crate::wire::Bytes(headers);
     // The version before the length: what another version's length is, is not known here.
     let version = bytes.u8().ok_or(BadMessage::Short)?;
-    if version != VERSION {
+    if version != VERSION && version != large::VERSION {
         return Err(BadMessage::Version(version));
     }
     let band = bytes.u8().ok_or(BadMessage::Short)?;
@@ -267,17 +276,25 @@ fn split(headers: &[u8]) -> Result<(MessageHead, Fields<'_>), BadMessage> {
 /// [`Fault::PayloadTooLarge`], [`Fault::HeadersTooLarge`], or [`Fault::Invalid`] for a key that is empty or longer than
 /// [`KEY_MAX`] bytes, the same of a fairness key, for a time to live or a delay out of its bounds and for a header without a name.
 pub fn check(message: &NewMessage) -> Result<(), Fault> {
-    check_within(message, PAYLOAD_MAX)
+    check_bounds(message, PAYLOAD_MAX, ENVELOPE_MAX)
 }
 
-/// The same with another bound of the payload.
+/// The same with another bound of the payload, and for an envelope that may be too long for a record.
 pub fn check_within(message: &NewMessage, payload_max: usize) -> Result<(), Fault> {
+    check_bounds(message, payload_max, LARGE_ENVELOPE_MAX)
+}
+
+fn check_bounds(
+    message: &NewMessage,
+    payload_max: usize,
+    envelope_max: usize,
+) -> Result<(), Fault> {
     let len = message.payload.len();
     if len > payload_max {
         return Err(Fault::PayloadTooLarge { len: len as u64, max: payload_max as u64 });
     }
     let envelope = message.headers.iter().find(|(name, _)| name == ENVELOPE_HEADER);
-    let len = message.headers_size() - envelope.map_or(0, |(_, of)| of.len().min(ENVELOPE_MAX));
+    let len = message.headers_size() - envelope.map_or(0, |(_, of)| of.len().min(envelope_max));
     if len > HEADERS_MAX {
         return Err(Fault::HeadersTooLarge { len: len as u64, max: HEADERS_MAX as u64 });
     }

@@ -58,9 +58,11 @@ pub(super) fn request(source: &str, messages: &[NewMessage]) -> Vec<u8> {
             headers: message.headers.clone(),
             content_type: message.content_type.clone(),
             fairness_key: message.fairness_key.clone(),
-            priority: message.priority.get(),
+            priority: message.priority.shown_priority(),
         };
-        frames::put(&mut out, &input, &message.payload);
+        // A script has no memory for more.
+        let len = message.payload.len().min(crate::api::PAYLOAD_CEILING);
+        frames::put(&mut out, &input, &message.payload[..len]);
     }
     let len = out.len() as u64 - 8;
     out[..8].copy_from_slice(&len.to_le_bytes());

@@ -175,7 +175,9 @@ fn details(fault: &Fault) -> Option<Value> {
         Fault::LargerThanQueue { queue, len, max } => {
             json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_bytes" })
         }
-        Fault::PayloadTooLarge { len, max } | Fault::HeadersTooLarge { len, max } => {
+        Fault::PayloadTooLarge { len, max }
+        | Fault::HeadersTooLarge { len, max }
+        | Fault::LargerThanDisk { len, max } => {
             json!({ "bytes": len, "max": max })
         }
         _ => return None,

@@ -50,6 +50,7 @@ pub use replay::Replay;
 pub use retry::delay_ms;
 pub(crate) use search::{Part, PartEntry};
 pub use settle::{Batch, Standing, settled};
+pub(crate) use shard::HAS_PARTS;
 pub use shard::{FINISHED_MAX, QueueMut, Shard};
 pub(crate) use size::growth;
 pub(crate) use snapshot::Detail;

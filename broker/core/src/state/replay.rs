@@ -59,7 +59,7 @@ impl Replay {
                 let (parts, since, newer) = (Vec::new(), Vec::new(), Vec::new());
                 self.snapshot = Some(Unfinished { want, parts, since, newer, changes: Vec::new() });
             }
-            Entry::Young(_) => {}
+            Entry::Young(_) | Entry::Newer { kind: super::HAS_PARTS, .. } => {}
             Entry::Newer { kind, queue, ref rest }
                 if let Some(change) = Change::decode(kind, rest) =>
             {

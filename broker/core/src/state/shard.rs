@@ -13,6 +13,9 @@ use std::ops::{Deref, DerefMut};
 /// How many finished messages a shard remembers, so that receipts of them are answered by what became of them.
 pub const FINISHED_MAX: usize = 16_384;
 
+/// The kind of an entry, and of a snapshot's item, that makes earlier versions refuse a queue. They would skip its large messages.
+pub(crate) const HAS_PARTS: u64 = 0x20;
+
 /// The queues of a shard, and what is known of all of them together.
 #[derive(Debug, Default)]
 pub struct Shard {
@@ -24,6 +27,8 @@ pub struct Shard {
     pub(super) buried: Buried,
     /// Queues of which a later version has written what is not known here.
     pub(super) newer: BTreeSet<QueueId>,
+    /// Queues that have a log of parts. A load finds them by those logs.
+    pub(crate) with_parts: BTreeSet<QueueId>,
     /// The boot that the queues' leases are counted in.
     pub(super) boot: u64,
     /// What its deliveries have drawn from throttles.
@@ -127,6 +132,7 @@ impl Shard {
     pub fn remove(&mut self, id: QueueId) -> Option<Counts> {
         let queue = self.queues.remove(&id)?;
         self.newer.remove(&id);
+        self.with_parts.remove(&id);
         self.timetables.remove(&id);
         self.sums.change(id, Share::of(&queue), Share::default());
         self.finished.retain(|(other, _)| *other != id);

@@ -159,6 +159,9 @@ impl Shard {
                     to.put_more(retention::KIND, *id, body);
                 }
             }
+            if self.with_parts.contains(id) {
+                to.put_more(super::HAS_PARTS, *id, Vec::new());
+            }
             queue.pacing_snapshot().iter().for_each(|event| to.put_throttle(*id, event));
             for change in self.timetable(*id).into_iter().flat_map(|of| of.snapshot()) {
                 to.put_more(timetable::KIND, *id, change.encode());
@@ -329,7 +332,7 @@ impl Load<'_> {
                         continue;
                     }
                     if !ThrottleEvent::KINDS.contains(&kind) {
-                        self.newer.push(id);
+                        self.newer.extend((kind != super::HAS_PARTS).then_some(id));
                         continue;
                     }
                     let event = ThrottleEvent::decode(kind, &mut body)?;

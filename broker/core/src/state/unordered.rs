@@ -16,23 +16,32 @@ use std::collections::{BinaryHeap, VecDeque};
 /// A message that waits for its time: when that is, in the boot clock's milliseconds, where it is, and its size. Ordered by these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Waiting {
-    due_ms: u64,
-    /// The offset above the size, which no message's exceeds.
+    /// The time, above the highest bits of the offset.
+    high: u64,
+    /// The rest of the offset above the size, which no message's exceeds.
     place: u64,
 }
 
-const SIZE_BITS: u32 = 20;
+const SIZE_BITS: u32 = 26;
+/// So an offset has 44 bits in all.
+const HIGH_BITS: u32 = 6;
 
 impl Waiting {
     /// Of a message in its band's log.
     #[must_use]
     pub fn new(offset: Offset, due_ms: u64, bytes: u32) -> Self {
         let bytes = u64::from(bytes).min((1 << SIZE_BITS) - 1);
-        Self { due_ms, place: offset.0 << SIZE_BITS | bytes }
+        let high = (offset.0 >> (64 - SIZE_BITS)) % (1 << HIGH_BITS);
+        let high = due_ms.min(u64::MAX >> HIGH_BITS) << HIGH_BITS | high;
+        Self { high, place: offset.0 << SIZE_BITS | bytes }
+    }
+
+    const fn due_ms(self) -> u64 {
+        self.high >> HIGH_BITS
     }
 
     const fn offset(self) -> u64 {
-        self.place >> SIZE_BITS
+        (self.high % (1 << HIGH_BITS)) << (64 - SIZE_BITS) | self.place >> SIZE_BITS
     }
 
     const fn bytes(self) -> u64 {
@@ -218,12 +227,13 @@ impl Queue {
     pub(super) fn waits_until(&self, place: Place) -> Option<u64> {
         let waiting = &self.unordered.get(&place.band)?.waiting;
         let one = waiting.iter().find(|Reverse(one)| one.offset() == place.offset.0);
-        one.map(|Reverse(one)| one.due_ms)
+        one.map(|Reverse(one)| one.due_ms())
     }
 
     /// When the next message is due that was never delivered.
     pub(super) fn next_waiting(&self) -> Option<u64> {
-        let first = |unordered: &Unordered| unordered.waiting.peek().map(|Reverse(one)| one.due_ms);
+        let first =
+            |unordered: &Unordered| unordered.waiting.peek().map(|Reverse(one)| one.due_ms());
         self.unordered.values().filter_map(first).min()
     }
 
@@ -233,7 +243,7 @@ impl Queue {
         for (band, unordered) in &mut self.unordered {
             while ended < max
                 && let Some(Reverse(one)) = unordered.waiting.peek().copied()
-                && one.due_ms <= now_ms
+                && one.due_ms() <= now_ms
             {
                 unordered.waiting.pop();
                 unordered.waiting_bytes -= one.bytes();

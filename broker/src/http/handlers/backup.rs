@@ -1,12 +1,16 @@
 //! Backups, and the steps of a restore.
 
 use super::{Call, Given, field, number, whole};
+use crate::api::LARGE_PAYLOAD_MAX;
 use crate::http::answer::Answer;
-use crate::http::body::Takes;
+use crate::http::body::{LINES_MAX, Takes};
 use crate::http::error::Problem;
+use crate::http::large::Sender;
 use crate::http::route::Endpoint;
 use crate::http::wire::{AbortedResponse, CheckedResponse, FinishedRestoreResponse};
-use crate::service::{RestoreNeeds, RestorePart};
+use crate::service::{Hold, Purpose, RestoreNeeds, RestorePart};
+use bytes::Bytes;
+use http_body::Body;
 use plimsoll_broker_core::backup::MEDIA_TYPE;
 use serde_json::json;
 
@@ -36,13 +40,33 @@ pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
     Ok(answer)
 }
 
+/// One of them may be a large message.
+async fn read_records(call: &mut Call<'_>) -> Result<(Bytes, Hold), Problem> {
+    if call.body.size_hint().lower() <= LINES_MAX as u64 {
+        return call.read(Takes::Lines).await;
+    }
+    let (front, caller) = (&**call.front, call.caller);
+    let sender = Sender {
+        front,
+        caller,
+        queue: None,
+        purpose: Purpose::Publish,
+        party: caller.party(None),
+        budget: (front.service.budget(), caller.sharer()),
+        multiplexed: (call.parts.version >= http::Version::HTTP_2).then_some(&**call.peer),
+    };
+    // No encoding doubles a payload here.
+    let read = Box::pin(sender.read(call.body, Takes::LongLines(LARGE_PAYLOAD_MAX / 2))).await?;
+    Ok(caller.check_login().map(|()| read)?)
+}
+
 pub(super) async fn restore(mut call: Call<'_>, fields: &Fields) -> Given {
     let backup = field(fields, "backup").filter(|name| (1..=512).contains(&name.len()));
     let backup = backup.ok_or_else(|| Problem::invalid("backup must have 1 to 512 bytes"))?;
     let count = |name| whole(fields, name).map(Option::unwrap_or_default);
     let (first, shift_ms, resume) = (count("first")?, count("shift_ms")?, flag(fields, "resume")?);
     call.check_body()?;
-    let (records, _hold) = call.read(Takes::Lines).await?;
+    let (records, _hold) = read_records(&mut call).await?;
     let part = RestorePart { backup: backup.to_owned(), first, shift_ms, resume, records };
     Ok(match call.route.endpoint {
         Endpoint::CheckRestore => {

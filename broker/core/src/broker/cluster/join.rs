@@ -149,7 +149,9 @@ pub(in crate::broker) fn layout(record_max: u64) -> Layout {
         shards: logs::SHARDS.into(),
         shard_of: |name| logs::shard_of(name).map(|shard| ShardId(shard.into())),
         is_small: |name| {
-            ![logs::QUEUES, logs::OUTCOMES, logs::FAILURES].iter().any(|of| name.starts_with(of))
+            ![logs::QUEUES, logs::PARTS, logs::OUTCOMES, logs::FAILURES]
+                .iter()
+                .any(|of| name.starts_with(of))
         },
         record_max,
     }
@@ -166,7 +168,7 @@ pub(in crate::broker) async fn join(
         options;
     let (engine, own) = (keeper.node.clone(), keeper.catalogue.clone());
     let disk = engine.pressure().disks.first().map_or(0, |disk| disk.total);
-    check_disk(disk, *payload_max)?;
+    check_disk(disk, crate::broker::large::inline_max(*payload_max))?;
     let layout = layout(engine_options.record_max);
     let (founds, of) = (join.is_empty(), engine.clone());
     let mirrors = spawn_blocking(move || {

@@ -111,10 +111,11 @@ fn load(
 ) -> Result<(LoadedShard, Arrivals), String> {
     let ids: HashSet<_> = queues.iter().map(|queue| queue.id).collect();
     let all = lead.logs();
-    let (present, left): (HashSet<(QueueId, Band)>, HashSet<_>) =
-        all.iter().filter_map(|name| logs::parse_queue(name)).partition(|(id, _)| ids.contains(id));
-    let left = left.into_iter().filter(|(id, _)| *id < next_id);
-    let left: Vec<_> = left.map(|(id, band)| logs::queue(id, band)).collect();
+    let present = all.iter().filter_map(|name| logs::parse_queue(name));
+    let present: HashSet<(QueueId, Band)> = present.filter(|(id, _)| ids.contains(id)).collect();
+    let is_deleted = |id| id < next_id && !ids.contains(&id);
+    let left =
+        Vec::from_iter(all.into_iter().filter(|of| logs::queue_of(of).is_some_and(is_deleted)));
     if !left.is_empty() {
         owner::forget(&files.store, layout.shard, left.iter().cloned());
         left.iter().try_for_each(|name| files.store.delete(name))?;

@@ -5,7 +5,7 @@ use crate::api::{Band, DeadReason, Fault, QueueId, Seq, StoredMessage};
 use crate::backup::{self, CHUNK, Message, Record};
 use crate::event::{Place, Stamp};
 use crate::logs::{Log, Store};
-use crate::message::{self, BadMessage};
+use crate::message::{self, BadMessage, Reference};
 use crate::outcome::Entry;
 use crate::owner::command::{Bookmark, Cut, Pin, Records, Saved, elsewhere, stopping};
 use crate::owner::shard::{Runtime, Shard, Sources, Wanted, read_places};
@@ -135,6 +135,14 @@ impl Output<'_> {
         self.at.count.messages += 1;
     }
 
+    fn note_lost(&mut self, place: Place, seq: Seq) {
+        // Else its loss is known, and was reported as its death.
+        let dead = self.cut.unfinished.known.get(&place).and_then(|of| of.progress.dead);
+        if dead.is_none_or(|dead| dead.reason != DeadReason::Unreadable) {
+            self.note(format_args!("message {seq} cannot be read"));
+        }
+    }
+
     fn note(&mut self, damage: impl ToString) {
         self.at.more_damage += u64::from(self.at.damage.is_some());
         self.at.damage.get_or_insert_with(|| damage.to_string());
@@ -142,6 +150,25 @@ impl Output<'_> {
 }
 
 impl Logs {
+    /// A backup holds one large message at a time.
+    fn put_large(
+        &self,
+        place: Place,
+        mut stored: StoredMessage,
+        parts: &Reference,
+        out: &mut Output<'_>,
+    ) {
+        match self.sources.read_parts(place.band, parts) {
+            Ok(Some(bytes)) => {
+                parts.complete(&mut stored.content, bytes.into());
+                let payload = std::mem::take(&mut stored.content.payload);
+                out.put(place, stored, &payload);
+            }
+            Ok(None) => out.note_lost(place, stored.seq),
+            Err(why) => out.note(why),
+        }
+    }
+
     /// The next messages before the cursor, each from where it is.
     fn read_known(&self, cursor: Place, out: &mut Output<'_>) -> Result<(), ReadError> {
         let (cut, offset, mut bytes) = (out.cut, Offset(out.at.position), 0);
@@ -156,15 +183,15 @@ impl Logs {
         out.at.position = wanted.last().map_or(cursor.offset.0, |last| last.place.offset.0 + 1);
         let read = read_places(&self.sources, wanted);
         for mut found in read.found {
+            if let Some(parts) = &found.parts {
+                self.put_large(found.place, found.message, parts, out);
+                continue;
+            }
             let payload = std::mem::take(&mut found.message.content.payload);
             out.put(found.place, found.message, &payload);
         }
         for lost in read.lost {
-            // Its loss is known, and was reported as its death.
-            let dead = cut.unfinished.known.get(&lost.place).and_then(|of| of.progress.dead);
-            if dead.is_none_or(|dead| dead.reason != DeadReason::Unreadable) {
-                out.note(format_args!("message {} cannot be read", lost.seq));
-            }
+            out.note_lost(lost.place, lost.seq);
         }
         read.error.map_or(Ok(()), Err)
     }
@@ -179,7 +206,10 @@ impl Logs {
                 let place = Place { offset, ..end };
                 if place < end && !cut.unfinished.is_finished(place) {
                     match message::decode(record.headers, Bytes::new(), millis) {
-                        Ok((_, stored)) => out.put(place, stored, record.payload),
+                        Ok((_, stored)) => match Reference::of(record.headers, record.payload) {
+                            Some(parts) => self.put_large(place, stored, &parts, out),
+                            None => out.put(place, stored, record.payload),
+                        },
                         Err(BadMessage::Stub) => {}
                         // What salvage puts in the place of a record.
                         Err(_) if record.headers.is_empty() => out

@@ -46,6 +46,11 @@ impl Credit {
         }
     }
 
+    /// Its last deliveries never reach the stream, which goes on. So the next ones get their numbers.
+    pub(in crate::owner) fn forget_last(&self, count: u64) {
+        self.taken.fetch_sub(count, Ordering::Relaxed);
+    }
+
     /// Waits until a delivery has ended without a word from its consumer.
     pub(crate) async fn lost(&self) {
         self.lost.notified().await;

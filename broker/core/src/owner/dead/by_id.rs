@@ -66,9 +66,16 @@ pub(crate) fn seek(
     let ranges = ranges(state);
     let why = runtime.unreadable.as_ref().map_or("a log of the queue is not open", |(why, _)| why);
     let closed = closed.then(|| why.to_owned());
-    let work = shard.block(move || match at {
-        Some(at) => read_one(&sources, at),
-        None => search(&sources, &ranges, seq).map_err(|error| error.to_string()),
+    let completer = matches!(deed, Deed::Look(_)).then(|| shard.completer());
+    let work = shard.block(move || {
+        let found = match at {
+            Some(at) => read_one(&sources, at)?,
+            None => search(&sources, &ranges, seq).map_err(|error| error.to_string())?,
+        };
+        match (found, completer) {
+            (Some(loaded), Some(completer)) => completer.complete(&sources, loaded),
+            (found, _) => Ok(found),
+        }
     });
     shard.spawn(async move {
         let found = work.await.unwrap_or_else(|| Err("no thread has read it".to_owned()));

@@ -197,15 +197,18 @@ pub(crate) fn peek_dead(
     dead.truncate(max);
     let (tell, durable) = tokio::sync::oneshot::channel();
     show(shard, dead.len(), (), tell);
+    let completer = shard.completer();
     let work = shard.block(move || {
         let mut shown = DeadMessages::default();
         let mut bytes = 0;
         let mut last = None;
         for dead in dead {
             let ReadDone { found, error, .. } = read_places(&sources, vec![dead]);
+            let unread = |why| {
+                Fault::Unavailable(format!("message {} cannot be read: {why}", dead.seq).into())
+            };
             if let Some(error) = error {
-                let said = format!("message {} cannot be read: {error}", dead.seq);
-                return Err(Fault::Unavailable(said.into()));
+                return Err(unread(error.to_string()));
             }
             let size: usize = found.iter().map(Loaded::bytes).sum();
             if !shown.messages.is_empty() && bytes + size > RECEIVE_BYTES_MAX {
@@ -213,7 +216,10 @@ pub(crate) fn peek_dead(
                 return Ok(shown);
             }
             bytes += size;
-            shown.messages.extend(found.into_iter().map(|loaded| loaded.message));
+            for loaded in found {
+                let whole = completer.complete(&sources, loaded).map_err(unread)?;
+                shown.messages.extend(whole.map(|of| of.message));
+            }
             last = Some(dead.seq);
         }
         shown.next = last.filter(|_| more);

@@ -9,7 +9,9 @@ use crate::message;
 use crate::owner::command::{Command, Ends, Expected, ReplyTo, Step, Taken};
 use crate::owner::deliver::Deliveries;
 use crate::owner::load::LoadedShard;
-use crate::owner::shard::{LaneLog, ReadDone, Shard, Sources, Wanted, read_places, wanted};
+use crate::owner::shard::{
+    Completer, LaneLog, ReadDone, Shard, Sources, Wanted, read_places, wanted,
+};
 use crate::state::Transfer;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
@@ -126,7 +128,8 @@ impl DeadLetters {
                 (id, wanted(state, dead.seq, dead.place), letter)
             })
             .collect();
-        let work = shard.block(move || copies(&sources, dead));
+        let completer = shard.completer();
+        let work = shard.block(move || copies(&sources, &completer, dead));
         shard.spawn(async move {
             let read = work.await.unwrap_or_else(|| Err("the messages cannot be read".to_owned()));
             let (taken, lost) = match read {
@@ -215,6 +218,7 @@ fn transferred(shard: &mut Shard<impl Sink>, event: Event, answer: ReplyTo<()>) 
 #[allow(clippy::type_complexity, reason = "used once")]
 fn copies(
     sources: &Sources,
+    completer: &Completer,
     dead: Vec<(DeliveryId, Wanted, DeadLetter)>,
 ) -> Result<(Vec<(DeliveryId, NewMessage)>, Vec<Wanted>), String> {
     let (mut taken, mut lost, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -234,6 +238,10 @@ fn copies(
         if !taken.is_empty() && bytes > MOVED_BYTES {
             break;
         }
+        let Some(loaded) = completer.complete(sources, loaded)? else {
+            lost.push(at);
+            continue;
+        };
         let mut copy = loaded.message.content;
         // Its key was for its publisher, and counts in the queue that it was published to.
         copy.key = None;

@@ -1,6 +1,7 @@
 //! Receives: who waits, what they get, what is read for them, and the handoff.
 
 use super::choose::{Chosen, Plan};
+use super::large::complete_first;
 use super::read::read_on;
 use super::receivers::Waiter;
 use super::{Deliveries, Sink};
@@ -116,12 +117,17 @@ impl Deliveries {
             waiter.ask.lease.unwrap_or(Duration::from_millis(runtime.meta.settings.lease_ms));
         let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
         let at = shard.time.stamp();
+        if runtime.meta.extra.limits_ready() {
+            own.receivers.note_served(&waiter.ask, chosen.len(), shard.time.elapsed());
+        }
         own.receivers.throughput.add(at.boot_ms, chosen.len() as u64);
         let mut items = Vec::with_capacity(chosen.len());
         let mut delivered = Vec::with_capacity(chosen.len());
         let mut expiries = Vec::with_capacity(chosen.len());
+        let mut large = Vec::new();
         for Chosen { loaded, attempt, attempts, first_delivered_ms } in chosen {
-            let Loaded { place, message, life } = loaded;
+            let bytes = u32::try_from(loaded.bytes()).unwrap_or(u32::MAX);
+            let Loaded { place, message, life, parts } = loaded;
             let id = DeliveryId { seq: message.seq, place, attempt };
             if first_delivered_ms.is_none() {
                 let ready_since = message.published_ms.saturating_add(message.content.delay_ms);
@@ -131,7 +137,9 @@ impl Deliveries {
                     .add(Duration::from_millis(at.wall_ms.saturating_sub(ready_since)));
             }
             expiries.push((id, until_ms(life.as_ref(), &shard.time)));
-            let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
+            if parts.is_some() {
+                large.push(DeliveredItem { id, bytes });
+            }
             items.push(DeliveredItem { id, bytes });
             if let Some(credit) = waiter.credit.as_ref().filter(|_| !planted!("credit_not_taken")) {
                 own.receivers.take_credit(&id, credit);
@@ -166,7 +174,10 @@ impl Deliveries {
             next_seq,
             items,
         };
-        let answer = waiter.answer;
+        let answer = match large.is_empty() {
+            true => waiter.answer,
+            false => complete_first(shard, queue, &large, waiter.credit, waiter.answer),
+        };
         let (lead, is_throttled) = (shard.store.lead(), tokens.buckets().next().is_some());
         let transit = InTransit {
             owner: self.hand.clone(),

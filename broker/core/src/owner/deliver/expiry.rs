@@ -6,7 +6,7 @@ use crate::api::{QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeadReason, Event, Place};
 use crate::owner::shard::{
-    Excerpts, LaneLog, Loaded, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
+    Excerpts, LaneLog, Mode, ReadDone, Shard, Sources, Wanted, message_of, read_excerpts,
     read_places, until_ms, wanted,
 };
 use crate::state::NEVER;
@@ -170,7 +170,7 @@ fn look_at(
     swept: &mut Swept,
 ) -> Result<(), ReadError> {
     let ReadDone { found, error, .. } = read_places(sources, vec![one]);
-    let Some(Loaded { place, message, life }) = found.into_iter().next() else {
+    let Some(loaded) = found.into_iter().next() else {
         // What is lost dies when it is to be delivered.
         return error.map_or_else(
             || {
@@ -180,12 +180,9 @@ fn look_at(
             Err,
         );
     };
-    match until_ms(life.as_ref(), time) {
-        until if until > time.boot_ms() => swept.alive.push((place, until)),
-        _ => {
-            let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
-            swept.over.push((message.seq, place, bytes));
-        }
+    match until_ms(loaded.life.as_ref(), time) {
+        until if until > time.boot_ms() => swept.alive.push((loaded.place, until)),
+        _ => swept.over.push((loaded.message.seq, loaded.place, loaded.item().bytes)),
     }
     Ok(())
 }
@@ -205,9 +202,8 @@ fn look_from(log: &LaneLog, first: Place, time: &Time, swept: &mut Swept) -> Res
         // What is no message does not expire: it is passed over, or dies, when it is to be delivered.
         let until = read.as_ref().map_or(NEVER, |loaded| until_ms(loaded.life.as_ref(), time));
         match read {
-            Ok(Loaded { message, .. }) if until <= time.boot_ms() => {
-                let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
-                swept.over.push((message.seq, place, bytes));
+            Ok(loaded) if until <= time.boot_ms() => {
+                swept.over.push((loaded.message.seq, place, loaded.item().bytes));
             }
             _ => {
                 swept.alive.push((place, until));

@@ -8,6 +8,7 @@ mod control;
 mod dispatch;
 mod expiry;
 mod keys;
+mod large;
 mod lease;
 mod pacing;
 mod prefetch;
@@ -40,6 +41,7 @@ use tokio::sync::mpsc;
 /// What a read for this part gives.
 pub(super) enum Done {
     Read(Box<ReadDone>),
+    Completed(Option<Box<large::Incomplete>>),
     Paced(QueueId, Box<pacing::Read>),
     Promoted(QueueId, Option<Box<Promoted>>),
     Swept(QueueId, Swept),
@@ -152,6 +154,7 @@ impl Deliveries {
 
     pub(super) fn done(&mut self, shard: &mut Shard<impl Sink>, done: Done) -> FollowUp {
         match done {
+            Done::Completed(left) => left.map_or(FollowUp::Nothing, |of| self.give_up(shard, *of)),
             Done::Read(read) => self.read_done(shard, *read),
             Done::Paced(queue, read) => self.paced_read(shard, queue, *read),
             Done::Promoted(queue, read) => self.promoted(shard, queue, read.map(|read| *read)),

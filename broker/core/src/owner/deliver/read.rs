@@ -4,7 +4,8 @@ use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
 use crate::owner::shard::{
-    IN_ORDER_MESSAGES, Loaded, Read, ReadDone, Shard, Wanted, read_places, read_range, wanted,
+    AHEAD_BYTES, IN_ORDER_MESSAGES, Loaded, Read, ReadDone, Shard, Wanted, read_places, read_range,
+    wanted,
 };
 use crate::state::Next;
 use plimsoll::Offset;
@@ -121,7 +122,10 @@ impl Deliveries {
         for (place, seq, content) in messages {
             let next = lane.ahead.next.filter(|_| !lane.ahead.messages.is_empty());
             let expected: Offset = next.map_or(cursor, |next| next.max(cursor));
-            if lane.ahead.is_full() || place.offset != expected {
+            if lane.ahead.is_full()
+                || place.offset != expected
+                || content.payload.len() > AHEAD_BYTES
+            {
                 return;
             }
             lane.ahead.push(Loaded::published(place, seq, content, at, wall));

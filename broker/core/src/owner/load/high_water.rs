@@ -9,7 +9,7 @@ use super::{Done, Loader, Sink};
 use crate::api::{Band, ByQueue, QueueId};
 use crate::logs::ends::{self, Ends, Extent};
 use crate::logs::{self, Log, Store};
-use crate::owner::shard::{Layout, Mode, Runtime, Shard};
+use crate::owner::shard::{Layout, Mode, PartsLog, Runtime, Shard};
 use crate::tree::CollectTree;
 use plimsoll::error::ReadError;
 use plimsoll::{NewRecord, Offset, WriteClass};
@@ -36,7 +36,7 @@ pub(super) struct HighWaterMarks {
     pub(super) files: Files,
     log: Option<Log>,
     queues: BTreeMap<QueueId, BTreeMap<Band, Extent>>,
-    /// Of the event log and the side log, and of those of the whole directory.
+    /// Of the event log, the side log and the logs of parts, and of those of the whole directory.
     own: BTreeMap<String, Extent>,
     /// Logs of queues that are not there any more.
     gone: Vec<String>,
@@ -145,6 +145,9 @@ impl HighWaterMarks {
                     known.queues.entry(queue).or_default().insert(band, end);
                 }
                 (Some(_), Some(_)) => known.gone.push(name),
+                (None, Some(_)) if !logs::queue_of(&name).is_none_or(&is_there) => {
+                    known.gone.push(name)
+                }
                 (None, Some(end)) => {
                     known.own.insert(name, end);
                 }
@@ -167,6 +170,18 @@ impl HighWaterMarks {
     pub(super) fn missing(&self, log: &Log) -> Option<String> {
         let name = log.name().as_str();
         ends::missing(name, *self.own.get(name)?, Some(held(log)))
+    }
+
+    /// The same of a band's log of parts.
+    pub(super) fn missing_parts(
+        &self,
+        queue: QueueId,
+        band: Band,
+        parts: &PartsLog,
+    ) -> Option<String> {
+        let name = logs::parts(queue, band);
+        let why = ends::missing(&name, *self.own.get(&name)?, parts.log().as_ref().map(held))?;
+        Some(format!("{why}: bring its files back, or delete the queue"))
     }
 
     /// Where a log of the shard's own ends at least.
@@ -236,7 +251,9 @@ impl HighWaterMarks {
         for (name, end) in ends {
             match (logs::parse_queue(&name), end) {
                 (Some((queue, band)), Some(end)) if is_there(queue) => self.add(queue, band, end),
-                (None, Some(end)) => drop(self.own.insert(name, end)),
+                (None, Some(end)) if logs::queue_of(&name).is_none_or(&is_there) => {
+                    self.own.insert(name, end);
+                }
                 _ => {}
             }
         }
@@ -369,6 +386,12 @@ impl Loader {
         let gone = std::mem::take(&mut self.high_water.gone);
         let mut ends: Ends = gone.into_iter().map(|name| (name, None)).collect_tree();
         for queue in std::mem::take(&mut self.high_water.touched) {
+            for log in shard.queues.get(&queue).into_iter().flat_map(Runtime::parts_logs) {
+                let name = log.name().as_str();
+                if let Some(end) = due(self.high_water.own.get(name).copied(), &log, all) {
+                    ends.insert(name.to_owned(), Some(end));
+                }
+            }
             let logs = shard.queues.get(&queue).map(Runtime::own_logs);
             for (band, log) in logs.into_iter().flatten() {
                 let noted = self.high_water.of(queue, band);
@@ -406,6 +429,8 @@ impl Loader {
         }
         let noted = |log: &Log| self.high_water.own.get(log.name().as_str()).copied();
         ends.extend(self.own_logs(shard).filter_map(|log| more(noted(log), log)));
+        let parts = shard.queues.values().flat_map(Runtime::parts_logs);
+        ends.extend(parts.filter_map(|log| more(noted(&log), &log)));
         if !ends.is_empty() {
             self.write_ends(shard, ends);
         }
@@ -479,10 +504,14 @@ impl Loader {
             return;
         }
         let (store, number) = (shard.store.clone(), shard.layout.shard);
+        self.high_water.own.retain(|name, _| logs::queue_of(name) != Some(queue));
         let work = shard.block(move || {
-            forget(&store, number, bands.iter().map(|band| logs::queue(queue, *band)));
-            for band in bands {
-                if let Err(error) = store.delete(&logs::queue(queue, band)) {
+            let parts = bands.iter().map(|band| logs::parts(queue, *band));
+            let names =
+                Vec::from_iter(parts.chain(bands.iter().map(|band| logs::queue(queue, *band))));
+            forget(&store, number, names.iter().cloned());
+            for name in names {
+                if let Err(error) = store.delete(&name) {
                     tracing::warn!(%queue, %error, "the log of a deleted queue cannot be removed");
                 }
             }

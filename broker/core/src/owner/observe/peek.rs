@@ -34,6 +34,7 @@ pub(crate) fn peek(
         .collect();
     let now = shard.time.stamp();
     let unknown = shard.queues.get(&queue).and_then(Runtime::unknown);
+    let completer = shard.completer();
     let work = shard.block(move || {
         let mut messages = Vec::new();
         let mut bytes = 0;
@@ -52,7 +53,10 @@ pub(crate) fn peek(
                     return Ok(messages);
                 }
                 bytes += loaded.bytes();
-                messages.push(loaded.message);
+                let unread =
+                    |why| Fault::Unavailable(format!("a message cannot be read: {why}").into());
+                let whole = completer.complete(&sources, loaded).map_err(unread)?;
+                messages.extend(whole.map(|of| of.message));
             }
             if let Some(error) = error.filter(|_| messages.is_empty()) {
                 // Nothing to see is not nothing there.

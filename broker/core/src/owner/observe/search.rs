@@ -4,7 +4,7 @@ use super::Sink;
 use crate::api::{Band, Fault, Fit, FoundState, Hit, QueueId};
 use crate::event::{Place, Stamp};
 use crate::feed::Kind;
-use crate::message::{self, Life};
+use crate::message::{self, Life, Reference};
 use crate::owner::command::{Scanned, Window, Wish};
 use crate::owner::shard::{LaneReader, Shard, Sources};
 use crate::state::{Part, PartEntry};
@@ -136,6 +136,19 @@ impl Reading<'_> {
 
     fn look(&mut self, place: Place, entry: Option<&PartEntry>, millis: u64, of: NewRecord<'_>) {
         self.out.messages += 1;
+        let parts;
+        let of = match Reference::of(of.headers, of.payload) {
+            None => of,
+            Some(large) if self.wish.matcher.has_text() => {
+                let Ok(Some(read)) = self.sources.read_parts(place.band, &large) else {
+                    self.out.unreadable += 1;
+                    return;
+                };
+                parts = read;
+                NewRecord { payload: &parts[large.envelope_len..], ..of }
+            }
+            Some(_) => NewRecord { payload: &of.payload[Reference::LEN..], ..of },
+        };
         self.out.bytes += (of.headers.len() + of.payload.len()) as u64;
         let Some(fit) = self.wish.matcher.takes_record(of.headers, of.payload) else { return };
         let found = || describe(self.wish, entry, (millis, of), &self.now);

@@ -16,6 +16,8 @@ pub(crate) struct Job {
     pub(super) messages: Vec<NewMessage>,
     /// Of their contents, if the publisher's task has computed them.
     pub(super) hashes: Vec<u64>,
+    /// Of its large messages.
+    pub(super) written: Vec<super::large::Written>,
     /// `Replicate` for messages that replace others: they pass at level hard.
     pub(super) class: WriteClass,
     /// The acks that make room for it wait until it is stored.
@@ -49,6 +51,7 @@ impl Job {
             band: messages.first().map_or(Band::DEFAULT, NewMessage::band),
             messages,
             hashes: Vec::new(),
+            written: Vec::new(),
             class: WriteClass::Publish,
             may_exceed: false,
             permits: BTreeMap::new(),
@@ -141,6 +144,8 @@ pub(super) struct Pick {
     pub(super) index: usize,
     pub(super) seq: Seq,
     pub(super) headers: Vec<u8>,
+    /// What the record of a large message has in the place of its payload.
+    pub(super) reference: Option<Box<[u8]>>,
     /// For its key; without one it is not used.
     pub(super) content_hash: u64,
 }
@@ -192,7 +197,8 @@ impl Part {
 
 impl Pick {
     pub(super) fn record<'a>(&'a self, messages: &'a [NewMessage]) -> NewRecord<'a> {
-        NewRecord { headers: &self.headers, payload: &messages[self.index].payload }
+        let payload = self.reference.as_deref().unwrap_or(&messages[self.index].payload);
+        NewRecord { headers: &self.headers, payload }
     }
 }
 
@@ -263,7 +269,7 @@ pub(super) struct Flights<T> {
 struct Flight<T> {
     number: u64,
     /// A bit for each band.
-    bands: u32,
+    bands: u64,
     back: Option<T>,
 }
 

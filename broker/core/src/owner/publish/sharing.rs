@@ -59,7 +59,10 @@ impl Publishes {
         }
         let mut facts = Facts {
             // Nothing of the log is freed while it has events of a later version.
-            wants_shard: gains && sizes.all(|size| size <= MESSAGE_MAX) && !shard.state.has_newer(),
+            wants_shard: gains
+                && job.written.is_empty()
+                && sizes.all(|size| size <= MESSAGE_MAX)
+                && !shard.state.has_newer(),
             shard_in_doubt: shard.unmoved.is_used() && !shard.journal.log().is_healthy(),
             in_flight: publishing.in_flight() > 0,
             shard_is_busy: shard.journal.is_busy(),

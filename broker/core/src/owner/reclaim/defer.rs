@@ -6,12 +6,11 @@ use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::{DeliveredItem, DeliveryId, Event, Place, pack_delay};
 use crate::logs::Log;
-use crate::message::{self, Life};
+use crate::message::Life;
 use crate::owner::deliver::{self, Deliveries};
 use crate::owner::publish::Publishes;
-use crate::owner::shard::{Mode, Runtime, Shard};
+use crate::owner::shard::{Mode, Runtime, Shard, message_of};
 use crate::state::{Kept, Queue};
-use bytes::Bytes;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 
@@ -111,10 +110,7 @@ pub(super) fn read_waiting(
 fn look(log: &Log, place: Place, time: &Time) -> Result<Option<(DeliveredItem, u32)>, ReadError> {
     let Some(record) = log.read_from(place.offset)?.next()? else { return Ok(None) };
     let delay = Life::delay(&record.headers, record.millis);
-    let message = message::decode(&record.headers, Bytes::from(record.payload), record.millis);
-    let (Ok((head, message)), Ok(delay)) = (message, delay) else { return Ok(None) };
-    let id = DeliveryId { seq: head.seq, place, attempt: 0 };
-    let bytes = u32::try_from(message.content.size()).unwrap_or(u32::MAX);
+    let (Ok(loaded), Ok(delay)) = (message_of(place.band, record), delay) else { return Ok(None) };
     let left_ms = pack_delay(delay.left_ms(&time.stamp()));
-    Ok((record.offset == place.offset).then_some((DeliveredItem { id, bytes }, left_ms)))
+    Ok((loaded.place == place).then(|| (loaded.item(), left_ms)))
 }

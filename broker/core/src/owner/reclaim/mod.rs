@@ -3,6 +3,7 @@
 mod dedup_log;
 mod defer;
 mod mover;
+mod parts;
 mod relocate;
 mod saved_keys;
 mod snapshot;
@@ -32,6 +33,7 @@ pub(super) enum Done {
     EventsFreed,
     KeysSaved(Vec<CarriedEntry>),
     Copied(Box<Copied>),
+    Parts(Box<parts::Step>),
     Deferred(QueueId, ToDefer),
     Moved(Box<mover::Outcome>),
 }
@@ -47,6 +49,7 @@ pub(super) struct Reclaimer {
     snapshot: Snapshot,
     keys: DedupLog,
     side: Relocation,
+    parts: parts::Parts,
     mover: Mover,
     /// Bytes of the files that unmoved messages keep, as they were last reported.
     kept_bytes: u64,
@@ -55,15 +58,16 @@ pub(super) struct Reclaimer {
 impl Reclaimer {
     /// After the shard was loaded again: nothing that was planned counts.
     pub(super) fn reset(&mut self) {
-        let Self { truncation, snapshot, keys, side, mover, kept_bytes: _ } = self;
+        let Self { truncation, snapshot, keys, side, parts, mover, kept_bytes: _ } = self;
         truncation.reset();
         snapshot.reset();
         keys.reset();
-        (*side, *mover) = Default::default();
+        (*side, *parts, *mover) = Default::default();
     }
 
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
         self.truncation.remove_queue(queue);
+        self.parts.remove_queue(queue);
     }
 
     pub(super) fn done(
@@ -79,6 +83,7 @@ impl Reclaimer {
             Done::DedupFreed(lacks_long) => self.dedup_freed(lacks_long),
             Done::EventsFreed => self.events_freed(shard),
             Done::KeysSaved(entries) => self.keys_saved(shard, &entries),
+            Done::Parts(step) => self.parts_done(shard, *step),
             Done::Copied(copied) => self.copied_to_side_log(shard, *copied),
             Done::Deferred(queue, waiting) => {
                 self.deferred(shard, publishes, deliveries, queue, waiting)
@@ -103,6 +108,7 @@ impl Reclaimer {
         self.expire_dedup(shard, now);
         self.save_keys(shard, publishes);
         self.relocate(shard, now);
+        self.free_parts(shard, now);
     }
 
     /// The next tick may have something to free.

@@ -6,7 +6,7 @@
 
 use super::defer::{DEFER_MAX, keeping, read_waiting};
 use super::{Done, Reclaimer, Sink};
-use crate::api::{Band, QueueId};
+use crate::api::{Band, HEADERS_MAX, QueueId};
 use crate::event::DeliveryId;
 use crate::logs::{self, Log};
 use crate::owner::shard::{Mode, Shard, append_copy, wrap_relocated};
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How often there is a look.
 const EVERY: Duration = Duration::from_millis(500);
 /// The same after a message could not be read or copied.
-const AGAIN: Duration = Duration::from_secs(30);
+pub(super) const AGAIN: Duration = Duration::from_secs(30);
 /// The most bytes that are copied in one turn, and the most of one append.
 const TURN_BYTES: u64 = 8 << 20;
 /// See [`TURN_BYTES`].
@@ -41,7 +41,7 @@ pub(super) struct Relocation {
     /// Logs whose first file is kept by messages below the cursor, and the first of these when there was a look: what is in
     /// flight only for a moment is not copied.
     stuck: BTreeMap<(QueueId, Band), Option<Offset>>,
-    busy: bool,
+    pub(super) busy: bool,
     at: Duration,
     /// Before this all may be freed, once so many journal entries are durable.
     floor: Option<(Offset, u64)>,
@@ -68,6 +68,10 @@ pub(crate) struct Copied {
 }
 
 impl Copied {
+    pub(super) fn one(side: Log, append: (QueueId, Offset, Vec<DeliveryId>)) -> Self {
+        Self { appends: vec![append], error: None, opened: Some(side) }
+    }
+
     fn failed(why: impl ToString) -> Self {
         Self { error: Some(why.to_string()), ..Self::default() }
     }
@@ -76,7 +80,7 @@ impl Copied {
 /// How many of the messages that keep a log's first files are worth a copy: so many that the files that go are `times` as
 /// large as what is copied. None if it is not worth it. `files` are bases and sizes; the last one takes appends and stays.
 /// `kept` must have all of them: files behind its end count as free.
-fn worth(
+pub(super) fn worth(
     files: &[(Offset, u64)],
     end: Offset,
     kept: impl Iterator<Item = Kept>,
@@ -105,8 +109,18 @@ fn worth(
     if count > 0 && cost * times <= freed { count } else { best }
 }
 
-fn files(log: &Log) -> Vec<(Offset, u64)> {
+pub(super) fn files(log: &Log) -> Vec<(Offset, u64)> {
     log.segments().iter().map(|view| (view.base, view.capacity)).collect()
+}
+
+pub(super) fn times(level: Level) -> u64 {
+    if level > Level::Ok { TIMES_PRESSED } else { TIMES }
+}
+
+/// Of a large message only the record is copied here, which seldom has more than its start and usual headers.
+fn as_record(shard: &Shard<impl Sink>, one: Kept) -> Kept {
+    let is_large = one.bytes as usize > shard.shared.large.inline_max() + HEADERS_MAX;
+    if is_large { Kept { bytes: 4 << 10, ..one } } else { one }
 }
 
 /// A part of them would free no file.
@@ -136,7 +150,7 @@ impl Reclaimer {
             return;
         }
         let pressure = shard.shared.node.pressure();
-        let times = if pressure.level > Level::Ok { TIMES_PRESSED } else { TIMES };
+        let times = times(pressure.level);
         if self.tidy_side_log(shard, times) {
             return;
         }
@@ -159,9 +173,10 @@ impl Reclaimer {
                 continue;
             }
             // What is not worth it now may be when there is less space.
-            let count = worth(&files, end, keeping(state, band), times);
+            let records = || keeping(state, band).map(|one| as_record(shard, one));
+            let count = worth(&files, end, records(), times);
             if count > 0 {
-                let (items, log) = (turn(keeping(state, band), count), log.clone());
+                let (items, log) = (turn(records(), count), log.clone());
                 let waiting = items.iter().filter(|one| !state.was_taken(one.id.place));
                 let waiting: Vec<_> = waiting.map(|one| one.at).take(DEFER_MAX).collect();
                 if !can_copy(shard, items.iter()) {
@@ -191,6 +206,7 @@ impl Reclaimer {
         let queues = shard.state.queues();
         let mut kept: Vec<_> = queues
             .flat_map(|(id, queue)| queue.kept_relocated().map(move |one| (id, one)))
+            .map(|(id, one)| (id, as_record(shard, one)))
             .collect();
         kept.sort_by_key(|(_, one)| one.at);
         let end = shard.side_log.durable();

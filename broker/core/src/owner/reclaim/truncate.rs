@@ -83,6 +83,15 @@ impl Truncation {
     }
 }
 
+pub(super) fn worth_skipping(shard: &Shard<impl Sink>) -> u64 {
+    // Tests make snapshots frequent, and so reach this with few messages too.
+    WORTH_SKIPPING.min(shard.shared.snapshot_bytes / 16)
+}
+
+pub(super) fn quiet(shard: &Shard<impl Sink>) -> Duration {
+    if shard.shared.node.pressure().level > Level::Ok { QUIET_PRESSED } else { QUIET }
+}
+
 impl Reclaimer {
     /// Frees the segments whose messages are all finished, when that is durable.
     pub(super) fn free(
@@ -94,8 +103,7 @@ impl Reclaimer {
         let (pushed, durable) = (shard.journal.pushed(), shard.journal.durable());
         let now = shard.time.elapsed();
         let mut again = BTreeSet::new();
-        // Tests make snapshots frequent, and so reach this with few messages too.
-        let worth_skipping = WORTH_SKIPPING.min(shard.shared.snapshot_bytes / 16);
+        let worth_skipping = worth_skipping(shard);
         for queue in std::mem::take(&mut shard.dirty) {
             let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue))
             else {
@@ -171,8 +179,7 @@ impl Reclaimer {
             return;
         }
         self.truncation.emptied_at = now + EMPTIED_EVERY;
-        let pressed = shard.shared.node.pressure().level > Level::Ok;
-        let quiet = if pressed { QUIET_PRESSED } else { QUIET };
+        let quiet = quiet(shard);
         let durable = shard.journal.durable();
         let is_due =
             |of: &Emptied| !of.done && now.saturating_sub(of.since) >= quiet && durable >= of.at;

@@ -1,5 +1,6 @@
 //! A band as its readers see it: its own log, continued by its unmoved messages in the shard's log.
 
+use super::parts::PartsLog;
 use crate::api::Band;
 use crate::event::{Entry, Place, YoungEntry};
 use crate::logs::{Log, Reader};
@@ -31,15 +32,21 @@ impl SharedUnmoved {
 #[derive(Clone, Debug)]
 pub(crate) struct LaneLog {
     pub(crate) own: Log,
+    pub(crate) parts: Arc<PartsLog>,
     pub(crate) unmoved: SharedUnmoved,
     band: Band,
     shard: Log,
 }
 
 impl LaneLog {
-    pub(crate) fn new(band: Band, own: Log, unmoved: SharedUnmoved, shard: Log) -> Self {
+    pub(crate) fn new(
+        band: Band,
+        (own, parts): (Log, Arc<PartsLog>),
+        unmoved: SharedUnmoved,
+        shard: Log,
+    ) -> Self {
         unmoved.lock().forget_before(own.durable());
-        Self { own, unmoved, band, shard }
+        Self { own, parts, unmoved, band, shard }
     }
 
     pub(crate) fn name(&self) -> &LogName {

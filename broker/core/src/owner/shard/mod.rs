@@ -9,7 +9,9 @@ mod excerpts;
 mod holders;
 mod journal;
 mod lane_log;
+mod large;
 mod logs;
+mod parts;
 mod queue;
 mod read;
 mod registry;
@@ -22,13 +24,16 @@ pub(super) use amount::Amount;
 pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
 pub(super) use journal::{After, JournalDone, Then, not_written};
 pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub};
+pub(super) use large::NEVER_LARGE;
+pub(crate) use large::{LargeMessages, check_room};
 pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
+pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{
     AHEAD_BYTES, AHEAD_MESSAGES, IN_ORDER_MESSAGES, Lane, LaneState, Loaded, Runtime,
 };
 pub(super) use read::{
-    KEYS_SEEN, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places, read_range,
-    read_up_to, until_ms, wanted,
+    Completer, KEYS_SEEN, LOOK_BYTES, Read, ReadDone, Sources, Wanted, message_of, read_places,
+    read_range, read_up_to, until_ms, wanted,
 };
 pub(crate) use registry::{Listed, Registry};
 pub use shared::ShardLog;

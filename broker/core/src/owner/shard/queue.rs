@@ -8,7 +8,7 @@ use crate::api::{
 use crate::catalogue::QueueEntry;
 use crate::event::{DeliveredItem, DeliveryId, Place, Stamp};
 use crate::logs::Log;
-use crate::message::Life;
+use crate::message::{Life, Reference};
 use crate::owner::command::{Ends, Pin};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,6 +29,8 @@ pub(crate) struct Loaded {
     pub(crate) message: StoredMessage,
     /// None if it does not expire.
     pub(crate) life: Option<Life>,
+    /// A large message has only the start of its payload, until these are read.
+    pub(crate) parts: Option<Box<Reference>>,
 }
 
 impl Loaded {
@@ -41,7 +43,8 @@ impl Loaded {
         published_ms: u64,
     ) -> Self {
         let life = content.ttl_ms.map(|ttl_ms| Life { since: at, ttl_ms });
-        Self { place, message: StoredMessage { seq, published_ms, content: content.clone() }, life }
+        let message = StoredMessage { seq, published_ms, content: content.clone() };
+        Self { place, message, life, parts: None }
     }
 
     /// Its time to live is over.
@@ -50,7 +53,8 @@ impl Loaded {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        usize::try_from(self.message.content.size()).unwrap_or(usize::MAX)
+        let missing = self.parts.as_ref().map_or(0, |parts| parts.missing_bytes());
+        self.message.content.payload.len() + self.message.content.headers_size() + missing
     }
 
     /// Its item for an event other than a delivery: with attempt 0.
@@ -241,12 +245,19 @@ impl Runtime {
 
     /// It has limits that what is confirmed never exceeds.
     pub(crate) fn is_strict(&self) -> bool {
-        self.meta.settings.max_messages > 0 || self.meta.settings.max_bytes > 0
+        self.meta.settings.max_messages > 0
+            || self.meta.settings.max_bytes > 0
+            || self.drops_ready()
     }
 
     /// It makes room by dropping its oldest messages.
     pub(crate) fn drops(&self) -> bool {
         self.meta.settings.overflow == Overflow::DropOldest
+    }
+
+    /// It does so beyond a limit on its ready messages.
+    pub(crate) fn drops_ready(&self) -> bool {
+        self.drops() && self.meta.extra.limits_ready()
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
@@ -344,7 +355,12 @@ impl Runtime {
     /// Bytes of its files, and of its messages in the shard's log.
     pub(crate) fn bytes_on_disk(&self) -> u64 {
         let logs = self.lanes.values().filter_map(Lane::open);
-        logs.map(|log| log.own.bytes().on_disk + log.unmoved.lock().bytes()).sum()
+        let own = logs.map(|log| log.own.bytes().on_disk + log.unmoved.lock().bytes());
+        own.chain(self.parts_logs().map(|log| log.bytes().on_disk)).sum()
+    }
+
+    pub(crate) fn parts_logs(&self) -> impl Iterator<Item = Log> {
+        self.lanes.values().filter_map(|lane| lane.open()?.parts.log())
     }
 
     /// Its own logs that are open.

@@ -3,16 +3,19 @@
 use super::lane_log::{LaneLog, LaneReader};
 use super::queue::{AHEAD_BYTES, Loaded, Runtime};
 use super::side_log::unwrap_relocated;
-use super::{Shard, Sink};
+use super::{Shard, Shared, Sink};
 use crate::api::{Band, QueueId, Seq};
 use crate::boot::Time;
 use crate::event::Place;
 use crate::logs::Log;
-use crate::message::{self, Life};
+use crate::message::{self, Life, Reference};
+use crate::share::{Sharer, Taken, Tenant};
 use crate::state::{NEVER, Queue};
+use crate::task::guarded_bytes;
 use bytes::Bytes;
-use plimsoll::error::ReadError;
+use plimsoll::error::{ReadError, Stopped};
 use plimsoll::{Offset, Record};
+use std::sync::Arc;
 
 /// How far a band is looked through for keys. A longer backlog goes through the scheduler.
 pub(crate) const KEYS_SEEN: usize = 5_000;
@@ -88,13 +91,71 @@ impl Sources {
         Ok(copy.and_then(|copy| unwrap_relocated(self.queue, place, copy)))
     }
 
+    /// The bytes of a large message's parts. None if they are lost. Blocks.
+    pub(crate) fn read_parts(
+        &self,
+        band: Band,
+        of: &Reference,
+    ) -> Result<Option<Vec<u8>>, ReadError> {
+        let closed = || Stopped::Failed("a log of the queue is not open".into());
+        self.log(band).ok_or_else(closed)?.parts.read(of)
+    }
+
+    /// Reads the rest of a message, if it is a large one. Its payload keeps `memory`. None if it is lost. Blocks.
+    pub(crate) fn complete(
+        &self,
+        mut loaded: Loaded,
+        memory: Option<Arc<Taken>>,
+    ) -> Result<Option<Loaded>, ReadError> {
+        if let Some(parts) = loaded.parts.take() {
+            let Some(bytes) = self.read_parts(loaded.place.band, &parts)? else { return Ok(None) };
+            parts.complete(&mut loaded.message.content, guarded_bytes(bytes, memory));
+        }
+        Ok(Some(loaded))
+    }
+
     /// Its log is open.
     pub(crate) fn has(&self, one: &Wanted) -> bool {
         one.relocated.is_some() || self.log(one.place.band).is_some()
     }
 }
 
+/// Completes messages that are shown or moved, within the memory for that.
+#[derive(Debug)]
+pub(crate) struct Completer(Arc<Shared>);
+
+impl Completer {
+    /// As [`Sources::complete`].
+    pub(crate) fn complete(
+        &self,
+        sources: &Sources,
+        loaded: Loaded,
+    ) -> Result<Option<Loaded>, String> {
+        if loaded.parts.is_none() {
+            return Ok(Some(loaded));
+        }
+        let memory =
+            self.0.large.for_others.try_take(&self.0.tenant(sources.queue), loaded.bytes());
+        let memory = memory.ok_or("other large messages take the memory for that; try again")?;
+        sources.complete(loaded, Some(memory)).map_err(|error| error.to_string())
+    }
+}
+
+impl Shared {
+    /// Whose share of memory the payloads of a queue take.
+    pub(crate) fn tenant(&self, queue: QueueId) -> Tenant {
+        match self.registry.tenancy.sharer(queue.0, None::<()>) {
+            Sharer::Prefix(prefix) if !prefix.is_empty() => Some(prefix.into()),
+            _ => None,
+        }
+    }
+}
+
 impl<D: Sink> Shard<D> {
+    pub(crate) fn completer(&self) -> Completer {
+        Completer(Arc::clone(&self.shared))
+    }
+
     pub(crate) fn sources(&self, queue: QueueId) -> Option<Sources> {
         Some(Sources::new(self.queues.get(&queue)?, &self.side_log))
     }
@@ -103,10 +164,11 @@ impl<D: Sink> Shard<D> {
 /// A record as a message.
 pub(crate) fn message_of(band: Band, record: Record) -> Result<Loaded, message::BadMessage> {
     let place = Place { band, offset: record.offset };
+    let parts = Reference::of(&record.headers, &record.payload).map(Box::new);
     let (_, message) =
         message::decode(&record.headers, Bytes::from(record.payload), record.millis)?;
     let life = Life::of(&record.headers, &message)?;
-    Ok(Loaded { place, message, life })
+    Ok(Loaded { place, message, life, parts })
 }
 
 /// Reads on from an offset, up to the bounds of the look-ahead. Blocks.

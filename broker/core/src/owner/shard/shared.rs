@@ -46,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) audit: Audit,
     /// These and the following are the same for all nodes.
     pub(crate) feed: Arc<Feed>,
+    pub(crate) large: Arc<super::LargeMessages>,
     pub(crate) outcomes: Arc<Outcomes>,
     pub(crate) traces: Arc<Outcomes>,
     /// How long messages were ready before their first delivery.

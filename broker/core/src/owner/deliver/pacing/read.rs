@@ -214,7 +214,9 @@ impl Deliveries {
             if !scheduler.schedule.published(&state, place, || rules.label(content)) {
                 return;
             }
-            scheduler.cache.put(Loaded::published(place, seq, content, at, wall));
+            if content.payload.len() <= AHEAD_BYTES {
+                scheduler.cache.put(Loaded::published(place, seq, content, at, wall));
+            }
         }
     }
 }

@@ -1,0 +1,96 @@
+//! Whether a large message can be stored.
+
+use super::{Broker, BrokerOptions};
+use crate::api::{Fault, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
+use crate::message::long_envelope;
+use crate::name::QueueName;
+use crate::owner::check_room;
+use crate::task::{Boxed, boxed, on_other_thread};
+use plimsoll::format::layout::ClassSizes;
+use plimsoll::types::SizeClass;
+use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
+use std::time::Duration;
+
+/// The first format of a cluster that has logs of parts.
+pub(super) const FORMAT: u32 = 3;
+/// What a record needs beside its payload.
+const HEADERS_ROOM: u64 = 22 << 10;
+
+/// The largest payload that is stored in its message's record. It is what earlier versions take with this setting.
+pub(super) const fn inline_max(payload_max: usize) -> usize {
+    if payload_max <= PAYLOAD_CEILING { payload_max } else { PAYLOAD_MAX }
+}
+
+/// The same, but no more than the files of these disks hold.
+pub(super) fn inline_max_on(nodes: &[Node], options: &BrokerOptions) -> usize {
+    let disks = nodes.iter().flat_map(|node| node.pressure().disks).filter(|disk| disk.total > 0);
+    let sizes =
+        disks.map(|disk| ClassSizes::for_file_system(options.node.segment_size, disk.total));
+    let room = sizes.map(|of| of.room(SizeClass::Main)).fold(options.node.record_max, u64::min);
+    let room = usize::try_from(room.saturating_sub(HEADERS_ROOM)).unwrap_or(usize::MAX);
+    inline_max(options.payload_max).min(room)
+}
+
+impl Broker {
+    /// Whether a payload of this length is stored in parts.
+    pub(crate) fn is_large(&self, len: u64) -> bool {
+        len > self.inner.large.inline_max() as u64
+    }
+
+    pub(super) fn is_large_message(&self, message: &NewMessage) -> bool {
+        self.is_large(message.payload.len() as u64) || long_envelope(message).is_some()
+    }
+
+    /// Refuses a large payload before it is read. The queue's shard checks its own disk again.
+    pub(crate) async fn check_large(&self, _: &QueueName, len: u64) -> Result<(), Fault> {
+        self.check_storable(len).await?;
+        self.on_any_disk(|node| match node.pressure().memory.level {
+            level @ (Level::Hard | Level::Reserve) => {
+                let (wait, why) =
+                    (Duration::from_secs(1), "memory is too short for a large message");
+                Err(Limited::new(LimitReason::Memory, WriteClass::Publish, level, wait, why).into())
+            }
+            _ => check_room(node, len, false),
+        })
+    }
+
+    /// The same, however empty the disk may become.
+    pub(super) async fn check_storable(&self, len: u64) -> Result<(), Fault> {
+        if len > LARGE_PAYLOAD_MAX as u64 {
+            return Err(Fault::PayloadTooLarge { len, max: LARGE_PAYLOAD_MAX as u64 });
+        }
+        self.check_reads_parts().await?;
+        self.on_any_disk(|node| self.inner.large.check_size(node, len))
+    }
+
+    fn on_any_disk(&self, check: impl Fn(&Node) -> Result<(), Fault>) -> Result<(), Fault> {
+        self.nodes().iter().map(check).reduce(Result::or).unwrap_or(Ok(()))
+    }
+
+    pub(super) async fn check_reads_parts(&self) -> Result<(), Fault> {
+        if let Some(cluster) = self.cluster()
+            && cluster.format().await < FORMAT
+        {
+            let max = self.inner.large.inline_max();
+            let what = format!(
+                "a message can have more than {max} bytes, or AMQP properties above 12 KiB,"
+            );
+            cluster.check_format(FORMAT, &what).await?;
+        }
+        self.inner.large.allow();
+        Ok(())
+    }
+
+    /// The hashes of a publish with a large message. They would hold up this thread for many milliseconds.
+    pub(super) fn prepare_large<'a>(
+        &'a self,
+        messages: &'a [NewMessage],
+    ) -> Boxed<'a, Result<Vec<u64>, Fault>> {
+        boxed(async move {
+            self.check_reads_parts().await?;
+            let (digests, messages) = (self.inner.digests, messages.to_vec());
+            let hash = move |of: &NewMessage| of.key.as_ref().map_or(0, |_| digests.content(of));
+            Ok(on_other_thread(move || messages.iter().map(hash).collect()).await)
+        })
+    }
+}

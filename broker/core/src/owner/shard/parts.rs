@@ -1,0 +1,219 @@
+//! A band's log of parts. A large message is there once its record is in the band's own log, and that follows its last durable part.
+
+use super::logs::append_fault;
+use super::{Shard, Sink};
+use crate::api::{Band, Fault, NewMessage, QueueId};
+use crate::boot::Time;
+use crate::event::Entry;
+use crate::logs::{self, Log, NotWhole, Store, Ticket};
+use crate::message::{Reference, long_envelope};
+use crate::state::HAS_PARTS;
+use crate::task::{lock, on_other_thread};
+use plimsoll::error::{AppendError, OpenError, ReadError, Stopped};
+use plimsoll::permit::Decision;
+use plimsoll::{NewRecord, Offset, WriteClass};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Two parts fill the smallest file.
+const PART: usize = (28 << 10) - 40;
+/// The parts of one append. They fill an entry of a Raft log.
+const PARTS_AT_ONCE: usize = 19;
+/// Appends under way. In a cluster, a small message waits for no more than these.
+const UNDER_WAY: usize = 3;
+/// A message that was admitted outlasts so many refusals of an append, each after a pause.
+const REFUSALS_MAX: u32 = 80;
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// It lasts until its band's log is opened again. The log itself is made for the first large message.
+#[derive(Debug)]
+pub(crate) struct PartsLog {
+    log: Mutex<Option<Log>>,
+    usage: Mutex<Usage>,
+    /// The parts of a message follow one another.
+    writing: tokio::sync::Mutex<()>,
+}
+
+/// Which parts are needed. Nothing of this is stored: the band's records say it.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    /// By its first part: a message's offset in the band, and its bytes. Some are finished.
+    pub(crate) messages: BTreeMap<Offset, (Offset, u32)>,
+    /// Those are all messages before this offset of the band.
+    pub(crate) scanned_to: Offset,
+    /// They are also all whose parts begin before this.
+    pub(crate) known_to: Offset,
+    writers: Vec<Weak<Offset>>,
+}
+
+impl Usage {
+    /// No record that is not durable yet will name parts before this.
+    pub(crate) fn settled_to(&mut self, durable: Offset) -> Offset {
+        self.writers.retain(|of| of.strong_count() > 0);
+        self.writers.iter().filter_map(|of| of.upgrade().map(|at| *at)).fold(durable, Offset::min)
+    }
+}
+
+impl PartsLog {
+    /// Blocks.
+    pub(crate) fn open(store: &Store, queue: QueueId, band: Band) -> Result<Arc<Self>, NotWhole> {
+        let log = store.open_existing(&logs::parts(queue, band))?.into();
+        Ok(Arc::new(Self { log, usage: Mutex::default(), writing: tokio::sync::Mutex::default() }))
+    }
+
+    pub(crate) fn log(&self) -> Option<Log> {
+        lock(&self.log).clone()
+    }
+
+    pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
+        lock(&self.usage)
+    }
+
+    /// The bytes of all parts of a message. None if one is damaged, missing or freed. Blocks.
+    pub(crate) fn read(&self, of: &Reference) -> Result<Option<Vec<u8>>, ReadError> {
+        let Some(log) = self.log() else { return Ok(None) };
+        let mut bytes = Vec::with_capacity(of.bytes());
+        let read = log.read_from(of.first).and_then(|mut reader| {
+            let mut take = |_, _, part: NewRecord<'_>| {
+                let is_own = part.headers == of.id.to_le_bytes();
+                bytes.extend_from_slice(if is_own { part.payload } else { &[] });
+                is_own && bytes.len() < of.bytes()
+            };
+            while reader.next_with(&mut take)? == Some(true) {}
+            Ok(())
+        });
+        match read {
+            Ok(()) => Ok((bytes.len() == of.bytes()).then_some(bytes)),
+            Err(ReadError::Gone { .. } | ReadError::Damaged(_) | ReadError::Beyond { .. }) => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Writes parts. They are not freed while it lives, so keep it until their records are durable or have failed.
+#[derive(Debug)]
+pub(crate) struct PartsWriter {
+    parts: Arc<PartsLog>,
+    store: Store,
+    name: String,
+    time: Time,
+    _keeps: Arc<Offset>,
+}
+
+impl<D: Sink> Shard<D> {
+    /// None while the band's log is not open.
+    pub(crate) fn parts_writer(&mut self, queue: QueueId, band: Band) -> Option<PartsWriter> {
+        let lane = self.queues.get(&queue)?.lanes.get(&band)?.open()?;
+        let (parts, name) = (Arc::clone(&lane.parts), logs::parts(queue, band));
+        // Here, so that a cluster never makes the log of a deleted queue again. It does not block.
+        if self.store.lead().is_some() && parts.log().is_none() {
+            *lock(&parts.log) = self.store.open(&name, false).ok();
+        }
+        let keeps = Arc::new(parts.log().map_or(Offset::ZERO, |log| log.durable()));
+        let mut usage = parts.usage();
+        // All messages since the last scan are small.
+        if usage.known_to == *keeps {
+            usage.scanned_to = lane.durable();
+        }
+        usage.writers.push(Arc::downgrade(&keeps));
+        drop(usage);
+        if self.state.with_parts.insert(queue) {
+            self.journal.push(&Entry::Newer { kind: HAS_PARTS, queue, rest: Vec::new() }, None);
+        }
+        let (store, time) = (self.store.clone(), self.time.clone());
+        Some(PartsWriter { parts, store, name, time, _keeps: keeps })
+    }
+}
+
+/// Whatever has become of its parts, a message without a record is not stored.
+fn not_stored(why: impl ToString) -> Fault {
+    Fault::Unavailable(why.to_string().into())
+}
+
+impl PartsWriter {
+    pub(crate) fn is_of(&self, parts: &Arc<PartsLog>) -> bool {
+        Arc::ptr_eq(&self.parts, parts)
+    }
+
+    /// Makes the log, or opens it again after a failure.
+    async fn log(&self) -> Result<Log, Fault> {
+        let has_failed =
+            |log: &Log| matches!(log.stopped(), Some(Stopped::Failed(_) | Stopped::ReadOnly(_)));
+        if let Some(log) = self.parts.log().filter(|log| !has_failed(log)) {
+            return Ok(log);
+        }
+        let (store, name) = (self.store.clone(), self.name.clone());
+        match on_other_thread(move || store.open(&name, false)).await {
+            Ok(log) => Ok(lock(&self.parts.log).insert(log).clone()),
+            Err(NotWhole::Open(OpenError::Disk(why))) => Err(append_fault(AppendError::Disk(why))),
+            Err(why) => Err(not_stored(why)),
+        }
+    }
+
+    /// Ends when all parts of the message are durable.
+    pub(crate) async fn write(
+        &self,
+        message: &NewMessage,
+        content_hash: u64,
+        class: WriteClass,
+    ) -> Result<Reference, Fault> {
+        let _alone = self.parts.writing.lock().await;
+        let log = self.log().await?;
+        let (first, envelope) = (log.tail(), long_envelope(message).unwrap_or_default().as_bytes());
+        let id = (self.time.wall_ms() << 20).wrapping_add(first.0);
+        let headers = &id.to_le_bytes();
+        let parts = envelope.chunks(PART).chain(message.payload.chunks(PART));
+        let parts = Vec::from_iter(parts.map(|payload| NewRecord { headers, payload }));
+        let (mut next, mut tickets) = (first, VecDeque::<Ticket>::new());
+        for some in parts.chunks(PARTS_AT_ONCE) {
+            if tickets.len() == UNDER_WAY
+                && let Some(oldest) = tickets.pop_front()
+            {
+                oldest.await.map_err(|why| not_stored(why.reason))?;
+            }
+            tickets.push_back(append(&log, next, some, class).await?);
+            next = next.plus(some.len() as u64);
+        }
+        for ticket in tickets {
+            ticket.await.map_err(|why| not_stored(why.reason))?;
+        }
+        let (envelope_len, payload_len) = (envelope.len(), message.payload.len());
+        Ok(Reference { first, id, content_hash, envelope_len, payload_len })
+    }
+}
+
+/// Each append is admitted by itself, so a large message takes no more of a disk that is filling than small ones would.
+async fn append(
+    log: &Log,
+    at: Offset,
+    parts: &[NewRecord<'_>],
+    class: WriteClass,
+) -> Result<Ticket, Fault> {
+    let bytes = parts.iter().map(|of| (of.headers.len() + of.payload.len()) as u64).sum();
+    let mut refusals = 0;
+    loop {
+        // A full follower would pay for them from its reserve.
+        let class = if log.has_full_follower() { WriteClass::Publish } else { class };
+        let permit = match log.admit(class, bytes) {
+            Decision::Admit(permit) => permit,
+            Decision::Delay { wait, permit } => {
+                sleep(wait).await;
+                permit
+            }
+            Decision::Refuse(_) if refusals < REFUSALS_MAX => {
+                refusals += 1;
+                sleep(PAUSE).await;
+                continue;
+            }
+            Decision::Refuse(limited) => return Err(limited.into()),
+        };
+        match log.append_at_async(at, permit, parts).await {
+            Err(AppendError::Permit(_)) => sleep(PAUSE).await,
+            staged => return staged.inspect(Ticket::start).map_err(append_fault),
+        }
+    }
+}
