@@ -2,14 +2,14 @@
 
 use super::frame::{self, CHUNK, Frame, Kind, Packet, Silence};
 use super::{Io, Lane, Network, Peer, lock};
-use crate::task::{Boxed, boxed, spawn};
+use crate::task::{Boxed, boxed, guarded_bytes, spawn};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Poll, Waker};
 use tokio::io::AsyncWrite;
 use tokio::sync::{Notify, mpsc};
@@ -125,6 +125,7 @@ impl Client {
         lane: Lane,
         packet: Packet,
     ) -> Result<Call, Failed> {
+        let lane = if packet.has_large_part() { Lane::Large } else { lane };
         let connection = self.connection(peer, lane).await?;
         let mut state = lock(&connection.link.state);
         state.last_id += 1;
@@ -171,6 +172,17 @@ impl Drop for Connection {
     }
 }
 
+/// Tells the other end when a payload that came in pieces has left this node's memory.
+struct Assembled(Weak<Link>, u64);
+
+impl Drop for Assembled {
+    fn drop(&mut self) {
+        if let Some(link) = self.0.upgrade() {
+            link.signal(Kind::Dropped, self.1);
+        }
+    }
+}
+
 impl Link {
     fn is_healthy(&self) -> bool {
         !self.silence.is_suspect() && lock(&self.state).closed.is_none()
@@ -183,10 +195,11 @@ impl Link {
 
     async fn run(self: Arc<Self>, io: Box<dyn Io>) {
         let (from, to) = tokio::io::split(io);
+        let mut pieces = None;
         let why = tokio::select! {
             // An end that has already come is seen before more calls are written, so those are known not to be done.
             biased;
-            Err(why) = frame::read(from, &self.silence, |frame| self.take(frame)) => why,
+            Err(why) = frame::read(from, &self.silence, |frame| self.take(frame, &mut pieces)) => why,
             Err(why) = self.write(to) => why,
             why = self.silence.watch(|| self.signal(Kind::Ping, 0)) => why,
         };
@@ -198,7 +211,18 @@ impl Link {
         state.inboxes.values_mut().filter_map(|(_, waker)| waker.take()).for_each(Waker::wake);
     }
 
-    fn take(&self, frame: Frame) {
+    /// `pieces` are those of one call: the other end sends one payload at a time.
+    fn take(self: &Arc<Self>, mut frame: Frame, pieces: &mut Option<(u64, Vec<u8>)>) {
+        if frame.kind == Kind::Piece {
+            let (_, bytes) = pieces.get_or_insert((frame.id, Vec::new()));
+            return bytes.extend_from_slice(frame.packet.peek().unwrap_or_default());
+        }
+        if let Some((id, bytes)) = pieces.take_if(|(id, _)| *id == frame.id) {
+            let whole = guarded_bytes(bytes, Assembled(Arc::downgrade(self), id));
+            if let Some(payload) = frame.packet.payload_mut() {
+                *payload = whole;
+            }
+        }
         if let Some((frames, waker)) = lock(&self.state).inboxes.get_mut(&frame.id) {
             frames.push_back(frame);
             waker.take().into_iter().for_each(Waker::wake);

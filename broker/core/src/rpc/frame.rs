@@ -17,6 +17,8 @@ const PARTS_MAX: usize = 1 << 16;
 const HEADER: usize = 9;
 /// A read takes so much, and a write gathers frames until it has so much.
 pub(super) const CHUNK: usize = 64 << 10;
+/// Only a large message has a longer payload, so no earlier version gets one.
+pub(super) const LARGE: usize = 1 << 20;
 
 /// Each end sends something at least this often.
 const PING: Duration = Duration::from_secs(1);
@@ -34,6 +36,13 @@ impl Packet {
         let mut packet = Self::default();
         packet.push_json(value);
         packet
+    }
+
+    /// The same, and the value's payloads stay counted as long as the packet waits for its connection.
+    pub(crate) fn keeping(value: impl Serialize + Send + 'static) -> Self {
+        let mut text = Vec::new();
+        crate::json::put(&mut text, &value);
+        Self([crate::task::guarded_bytes(text, value)].into())
     }
 
     pub(crate) fn push(&mut self, part: impl Into<Bytes>) {
@@ -56,6 +65,15 @@ impl Packet {
 
     pub(crate) fn take_json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         Ok(serde_json::from_slice(&self.take()?)?)
+    }
+
+    pub(super) fn has_large_part(&self) -> bool {
+        self.0.iter().any(|part| part.len() > LARGE)
+    }
+
+    /// The last of several parts.
+    pub(super) fn payload_mut(&mut self) -> Option<&mut Bytes> {
+        if self.0.len() > 1 { self.0.back_mut() } else { None }
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -81,10 +99,14 @@ pub(super) enum Kind {
     Refused,
     /// Instead of a reply: the call has ended without one.
     Aborted,
+    /// Some of the last part of the next reply, which is then empty there.
+    Piece,
+    /// The caller has dropped what it got in pieces.
+    Dropped,
 }
 
 impl Kind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::Ping,
         Self::Call,
         Self::Cancel,
@@ -93,6 +115,8 @@ impl Kind {
         Self::Last,
         Self::Refused,
         Self::Aborted,
+        Self::Piece,
+        Self::Dropped,
     ];
 }
 

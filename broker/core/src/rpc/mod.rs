@@ -33,6 +33,8 @@ pub(crate) enum Lane {
     Urgent,
     Publish,
     Other,
+    /// Takes the place of the others for a call that has a large part.
+    Large,
 }
 
 /// The bytes of a connection.

@@ -1,8 +1,9 @@
 //! The answering end.
 
-use super::frame::{self, CHUNK, Frame, Kind, Packet, Silence};
+use super::frame::{self, CHUNK, Frame, Kind, LARGE, Packet, Silence};
 use super::{Handler, Io, lock};
-use std::collections::BTreeMap;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::io::AsyncWrite;
@@ -40,6 +41,9 @@ impl Drop for Running {
 }
 
 type Calls = Mutex<BTreeMap<u64, Running>>;
+
+/// Large payloads that the caller still has, with their calls. They keep their share of this node's memory, and that bounds the caller's.
+type Lent = Mutex<Vec<(u64, Bytes)>>;
 
 fn refusal(id: u64, why: String) -> Frame {
     let mut frame = Frame::empty(Kind::Refused, id);
@@ -105,7 +109,7 @@ impl Drop for Responder {
 /// Answers the calls of one connection, until it ends. That cancels those that are left.
 pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
     let ((from, to), (output, outputs)) = (tokio::io::split(io), mpsc::unbounded_channel());
-    let (calls, silence) = (Calls::default(), Silence::default());
+    let (calls, lent, silence) = (Calls::default(), Lent::default(), Silence::default());
     let silences = watch::Sender::new(());
     let ping = || {
         silences.send_if_modified(|()| silence.is_suspect() && !planted!("silent_node_served"));
@@ -125,6 +129,7 @@ pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
             lock(&calls).insert(id, Running { task, window });
         }
         Kind::Cancel => drop(lock(&calls).remove(&id)),
+        Kind::Dropped => drop(lock(&lent).extract_if(.., |(of, _)| *of == id).next()),
         Kind::More => lock(&calls).get(&id).into_iter().for_each(|of| of.window.add_permits(1)),
         _ => {}
     };
@@ -132,7 +137,7 @@ pub(crate) async fn serve(io: Box<dyn Io>, handler: Arc<dyn Handler>) {
         // A cancellation that has already come counts before more replies are written.
         biased;
         Err(why) = frame::read(from, &silence, take) => why,
-        Err(why) = write(to, outputs, &calls) => why,
+        Err(why) = write(to, outputs, &calls, &lent) => why,
         why = silence.watch(ping) => why,
     };
     match why.kind() {
@@ -145,18 +150,66 @@ async fn write(
     mut to: impl AsyncWrite + Unpin,
     mut outputs: mpsc::UnboundedReceiver<Output>,
     calls: &Calls,
+    lent: &Lent,
 ) -> io::Result<()> {
-    let mut buffer = Vec::new();
-    while let Some(first) = outputs.recv().await {
-        encode(first, calls, &mut buffer);
+    let (mut buffer, mut large) = (Vec::new(), LargeReplies::default());
+    loop {
+        if large.waiting.is_empty() {
+            let Some(first) = outputs.recv().await else { return Ok(()) };
+            large.encode_or_keep(first, calls, &mut buffer);
+        }
         while buffer.len() < CHUNK
             && let Ok(next) = outputs.try_recv()
         {
-            encode(next, calls, &mut buffer);
+            large.encode_or_keep(next, calls, &mut buffer);
         }
+        large.encode_piece(calls, lent, &mut buffer);
         frame::write(&mut to, &mut buffer).await?;
     }
-    Ok(())
+}
+
+/// Deliveries of large messages go out in pieces, between the replies of other calls.
+#[derive(Default)]
+struct LargeReplies {
+    /// With all that follows them in their calls.
+    waiting: VecDeque<Output>,
+    /// So many bytes of the first one's payload.
+    sent: usize,
+}
+
+/// Only deliveries have a guard and a payload.
+fn large_payload((frame, guard): &mut Output) -> Option<&mut Bytes> {
+    guard.as_ref().and(frame.packet.payload_mut()).filter(|payload| payload.len() > LARGE)
+}
+
+impl LargeReplies {
+    fn encode_or_keep(&mut self, mut output: Output, calls: &Calls, buffer: &mut Vec<u8>) {
+        let id = output.0.id;
+        match large_payload(&mut output).is_some() || self.waiting.iter().any(|of| of.0.id == id) {
+            true => self.waiting.push_back(output),
+            false => encode(output, calls, buffer),
+        }
+    }
+
+    fn encode_piece(&mut self, calls: &Calls, lent: &Lent, buffer: &mut Vec<u8>) {
+        let Some(mut output) = self.waiting.pop_front() else { return };
+        let id = output.0.id;
+        if let Some(payload) = large_payload(&mut output) {
+            let from = std::mem::take(&mut self.sent);
+            if !lock(calls).contains_key(&id) {
+                // The caller drops the pieces that it has.
+                return Frame::empty(Kind::Aborted, id).encode(buffer);
+            } else if from < payload.len() {
+                self.sent = payload.len().min(from + 2 * CHUNK);
+                let mut piece = Frame::empty(Kind::Piece, id);
+                piece.packet.push(payload.slice(from..self.sent));
+                piece.encode(buffer);
+                return self.waiting.push_front(output);
+            }
+            lock(lent).push((id, std::mem::take(payload)));
+        }
+        encode(output, calls, buffer);
+    }
 }
 
 fn encode((mut frame, guard): Output, calls: &Calls, buffer: &mut Vec<u8>) {

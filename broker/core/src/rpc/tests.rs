@@ -45,6 +45,14 @@ impl Handler for Node {
                 "echo" => responder.finish(Packet::of(&millis), None),
                 "refuse" => responder.refuse("not here"),
                 "guarded" => responder.finish(call, Some(Box::new(|| Err("too late".into())))),
+                "deliver" => {
+                    let mut reply = Packet::of(&0);
+                    reply.push(crate::task::guarded_bytes(
+                        vec![7; 3 << 20],
+                        Arc::clone(&self.waiting),
+                    ));
+                    responder.finish(reply, Some(Box::new(|| Ok(()))));
+                }
                 "stream" => loop {
                     responder.item(Packet::of(&self.items.load(SeqCst)), None).await;
                     self.items.fetch_add(1, SeqCst);
@@ -168,4 +176,21 @@ proptest! {
         }
         prop_assert_eq!(parse_frames(&bytes), packets);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_delivery_lets_replies_pass_and_is_counted_until_its_caller_drops_it() {
+    let (client, peer, node) = pair();
+    let left = client.begin(&peer, Lane::Other, ask("deliver", 0)).await.unwrap();
+    let mut call = client.begin(&peer, Lane::Other, ask("deliver", 0)).await.unwrap();
+    assert_eq!(client.call(&peer, Lane::Other, ask("echo", 0)).await, Ok(Packet::of(&0)));
+    assert!(call.next().now_or_never().is_none());
+    drop(left);
+    let (Reply::Item(mut reply) | Reply::Last(mut reply)) = call.next().await.unwrap();
+    assert!(reply.payload_mut().is_some_and(|payload| *payload == vec![7; 3 << 20]));
+    sleep(SECOND).await;
+    assert_eq!(Arc::strong_count(&node.waiting), 2);
+    drop(reply);
+    sleep(SECOND).await;
+    assert_eq!(Arc::strong_count(&node.waiting), 1);
 }

@@ -10,16 +10,24 @@ use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redr
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, MessageView, Moved,
-    Paused, Purged, Query, QueueConfig, RunNow, ScheduleDefinition, ScheduleSelection,
-    ScheduleView, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
+    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, RunNow, ScheduleDefinition,
+    ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
 use crate::name::QueueName;
 use crate::rpc::Packet;
+use crate::task::on_other_thread;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use std::io;
 use std::time::Duration;
+
+/// Whether a reply can have a large message, whose JSON would hold up all other requests.
+macro_rules! has_payloads {
+    ($method:ident) => {
+        const { matches!(stringify!($method).as_bytes(), b"peek" | b"peek_dead" | b"message") }
+    };
+}
 
 macro_rules! calls {
     ($($(#[$doc:meta])+ $operation:ident, $effect:ident, $target:ident: $method:ident $(as $rpc:ident)? ($($argument:ident: $type:ty),*) -> $result:ty;)+) => {
@@ -34,6 +42,9 @@ macro_rules! calls {
                         let arguments = |packet: &mut Packet| packet.push_json(&($(&$argument,)*));
                         let method = ([$(stringify!($rpc),)? stringify!($method)][0], Effect::$effect);
                         if let Some(mut reply) = self.forward(target, method, &arguments).await? {
+                            if has_payloads!($method) && reply.packet.size() > PAYLOAD_CEILING {
+                                return on_other_thread(move || reply.result(Packet::take_json)).await;
+                            }
                             return reply.result(Packet::take_json);
                         }
                     }
@@ -57,7 +68,11 @@ macro_rules! calls {
         ) -> io::Result<Packet> {
             $(if method == [$(stringify!($rpc),)? stringify!($method)][0].as_bytes() {
                 let ($($argument,)*) = packet.take_json()?;
-                return Ok(Packet::of(&unless_deposed(caller.$method(name, $($argument),*).await)?));
+                let result = unless_deposed(caller.$method(name, $($argument),*).await)?;
+                if has_payloads!($method) {
+                    return Ok(on_other_thread(move || Packet::keeping(result)).await);
+                }
+                return Ok(Packet::of(&result));
             })+
             Err(io::Error::other("it runs an earlier version, which lacks this operation"))
         }
