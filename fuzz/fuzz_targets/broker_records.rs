@@ -83,10 +83,14 @@ impl Change {
 }
 
 fn band(band: u8) -> Band {
-    Band::stored(band % 30).unwrap()
+    Band::stored(band % 33).unwrap()
 }
 
 fn check_headers(headers: &[u8]) {
+    // The record of a large message has fields in its payload too.
+    if let Some((front, rest)) = headers.split_at_checked(message::HEAD_LEN) {
+        let _ = message::decode(front, Bytes::copy_from_slice(rest), 7);
+    }
     let head = message::decode_head(headers);
     let key = message::decode_key(headers);
     let Ok((found, stored)) = message::decode(headers, Bytes::new(), 7) else { return };

@@ -23,6 +23,7 @@ mod message;
 mod missing;
 mod missing_crash;
 mod newer;
+mod parts;
 mod relocation;
 mod service;
 mod space;

@@ -22,11 +22,13 @@ pub(crate) struct Plan {
     pub(crate) small: bool,
 }
 
-/// At least one, in any order. Each has a chance of one in `odds`.
+/// At least one, in any order. Each has a chance of one in `odds`, or none if that is 0.
 fn subset<T: ValueEnum + Copy>(chance: &mut Rng, odds: impl Fn(T) -> u8) -> Vec<T> {
     let mut drawn = Vec::new();
     while drawn.is_empty() {
-        drawn.extend(T::value_variants().iter().filter(|of| chance.u8(..odds(**of)) == 0));
+        drawn.extend(
+            T::value_variants().iter().filter(|of| odds(**of) > 0 && chance.u8(..odds(**of)) == 0),
+        );
     }
     chance.shuffle(&mut drawn);
     drawn
@@ -46,7 +48,14 @@ impl Plan {
             Scene::OldLender | Scene::Retention => 100,
             _ => 20,
         });
-        let features = subset(chance, |of| if of == Feature::Load { 2 } else { 3 });
+        let mut features = subset(chance, |feature| match feature {
+            Feature::Load => 2,
+            Feature::Large => 0,
+            _ => 3,
+        });
+        // Drawn on the side, so that the seeds which tests name keep their runs.
+        features
+            .extend((Rng::with_seed(!chance.get_seed()).u8(..4) == 0).then_some(Feature::Large));
         let faults = subset(chance, |of| if of == Fault::Crash { 2 } else { 3 });
         if self.scenes.is_empty() {
             self.scenes = scenes;

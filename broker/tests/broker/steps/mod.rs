@@ -10,6 +10,7 @@ mod delete;
 mod drop_oldest;
 mod emptied;
 mod expiry;
+mod large;
 mod life;
 mod look;
 mod moving;

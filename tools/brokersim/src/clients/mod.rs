@@ -2,6 +2,7 @@
 
 mod amqp;
 mod backups;
+mod large;
 mod ordered;
 pub(crate) mod progress;
 pub(crate) mod queues;
@@ -36,6 +37,7 @@ pub(crate) enum Feature {
     Amqp,
     Load,
     Backups,
+    Large,
 }
 
 impl Feature {
@@ -61,6 +63,7 @@ impl Feature {
             }
             Self::Results => Box::pin(results::start(cluster.clone(), chance.fork()).await),
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
+            Self::Large => Box::pin(large::start(chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
             Self::Load => Box::pin(
                 queues::Queues::busy(plan.keeps_keys(), cluster.is_skewed, chance).await.finish(),

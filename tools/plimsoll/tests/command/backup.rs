@@ -1,6 +1,7 @@
 //! `plimsoll backup`, between single brokers and clusters.
 
 mod failures;
+mod large;
 mod salvage;
 
 use crate::cluster::nodes::{Nodes, ask, ask_once};

@@ -6,6 +6,7 @@
 mod backlog;
 mod coverage;
 pub mod growth;
+mod large;
 mod routes;
 mod run;
 
@@ -74,6 +75,7 @@ fn play(run: &mut Run) {
     }
     run.publish("purged", &vec![json!({ "payload": "x".repeat(1_000) }); 200]);
     run.publish("forgotten", &vec![json!({ "payload": "x" }); 200]);
+    large::publish(run);
     let running = debounce(run);
     for work in Work::ALL {
         let most =
@@ -100,6 +102,8 @@ fn play(run: &mut Run) {
     assert_eq!(run.must("POST /queue/purged/purge", json!({})).json()["purged"], 200);
     run.phase = "full: drain";
     backlogs.iter_mut().for_each(|of| of.drain(run));
+    run.phase = "full: large messages";
+    large::drain(run);
     run.phase = "full: retention";
     run.end_retention();
     until("the retention", || run.count("forgotten", "ready") == 0);
