@@ -63,7 +63,7 @@ def _serve(channel: int, plans: dict[str, Plan], stopping: Event) -> None:
             writer.flush()
             if not (length := int.from_bytes(reader.read(LENGTH_BYTES), "big")):
                 return
-            message = Message(**marshal.loads(reader.read(length)), stopping=stopping)
+            message = Message(**marshal.loads(reader.read(length)), lease_lost=Event(stopping))
             done = contextvars.copy_context().run(_run, plans[message.queue], message, loop)
             # A later job may get this process killed.
             with suppress(Exception):

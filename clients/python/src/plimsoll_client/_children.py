@@ -90,7 +90,7 @@ class Child(asyncio.Protocol):
             job.set_result(GIVE_BACK)
         else:
             self._job, self.jobs = job, self.jobs + 1
-            self._transport.write(frame({name: value for name, value in vars(message).items() if name not in ("lease_lost", "stopping")}))
+            self._transport.write(frame({name: value for name, value in vars(message).items() if name != "lease_lost"}))
         return job
 
     def kill(self, verdict: Settlement) -> None:

@@ -21,8 +21,13 @@ class DeadLetter(TypedDict):
 class Event(threading.Event):
     """Lets a message be pickled for a process pool. The copy keeps the state that it had then."""
 
+    def __init__(self, stopping: threading.Event | None = None) -> None:
+        super().__init__()
+        if stopping:
+            self._stopping = stopping
+
     def __reduce__(self) -> tuple[Any, ...]:
-        return Event, (), self.is_set()
+        return Event, (vars(self).get("_stopping"),), self.is_set()
 
     def __setstate__(self, is_set: bool) -> None:
         if is_set:
@@ -49,8 +54,13 @@ class Message:
     attributes: dict[str, str] = field(default_factory=dict)
     """What the queue's script computed."""
     queue: str = field(default="", compare=False)
-    stopping: threading.Event = field(default_factory=Event, repr=False, compare=False)
-    """Set when the worker has been asked to stop."""
+
+    @property
+    def stopping(self) -> threading.Event:
+        """Set when the worker has been asked to stop."""
+        # Programs turn `vars(message)` into JSON, and know only of one event that they must leave out.
+        beside: dict[str, threading.Event] = vars(self.lease_lost)
+        return beside.get("_stopping") or beside.setdefault("_stopping", Event())
 
     def text(self) -> str:
         """Decodes the payload as UTF-8."""
@@ -83,5 +93,5 @@ def read_message(delivery: dict[str, Any], queue: str, stopping: Event) -> Messa
         attributes=delivery.get("attributes", {}),
         dead_letter=delivery.get("dead_letter"),
         queue=queue,
-        stopping=stopping,
+        lease_lost=Event(stopping),
     )
