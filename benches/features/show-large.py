@@ -1,0 +1,176 @@
+#!/usr/bin/env python3
+"""Measures large messages over AMQP: their memory, their speed beside RabbitMQ, and what they cost small ones.
+
+    PATH=target/tools/rabbitmq/bin:$PATH target/tools/amqp/bin/python benches/features/show-large.py target/release/plimsoll
+
+`.ci/checks/check-amqp.sh PROGRAM differential` installs both. Further arguments choose parts: Memory, OneNode, ThreeNodes, `-k speed`.
+It exits with 1 if a goal is missed. TMPDIR picks the disk.
+"""
+
+import os
+import re
+import socket
+import statistics
+import struct
+import sys
+import time
+import unittest
+import zlib
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "amqp/tests"))
+import rabbitmq
+from case import LONG, OPEN, Case, Cluster, frame, method
+from pika.spec import Basic, Confirm, Connection
+from testkit import until
+
+MIB, FRAME = 1 << 20, 128 << 10
+LIMIT_MIB, ROUNDS = 512, 3
+
+
+class Message:
+    """Its frames are made once, because pika's time would hide the broker's."""
+
+    def __init__(self, queue, size):
+        body, step = os.urandom(size), FRAME - 8
+        head = method(1, Basic.Publish(routing_key=queue)) + frame(2, 1, struct.pack(">HHQHB", 60, 0, size, 1 << 12, 2))
+        self.frames = b"".join([head, *(frame(3, 1, body[at : at + step]) for at in range(0, size, step))])
+        self.queue, self.size, self.checksum = queue, size, zlib.crc32(body)
+
+
+class Client:
+    def __init__(self, case, port):
+        self.socket = case.enterContext(socket.create_connection(("127.0.0.1", port), LONG))
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.input = case.enterContext(self.socket.makefile("rb"))
+        opening = OPEN.replace(*(method(0, Connection.TuneOk(10, size, 0)) for size in (4_096, FRAME)))
+        self.socket.sendall(opening + method(1, Confirm.Select()))
+        while not self.read().startswith(struct.pack(">I", Confirm.SelectOk.INDEX)):
+            pass
+
+    def read(self):
+        payload = self.input.read(struct.unpack(">BHI", self.input.read(7))[2])
+        self.input.read(1)
+        return payload
+
+    def expect(self, *kinds):
+        payload = self.read()
+        assert int.from_bytes(payload[:4], "big") in [kind.INDEX for kind in kinds], payload[:300]
+        return payload[4:]
+
+    def publish(self, message):
+        self.socket.sendall(message.frames)
+        self.expect(Basic.Ack)
+
+    def receive(self, message):
+        got = b""
+        while len(got) < 8:
+            self.socket.sendall(method(1, Basic.Get(queue=message.queue)))
+            got = self.expect(Basic.GetOk, Basic.GetEmpty)
+        assert not got[8], "it was delivered before"
+        self.read()
+        left, checksum = message.size, 0
+        while left:
+            part = self.read()
+            left, checksum = left - len(part), zlib.crc32(part, checksum)
+        assert checksum == message.checksum
+        self.socket.sendall(method(1, Basic.Ack(int.from_bytes(got[:8], "big"))))
+
+
+def together(clients, act, message, each, watch=lambda: None):
+    """Returns MiB a second."""
+    begun = time.monotonic()
+    with ThreadPoolExecutor(len(clients)) as threads:
+        running = [threads.submit(lambda one: [act(one, message) for _ in range(each)], client) for client in clients]
+        while wait(running, 0.005).not_done:
+            watch()
+    return sum(len(one.result()) for one in running) * message.size / MIB / (time.monotonic() - begun)
+
+
+class Memory(Case):
+    def flags(self):
+        return [*super().flags(), f"--set=limits.memory.limit={LIMIT_MIB}MiB"]
+
+    def test_64_publishers(self):
+        self.channel("q")
+        clients, message, used = [Client(self, self.port) for _ in range(64)], Message("q", 16 * MIB), []
+        status = Path(f"/proc/{self.broker.program.process.pid}/status")
+        for act in (Client.publish, Client.receive):
+            speed = together(clients, act, message, 1, lambda: used.append(int(re.search(r"RssAnon:\s*(\d+)", status.read_text())[1])))
+            print(f"64 clients {act.__name__} 16 MiB each: {speed:.0f} MiB/s, at most {max(used) >> 10} of {LIMIT_MIB} MiB of memory")
+        until(lambda: [self.queue("q")["totals"][name] for name in ("published", "acked")] == [64, 64])
+        self.assertLess(max(used) >> 10, LIMIT_MIB)
+
+
+class OneNode(Case):
+    count = 1
+
+    def flags(self):
+        return [*super().flags(), "--set=broker.amqp_payload_max=32MiB"]
+
+    def leaders_port(self, _queue):
+        return self.port
+
+    def terms(self):
+        return 0
+
+    def test_speed(self):
+        # A quorum queue is led by the node that declares it.
+        peer, *others = rabbitmq.start_nodes(self, self.count)
+        for port in (peer, self.next_port()):
+            self.channel(port=port).queue_declare("q", durable=True, arguments={"x-queue-type": "quorum"})
+        for port in others:
+            self.channel(port=port).queue_declare("q", passive=True)
+        message = Message("q", 4 * MIB)
+        for count in (1, 8):
+            sides = [[Client(self, port) for _ in range(count)] for port in (self.leaders_port("q"), peer)]
+            speeds = {act: ([], []) for act in (Client.publish, Client.receive)}
+            for side in [0, 1] * ROUNDS:
+                for act, of in speeds.items():
+                    of[side].append(together(sides[side], act, message, 32 // count))
+            for act, of in speeds.items():
+                ours, theirs = map(statistics.median, of)
+                print(f"nodes {self.count}, clients {count}, {act.__name__} 4 MiB: Plimsoll {ours:.0f} MiB/s, quorum queue {theirs:.0f}")
+                with self.subTest(clients=count, act=act.__name__):
+                    self.assertGreaterEqual(ours, theirs)
+
+    def test_small_beside_large(self):
+        self.channel("q")
+        client, small, terms, times = Client(self, self.leaders_port("q")), Message("q", 1_024), self.terms(), []
+
+        def publish_small():
+            begun = time.monotonic()
+            client.publish(small)
+            times.append(1_000 * (time.monotonic() - begun))
+
+        def report(beside):
+            marks = statistics.quantiles(times, n=100, method="inclusive")
+            print(f"nodes {self.count}, confirms of 1 KiB {beside}: median {marks[49]:.1f} ms, p99 {marks[98]:.1f}, most {max(times):.1f}")
+            times.clear()
+
+        for _ in range(300):
+            publish_small()
+        report("alone")
+        clients = [Client(self, self.next_port()) for _ in range(3)]
+        speed = together(clients, Client.publish, Message("q", 32 * MIB), 6, publish_small)
+        report(f"beside {speed:.0f} MiB/s of 32 MiB in their queue")
+        print(f"nodes {self.count}, elections: {self.terms() - terms}")
+        self.assertEqual(self.terms(), terms)
+
+
+class ThreeNodes(OneNode, Cluster):
+    count = 3
+
+    def leaders_port(self, queue):
+        return self.ports[self.leader(queue)]
+
+    def terms(self):
+        """Of the shards with queues. A new cluster still hands others over."""
+        return sum(shard["term"] for shard in self.broker.ask("GET", "cluster")["shards"] if shard["queues"])
+
+
+if __name__ == "__main__":
+    os.environ["PLIMSOLL"] = sys.argv.pop(1) if sys.argv[1:] else sys.exit(__doc__)
+    unittest.main(verbosity=0, warnings="ignore")
