@@ -152,3 +152,21 @@ fn claims_are_never_dropped() {
     assert_eq!(marks.look(Q, "2", 7, 0), Look::InProgress);
     assert_eq!((marks.len(), marks.dropped()), (0, 1));
 }
+
+#[test]
+fn tenants_of_one_queue_keep_their_shares_through_the_dedup_log() {
+    let (mut before, mut after) = (marks(), DedupIndex::new(KEY, 100 * ENTRY_BYTES, WINDOW));
+    after.tenancy.add_tenant((0, 0), "any".into(), "", false);
+    for nth in 0..1_000 {
+        let tenant = NonZeroU16::new(if nth < 40 { 1 } else { u16::MAX });
+        before.stored_tagged(Q, &nth.to_string(), (at(nth), tenant), nth);
+    }
+    let now = Stamp { boot: 5, boot_ms: 1_000, wall_ms: 1_000 };
+    let carried = before.carry(Q, Band::DEFAULT, Offset(1_000), now.boot_ms);
+    // A new leader reads the newest first.
+    for entry in carried.iter().rev() {
+        after.restore_carried(&now, entry, &now);
+    }
+    let is_known = |nth: u64| after.look(Q, &nth.to_string(), 7, 1_000) == stored(nth);
+    assert!((0..40).chain(960..1_000).all(is_known));
+}
