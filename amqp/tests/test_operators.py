@@ -102,6 +102,8 @@ class Operators(Case):
         self.assertEqual([drain(channel, "a"), drain(channel, "mine")], [[], [b"0"]])
         self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 2\n", self.broker.send("GET /metrics").body)
         until(lambda: "reject-publish" in self.broker.program.log())
-        channel.basic_publish("", "a", bytes(17 << 20))
+        with self.refused(406):
+            channel.basic_publish("", "a", bytes(17 << 20))
+            channel.basic_qos()
         until(lambda: "broker.amqp_payload_max" in self.broker.program.log())
         self.assertIn(b"\nplimsoll_amqp_lost_publishes_total 3\n", self.broker.send("GET /metrics").body)
