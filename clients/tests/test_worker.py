@@ -29,6 +29,13 @@ class Worker(Case):
             self.assertHas(self.ask("GET", "/consumers")["consumers"][0], name="one")
 
     @also_on_fake
+    def test_a_queue_takes_large_messages_when_it_says_so(self):
+        self.assertHas(self.publish("x" * 300_000), status=413)
+        self.calls(["update", {"max_payload_bytes": 300_000}])
+        self.publish("x" * 300_000)
+        self.assertEqual(len(self.start("work").event()["payload"]), 600_000)
+
+    @also_on_fake
     def test_an_error_gives_back_and_a_reject_does_not(self):
         self.ask("PATCH", max_attempts=2)
         for do in ("fail", "reject", "nothing"):
