@@ -223,8 +223,8 @@ fn what_is_no_message_is_an_error() {
     assert_eq!(decode_head(&other), Err(BadMessage::Version(2)));
     assert_eq!(decode_head(&[2]), Err(BadMessage::Version(2)));
     other = FRONT;
-    other[1] = 30;
-    assert_eq!(decode_head(&other), Err(BadMessage::Band(30)));
+    other[1] = 33;
+    assert_eq!(decode_head(&other), Err(BadMessage::Band(33)));
     for len in 0..HEAD_LEN {
         assert_eq!(decode_head(&FRONT[..len]), Err(BadMessage::Short));
     }
@@ -311,7 +311,7 @@ fn any_message() -> impl Strategy<Value = NewMessage> {
 }
 
 fn any_head() -> impl Strategy<Value = MessageHead> {
-    (any::<u64>(), 0_u8..30, any::<u64>()).prop_map(|(seq, band, total)| MessageHead {
+    (any::<u64>(), 0_u8..33, any::<u64>()).prop_map(|(seq, band, total)| MessageHead {
         seq: Seq(seq),
         band: Band::stored(band).unwrap(),
         total,
@@ -350,7 +350,7 @@ proptest! {
     #[test]
     fn any_bytes_are_a_message_or_an_error(mut bytes: Vec<u8>, valid: bool) {
         if valid && bytes.len() >= 2 {
-            (bytes[0], bytes[1]) = (VERSION, bytes[1] % 30);
+            (bytes[0], bytes[1]) = (VERSION, bytes[1] % 33);
         }
         look(&bytes);
     }

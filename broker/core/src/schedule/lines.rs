@@ -92,7 +92,7 @@ pub(super) struct Lines {
     turns: BTreeSet<Turn>,
     seats: BTreeSet<Seat>,
     /// For each priority the highest tag that was served.
-    clocks: [u64; Band::COUNT],
+    clocks: [u64; Band::TOP as usize + 1],
 }
 
 impl Lines {

@@ -93,7 +93,7 @@ fn what_is_no_record_of_entries_is_an_error() {
         decode(&bytes).unwrap_err()
     };
     assert_eq!(changed(0, 2), BadEntries::Version(2));
-    assert_eq!(changed(25 + 44, 30), BadEntries::Band(30));
+    assert_eq!(changed(25 + 44, 33), BadEntries::Band(33));
     assert_eq!(decode(&[&bytes[..], &[0]].concat()), Err(BadEntries::Length));
 }
 
@@ -205,4 +205,15 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
+    let headers = vec![("traceparent".into(), "1".into())];
+    let message = crate::api::NewMessage { headers, ..crate::api::NewMessage::default() };
+    let (mut index, content) = (marks(), Digests::new(KEY).content(&message));
+    let (_, earlier) = index.look_for(Q, "k", (&message, content), true, 0);
+    assert_ne!(earlier, content);
+    index.stored(Q, "k", DedupEntry { content: earlier, ..at(1) }, 0);
+    assert_eq!(index.look_for(Q, "k", (&message, content), false, 0), (stored(1), content));
 }

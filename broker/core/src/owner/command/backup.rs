@@ -44,7 +44,7 @@ pub(crate) type Pins = Mutex<BTreeMap<QueueId, Arc<Pin>>>;
 #[derive(Debug, Default)]
 pub(crate) struct Pin {
     /// From where on each band is kept, by its number, and the side log.
-    floors: [AtomicU64; 3 * Band::COUNT],
+    floors: [[AtomicU64; 3]; Band::ALL / 3],
     side_floor: AtomicU64,
     /// The owner sets it while it could free space, but for this.
     pub(crate) keeps_space: AtomicBool,
@@ -52,7 +52,7 @@ pub(crate) struct Pin {
 
 impl Pin {
     pub(in crate::owner) fn floor(&self, band: Band) -> Offset {
-        Offset(self.floors[usize::from(band.get())].load(Ordering::Acquire))
+        Offset(self.floors.as_flattened()[usize::from(band.get())].load(Ordering::Acquire))
     }
 
     pub(in crate::owner) fn side_floor(&self) -> Offset {
@@ -63,7 +63,7 @@ impl Pin {
     pub(crate) fn advance(&self, cut: &Cut, at: &Bookmark) {
         for band in Band::all() {
             let floor = cut.left(at).find(|(of, _)| *of == band).map_or(u64::MAX, |of| of.1.start);
-            self.floors[usize::from(band.get())].fetch_max(floor, Ordering::Release);
+            self.floors.as_flattened()[usize::from(band.get())].fetch_max(floor, Ordering::Release);
         }
         self.side_floor.store(cut.side_floor, Ordering::Release);
         self.keeps_space.store(false, Ordering::Relaxed);
