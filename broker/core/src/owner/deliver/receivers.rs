@@ -3,7 +3,7 @@
 use super::prefetch::Windows;
 use super::share::Throughput;
 use super::{Deliveries, Sink};
-use crate::api::{Consumer, Declaration, Fault, QueueId, Receive, Seq};
+use crate::api::{Consumer, Declaration, Fault, QueueId, RECEIVE_MAX, Receive, Seq};
 use crate::event::DeliveryId;
 use crate::name::ConsumerName;
 use crate::owner::command::{Credit, Received, ReplyTo, TakenCredit};
@@ -21,6 +21,8 @@ pub(super) const CONSUMERS_MAX: usize = 1_000;
 const AT_WORK: Duration = Duration::from_secs(30);
 /// How long messages that were read ahead are kept after the last receive.
 const AHEAD_KEPT: Duration = Duration::from_secs(2);
+/// A consumer of AMQP that has credit left asks again within this time, unless its socket is full.
+const EXPECTED: Duration = Duration::from_millis(250);
 
 /// A receiver that waits.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub(super) struct Receivers {
     /// When each consumer asked last.
     consumers: BTreeMap<Option<String>, Duration>,
     last: Option<Duration>,
+    /// The consumer that is about to ask again, and until when.
+    expected: Option<(ConsumerName, Duration)>,
     /// The deliveries in flight that went to streams.
     on_credit: BTreeMap<DeliveryId, TakenCredit>,
     /// Redelivered messages that were read.
@@ -88,6 +92,16 @@ impl Receivers {
             until,
             fill_until: None,
         });
+    }
+
+    /// A receive has got so many messages.
+    pub(super) fn note_served(&mut self, ask: &Receive, count: usize, now: Duration) {
+        let Some(name) = ask.consumer.as_ref().filter(|of| of.is_amqp()) else { return };
+        if count < ask.max || count >= RECEIVE_MAX {
+            self.expected = Some((name.clone(), now + EXPECTED));
+        } else {
+            self.expected.take_if(|(of, _)| of == name);
+        }
     }
 
     /// A delivery goes to a stream.
@@ -242,6 +256,41 @@ impl Deliveries {
         let mut waiting =
             self.queues.get(&queue).into_iter().flat_map(|own| &own.receivers.waiting);
         waiting.any(|of| of.wanted() > 0 && self.allowed(shard, queue, &of.ask).is_ok())
+    }
+
+    /// How many new messages would go to waiting receivers at once.
+    pub(crate) fn wanted(&self, shard: &Shard<impl Sink>, queue: QueueId) -> u64 {
+        let flows = shard
+            .state
+            .queue(queue)
+            .is_some_and(|of| of.counts().ready == 0 && !of.paused() && !of.has_throttles());
+        let waiting = self
+            .queues
+            .get(&queue)
+            .filter(|_| flows)
+            .into_iter()
+            .flat_map(|own| &own.receivers.waiting);
+        waiting.filter(|of| !of.answer.is_closed()).map(|of| of.wanted() as u64).sum()
+    }
+
+    /// Whether ready messages only wait for a read, or for a consumer that is between two receives.
+    pub(crate) fn is_about_to_deliver(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+        let Some((own, runtime)) = self.queues.get(&queue).zip(shard.queues.get(&queue)) else {
+            return false;
+        };
+        if own.receivers.waiting.is_empty() {
+            return own.receivers.expected.as_ref().is_some_and(|of| shard.time.elapsed() < of.1);
+        }
+        own.is_reading(runtime) && runtime.unreadable.is_none() && self.is_asked_for(shard, queue)
+    }
+
+    /// Whether only the broker holds its receivers up.
+    pub(crate) fn keep_up(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+        // New messages are offered only at the end of the turn that stores them.
+        let will_be_offered = self.queues.get(&queue).is_some_and(|own| !own.is_scheduled())
+            && shard.queues.get(&queue).is_some_and(|of| of.unreadable.is_none())
+            && self.is_asked_for(shard, queue);
+        will_be_offered || self.wanted(shard, queue) > 0 || self.is_about_to_deliver(shard, queue)
     }
 
     /// How many receives wait.

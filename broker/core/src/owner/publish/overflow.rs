@@ -3,9 +3,13 @@
 //! A publish is durable first, then what gives way to it is dropped by an event, then both are counted and the publisher is
 //! answered: at no time is more confirmed than the limits allow. A crash in between leaves more than that in the log; so a
 //! queue is looked at again whenever something of it is to be delivered, first after a start.
+//!
+//! A limit on ready messages has another order: the publish is counted, receivers take what they can, and the rest is brought within
+//! the limit. Only then is the publisher answered.
 
 use super::capacity::Capacity;
 use super::job::{Chunk, Job};
+use super::publishing::Publishing;
 use super::{Done, Publishes, Sink};
 use crate::api::{Band, Fault, QueueId, Turn};
 use crate::event::{DeadReason, DeliveredItem, Event};
@@ -35,6 +39,7 @@ impl Publishes {
         let (publishing, counts) = (self.queues.get(&queue)?, state.counts());
         Some(Capacity {
             settings: &runtime.meta.settings,
+            extra: &runtime.meta.extra,
             counts,
             stored: Amount::stored_in(state),
             held: Amount { messages: counts.in_flight + counts.delayed, bytes: state.held_bytes() },
@@ -43,6 +48,7 @@ impl Publishes {
             stuck: publishing.stuck,
             freeing: runtime.freed.pending(shard.journal.durable()),
             within_share: 0,
+            wanted: 0,
             may_exceed: false,
         })
     }
@@ -140,6 +146,8 @@ impl Publishes {
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
             let stuck = runtime.drops() && !may_exceed && first.is_some_and(stays);
             let (over, ready) = (capacity.over(coming), capacity.counts.ready);
+            let drops_ready = runtime.drops_ready();
+            let is_too_long = drops_ready && !capacity.over_ready(Amount::default()).is_nothing();
             let left = publishing.excess.at_most(capacity.over(Amount::default()));
             let excess = if may_exceed { over } else { left }.at_most(capacity.held);
             let over = over.less(excess);
@@ -159,7 +167,9 @@ impl Publishes {
                 continue;
             }
             let Some(publishing) = self.queues.get_mut(&queue) else { return true };
-            if owes {
+            if owes && is_too_long {
+                return true;
+            } else if owes {
                 for job in std::mem::take(&mut publishing.owed) {
                     self.confirm(shard, deliveries, queue, job);
                 }
@@ -172,8 +182,36 @@ impl Publishes {
             if !own.is_empty() {
                 drop_ready(shard, queue, own);
             }
-            self.confirm(shard, deliveries, queue, job);
+            match self.queues.get_mut(&queue).filter(|_| drops_ready) {
+                Some(publishing) => publishing.owed.push(job),
+                None => self.confirm(shard, deliveries, queue, job),
+            }
         }
+    }
+
+    /// Drops what receivers have left above the limits on ready messages. Says whether [`Self::make_room`] has more to do then.
+    pub(super) fn trim_ready(
+        &self,
+        shard: &mut Shard<impl Sink>,
+        deliveries: &mut Deliveries,
+        queue: QueueId,
+    ) -> bool {
+        let Some(capacity) = self.capacity(shard, queue) else { return false };
+        let over = capacity.over_ready(Amount::default());
+        if over.is_nothing() {
+            return capacity.over(Amount::default()).is_nothing()
+                && self.queues.get(&queue).is_some_and(Publishing::owes);
+        }
+        shard.watched.insert(queue);
+        if deliveries.is_about_to_deliver(shard, queue) {
+            return false;
+        }
+        let oldest = oldest(shard, deliveries, queue, over);
+        let are_known = !oldest.is_empty();
+        if are_known {
+            drop_ready(shard, queue, oldest);
+        }
+        are_known
     }
 
     /// Answers a stored publish when what gave way to it is gone for good.
@@ -202,7 +240,8 @@ impl Publishes {
         let (why, _) = shard.queues.get(&queue).filter(|of| of.drops())?.unreadable.as_ref()?;
         let fault = format!("the oldest messages cannot make room: {why}");
         let capacity = self.capacity(shard, queue)?;
-        let over = capacity.over(capacity.staged.plus(more));
+        let coming = capacity.staged.plus(more);
+        let over = capacity.over(coming).plus(capacity.over_ready(coming));
         let must = capacity.counts.ready > 0 && !over.is_nothing();
         // Nobody else may want them.
         let cannot = must && oldest(shard, deliveries, queue, over).is_empty();
@@ -213,9 +252,9 @@ impl Publishes {
 fn drop_ready(shard: &mut Shard<impl Sink>, queue: QueueId, items: Vec<DeliveredItem>) {
     let next_seq = shard.next_seq(queue);
     let at_ms = shard.time.wall_ms();
-    // With a dead-letter queue they are on their way there; without one nobody asked for them.
-    let settings = shard.queues.get(&queue).map(|runtime| &runtime.meta.settings);
-    let keep = settings.is_some_and(|settings| settings.dead_letter_queue.is_some());
+    let meta = shard.queues.get(&queue).map(|runtime| &runtime.meta);
+    let keep = meta
+        .is_some_and(|of| of.settings.dead_letter_queue.is_some() || of.extra.dead_letter_dropped);
     let (reason, count) = (DeadReason::Dropped, items.len() as u64);
     shard.count(queue, |totals| {
         totals.dropped += count;

@@ -39,6 +39,12 @@ pub(super) fn prepare(run: &mut Run, queue: &str) -> String {
     for to in [&short, &short, &dying] {
         run.publish(to, std::slice::from_ref(&small));
     }
+    let latest = format!("{queue}-latest");
+    run.declare(
+        &latest,
+        json!({ "max_ready": 4, "overflow": "drop_oldest", "dead_letter_dropped": true }),
+    );
+    run.publish(&latest, &vec![small; 5]);
     // The first one keeps the files of the others, until it is copied to the side log.
     let mut delayed = vec![json!({ "payload": "x".repeat(40_000), "delay_ms": 200 }); 6];
     delayed[0] = json!({ "payload": "x", "delay_ms": 24 * HOUR_MS });
@@ -52,6 +58,7 @@ pub(super) fn prepare(run: &mut Run, queue: &str) -> String {
 }
 
 pub(super) fn play(run: &mut Run, queue: &str, token: &str) {
+    overflow(run, &format!("{queue}-latest"));
     consume(run, queue);
     read(run, queue);
     change(run, queue);
@@ -111,6 +118,17 @@ fn read(run: &mut Run, queue: &str) {
         let reply = Reply::read(&mut run.open("GET", &path, "", "")).unwrap();
         assert!(reply.status < 500, "{reply:?}");
     }
+}
+
+/// Deliveries that come back push others out of a queue with a limit on its ready messages.
+fn overflow(run: &mut Run, queue: &str) {
+    let held = run.receive(queue, 2);
+    run.must(&format!("PATCH /queue/{queue}"), json!({ "max_ready": 1 }));
+    run.settle(queue, "nack", &held, json!({}));
+    testkit::until("the oldest to be dropped", || {
+        [run.count(queue, "ready"), run.count(queue, "dead")] == [1, 4]
+    });
+    run.must(&format!("DELETE /queue/{queue}"), Value::Null);
 }
 
 /// Restores a queue under another name.
