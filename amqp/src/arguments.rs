@@ -3,7 +3,7 @@
 use crate::envelope::ttl_ms;
 use crate::exception::{Exception, PRECONDITION};
 use crate::wire::Table;
-use plimsoll_broker_core::api::{Overflow, QueueSettings, QueueThrottle};
+use plimsoll_broker_core::api::{Band, Overflow, QueueConfig, QueueSettings, QueueThrottle};
 use plimsoll_broker_core::routing::{ARGUMENTS_MAX, Arguments, QueueFlags};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +21,7 @@ const LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 const LETTER_KEY: &str = "x-dead-letter-routing-key";
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 pub(crate) const THROTTLES: &str = "x-throttles";
+const SINGLE_ACTIVE: &str = "x-single-active-consumer";
 const QUEUE_TYPE: &str = "x-queue-type";
 /// The broker adds this: the prefix of the token that has declared a dead-letter exchange.
 pub(crate) const LETTER_PREFIX: &str = "x-plimsoll-prefix";
@@ -96,6 +97,10 @@ impl<'a> Asked<'a> {
         self.get(name)?.as_str()
     }
 
+    pub(crate) fn has_zero_ttl(self) -> bool {
+        self.number(MESSAGE_TTL) == Some(0)
+    }
+
     pub(crate) fn expires(self) -> Option<Duration> {
         self.number(EXPIRES).map(Duration::from_millis)
     }
@@ -106,6 +111,25 @@ impl<'a> Asked<'a> {
 
     pub(crate) fn highest_priority(self) -> Option<u8> {
         self.number(MAX_PRIORITY)?.try_into().ok()
+    }
+
+    /// The priority of a message that names none, and the highest one. None if the queue has no priorities.
+    pub(crate) fn priorities(self, top: u8) -> Option<(u8, u8)> {
+        let of_quorum = || self.is_quorum().then_some((Band::DEFAULT.priority(), top));
+        self.highest_priority().map(|highest| (0, highest.min(top))).or_else(of_quorum)
+    }
+
+    fn is_quorum(self) -> bool {
+        self.text(QUEUE_TYPE) == Some("quorum")
+    }
+
+    pub(crate) fn has_single_consumer(self) -> bool {
+        self.get(SINGLE_ACTIVE).is_some_and(|value| *value == true)
+    }
+
+    /// Whether a publish that it has no room for goes to its dead-letter exchange.
+    pub(crate) fn diverts_overflow(self) -> bool {
+        self.text(OVERFLOW) == Some("reject-publish-dlx") && self.dead_letters().is_some()
     }
 
     /// The exchange, and perhaps another routing key.
@@ -134,7 +158,7 @@ impl<'a> Asked<'a> {
 
     /// Whether a redelivery gets the header `x-delivery-count`.
     pub(crate) fn counts_deliveries(self) -> bool {
-        self.text(QUEUE_TYPE) == Some("quorum") || self.get(DELIVERY_LIMIT).is_some()
+        self.is_quorum() || self.get(DELIVERY_LIMIT).is_some()
     }
 
     /// Whether it goes with its clients, and needs nothing that only a stored queue has.
@@ -145,11 +169,39 @@ impl<'a> Asked<'a> {
         (exclusive || auto_delete && !durable) && !needs_store
     }
 
+    /// Its first settings.
+    pub(crate) fn config(self) -> QueueConfig {
+        let mut config =
+            QueueConfig::from(QueueSettings { max_messages: 0, max_bytes: 0, ..self.settings() });
+        let bytes = self.number(MAX_BYTES);
+        config.extra.max_ready = if bytes == Some(0) { bytes } else { self.number(MAX_LENGTH) };
+        config.extra.max_ready_bytes = bytes.unwrap_or(0);
+        config.extra.dead_letter_dropped =
+            config.overflow == Overflow::DropOldest && self.dead_letters().is_some();
+        config
+    }
+
+    /// Refuses what nodes of an earlier version would ignore.
+    pub(crate) fn check_for_older_nodes(self) -> Result<(), Exception> {
+        let extra = self.config().extra;
+        let what = match () {
+            () if self.has_single_consumer() => SINGLE_ACTIVE,
+            () if extra.max_ready == Some(0) => "a length of 0",
+            () if extra.dead_letter_dropped || self.diverts_overflow() => {
+                "overflow to a dead-letter exchange"
+            }
+            () => return Ok(()),
+        };
+        Err(PRECONDITION
+            .because(format_args!("{what} works only when all nodes of the cluster are upgraded")))
+    }
+
+    /// The nearest settings that nodes of an earlier version know. Their length limits count held deliveries too.
     /// Users expect the disk to be the only limit that they have not asked for.
     pub(crate) fn settings(self) -> QueueSettings {
         let (max_messages, max_bytes) = (self.number(MAX_LENGTH), self.number(MAX_BYTES));
-        let drops =
-            max_messages.or(max_bytes).is_some() && self.text(OVERFLOW) != Some("reject-publish");
+        let drops = max_messages.or(max_bytes).is_some()
+            && self.text(OVERFLOW).is_none_or(|of| of == "drop-head");
         let (defaults, has_letters) = (QueueSettings::default(), self.dead_letters().is_some());
         let limit = self.number(DELIVERY_LIMIT).and_then(|limit| u32::try_from(limit).ok());
         QueueSettings {
@@ -174,8 +226,8 @@ impl<'a> Asked<'a> {
             (MESSAGE_TTL, 0, MILLIS_MAX),
             (EXPIRES, 1, MILLIS_MAX),
             (CONSUMER_TIMEOUT, 1, MILLIS_MAX),
-            (MAX_LENGTH, 1, i64::MAX.unsigned_abs()),
-            (MAX_BYTES, 1, i64::MAX.unsigned_abs()),
+            (MAX_LENGTH, 0, i64::MAX.unsigned_abs()),
+            (MAX_BYTES, 0, i64::MAX.unsigned_abs()),
             (MAX_PRIORITY, 0, 255),
             (DELIVERY_LIMIT, 0, 999),
         ] {
@@ -195,37 +247,40 @@ impl<'a> Asked<'a> {
                 return refuse(name, "expected a text of at most 255 bytes");
             }
         }
-        for (name, allowed) in
-            [(OVERFLOW, ["drop-head", "reject-publish"]), (QUEUE_TYPE, ["classic", "quorum"])]
-        {
+        for (name, allowed) in [
+            (OVERFLOW, &["drop-head", "reject-publish", "reject-publish-dlx"][..]),
+            (QUEUE_TYPE, &["classic", "quorum"]),
+        ] {
             if self.get(name).is_some_and(|value| !allowed.iter().any(|one| value == one)) {
                 return refuse(name, &format!("expected {}", allowed.join(" or ")));
             }
         }
         let has_letters = self.dead_letters().is_some();
         let is_set = |name: &&str| self.get(name).is_some_and(|of| *of != false && *of != 0);
-        if self.get("x-single-active-consumer").is_some_and(|value| *value != false) {
-            refuse("x-single-active-consumer", "not supported; use an exclusive consumer")
+        if self.get(SINGLE_ACTIVE).is_some_and(|value| !value.is_boolean()) {
+            refuse(SINGLE_ACTIVE, "expected true or false")
         } else if let Some(name) = UNSUPPORTED.into_iter().find(is_set) {
             refuse(name, "not supported")
         } else if let Err(why) = QueueThrottle::check_all(&self.throttles()?) {
             refuse(THROTTLES, &why)
         } else if !has_letters && self.get(LETTER_KEY).is_some() {
             refuse(LETTER_KEY, "it needs x-dead-letter-exchange")
-        } else if has_letters && self.settings().overflow == Overflow::DropOldest {
-            refuse(OVERFLOW, "dropped messages cannot be dead-lettered; use reject-publish")
         } else {
             Ok(())
         }
     }
 
     /// Compares a declaration with the settings of a queue that was made over HTTP, and keeps them.
-    pub(crate) fn check_settings(self, is: &QueueSettings, name: &str) -> Result<(), Exception> {
-        let asked = self.settings();
+    pub(crate) fn check_settings(self, is: &QueueConfig, name: &str) -> Result<(), Exception> {
+        let asked = self.config();
+        let has = |argument, limit: u64| limit > 0 && self.number(argument) == Some(limit);
+        let has_length = is.extra.max_ready == asked.extra.max_ready;
+        let has_bytes = is.extra.max_ready_bytes == asked.extra.max_ready_bytes
+            && (has_length || is.extra.max_ready_bytes > 0);
         let compared = [
             (MESSAGE_TTL, "message_ttl_ms", is.message_ttl_ms == asked.message_ttl_ms),
-            (MAX_LENGTH, "max_messages", is.max_messages == asked.max_messages),
-            (MAX_BYTES, "max_bytes", is.max_bytes == asked.max_bytes),
+            (MAX_LENGTH, "max_ready", has_length || has(MAX_LENGTH, is.max_messages)),
+            (MAX_BYTES, "max_ready_bytes", has_bytes || has(MAX_BYTES, is.max_bytes)),
             (OVERFLOW, "overflow", is.overflow == asked.overflow),
             (DELIVERY_LIMIT, "max_attempts", is.max_attempts == asked.max_attempts),
             (THROTTLES, "throttles", is.throttles == asked.throttles),
@@ -241,15 +296,17 @@ impl<'a> Asked<'a> {
 
     /// Compares a later declaration with the first one.
     pub(crate) fn check_same(self, first: Asked<'_>, name: &str) -> Result<(), Exception> {
+        let is_single = self.get(SINGLE_ACTIVE).map_or(first, |_| self).has_single_consumer();
         let flags = [
             ("durable", first.0.durable, self.0.durable),
             ("auto_delete", first.0.auto_delete, self.0.auto_delete),
+            (SINGLE_ACTIVE, first.has_single_consumer(), is_single),
         ];
         let flags = flags.map(|(flag, is, asked)| (flag, Value::from(is), Value::from(asked)));
         let sent = COMPARED.into_iter().filter_map(|argument| {
             Some((
                 argument,
-                first.get(argument).cloned().unwrap_or_default(),
+                first.declared(argument).cloned().unwrap_or_default(),
                 self.get(argument)?.clone(),
             ))
         });

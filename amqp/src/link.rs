@@ -53,6 +53,8 @@ pub(crate) struct Link {
     pub(crate) is_reserved: bool,
     pub(crate) since_ms: u64,
     pub(crate) channels: AtomicU64,
+    /// Each channel has a clone that has ended, and only waits for full queues.
+    pub(crate) stalled: Arc<()>,
     pub(crate) allowance: Mutex<Allowance>,
     /// How many acks the client owes to each queue, on all channels.
     pub(crate) owed: Mutex<BTreeMap<QueueName, u64>>,

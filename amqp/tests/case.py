@@ -116,6 +116,10 @@ class Case(unittest.TestCase):
         for nth in range(count):
             channel.basic_publish("", queue, str(nth).encode())
 
+    def full(self, name, **settings):
+        """Declares a queue at which publishes wait. Held deliveries count for its limit."""
+        self.broker.ask("PUT", f"queue/{name}", **{"max_messages": 1, "max_attempts": 0} | settings)
+
     def is_blocked(self):
         return any(of["blocked"] for of in self.broker.ask("GET", "amqp/connections")["connections"])
 

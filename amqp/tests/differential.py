@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pika
 import rabbitmq
-from case import Case
+from case import Case, letters_to
 from pika.exceptions import ChannelClosedByBroker, NackError, UnroutableError
 from testkit import DEADLINE_SECONDS, until
 
@@ -26,6 +26,7 @@ ALLOWED = {
     "a quorum queue has two priorities, and serves them two to one": "it gets one message of each",
     "a dead letter with a new routing key still shows its `CC`": "only the keys in x-death are compared",
     "`x-death` omits a routing key that was once in `BCC`": "such keys are not compared",
+    "`reject-publish-dlx` also passes on the dead letters of other queues": "such a queue gets none",
     "up to 255 priorities": "queues have 11 at most",
 }
 SINGLE = "x-single-active-consumer"
@@ -159,7 +160,7 @@ class Program:
     def queue(self, short):
         arguments = {}
         if short == "short":
-            overflow = self.pick("drop-head", "drop-head", "reject-publish", "reject-publish-dlx")
+            overflow = self.pick("drop-head", "drop-head", "reject-publish")
             arguments = {"x-max-length": self.pick(0, 1, 2) if overflow == "drop-head" else self.pick(1, 2), "x-overflow": overflow}
         elif short in WORK and self.chance(0.5):
             arguments = {SINGLE: True}
@@ -262,6 +263,14 @@ class Program:
         for _ in range(3):
             self.both(who, "basic_publish", "", self.name("short"), str(len(self.lines)), pika.BasicProperties(headers={"blind": []}))
 
+    def divert(self, who):
+        """This queue gets no dead letters, because they would wait for it."""
+        queue, arguments = self.name("diverts"), {"x-max-length": 1, "x-overflow": "reject-publish-dlx"}
+        self.both(who, "queue_declare", queue, arguments=arguments | letters_to(self.name(*WORK)))
+        for _ in range(2):
+            self.both(who, "basic_publish", "", queue, str(len(self.lines)), pika.BasicProperties(headers={"blind": []}))
+        self.both(who, "queue_delete", queue)
+
     def quorum(self, who):
         queue = self.name("quorum")
         self.both(who, "queue_declare", queue, durable=True, arguments={"x-queue-type": "quorum"})
@@ -339,7 +348,7 @@ class Program:
             self.declare_exchange(0, name)
         weights = {self.publish: 20, self.settle: 12, self.get: 6, self.consume: 5, self.bind: 3, self.declare: 3, self.delete: 3}
         weights |= {self.close: 2, self.unbind: 1, self.declare_exchange: 1, self.expire: 0.3, self.transactions: 1.5}
-        weights |= {self.overflow: 2, self.quorum: 0.3, self.publish_large: 2}
+        weights |= {self.overflow: 2, self.divert: 0.5, self.quorum: 0.3, self.publish_large: 2}
         for step in [self.bind] * 5 + self.random.choices(list(weights), list(weights.values()), k=STEPS):
             step(self.pick(0, 0, 1))
         for who in (0, 1):
@@ -370,6 +379,10 @@ class Differential(Case):
         self.http = self.enterContext(contextlib.closing(self.broker.connect()))
         for port in (self.port, self.peer):
             self.channel("barrier", port=port).connection.close()
+        # RabbitMQ listens before its start is over, and until then calls no queue empty.
+        probe = Session(self.peer, 0, {})
+        until(lambda: probe.run("queue_declare", "probe") and probe.run("queue_delete", "probe", if_empty=True) != 406, 180)
+        probe.connection.close()
         for seed in range(*map(int, os.environ.get("SEEDS", "0:50").split(":"))):
             program = Program(self, seed)
             with self.subTest(seed=seed):

@@ -61,7 +61,7 @@ class Connections(Case):
         connection.add_on_connection_blocked_callback(lambda _, frame: events.append(frame.method.reason))
         connection.add_on_connection_unblocked_callback(lambda *_: events.append("unblocked"))
         channel = connection.channel()
-        channel.queue_declare("a", arguments={"x-max-length": 2, "x-overflow": "reject-publish"})
+        self.full("a", max_messages=2)
         bodies = [str(nth).encode() for nth in range(6)]
         for body in bodies:
             channel.basic_publish("", "a", body)

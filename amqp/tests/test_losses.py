@@ -43,7 +43,7 @@ class Order(Case):
     def test_workers_that_feed_each_others_full_queues_go_on(self):
         channel = self.channel()
         for queue in "ab":
-            channel.queue_declare(queue, arguments=FULL)
+            self.full(queue)
             channel.basic_publish("", queue, b"old")
         for source, target in ("ab", "ba"):
             worker = self.connect().channel()
@@ -56,12 +56,13 @@ class Order(Case):
     def test_a_job_is_finished_only_when_its_successors_are_in_its_full_queue(self):
         channel, worker = self.channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
-        for queue, arguments, kept in [
-            ("count", FULL, [b"a", b"b"]),
-            ("bytes", {"x-max-length-bytes": 1_500, "x-overflow": "reject-publish"}, [b"a", b"b"]),
-            ("drops", {"x-max-length": 1}, [b"b"]),
+        for queue, settings, kept in [
+            ("count", {}, [b"a", b"b"]),
+            ("ready", {"max_messages": 0, "max_ready": 1}, [b"a", b"b"]),
+            ("bytes", {"max_messages": 0, "max_bytes": 1_500}, [b"a", b"b"]),
+            ("drops", {"overflow": "drop_oldest"}, [b"b"]),
         ]:
-            channel.queue_declare(queue, arguments=arguments)
+            self.full(queue, **settings)
             channel.basic_publish("", queue, bytes(1_000))
             tag = take(worker, queue)[0].delivery_tag
             for body in (b"a", b"b"):
@@ -75,7 +76,7 @@ class Order(Case):
         channel, worker = self.channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
         for queue, publisher in [("same", worker), ("second", worker.connection.channel())]:
-            channel.queue_declare(queue, arguments=FULL | {"x-max-length": 12})
+            self.full(queue, max_messages=12)
             self.fill(channel, queue, 12)
             for _ in [take(worker, queue) for _ in range(12)]:
                 publisher.basic_publish("", queue, bytes(100_000))
@@ -86,7 +87,7 @@ class Order(Case):
         channel, worker = self.channel(), self.connect().channel()
         second = worker.connection.channel()
         self.addCleanup(self.broker.program.close)
-        channel.queue_declare("own", arguments=FULL)
+        self.full("own")
         self.fill(channel, "own", 1)
         for publisher, command in [(worker, lambda: worker.queue_declare("own", passive=True)), (second, second.close)]:
             tag = take(worker, "own")[0].delivery_tag
@@ -98,7 +99,7 @@ class Order(Case):
     def test_waiting_publishes_enter_a_full_queue_as_it_is_consumed(self):
         channel, publisher = self.channel(), self.connect().channel()
         self.addCleanup(self.broker.program.close)
-        channel.queue_declare("short", arguments=FULL)
+        self.full("short")
         bodies, got = [b"%d" % nth for nth in range(100)], []
         for body in bodies:
             publisher.basic_publish("", "short", body)
@@ -128,7 +129,7 @@ class Order(Case):
     def test_an_ack_after_a_failed_publish_gives_the_job_back(self):
         self.broker.ask("PUT", "queue/ordered", ordering_key=[{"header": "needed"}])
         self.fill(self.channel("jobs"), "jobs", 1)
-        for publish in [("none", "", b""), ("", "ordered", b""), ("", "jobs", bytes(300_000))]:
+        for publish in [("none", "", b""), ("", "ordered", b""), ("", "jobs", bytes((16 << 20) + 1))]:
             worker = self.connect().channel()
             tag = take(worker, "jobs")[0].delivery_tag
             # Both leave before the refusal is read.
@@ -152,7 +153,7 @@ class Order(Case):
     def test_a_worker_feeds_its_own_full_queue_at_level_hard(self):
         self.use_small_disk()
         channel = self.channel("done")
-        channel.queue_declare("own", arguments=FULL)
+        self.full("own")
         self.fill(channel, "own", 1)
         self.reach_level_hard()
         worker = self.forward("own", "own")
@@ -249,7 +250,7 @@ class Deletion(Case):
             pump(owner, lambda got=got: len(got) == 300)
             owner.basic_nack(300, multiple=True, requeue=False)
             owner.connection.close()
-        self.broker.ask("PATCH", "queue/letters", max_messages=0)
+        self.broker.ask("PATCH", "queue/letters", max_ready=None)
         until(lambda: len(self.broker.ask("GET", "queue")["queues"]) == 1)
         self.assertEqual(self.queue("letters")["messages"]["ready"], 601)
 
@@ -267,7 +268,7 @@ class Deletion(Case):
             worker.cancel()
             worker.connection._impl._transport._sock.shutdown(socket.SHUT_RDWR)
         time.sleep(2)
-        self.broker.ask("PATCH", "queue/full", max_messages=0)
+        self.broker.ask("PATCH", "queue/full", max_ready=None)
         until(lambda: len(self.broker.ask("GET", "queue")["queues"]) == 2)
         self.assertEqual(len(drain(channel, "letters")), 2)
 
@@ -339,7 +340,7 @@ class Drops(Case):
             with path.open("r+b") as file:
                 if (at := file.read().find(b"to be damaged")) >= 0:
                     os.pwrite(file.fileno(), b"?", at)
-        self.broker.ask("PATCH", "queue/full", max_messages=0)
+        self.broker.ask("PATCH", "queue/full", max_ready=None)
         channel = self.channel()
         self.assertEqual([take(channel, "full")[2] for _ in range(2)], [b"0", b"whole"])
 
@@ -394,7 +395,7 @@ class Silence(Case):
             (406, "message_ttl_ms", lambda of: of.queue_declare("a", arguments={"x-message-ttl": 5})),
             (406, "alternate-exchange", lambda of: of.exchange_declare("x", arguments={"alternate-exchange": 5})),
             (406, "header CC", lambda of: of.basic_publish("", "a", b"", BasicProperties(headers={"CC": "b"}))),
-            (540, "transactions", lambda of: of.tx_select()),
+            (540, "prefetch_size", lambda of: of.basic_qos(prefetch_size=1)),
         ]:
             with self.refused(code, text):
                 act(self.channel())

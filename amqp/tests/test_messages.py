@@ -126,7 +126,7 @@ class Messages(Case):
         channel.queue_declare("full", arguments={"x-max-length": 1, "x-overflow": "reject-publish"})
         channel.queue_declare("a", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "full", "x-message-ttl": 1})
         self.fill(channel, "a", 2)
-        until(lambda: "max_messages" in str(self.queue("a", "/explain")["dead_letters"]))
+        until(lambda: "max_ready" in str(self.queue("a", "/explain")["dead_letters"]))
         for body in (b"0", b"1"):
             method, _, got = take(channel, "full")
             channel.basic_ack(method.delivery_tag)

@@ -12,7 +12,7 @@ use crate::marks::Mark;
 use crate::nodes::Question;
 use crate::queues::{REPLY_TO, Site};
 use crate::wire::{Bind, DeclareExchange, DeclareQueue, Value};
-use plimsoll_broker_core::api::FaultKind;
+use plimsoll_broker_core::api::{FaultKind, Overflow, QueueConfig};
 use plimsoll_broker_core::name::QueueName;
 use plimsoll_broker_core::routing::{
     Binding, Change, Destination, Exchange, Kind, QueueFlags, built_in,
@@ -45,9 +45,11 @@ fn kind(declare: &DeclareExchange) -> Result<(Kind, bool), Exception> {
 
 /// A queue that was made over HTTP is declared over AMQP for the first time. No argument may stay without effect.
 async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Exception> {
-    let settings = link.queues.own.show(name).await?.view.settings;
+    let report = link.queues.own.report(name).await?;
+    let settings = QueueConfig::new(report.view.settings, report.extra);
     asked.check_settings(&settings, name.as_str())?;
     if asked.dead_letters().is_some()
+        || asked.has_single_consumer()
         || asked.highest_priority().is_some()
         || asked.expires().or(asked.consumer_timeout()).is_some()
     {
@@ -61,6 +63,10 @@ async fn adopt(link: &Link, name: &QueueName, asked: Asked<'_>) -> Result<(), Ex
         link.caller
             .change(name, serde_json::json!({ "dead_letter_expired": true, "max_dead": 0 }), None)
             .await?;
+    }
+    let drops = settings.overflow == Overflow::DropOldest && !settings.extra.dead_letter_dropped;
+    if asked.dead_letters().is_some() && drops && link.queues.is_upgraded().await {
+        link.caller.change(name, serde_json::json!({ "dead_letter_dropped": true }), None).await?;
     }
     Ok(())
 }
@@ -106,7 +112,8 @@ impl Channel {
             ("durable", is.durable != durable),
             ("auto_delete", is.auto_delete != auto_delete),
             ("internal", is.internal != internal),
-            ("alternate-exchange", is.alternate != asked.alternate),
+            // One that the client does not name may come from an imported policy.
+            ("alternate-exchange", asked.alternate.is_some() && is.alternate != asked.alternate),
         ];
         differences.into_iter().find(|(_, differs)| *differs).map_or(Ok(()), |(what, _)| {
             let is = serde_json::to_string(&is).unwrap_or_default();
@@ -295,6 +302,12 @@ impl Channel {
             arguments: arguments(&declare.arguments)?,
         };
         Asked(&flags).check()?;
+        let config = if queues.is_upgraded().await {
+            Asked(&flags).config()
+        } else {
+            Asked(&flags).check_for_older_nodes()?;
+            Asked(&flags).settings().into()
+        };
         flags.in_memory = Asked(&flags).fits_in_memory();
         // Dead letters are published without this token, so it must cover where they go.
         if let Some((exchange, key)) = Asked(&flags).dead_letters() {
@@ -332,7 +345,7 @@ impl Channel {
             if flags.in_memory {
                 self.create_memory(name, &flags)?;
             } else if let Err(error) =
-                link.caller.declare(name, Asked(&flags).settings(), Vec::new(), None).await
+                link.caller.declare_config(name, config, Vec::new(), None).await
                 && error.kind != ErrorKind::Fault(FaultKind::OtherSettings)
             {
                 return Err(error.into());

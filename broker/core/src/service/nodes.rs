@@ -23,6 +23,15 @@ impl Service {
         Ok(self.broker.check_upgraded("clients can connect over AMQP").await?)
     }
 
+    /// Whether all nodes read this format of the cluster. A single broker reads all.
+    #[doc(hidden)]
+    pub async fn has_format(&self, format: u32) -> bool {
+        match self.broker.cluster() {
+            Some(cluster) => cluster.format().await >= format,
+            None => true,
+        }
+    }
+
     /// Applies the queues, exchanges and bindings that any node has confirmed.
     ///
     /// # Errors

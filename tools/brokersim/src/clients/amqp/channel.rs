@@ -70,10 +70,17 @@ impl Channel {
         self.expect(wire::reply_to(id)).await.map(drop)
     }
 
+    /// Its priority is 9 or 10, by its number.
     pub(super) async fn publish(&mut self, exchange: &str, key: &str, number: u64) -> Result<()> {
         let mut out = Vec::new();
         wire::method(&mut out, 1, wire::PUBLISH).u16(0).short(exchange).short(key).bit(false);
-        wire::content(&mut out, 1, &[0, 0], &number.to_be_bytes(), FRAME_MAX);
+        wire::content(
+            &mut out,
+            1,
+            &[8, 0, 9 + u8::from(number % 2 == 1)],
+            &number.to_be_bytes(),
+            FRAME_MAX,
+        );
         Ok(self.socket.write_all(&out).await?)
     }
 

@@ -2,6 +2,7 @@
 //! passes each message on, by a publish without confirm before its ack or as a dead letter, and none is lost on that way.
 
 mod channel;
+mod short;
 
 use crate::wait::{self, until};
 use anyhow::Result;
@@ -51,6 +52,7 @@ pub(super) async fn start(mut chance: Rng) -> impl Future<Output = ()> {
         let (numbers, mut chance) = (numbers.clone(), chance.fork());
         spawn_local(async move { while work(queue, &numbers, &mut chance).await.is_err() {} });
     }
+    let short = short::start(chance.fork()).await;
     let own = numbers.clone();
     let publisher = spawn_local(async move { while publish(&own, &mut chance).await.is_err() {} });
     async move {
@@ -65,6 +67,7 @@ pub(super) async fn start(mut chance: Rng) -> impl Future<Output = ()> {
                 .map_or(Ok(()), |number| Err(format!("{number} is missing")))
         })
         .await;
+        short.await;
     }
 }
 
