@@ -17,7 +17,7 @@ DIFFERENCES = {
     "an argument whose value is null is refused": "validation",
     "a global prefetch also holds back consumers without acks": "noAckObeysLimit",
     "a rejected message is dropped if no dead-letter exchange routes it": "deadLetterDeletedDLX",
-    "a dead letter reaches its new queue at once": "TestDeclareArgsRejectToDeadLetterQueue deadLetterTwice",
+    "a dead letter reaches its new queue at once": "TestDeclareArgsRejectToDeadLetterQueue deadLetterTwice requeueWithDlx",
     # They pass through a proxy that delays each answer by 20 ms.
     "`connection.close` takes a moment": "test_leak_unclosed_channel test_create_channels_during_reconnect",
 }
