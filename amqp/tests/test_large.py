@@ -111,6 +111,17 @@ class Ways(Large):
         self.assertNeverFits(self.announce("webhook/q", 32 * MIB + 1, signed(b"")), "33554432")
 
 
+class Lowered(Large):
+    def flags(self):
+        return [*super().flags(), "--set=broker.payload_max=64KiB"]
+
+    def test_a_lowered_limit_holds_for_amqp_and_webhooks(self):
+        with self.assertRaisesRegex(pika.exceptions.ChannelClosedByBroker, "406.*65536"):
+            self.channel("q").basic_publish("", "q", bytes(65_537))
+        self.broker.ask("PUT", "queue/hooks", webhook=HOOK)
+        self.assertNeverFits(self.announce("webhook/hooks", 65_537, signed(b"")), 65_536)
+
+
 class Room(Large):
     """Half a pool has 16 MiB."""
 

@@ -1,7 +1,7 @@
 //! How large a payload may be. Every node of a cluster knows that of each queue.
 
 use super::Broker;
-use crate::api::{AMQP_PAYLOAD_MAX, LARGE_PAYLOAD_MAX, PAYLOAD_FLOOR};
+use crate::api::{AMQP_PAYLOAD_MAX, LARGE_PAYLOAD_MAX, PAYLOAD_FLOOR, PAYLOAD_MAX};
 use crate::name::QueueName;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -27,6 +27,16 @@ impl Broker {
     }
 
     pub(crate) fn amqp_payload_max(&self) -> usize {
-        self.inner.extra.amqp_payload_max.unwrap_or(AMQP_PAYLOAD_MAX).min(LARGE_PAYLOAD_MAX)
+        let max = self.inner.extra.amqp_payload_max.or(self.lowered_payload_max());
+        max.unwrap_or(AMQP_PAYLOAD_MAX).min(LARGE_PAYLOAD_MAX)
+    }
+
+    pub(crate) fn webhook_payload_max(&self, name: &QueueName) -> usize {
+        self.own_payload_max(name).or(self.lowered_payload_max()).unwrap_or(LARGE_PAYLOAD_MAX)
+    }
+
+    /// An operator who has lowered the limit means every way in.
+    fn lowered_payload_max(&self) -> Option<usize> {
+        Some(self.inner.bounds.payload_max).filter(|max| *max < PAYLOAD_MAX)
     }
 }

@@ -5,8 +5,7 @@ use super::{Caller, Error, ErrorKind, Hold, Operation, Refusal, Service};
 use crate::access::webhook::{Headers, Signed, is_probe, signing_headers, verify};
 use crate::access::{Digest, Grant, Right, network_of};
 use crate::api::{
-    Fault, FaultKind, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook,
-    WebhookSender, WebhookSetter,
+    Fault, FaultKind, NewMessage, PAYLOAD_MAX, QueueConfig, Webhook, WebhookSender, WebhookSetter,
 };
 use crate::name::QueueName;
 use crate::task::spawn_blocking;
@@ -65,7 +64,7 @@ impl Unverified<'_> {
     #[doc(hidden)]
     #[must_use]
     pub fn payload_max(&self) -> usize {
-        self.caller.broker().own_payload_max(self.queue).unwrap_or(LARGE_PAYLOAD_MAX)
+        self.caller.broker().webhook_payload_max(self.queue)
     }
 
     /// Who asks for the memory of a large body, and as which party. A request that shows no signature gets none.

@@ -71,7 +71,7 @@ pub(super) fn take(mut from: Layers) -> Result<BrokerSettings, Failure> {
     // More shards than threads would only sync more often.
     broker.shards_used = SHARDS.min(threads.try_into().unwrap_or(SHARDS));
     from.number("broker.shards_used", 1..=SHARDS, &mut broker.shards_used)?;
-    let extra = extra(&mut from)?;
+    let extra = extra(&mut from, broker.payload_max)?;
     let http = http(&mut from)?;
     let admin_token_file = from.file("access.admin_token_file")?;
     let mut access = access(&mut from)?;
@@ -140,7 +140,7 @@ fn payload_max(from: &mut Layers, name: &str, default: usize) -> Result<usize, F
     Ok(max.and_then(|max| max.try_into().ok()).unwrap_or(default))
 }
 
-fn extra(from: &mut Layers) -> Result<ExtraOptions, Failure> {
+fn extra(from: &mut Layers, over_http: usize) -> Result<ExtraOptions, Failure> {
     let (mut extra, what) =
         (ExtraOptions::default(), "a time from 1s to 365d, without months or years, or \"off\"");
     let read = |text: &str| match text {
@@ -160,7 +160,8 @@ fn extra(from: &mut Layers) -> Result<ExtraOptions, Failure> {
             return Err(Failure::usage(format!("broker.prefix_bytes has {prefix:?} twice")));
         }
     }
-    extra.amqp_payload_max = Some(payload_max(from, "broker.amqp_payload_max", AMQP_PAYLOAD_MAX)?);
+    let default = if over_http < PAYLOAD_MAX { over_http } else { AMQP_PAYLOAD_MAX };
+    extra.amqp_payload_max = Some(payload_max(from, "broker.amqp_payload_max", default)?);
     Ok(extra)
 }
 
@@ -336,7 +337,11 @@ mod tests {
             ("TLS_CERT", "a", "PLIMSOLL_LISTEN__0__TLS__CERT"),
             ("BROKER_DATA", "a", "PLIMSOLL_BROKER__DATA"),
             ("BROKER__KEY_WINDOW", "4m", "a time from 5m to 1h"),
-            ("BROKER__RETENTION", "0s", "a time from 1s to 365d, or \"off\""),
+            (
+                "BROKER__RETENTION",
+                "0s",
+                "a time from 1s to 365d, without months or years, or \"off\"",
+            ),
             ("RATES__DEFAULT_TIER", "free", "there is no tier \"free\"; rates.tiers has none"),
             ("RATES__TIERS__FREE__PER_SEC", "1", "did you mean rates.tiers.free.per_second?"),
             ("RATES__TIERS__FREE__PER_SECOND", "0.5", "expected a whole number from 0"),
