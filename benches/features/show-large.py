@@ -65,10 +65,8 @@ class Client:
         self.expect(Basic.Ack)
 
     def receive(self, message):
-        got = b""
-        while len(got) < 8:
-            self.socket.sendall(method(1, Basic.Get(queue=message.queue)))
-            got = self.expect(Basic.GetOk, Basic.GetEmpty)
+        self.socket.sendall(method(1, Basic.Get(queue=message.queue)))
+        got = self.expect(Basic.GetOk)
         assert not got[8], "it was delivered before"
         self.read()
         left, checksum = message.size, 0

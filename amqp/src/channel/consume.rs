@@ -13,7 +13,7 @@ use crate::memory::{LEASE, Lent, Turn};
 use crate::nodes::Question;
 use crate::queues::{Place, REPLY_TO, Site};
 use crate::wire::{self, Consume, Table, Value};
-use plimsoll_broker_core::api::{Declaration, Delivered, NewMessage, Receive};
+use plimsoll_broker_core::api::{Declaration, Delivered, NewMessage, NoMessages, Receive};
 use plimsoll_broker_core::broker::Received;
 use plimsoll_broker_core::name::{ConsumerName, QueueName};
 use plimsoll_broker_core::routing::{Host, QueueFlags};
@@ -27,6 +27,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
+/// Longer than a consumer that does not read can keep the memory for large messages.
+const MEMORY_WAIT: Duration = Duration::from_secs(60);
 /// No more messages are asked for while the client has not read so many bytes.
 const UNREAD_MAX: u64 = 64 << 10;
 /// Those that were asked for before go back only beyond this, because that costs as much as a delivery.
@@ -440,9 +442,18 @@ impl Channel {
         self.link.queues.touch(&source.queue);
         let left = self.ready(&source.queue).await?.saturating_sub(1);
         self.link.output.drained(UNREAD_MAX).await;
-        let fetched = match source.fetch(&self.link, 1, Duration::ZERO).await {
-            Fetched::Failed(error) => return Err(error.into()),
-            fetched => fetched,
+        let until = Instant::now() + MEMORY_WAIT;
+        let fetched = loop {
+            match source.fetch(&self.link, 1, Duration::ZERO).await {
+                Fetched::Failed(error) => return Err(error.into()),
+                // A large message has waited for memory in vain. The queue is not empty.
+                Fetched::Stored(Received {
+                    why: Some(NoMessages::NodeInFlightCap),
+                    ends_in: Some(_),
+                    ..
+                }) if Instant::now() < until => {}
+                fetched => break fetched,
+            }
         };
         if self.deliver(&source, fetched, 1, To::Get { left }) == 0 {
             self.method(wire::GET_EMPTY, |to| to.short(""));
