@@ -155,7 +155,7 @@ fn a_frame_has_the_documented_bytes_and_bounds() {
     Frame { kind: Kind::Last, id: 7, packet: Packet::of(&1) }.encode(&mut bytes);
     assert_eq!(bytes, [14, 0, 0, 0, 5, 7, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, b'1']);
     assert!((0..bytes.len()).all(|len| Frame::decode(&bytes[..len]).unwrap().is_none()));
-    for (at, value) in [(0, 8), (3, 5), (4, 8), (13, 2)] {
+    for (at, value) in [(0, 8), (3, 5), (4, 10), (13, 2)] {
         let mut wrong = bytes.clone();
         wrong[at] = value;
         assert!(Frame::decode(&wrong).is_err(), "{at}");

@@ -224,6 +224,10 @@ async fn a_key_is_stored_once() {
     let again = conn.ask_with("POST", PUBLISH, key, "a").await;
     assert_eq!((again.status, &again.json()["duplicate"]), (200, &json!(true)));
     conn.ask_with("POST", PUBLISH, key, "b").await.is(409, "IDEMPOTENCY_KEY_REUSED");
+    for (name, status) in [("traceparent", 200), ("Baggage", 200), ("trace", 409)] {
+        let headers = format!("{key}Plimsoll-Headers: {{\"{name}\":\"1\"}}\r\n");
+        assert_eq!(conn.ask_with("POST", PUBLISH, &headers, "a").await.status, status, "{name}");
+    }
     // A string of structured fields, as the draft of this header has it.
     let again = conn.ask_with("POST", PUBLISH, "Idempotency-Key: \"k\"\r\n", "a").await;
     assert_eq!((again.status, &again.json()["duplicate"]), (200, &json!(true)));
