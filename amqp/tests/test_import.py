@@ -92,6 +92,34 @@ class Import(Case):
         self.assertIn('declare queue "one/a"', self.apply({"queues": [{"name": "a"}]}, "--vhost", "one"))
 
 
+class Again(Case):
+    def settings_after(self, definition, **arguments):
+        Import.apply(self, {"queues": [queue("q", **arguments)], "policies": [policy("p", "", definition)]})
+        return self.queue("shop/q")["settings"]
+
+    def test_a_policy_that_states_a_default_decides(self):
+        for definition in ({}, {"max-length": 1, "delivery-limit": 2}, {"overflow": "reject-publish", "delivery-limit": -1}):
+            found = self.settings_after(definition, queue_type="quorum")
+        self.assertEqual((found["overflow"], found["max_attempts"]), ("reject", 0))
+
+    def test_what_no_argument_decides_stays(self):
+        own = {"max_attempts": 3, "max_queue_depth": 50, "max_dead": 7, "max_messages": 9}
+        self.broker.ask("PUT", "queue/shop%2Fq", **own)
+        for _ in range(2):
+            found = self.settings_after({"dead-letter-exchange": "", "max-length": 9})
+            self.assertEqual(found, found | own | {"max_ready": 9, "dead_letter_expired": True})
+
+    def test_the_length_of_an_earlier_release_moves(self):
+        self.settings_after({}, max_length=3)
+        self.broker.ask("PATCH", "queue/shop%2Fq", max_ready=None, max_messages=3)
+        found = self.settings_after({}, max_length=3)
+        self.assertEqual((found["max_messages"], found["max_ready"]), (0, 3))
+
+    def test_priorities_above_10_get_a_note(self):
+        told = Import.apply(self, {"queues": [queue("a", max_priority=10), queue("b", max_priority=11)]})
+        self.assertEqual(told.count("priorities above 10 count as 10"), 1)
+
+
 class Tools(Case):
     def test_the_commands_for_users_give_tokens_that_work(self):
         users = [{"name": "-it's $me", "tags": []}, {"name": "root", "tags": "management, administrator"}]

@@ -3,9 +3,11 @@
 mod export;
 mod policies;
 mod queues;
+mod settings;
 mod users;
 
 pub use export::Export;
+pub use settings::Settings;
 pub use users::Token;
 
 use export::{Bound, Declared, Kind, Parameter, Policy, Within, is_filled};
@@ -15,7 +17,7 @@ use plimsoll_broker_core::routing::{
 };
 use policies::{ALTERNATE, Policies};
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +54,7 @@ impl Report {
 #[derive(Debug)]
 pub struct Import {
     /// For each queue, those that the file decides.
-    pub settings: BTreeMap<QueueName, Map<String, Value>>,
+    pub settings: BTreeMap<QueueName, Settings>,
     /// What the broker lacks.
     pub routing: Routing,
     pub report: Report,
@@ -68,7 +70,7 @@ struct Importer<'a> {
     /// By virtual host and name, as is the next.
     refused: BTreeSet<(Kind, &'a str, &'a str)>,
     temporary: BTreeSet<(&'a str, &'a str)>,
-    settings: BTreeMap<QueueName, Map<String, Value>>,
+    settings: BTreeMap<QueueName, Settings>,
     changes: Vec<Change>,
     report: Report,
 }

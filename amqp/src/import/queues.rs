@@ -1,9 +1,9 @@
-//! The flags and settings of an imported queue. Its arguments include what its policy says, so the broker knows nothing of policies.
+//! The flags of an imported queue. Its arguments include what its policy says, so the broker knows nothing of policies.
 
 use super::export::{Declared, Fields, Kind};
-use super::{Importer, named, policies, prefix};
+use super::{Importer, Settings, named, policies, prefix};
 use crate::arguments::Asked;
-use plimsoll_broker_core::api::QueueConfig;
+use plimsoll_broker_core::api::Band;
 use plimsoll_broker_core::routing::{Arguments, Change, QueueFlags};
 use serde_json::{Map, Value};
 
@@ -30,12 +30,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn settings(flags: &QueueFlags) -> Map<String, Value> {
-    Asked(flags).config().all_fields()
-}
-
-/// The settings that the arguments of either decide. An operator's other changes stay.
-fn changed_settings(old: &QueueFlags, new: &QueueFlags) -> Result<Map<String, Value>, String> {
+fn check_changeable(old: &QueueFlags, new: &QueueFlags) -> Result<(), String> {
     let get = |of: &QueueFlags, name: &str| {
         let is_default =
             |of: &Value| of.is_null() || *of == false || name == QUEUE_TYPE && of == "classic";
@@ -48,9 +43,7 @@ fn changed_settings(old: &QueueFlags, new: &QueueFlags) -> Result<Map<String, Va
     } else if old.exclusive || old.prefix != new.prefix {
         return Err("a queue of this name is exclusive, or of another vhost".to_owned());
     }
-    let [plain, old, mut new] = [&QueueFlags::default(), old, new].map(settings);
-    new.retain(|name, value| plain.get(name) != Some(value) || plain.get(name) != old.get(name));
-    Ok(new)
+    Ok(())
 }
 
 impl<'a> Importer<'a> {
@@ -83,15 +76,16 @@ impl<'a> Importer<'a> {
                 "they get none; RabbitMQ 4 gives up after 20 deliveries",
             );
         }
-        let mut wanted = settings(&flags);
-        if let Some(old) = self.now.queues.get(&name) {
+        if Asked(&flags).highest_priority() > Some(Band::LAST.priority()) {
+            self.report.note(&what, "priorities above 10 count as 10");
+        }
+        let old = self.now.queues.get(&name);
+        let wanted = Settings::new(old, &flags);
+        if let Some(old) = old {
             let same = Asked(&own).check_same(Asked(old), name.as_str()).map_err(|why| why.text);
-            wanted = same
-                .and_then(|()| changed_settings(old, &flags))
+            same.and_then(|()| check_changeable(old, &flags))
                 .map_err(|why| format!("{why}; delete it first"))?;
         } else {
-            let defaults = QueueConfig::default().all_fields();
-            wanted.retain(|name, value| defaults.get(name) != Some(value));
             self.add(Change::Queue(name.clone(), flags))?;
         }
         self.settings.insert(name, wanted);

@@ -46,9 +46,7 @@ pub(super) fn plan(import: &Import, now: &BTreeMap<String, Existing>) -> Result<
     let mut queues = Map::new();
     for (name, decided) in &import.settings {
         let old = now.get(name.as_str()).and_then(|of| of.settings.as_object());
-        let mut settings = old.cloned().unwrap_or_default();
-        settings.extend(decided.clone());
-        queues.insert(name.to_string(), settings.into());
+        queues.insert(name.to_string(), decided.applied_to(old).into());
     }
     let mut steps =
         File::parse(&json!({ "queues": queues }).to_string())?.plan_queues(now, false)?;

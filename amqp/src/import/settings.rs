@@ -1,0 +1,62 @@
+//! Which settings of a queue an import decides. An operator's other changes stay.
+
+use crate::arguments::{Asked, THROTTLES};
+use plimsoll_broker_core::routing::QueueFlags;
+use serde_json::{Map, Value};
+
+#[derive(Debug)]
+pub struct Settings {
+    /// Those of a new queue.
+    all: Map<String, Value>,
+    decided: Vec<&'static str>,
+    /// Where an earlier release has put a length, its value, and where it belongs now.
+    moved: Vec<(&'static str, u64, &'static str)>,
+}
+
+impl Settings {
+    /// An argument decides even if its value is the default. One that only `old` has is taken back.
+    pub(super) fn new(old: Option<&QueueFlags>, new: &QueueFlags) -> Self {
+        let both = || old.into_iter().chain([new]);
+        let values = |name: &'static str| both().filter_map(move |of| of.arguments.0.get(name));
+        let has = |name| values(name).any(|of| !of.is_null());
+        let length = both().any(|of| Asked(of).config().extra.max_ready.is_some());
+        let bytes = has("x-max-length-bytes");
+        let rejects = values("x-overflow").filter_map(Value::as_str).any(|of| of != "drop-head");
+        let (overflow, letters) = (length || bytes || rejects, has("x-dead-letter-exchange"));
+        let decided = [
+            ("max_ready", length),
+            ("max_ready_bytes", bytes),
+            ("overflow", overflow),
+            ("dead_letter_dropped", overflow && letters),
+            ("dead_letter_expired", letters),
+            ("message_ttl_ms", has("x-message-ttl")),
+            ("max_attempts", has("x-delivery-limit")),
+            ("throttles", has(THROTTLES)),
+        ];
+        let moved = old.map(|of| Asked(of).settings()).into_iter().flat_map(|of| {
+            [
+                ("max_messages", of.max_messages, "max_ready"),
+                ("max_bytes", of.max_bytes, "max_ready_bytes"),
+            ]
+        });
+        Self {
+            all: Asked(new).config().all_fields(),
+            decided: decided.into_iter().filter_map(|(name, is)| is.then_some(name)).collect(),
+            moved: moved.collect(),
+        }
+    }
+
+    /// The queue's settings after the import. `now` is none if it does not exist.
+    #[must_use]
+    pub fn applied_to(&self, now: Option<&Map<String, Value>>) -> Map<String, Value> {
+        let Some(mut settings) = now.cloned() else { return self.all.clone() };
+        for &(from, length, to) in &self.moved {
+            if !settings.contains_key(to) && settings.get(from).is_some_and(|of| *of == length) {
+                settings.insert(from.to_owned(), 0.into());
+            }
+        }
+        let decided = self.all.iter().filter(|(name, _)| self.decided.contains(&name.as_str()));
+        settings.extend(decided.map(|(name, value)| (name.clone(), value.clone())));
+        settings
+    }
+}
