@@ -89,6 +89,10 @@ fn without_optional(json: &[u8]) -> serde_json::Result<Option<Record>> {
     if kinds.len() == 1 && kinds.keys().all(|kind| kind.starts_with("x_")) {
         return Ok(None);
     }
+    if let Some(message) = newer::take_wrapped(&mut kinds) {
+        kinds.remove("trace");
+        kinds.insert("message".to_owned(), message);
+    }
     if kinds.values_mut().try_for_each(newer::put_back).is_none() {
         return Err(serde::de::Error::custom("a field of x_newer has no place"));
     }

@@ -227,6 +227,16 @@ pub struct End {
 pub struct Count {
     pub messages: u64,
     pub results: u64,
+    /// Those of the messages that have priority 10.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub top: u64,
+}
+
+impl Count {
+    pub(crate) fn add_message(&mut self, message: &Message) {
+        self.messages += 1;
+        self.top += u64::from(message.priority == Band::TOP);
+    }
 }
 
 fn band(priority: u8) -> Option<Band> {

@@ -12,7 +12,8 @@ fn file(records: &[Value]) -> Vec<u8> {
     }
     hash.add(&file);
     let messages = records.iter().filter(|record| record["message"].is_object()).count() as u64;
-    let counts = [(crate::name::QueueName::new("a").unwrap(), Count { messages, results: 0 })];
+    let counts =
+        [(crate::name::QueueName::new("a").unwrap(), Count { messages, ..Count::default() })];
     file.extend(hash.seal(End { counts: counts.into(), ..End::default() }));
     file
 }

@@ -150,7 +150,7 @@ impl Checker {
                 if message.id <= last || message.id >= seen.next_id {
                     return Err("the id of a message is out of order");
                 }
-                seen.count.messages += 1;
+                seen.count.add_message(message);
             }
             Record::Result(outcome) => self.queue(&outcome.queue)?.count.results += 1,
             Record::Trace(failure) => drop(self.queue(&failure.queue)?),

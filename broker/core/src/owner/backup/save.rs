@@ -131,8 +131,8 @@ impl Output<'_> {
         }
         let state = known.map(|of| of.progress.clone()).unwrap_or_default();
         let message = Message::new(self.cut.record.name.clone(), stored, state);
+        self.at.count.add_message(&message);
         backup::put(self.bytes, &Record::Message(Box::new(message)), payload);
-        self.at.count.messages += 1;
     }
 
     fn note_lost(&mut self, place: Place, seq: Seq) {
