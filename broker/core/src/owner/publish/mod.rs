@@ -142,7 +142,8 @@ impl Publishes {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
         while shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
             let runtime = shard.queues.get(&queue);
-            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
+            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring())
+                && !overflow::is_paused(shard, queue);
             if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty()) {
                 // Where keys cannot be read, what there is goes out.
                 let _ = self.knows_unique(shard, queue);

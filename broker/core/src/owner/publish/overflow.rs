@@ -146,7 +146,7 @@ impl Publishes {
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
             let stuck = runtime.drops() && !may_exceed && first.is_some_and(stays);
             let (over, ready) = (capacity.over(coming), capacity.counts.ready);
-            let drops_ready = runtime.drops_ready();
+            let drops_ready = runtime.drops_ready() && !is_paused(shard, queue);
             let is_too_long = drops_ready && !capacity.over_ready(Amount::default()).is_nothing();
             let left = publishing.excess.at_most(capacity.over(Amount::default()));
             let excess = if may_exceed { over } else { left }.at_most(capacity.held);
@@ -247,6 +247,11 @@ impl Publishes {
         let cannot = must && oldest(shard, deliveries, queue, over).is_empty();
         cannot.then(|| Fault::Unavailable(fault.into()))
     }
+}
+
+/// The limits on ready messages drop nothing then: after a restore, those that consumers held are ready too.
+pub(super) fn is_paused(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+    matches!(shard.state.queue(queue), Some(state) if state.paused())
 }
 
 fn drop_ready(shard: &mut Shard<impl Sink>, queue: QueueId, items: Vec<DeliveredItem>) {

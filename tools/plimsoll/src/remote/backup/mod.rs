@@ -1,6 +1,7 @@
 //! `plimsoll backup`: saves, verifies and restores the queues of a broker or a cluster.
 
 mod copy;
+mod excess;
 mod file;
 mod restore;
 mod salvage;

@@ -1,5 +1,6 @@
 //! `plimsoll backup restore`: sends a backup to a broker, a batch at a time.
 
+use super::excess::Excess;
 use super::file::Input;
 use crate::output;
 use crate::output::failure::{Exit, Failure};
@@ -77,6 +78,7 @@ struct Plan {
     largest: usize,
     messages: u64,
     expired: u64,
+    excess: Excess,
 }
 
 impl Plan {
@@ -97,11 +99,13 @@ impl Plan {
             }
             Some(Record::Queue(queue)) if is_wanted(&queue.name) => {
                 self.bytes = self.bytes.saturating_add(queue.bytes);
+                self.excess.add_queue(queue);
                 self.queues.push((queue.name.clone(), frame.bytes.to_vec()));
             }
             Some(Record::Message(message)) if is_wanted(&message.queue) => {
                 (self.messages, self.largest) =
                     (self.messages + 1, self.largest.max(frame.payload.len()));
+                self.excess.add_message(message, frame.payload.len(), now_ms - self.shift_ms);
                 self.expired += u64::from(message.has_expired(now_ms - self.shift_ms));
             }
             _ => {}
@@ -373,10 +377,19 @@ impl Restore {
         super::warn_of_damage(summary);
         let Plan { admin, messages, expired, .. } = &sender.plan;
         let queues = (sender.plan.queues.len() - sender.deleted.len()) as u64;
+        let excess = sender.plan.excess.found().filter(|of| !sender.deleted.contains(of.0));
         if as_json {
-            return output::line(
-                json!({ "queues": queues, "messages": messages, "expired": expired, "admin": has_admin }),
-            );
+            let mut all = json!({ "queues": queues, "messages": messages, "expired": expired, "admin": has_admin });
+            for (queue, setting, over) in excess {
+                all["excess"][queue.as_str()][setting] = over.into();
+            }
+            return output::line(all);
+        }
+        for (queue, setting, over) in excess {
+            output::note(format_args!(
+                "queue {:?} is {over} above its {setting}; once resumed, it drops its oldest messages down to that limit",
+                queue.as_str()
+            ));
         }
         if *expired > 0 {
             let hint = if self.shift_times {

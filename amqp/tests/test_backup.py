@@ -1,0 +1,43 @@
+"""Backups of queues with lengths and priorities."""
+
+import json
+
+import pika
+from case import Case, drain, take
+from testkit import until
+
+
+class Backup(Case):
+    def save_and_restore(self):
+        """Goes on with a new broker. Gives the file, and what the restore says."""
+        file = self.broker.directory / "backup"
+        self.command("backup", "save", str(file))
+        self.setUp()
+        return file.read_bytes(), json.loads(self.command("backup", "restore", str(file), "--json"))
+
+    def test_a_restored_queue_drops_nothing_until_it_is_resumed(self):
+        channel = self.channel()
+        channel.queue_declare("q", durable=True, arguments={"x-max-length": 2})
+        self.fill(channel, "q", 1)
+        take(channel, "q")
+        self.fill(channel, "q", 2)
+        _, told = self.save_and_restore()
+        self.restart()
+        channel = self.channel()
+        channel.basic_publish("", "q", b"new")
+        self.assertEqual(self.queue("q")["messages"]["ready"], 4)
+        self.assertEqual(told["excess"], {"q": {"max_ready": 1}})
+        self.command("queue", "resume", "q")
+        until(lambda: self.queue("q")["messages"]["ready"] == 2)
+        self.assertEqual(drain(channel, "q"), [b"1", b"new"])
+
+    def test_priority_10_is_kept_where_an_earlier_command_does_not_look(self):
+        channel = self.channel()
+        channel.queue_declare("q", durable=True, arguments={"x-max-priority": 10})
+        for nth, priority in enumerate([10, 9, 10]):
+            channel.basic_publish("", "q", str(nth).encode(), pika.BasicProperties(priority=priority))
+        file, told = self.save_and_restore()
+        self.assertEqual((file.count(b'{"message":'), told["messages"]), (1, 3))
+        self.assertIn(b'"counts":{"q":{"messages":1,"results":0}}', file)
+        self.command("queue", "resume", "q")
+        self.assertEqual(drain(self.channel(), "q"), [b"0", b"2", b"1"])
