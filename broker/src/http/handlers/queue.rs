@@ -11,8 +11,8 @@ use crate::http::wire::{
 };
 use crate::name::QueueName;
 use crate::service::{Purge, QueueReport};
-use http::HeaderName;
-use http::header::ETAG;
+use http::header::{ACCEPT, ETAG, USER_AGENT};
+use http::{HeaderName, Version};
 use serde_json::{Map, Value};
 
 /// The shard of a queue that is shown.
@@ -51,10 +51,32 @@ fn declared(name: &QueueName, (settings, declared): (QueueConfig, Declared)) -> 
     Answer::json(status, &give).with(ETAG, &etag(give.revision))
 }
 
+/// The command and the Rust client of 0.2.0 name no version, so only what they leave out tells them from others.
+fn is_earlier_client(call: &Call<'_>) -> bool {
+    let has = |name| call.parts.headers.contains_key(name);
+    call.parts.version == Version::HTTP_2 && !has(USER_AGENT) && !has(ACCEPT)
+}
+
+/// That command exports all settings that it is shown, but applies only a file whose settings it knows. Lengths are shown where its
+/// release had them, so that a queue made from the file has a limit too.
+fn to_earlier_settings(settings: &mut QueueConfig) {
+    let extra = std::mem::take(&mut settings.extra);
+    if settings.max_messages == 0 {
+        settings.max_messages = extra.max_ready.map_or(0, |max| max.max(1));
+    }
+    if settings.max_bytes == 0 {
+        settings.max_bytes = extra.max_ready_bytes;
+    }
+}
+
 pub(super) async fn show(call: &Call<'_>) -> Given {
     let QueueReport { view, totals, throttles, shard, extra, .. } =
         call.caller.report(call.queue()?).await?;
-    let mut answer = Answer::json(200, &QueueResponse::new(&view, extra, totals, throttles));
+    let mut shown = QueueResponse::new(&view, extra, totals, throttles);
+    if is_earlier_client(call) {
+        to_earlier_settings(&mut shown.settings);
+    }
+    let mut answer = Answer::json(200, &shown);
     answer.headers.extend(shard.map(|shard| (SHARD, u16::from(shard).into())));
     Ok(answer.with(ETAG, &etag(view.summary.revision)))
 }

@@ -254,6 +254,11 @@ impl Address {
         if ask.lane == Lane::Stream {
             request = request.header(header::ACCEPT, HeaderValue::from_static(frames::MEDIA_TYPE));
         }
+        // Without it, the broker shows only the queue settings that version 0.2.0 knows.
+        if ask.method == http::Method::GET {
+            let agent = concat!("plimsoll-client/", env!("CARGO_PKG_VERSION"));
+            request = request.header(header::USER_AGENT, HeaderValue::from_static(agent));
+        }
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, token.get());
         }

@@ -133,3 +133,27 @@ fn the_released_command_works() {
     earlier(&format!("backup restore file --url {}", to.url()));
     assert_eq!(newer(&records(to.url(), &admin)), newer(&records(from.url(), &admin)));
 }
+
+#[test]
+fn the_released_command_applies_its_export_of_a_queue_with_a_length() {
+    let Some(program) = released("the_released_command_applies_its_export") else { return };
+    let dirs = [Dir::new(), Dir::new()];
+    let [from, to] = dirs.each_ref().map(|dir| Running::over(&dir.data()));
+    let earlier = |words: &str, url: &str| {
+        let mut command = std::process::Command::new(&program);
+        command.arg("definitions").args(words.split(' ')).args(["--url", url]);
+        let done = command.current_dir(dirs[0].path("")).output().unwrap();
+        assert!(done.status.success(), "{words}: {}", String::from_utf8_lossy(&done.stderr));
+        done.stdout
+    };
+    let settings = |url: &str| ask(url, "GET /queue/q", "").json()["settings"].take();
+    let length = r#"{"max_ready":5,"max_ready_bytes":9,"overflow":"drop_oldest","dead_letter_dropped":true}"#;
+    ask(from.url(), "PUT /queue/q", length).has(201);
+    let before = settings(from.url());
+    std::fs::write(dirs[0].path("file"), earlier("export", from.url())).unwrap();
+    ask(from.url(), "PATCH /queue/q", r#"{"max_attempts":77}"#).has(200);
+    earlier("apply file", from.url());
+    assert_eq!((&before["max_ready"], &settings(from.url())), (&json!(5), &before));
+    earlier("apply file", to.url());
+    assert_eq!(settings(to.url())["max_messages"], 5);
+}
