@@ -52,7 +52,10 @@ impl Frame {
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        encode(self, vec![VERSION])
+        let parts = if let Self::Member(envelope) = self { &envelope.parts[..] } else { &[] };
+        let mut out = Vec::with_capacity(64 + parts.iter().map(Part::size).sum::<usize>());
+        out.push(VERSION);
+        encode(self, out)
     }
 
     /// Reads a frame.

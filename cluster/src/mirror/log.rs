@@ -150,7 +150,11 @@ impl Log {
             return Err(AppendError::WrongOffset { expected, next: Offset(next) });
         }
         *end += count;
-        let batch = lead.stage(&mut staged, |out| op::put_append(out, name, next, records));
+        let batch = lead.stage(&mut staged, |out| {
+            // Growing would copy the parts of a large message again.
+            out.reserve(usize::try_from(bytes).unwrap_or(0) + 14 + name.as_str().len());
+            op::put_append(out, name, next, records);
+        });
         Ok(lead.ticket(batch, next, count))
     }
 

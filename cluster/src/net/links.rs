@@ -150,6 +150,9 @@ pub(super) async fn visit(
     timeout(PATIENCE, open).await?
 }
 
+/// No more of a frame is copied to share a write with others.
+const GATHER_MAX: usize = 32 << 10;
+
 /// Sends frames to one address, until there have been none for a while.
 async fn carry(
     address: String,
@@ -187,11 +190,18 @@ async fn carry(
                     stream.insert(open)
                 }
             };
-            let mut bytes =
-                Vec::with_capacity(batch.iter().map(|(frame, _)| 4 + frame.len()).sum());
+            let mut bytes = Vec::with_capacity(
+                batch.iter().map(|(frame, _)| 4 + frame.len().min(GATHER_MAX)).sum(),
+            );
             for (frame, _) in &batch {
                 bytes.extend(u32::try_from(frame.len()).unwrap_or(u32::MAX).to_le_bytes());
-                bytes.extend_from_slice(frame);
+                let (head, rest) = frame.split_at(frame.len().min(GATHER_MAX));
+                bytes.extend_from_slice(head);
+                if !rest.is_empty() {
+                    open.write_all(&bytes).await?;
+                    open.write_all(rest).await?;
+                    bytes.clear();
+                }
             }
             open.write_all(&bytes).await?;
             open.flush().await
