@@ -59,7 +59,7 @@ pub struct Scene {
     pub fs: SimFileSystem,
     /// For the next start.
     pub extra: ExtraOptions,
-    options: BrokerOptions,
+    pub options: BrokerOptions,
 }
 
 impl Scene {

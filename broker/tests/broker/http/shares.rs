@@ -58,6 +58,28 @@ async fn queues_and_messages_in_flight() {
     }
 }
 
+/// A lower bound stands for the leases that a failover brings.
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_beyond_the_bound_stop_only_their_tenant() {
+    let mut scene = Scene::with(json!({}), |_| ()).await;
+    let served = serve(&scene);
+    let [a, b] = prefixes(&served).await;
+    for queue in ["a.x", "b.x"] {
+        let messages = vec![plimsoll_broker::api::NewMessage::default(); 30];
+        scene.beside(queue, json!({})).await.publish_all(messages).await;
+    }
+    let take = async |served: &Served, token: &str, queue: &str| {
+        let got =
+            served.ask_as(token, &format!("POST /queue/{queue}/receive"), r#"{"max":24}"#).await;
+        got.json()["messages"].as_array().unwrap().len()
+    };
+    assert_eq!(take(&served, &a, "a.x").await, 24);
+    scene.options.in_flight_max = 16;
+    scene.crash().await;
+    let served = serve(&scene);
+    assert_eq!((take(&served, &a, "a.x").await, take(&served, &b, "b.x").await), (0, 3));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn throttles() {
     let scene = Scene::with(json!({}), |_| ()).await;

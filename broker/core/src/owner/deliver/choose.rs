@@ -161,6 +161,12 @@ impl Deliveries {
         let all = shard.shared.in_flight.load(Ordering::Relaxed).saturating_add(here);
         let mut node = shard.shared.in_flight_max.saturating_sub(all);
         if crate::share::room(all, node) < ask.max as u64 {
+            let max = shard.shared.in_flight_max;
+            if node < max / 8 {
+                node = max.saturating_sub(
+                    all.saturating_sub(shard.shared.registry.excess_in_flight(max)),
+                );
+            }
             node = shard.shared.registry.room_in_flight(&runtime.meta.name, counts.in_flight, node);
         }
         let (limit, receivers) = (

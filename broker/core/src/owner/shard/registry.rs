@@ -306,6 +306,20 @@ impl Registry {
         self.read().by_name.len()
     }
 
+    /// What tenants have in flight beyond their largest share of `max`. A failover can bring that, and it must not stop the others.
+    #[cold]
+    pub(crate) fn excess_in_flight(&self, max: u64) -> u64 {
+        let (queues, mut held) = (self.read(), BTreeMap::<_, u64>::new());
+        for (name, queue) in &queues.by_name {
+            if let count @ 1.. = queue.in_flight.load(Ordering::Relaxed)
+                && let Some(prefix) = self.tenancy.prefix_of(name.as_str())
+            {
+                *held.entry(prefix).or_default() += count;
+            }
+        }
+        held.values().map(|of| of.saturating_sub(crate::share::room(0, max))).sum()
+    }
+
     /// How many more messages the tenant of a queue may have in flight, if the queue has so many and so many are `free`.
     #[cold]
     pub(crate) fn room_in_flight(&self, queue: &QueueName, in_flight: u64, free: u64) -> u64 {
