@@ -23,10 +23,13 @@ impl Queue {
             let dead = self.dead(seq.0.checked_sub(1).map(Seq)).next();
             dead.filter(|dead| dead.seq == *seq).map(|dead| dead.place)
         };
-        let places: Vec<Place> = match ids {
+        let mut places: Vec<Place> = match ids {
             Some(ids) => ids.iter().filter_map(at).collect(),
             None => self.dead(None).map(|dead| dead.place).collect(),
         };
+        // One that can never fit holds up no other.
+        let bytes = |place: &Place| self.tracked.get(place).map_or(0, |of| u64::from(of.bytes));
+        places.sort_by_key(|place| (1..bytes(place)).contains(&self.settings.max_bytes));
         let items = places.into_iter().filter(|place| !self.is_in_transfer(*place));
         let items = items
             .take_while(|place| self.tracked.get(place).is_some_and(|tracked| fits(tracked.bytes)));

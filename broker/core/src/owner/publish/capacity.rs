@@ -159,6 +159,9 @@ impl Capacity<'_> {
         let QueueSettings { max_messages, max_bytes, .. } = *self.settings;
         let there = self.stored.plus(self.freeing).plus(self.staged);
         let then = there.plus(more);
+        if more.messages == 1 && (1..more.bytes).contains(&max_bytes) {
+            return Some(Stop::TooLarge { len: more.bytes, max: max_bytes });
+        }
         if max_messages > 0 && then.messages > max_messages {
             let there = there.messages;
             return Some(Stop::Full { limit: "max_messages", there, max: max_messages });
