@@ -122,6 +122,20 @@ class Lowered(Large):
         self.assertNeverFits(self.announce("webhook/hooks", 65_537, signed(b"")), 65_536)
 
 
+class Redrive(Large):
+    def test_one_that_can_never_fit_holds_up_no_other_and_gets_no_hint(self):
+        self.broker.ask("PUT", "queue/q")
+        channel = self.channel()
+        for body in (self.body, b"small"):
+            channel.basic_publish("", "q", body)
+            channel.basic_reject(take(channel, "q")[0].delivery_tag, requeue=False)
+        until(lambda: self.queue("q")["messages"]["dead"] == 2)
+        self.broker.send("PUT /api/v1/queue/q", b'{"max_bytes":1000}', "If-Match: *\r\n").expect_success()
+        for status in (200, 413):
+            self.assertEqual(self.broker.send("POST /api/v1/queue/q/redrive", b'{"all":true}').status, status)
+        self.assertEqual(take(channel, "q")[2], b"small")
+
+
 class Room(Large):
     """Half a pool has 16 MiB."""
 
@@ -141,11 +155,11 @@ class Room(Large):
             space = os.fstatvfs(filler.fileno())
             filler.write(bytes(min(space.f_bavail * space.f_frsize, 64 * MIB) - 15 * MIB))
         until(lambda: b'"reason":"disk"' in self.first_answer())
-        self.enterContext(self.raw(OPEN + publish_head(1, "q", 16 * MIB)))
+        self.enterContext(self.raw(OPEN + publish_head(1, "q", 8 * MIB)))
         until(self.is_blocked)
 
     def first_answer(self):
-        with self.announce("queue/q/messages", 16 * MIB) as raw:
+        with self.announce("queue/q/messages", 8 * MIB) as raw:
             return raw.recv(4_096)
 
     def test_a_rate_lets_one_pass_and_a_smaller_quota_never(self):

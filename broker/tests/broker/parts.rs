@@ -85,10 +85,10 @@ async fn one_that_the_disk_can_never_take_is_refused_with_the_limit() {
     let mut scene = scene(json!({})).await;
     scene.fs.set_capacity(Some(16 << 20));
     scene.crash().await;
-    let answers = scene.broker.publish(&scene.queue, vec![large(5 << 20), large(99_000)]).await;
+    let answers = scene.broker.publish(&scene.queue, vec![large(3 << 20), large(99_000)]).await;
     let answers = answers.unwrap();
     assert!(
-        matches!(answers[..], [Err(Fault::LargerThanDisk { max: 4_194_304, .. }), Ok(_)]),
+        matches!(answers[..], [Err(Fault::LargerThanDisk { max: 2_097_152, .. }), Ok(_)]),
         "{answers:?}"
     );
 }

@@ -108,7 +108,7 @@ pub enum Fault {
     #[error(transparent)]
     Limited(#[from] Limited),
     /// Refused for the queue's own limits; nothing was applied. 429 `QUEUE_FULL`.
-    #[error("queue {:?} holds {} of at most {} ({})", .0.queue.as_str(), .0.depth, .0.max, .0.limit)]
+    #[error("{}queue {:?} holds {} of at most {} ({})", if .0.limit == "broker.prefix_bytes" { "the prefix of " } else { "" }, .0.queue.as_str(), .0.depth, .0.max, .0.limit)]
     Full(Box<Full>),
     /// Not done: the storage cannot, or the broker is starting or stopping. Nothing was applied. 503.
     #[error("{0}")]
@@ -147,7 +147,7 @@ pub enum Fault {
     LargerThanDisk {
         /// The payload's length.
         len: u64,
-        /// A quarter of the disk, or in a cluster an eighth.
+        /// An eighth of the disk.
         max: u64,
     },
 }

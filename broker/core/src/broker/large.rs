@@ -4,17 +4,16 @@ use super::{Broker, BrokerOptions};
 use crate::api::{Fault, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::message::long_envelope;
 use crate::name::QueueName;
-use crate::owner::check_room;
+use crate::owner::{check_room, check_size};
 use crate::task::{Boxed, boxed, on_other_thread};
-use plimsoll::format::layout::ClassSizes;
-use plimsoll::types::SizeClass;
 use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
 use std::time::Duration;
 
 /// The first format of a cluster that has logs of parts.
 pub(super) const FORMAT: u32 = 3;
-/// What a record needs beside its payload.
+/// What a record needs beside its payload, and a file beside its records.
 const HEADERS_ROOM: u64 = 22 << 10;
+const FILE_HEADER: u64 = 8 << 10;
 
 /// The largest payload that is stored in its message's record. It is what earlier versions take with this setting.
 pub(super) const fn inline_max(payload_max: usize) -> usize {
@@ -24,9 +23,10 @@ pub(super) const fn inline_max(payload_max: usize) -> usize {
 /// The same, but no more than the files of these disks hold.
 pub(super) fn inline_max_on(nodes: &[Node], options: &BrokerOptions) -> usize {
     let disks = nodes.iter().flat_map(|node| node.pressure().disks).filter(|disk| disk.total > 0);
-    let sizes =
-        disks.map(|disk| ClassSizes::for_file_system(options.node.segment_size, disk.total));
-    let room = sizes.map(|of| of.room(SizeClass::Main)).fold(options.node.record_max, u64::min);
+    // By the storage format, the largest file has a 64th of its disk, rounded down to a power of two.
+    let files = disks.map(|disk| 1_u64 << (disk.total / 64).max(64 << 10).ilog2());
+    let file = files.fold(options.node.segment_size, u64::min);
+    let room = file.saturating_sub(FILE_HEADER).min(options.node.record_max);
     let room = usize::try_from(room.saturating_sub(HEADERS_ROOM)).unwrap_or(usize::MAX);
     inline_max(options.payload_max).min(room)
 }
@@ -34,7 +34,7 @@ pub(super) fn inline_max_on(nodes: &[Node], options: &BrokerOptions) -> usize {
 impl Broker {
     /// Whether a payload of this length is stored in parts.
     pub(crate) fn is_large(&self, len: u64) -> bool {
-        len > self.inner.large.inline_max() as u64
+        len > self.inner.owners.large.inline_max() as u64
     }
 
     pub(super) fn is_large_message(&self, message: &NewMessage) -> bool {
@@ -60,7 +60,7 @@ impl Broker {
             return Err(Fault::PayloadTooLarge { len, max: LARGE_PAYLOAD_MAX as u64 });
         }
         self.check_reads_parts().await?;
-        self.on_any_disk(|node| self.inner.large.check_size(node, len))
+        self.on_any_disk(|node| check_size(node, len))
     }
 
     fn on_any_disk(&self, check: impl Fn(&Node) -> Result<(), Fault>) -> Result<(), Fault> {
@@ -71,13 +71,13 @@ impl Broker {
         if let Some(cluster) = self.cluster()
             && cluster.format().await < FORMAT
         {
-            let max = self.inner.large.inline_max();
+            let max = self.inner.owners.large.inline_max();
             let what = format!(
                 "a message can have more than {max} bytes, or AMQP properties above 12 KiB,"
             );
             cluster.check_format(FORMAT, &what).await?;
         }
-        self.inner.large.allow();
+        self.inner.owners.large.allow();
         Ok(())
     }
 

@@ -115,7 +115,6 @@ struct Inner {
     backups: backup::Backups,
     searches: search::Threads,
     digests: Digests,
-    large: Arc<crate::owner::LargeMessages>,
 }
 
 /// The tasks that write logs in the background.

@@ -2,7 +2,8 @@
 
 use crate::api::Fault;
 use crate::catalogue::QueueMeta;
-use crate::owner::{Change, Command, Handle, stopping};
+use crate::owner::{Change, Command, Handle, LargeMessages, stopping};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 
@@ -10,13 +11,14 @@ use tokio::sync::oneshot;
 pub(super) struct Owners {
     /// By directory, then shard.
     pub(super) all: Vec<Handle>,
+    pub(super) large: Arc<LargeMessages>,
     shards: u8,
     stopping: AtomicBool,
 }
 
 impl Owners {
-    pub(super) const fn new(all: Vec<Handle>, shards: u8) -> Self {
-        Self { all, shards, stopping: AtomicBool::new(false) }
+    pub(super) const fn new(all: Vec<Handle>, large: Arc<LargeMessages>, shards: u8) -> Self {
+        Self { all, large, shards, stopping: AtomicBool::new(false) }
     }
 
     pub(super) fn refuse_work(&self) {

@@ -557,7 +557,7 @@ pub(super) async fn start(
         owners.push(handle);
     }
     grantor.begin_evicting();
-    let owners = Arc::new(Owners::new(owners, format.shards));
+    let owners = Arc::new(Owners::new(owners, large, format.shards));
     let queues_max = if cluster.is_some() { cluster::QUEUES_MAX } else { usize::MAX };
     let catalogue = super::catalogue::Store::new(
         keeper,
@@ -589,7 +589,6 @@ pub(super) async fn start(
         },
         bootstrap_failure: Mutex::default(),
         digests: crate::dedup::Digests::new(format.receipt_key),
-        large,
         searches: Default::default(),
         backups: Default::default(),
         bounds: options.bounds(),

@@ -34,7 +34,9 @@ pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
 pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
-pub(crate) use shard::{LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, check_room};
+pub(crate) use shard::{
+    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, check_room, check_size,
+};
 
 use crate::task::{on_other_thread, spawn};
 use dead::DeadLetters;

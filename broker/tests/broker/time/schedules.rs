@@ -361,7 +361,8 @@ async fn a_delay_of_a_year_holds_after_its_message_has_left_its_file() {
     let first =
         scene.fs.files().into_iter().find(|of| of.to_string_lossy().contains("queue/")).unwrap();
     for _ in 0..8 {
-        scene.publish_all(vec![late(&"x".repeat(40_000), 1)]).await;
+        // A larger one would be stored in parts, and not fill this log.
+        scene.publish_all(vec![late(&"x".repeat(32_000), 1)]).await;
         scene.pass(STEP).await;
         scene.settle(Verb::Ack, &scene.take(1).await).await;
     }

@@ -199,7 +199,7 @@ impl Cluster {
             cluster.reaches_format(2).await;
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
-        let (cluster, large) = (Arc::clone(self), Arc::clone(&inner.large));
+        let (cluster, large) = (Arc::clone(self), Arc::clone(&inner.owners.large));
         let registry = Arc::clone(&inner.registry);
         registry.is_mixed.store(true, std::sync::atomic::Ordering::Relaxed);
         self.need(inner, async move {

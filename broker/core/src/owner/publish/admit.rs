@@ -6,14 +6,13 @@ use super::large::first_unwritten;
 use super::overflow::go_on_when_durable;
 use super::sharing::stage_shared;
 use super::stored::Append;
-use super::unique::{Unique, Verdict, drop_claimed_tenants, move_tenant_to_header};
+use super::unique::{drop_claimed_tenants, move_tenant_to_header};
+use super::upcoming::{Upcoming, look_ahead};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink};
 use crate::api::{
-    Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, Published, QueueId,
-    Seq,
+    Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq,
 };
-use crate::dedup::Look;
 use crate::feed::Kind;
 use crate::logs::Log;
 use crate::message::{self, MessageHead, Reference};
@@ -29,28 +28,12 @@ use plimsoll::permit::{Decision, Permit, PermitError};
 use plimsoll::{Offset, WriteClass};
 use std::time::Duration;
 
-/// The most bytes and messages of one append.
-const CHUNK_BYTES: u64 = 1 << 20;
-/// See [`CHUNK_BYTES`].
-const CHUNK_MESSAGES: usize = 256;
 /// Room for the headers of a record with an idempotency key, so that they are encoded without growing.
 const USUAL_HEADERS: usize = 80;
 /// Between two tries of a burst that receivers take as fast as it is stored.
 const BURST_PAUSE: Duration = Duration::from_millis(1);
 /// The hint of a queue that is full: fixed, not computed from how fast it drains.
 const FULL_HINT: Duration = Duration::from_secs(5);
-
-/// What a publish meets at its next message.
-enum Upcoming {
-    /// These are new: which of the job, and the hashes of their contents.
-    New(Vec<(usize, u64)>),
-    /// Another publish with this key is under way.
-    Waits(String),
-    /// The message that has this key has just died or ended, by an event that is not durable yet.
-    Dying,
-    /// Nothing is left.
-    End,
-}
 
 /// What admission says of the messages that are next.
 enum Admitted {
@@ -578,104 +561,6 @@ fn log_for(
     }
 }
 
-/// Answers what was stored before, and gathers what is new, whatever its priority: up to what one append takes.
-fn look_ahead(
-    shard: &mut Shard<impl Sink>,
-    job: &mut Job,
-    mut unique: Option<&mut Unique>,
-) -> Upcoming {
-    let mut picks = Vec::with_capacity(job.messages.len().min(CHUNK_MESSAGES));
-    let mut bytes = 0;
-    let now = shard.time.boot_ms();
-    // A key that comes twice in one chunk is new only once.
-    let mut keys = std::collections::HashSet::new();
-    let mut unique_keys = std::collections::BTreeSet::new();
-    for (at, message) in job.messages.iter().enumerate() {
-        if job.answers[at].is_some() {
-            continue;
-        }
-        if picks.len() == CHUNK_MESSAGES {
-            break;
-        }
-        // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
-        let (look, hash) = match &message.key {
-            None => (Look::New, 0),
-            Some(key) if keys.contains(key.as_str()) => (Look::InProgress, 0),
-            Some(key) => {
-                let hash = job.hashes.get(at).copied();
-                let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
-                let is_mixed = shard.shared.registry.has_older_nodes();
-                shard.dedup.look_for(job.queue, key, (message, hash), is_mixed, now)
-            }
-        };
-        let look = match look {
-            Look::Stored { seq, .. } | Look::OtherContent(seq)
-                if shard.state.has_lost_its_key(job.queue, seq) =>
-            {
-                let durable = shard.journal.is_idle()
-                    || job.events > 0 && job.events <= shard.journal.durable();
-                if !durable && picks.is_empty() {
-                    return Upcoming::Dying;
-                }
-                if !durable {
-                    break;
-                }
-                Look::New
-            }
-            other => other,
-        };
-        let verdict = unique.as_mut().filter(|_| matches!(look, Look::New));
-        match verdict.map(|of| of.verdict(shard, job.queue, message)) {
-            None | Some(Verdict::Store(None)) => {}
-            Some(Verdict::Store(Some(key))) if unique_keys.insert(key) => {}
-            Some(Verdict::Repeat(first)) => {
-                shard.stats.duplicates += 1;
-                job.answers[at] = Some(Ok(first));
-                continue;
-            }
-            Some(Verdict::Taken) => {
-                job.answers[at] = Some(Err(Fault::UniqueKeyTaken));
-                continue;
-            }
-            Some(Verdict::Waits(key)) if picks.is_empty() => return Upcoming::Waits(key.name()),
-            Some(Verdict::Ending) if picks.is_empty() => {
-                // A look notes the end, so that one wait serves the whole publish.
-                if let Some(unique) = unique {
-                    for later in &job.messages[at..] {
-                        unique.verdict(shard, job.queue, later);
-                    }
-                }
-                return Upcoming::Dying;
-            }
-            Some(_) => break,
-        }
-        match look {
-            Look::New => {
-                let size = message.size();
-                if bytes + size > CHUNK_BYTES && !picks.is_empty() {
-                    break;
-                }
-                bytes += size + encoding_max(message);
-                if at + 1 < job.messages.len() {
-                    keys.extend(message.key.as_deref());
-                }
-                picks.push((at, hash));
-            }
-            Look::InProgress if picks.is_empty() => {
-                return Upcoming::Waits(message.key.clone().unwrap_or_default());
-            }
-            Look::InProgress => break,
-            Look::Stored { seq, bytes } => {
-                shard.stats.duplicates += 1;
-                job.answers[at] = Some(Ok(Published { seq, bytes, duplicate: true }));
-            }
-            Look::OtherContent(seq) => job.answers[at] = Some(Err(Fault::KeyReused(seq))),
-        }
-    }
-    // Where none is new all that were looked at are answered; the bound of a chunk counts only what is new.
-    if picks.is_empty() { Upcoming::End } else { Upcoming::New(picks) }
-}
-
 pub(crate) fn full_fault(shard: &Shard<impl Sink>, queue: QueueId, stop: Stop) -> Fault {
     let Some(runtime) = shard.queues.get(&queue) else { return shard.no_queue(queue) };
     let queue = runtime.meta.name.clone();
@@ -696,7 +581,7 @@ pub(super) fn delay(shard: &mut Shard<impl Sink>, job: Job, wait: Duration) {
 }
 
 /// The most bytes that a message takes beside those of its size.
-fn encoding_max(message: &NewMessage) -> u64 {
+pub(super) fn encoding_max(message: &NewMessage) -> u64 {
     let letter = if message.dead_letter.is_some() { 600 } else { 0 };
     let tenant = message.owner().map_or(0, |name| name.len() + 18);
     160 + (8 * message.headers.len() + tenant) as u64 + letter

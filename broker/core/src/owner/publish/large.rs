@@ -10,7 +10,7 @@ use crate::api::{Band, Fault};
 use crate::logs;
 use crate::message::Reference;
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{PartsWriter, Shard, check_room};
+use crate::owner::shard::{PartsWriter, Shard, check_room, check_size};
 use plimsoll::WriteClass;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Publishes {
         let (message, shared) = (&job.messages[index], &shard.shared);
         let (band, len) = (message.band(), message.payload.len() as u64);
         let is_new = message.dead_letter.is_none() && message.moved_from.is_none();
-        if is_new && let Err(fault) = shared.large.check_size(&shared.node, len) {
+        if is_new && let Err(fault) = check_size(&shared.node, len) {
             job.answers[index] = Some(Err(fault));
             return delay(shard, job, Duration::ZERO);
         } else if self.large.is_writing {

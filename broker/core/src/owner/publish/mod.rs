@@ -15,6 +15,7 @@ mod sharing;
 mod stored;
 mod tenants;
 mod unique;
+mod upcoming;
 mod write_path;
 
 pub(super) use admit::full_fault;

@@ -54,6 +54,8 @@ struct Progress {
     /// A relocation has just moved that, and the next one need not wait.
     goes_on: bool,
     paused_until: Duration,
+    /// The first part of the last message that was logged for lack of room.
+    logged: Option<Offset>,
 }
 
 /// What was done for a band.
@@ -185,7 +187,7 @@ fn begin(
     let is_stuck = std::mem::take(&mut progress.goes_on) || waited >= STUCK_AFTER;
     if is_stuck && floor < known_to && pin.is_none() && !shard.state.has_newer() {
         progress.floor.1 = now;
-        if unblock(shard, (queue, band), &lane, &log).is_some() {
+        if unblock(shard, (queue, band), &lane, &log, progress).is_some() {
             return Some(());
         }
     }
@@ -280,12 +282,19 @@ fn unblock(
     (queue, band): LaneId,
     lane: &LaneLog,
     log: &Log,
+    progress: &mut Progress,
 ) -> Option<()> {
     let (state, pressure) = (shard.state.queue(queue)?, shard.shared.node.pressure());
     let first = *in_the_way(state, band, lane, log, times(pressure.level)).first()?;
     let place = first.id.place;
-    check_room(&shard.shared.node, first.bytes.into(), true).ok()?;
-    if log.has_full_follower() || pressure.memory.level >= Level::Hard {
+    if check_room(&shard.shared.node, first.bytes.into(), true).is_err() || log.has_full_follower()
+    {
+        if progress.logged.replace(first.at) != Some(first.at) {
+            let (queue, bytes) = (&shard.queues.get(&queue)?.meta.name, first.bytes);
+            tracing::warn!(%queue, bytes, "the oldest large message keeps the files of finished ones, and a disk has no room to copy it");
+        }
+        return None;
+    } else if pressure.memory.level >= Level::Hard {
         return None;
     } else if state.was_taken(place) {
         let kept =

@@ -11,6 +11,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// No message of up to this size is large.
 pub(crate) const NEVER_LARGE: usize = 4 << 10;
 
+/// A message may take one of so many shares of a disk. Its copy then fits between the levels hard and reserve.
+const DISK_SHARES: u64 = 8;
+
 /// The same for all data directories.
 #[derive(Debug)]
 pub(crate) struct LargeMessages {
@@ -18,8 +21,6 @@ pub(crate) struct LargeMessages {
     inline_max: usize,
     /// The same, but the most that earlier versions store as long as a cluster may have one.
     inline_max_now: AtomicUsize,
-    /// A message may take one of so many shares of a disk.
-    disk_shares: u64,
     pub(crate) for_deliveries: Memory,
     /// For showing and moving them.
     pub(crate) for_others: Memory,
@@ -52,8 +53,6 @@ impl LargeMessages {
         Self {
             inline_max,
             inline_max_now: if is_cluster { PAYLOAD_CEILING } else { inline_max }.into(),
-            // A Raft log holds each record too.
-            disk_shares: if is_cluster { 8 } else { 4 },
             for_deliveries: Memory::new(memory / 8),
             for_others: Memory::new(memory / 16),
         }
@@ -72,13 +71,13 @@ impl LargeMessages {
         message.payload.len() > self.inline_max_now.load(Relaxed)
             || long_envelope(message).is_some()
     }
+}
 
-    /// Refuses a payload for which this disk is too small.
-    pub(crate) fn check_size(&self, node: &Node, len: u64) -> Result<(), Fault> {
-        match node.pressure().disks.first().map(|disk| disk.total / self.disk_shares) {
-            Some(max) if (1..len).contains(&max) => Err(Fault::LargerThanDisk { len, max }),
-            _ => Ok(()),
-        }
+/// Refuses a payload for which this disk is too small.
+pub(crate) fn check_size(node: &Node, len: u64) -> Result<(), Fault> {
+    match node.pressure().disks.first().map(|disk| disk.total / DISK_SHARES) {
+        Some(max) if (1..len).contains(&max) => Err(Fault::LargerThanDisk { len, max }),
+        _ => Ok(()),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
 pub(super) use journal::{After, JournalDone, Then, not_written};
 pub(super) use lane_log::{EntryReader, LaneLog, LaneReader, SharedUnmoved, stub};
 pub(super) use large::NEVER_LARGE;
-pub(crate) use large::{LargeMessages, check_room};
+pub(crate) use large::{LargeMessages, check_room, check_size};
 pub(super) use logs::{append, append_all, append_copy, append_fault, confirmed_bytes, no_space};
 pub(super) use parts::{PartsLog, PartsWriter};
 pub(super) use queue::{

@@ -1,0 +1,124 @@
+//! Which messages of a publish are repeats, and which go into its next append.
+
+use super::Sink;
+use super::admit::encoding_max;
+use super::job::Job;
+use super::unique::{Unique, Verdict};
+use crate::api::{Fault, Published};
+use crate::dedup::Look;
+use crate::owner::shard::Shard;
+
+/// The most bytes and messages of one append.
+const CHUNK_BYTES: u64 = 1 << 20;
+/// See [`CHUNK_BYTES`].
+const CHUNK_MESSAGES: usize = 256;
+
+/// What a publish meets at its next message.
+pub(super) enum Upcoming {
+    /// These are new: which of the job, and the hashes of their contents.
+    New(Vec<(usize, u64)>),
+    /// Another publish with this key is under way.
+    Waits(String),
+    /// The message that has this key has just died or ended, by an event that is not durable yet.
+    Dying,
+    /// Nothing is left.
+    End,
+}
+
+/// Answers what was stored before, and gathers what is new, whatever its priority: up to what one append takes.
+pub(super) fn look_ahead(
+    shard: &mut Shard<impl Sink>,
+    job: &mut Job,
+    mut unique: Option<&mut Unique>,
+) -> Upcoming {
+    let mut picks = Vec::with_capacity(job.messages.len().min(CHUNK_MESSAGES));
+    let mut bytes = 0;
+    let now = shard.time.boot_ms();
+    // A key that comes twice in one chunk is new only once.
+    let mut keys = std::collections::HashSet::new();
+    let mut unique_keys = std::collections::BTreeSet::new();
+    for (at, message) in job.messages.iter().enumerate() {
+        if job.answers[at].is_some() {
+            continue;
+        }
+        if picks.len() == CHUNK_MESSAGES {
+            break;
+        }
+        // Hashed only where there is a key to tell it by: it takes time in proportion to the payload.
+        let (look, hash) = match &message.key {
+            None => (Look::New, 0),
+            Some(key) if keys.contains(key.as_str()) => (Look::InProgress, 0),
+            Some(key) => {
+                let hash = job.hashes.get(at).copied();
+                let hash = hash.unwrap_or_else(|| shard.dedup.digests().content(message));
+                let is_mixed = shard.shared.registry.has_older_nodes();
+                shard.dedup.look_for(job.queue, key, (message, hash), is_mixed, now)
+            }
+        };
+        let look = match look {
+            Look::Stored { seq, .. } | Look::OtherContent(seq)
+                if shard.state.has_lost_its_key(job.queue, seq) =>
+            {
+                let durable = shard.journal.is_idle()
+                    || job.events > 0 && job.events <= shard.journal.durable();
+                if !durable && picks.is_empty() {
+                    return Upcoming::Dying;
+                }
+                if !durable {
+                    break;
+                }
+                Look::New
+            }
+            other => other,
+        };
+        let verdict = unique.as_mut().filter(|_| matches!(look, Look::New));
+        match verdict.map(|of| of.verdict(shard, job.queue, message)) {
+            None | Some(Verdict::Store(None)) => {}
+            Some(Verdict::Store(Some(key))) if unique_keys.insert(key) => {}
+            Some(Verdict::Repeat(first)) => {
+                shard.stats.duplicates += 1;
+                job.answers[at] = Some(Ok(first));
+                continue;
+            }
+            Some(Verdict::Taken) => {
+                job.answers[at] = Some(Err(Fault::UniqueKeyTaken));
+                continue;
+            }
+            Some(Verdict::Waits(key)) if picks.is_empty() => return Upcoming::Waits(key.name()),
+            Some(Verdict::Ending) if picks.is_empty() => {
+                // A look notes the end, so that one wait serves the whole publish.
+                if let Some(unique) = unique {
+                    for later in &job.messages[at..] {
+                        unique.verdict(shard, job.queue, later);
+                    }
+                }
+                return Upcoming::Dying;
+            }
+            Some(_) => break,
+        }
+        match look {
+            Look::New => {
+                let size = message.size();
+                if bytes + size > CHUNK_BYTES && !picks.is_empty() {
+                    break;
+                }
+                bytes += size + encoding_max(message);
+                if at + 1 < job.messages.len() {
+                    keys.extend(message.key.as_deref());
+                }
+                picks.push((at, hash));
+            }
+            Look::InProgress if picks.is_empty() => {
+                return Upcoming::Waits(message.key.clone().unwrap_or_default());
+            }
+            Look::InProgress => break,
+            Look::Stored { seq, bytes } => {
+                shard.stats.duplicates += 1;
+                job.answers[at] = Some(Ok(Published { seq, bytes, duplicate: true }));
+            }
+            Look::OtherContent(seq) => job.answers[at] = Some(Err(Fault::KeyReused(seq))),
+        }
+    }
+    // Where none is new all that were looked at are answered; the bound of a chunk counts only what is new.
+    if picks.is_empty() { Upcoming::End } else { Upcoming::New(picks) }
+}
