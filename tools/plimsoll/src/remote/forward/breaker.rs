@@ -1,10 +1,10 @@
 //! Tells a failing target from a failing message, for the messages of one key. Pure: time is handed in.
 //!
 //! A failure counts against a message only if a later call succeeds, and the message then fails in the same way again. Until that
-//! call the message is kept *aside*, still leased: given back, it would be the next one again. If a whole *round* of messages
-//! fails, all go back with a hold, which uses no attempt.
+//! call the message is postponed in the broker, where no lease can run out. If a whole *round* of messages fails, the key is held.
+//! Neither uses an attempt.
 //!
-//! If the queue allows few messages in flight, one that is aside would block the others. There it is postponed in the broker.
+//! An older broker cannot postpone. There the message is kept *aside*, still leased: given back, it would be the next one again.
 
 use super::verdict::{Outcome, Verdict};
 use std::collections::HashMap;
@@ -21,6 +21,10 @@ const LEFT_OVER_MAX: usize = 64;
 const RELAPSES: u32 = 3;
 /// Other workers may finish suspects, so they would pile up.
 const SUSPECTS_MAX: usize = 4_096;
+/// A pause that the API has not named doubles after so many refused messages.
+const PER_DOUBLING: u32 = 8;
+/// If more messages in a row are refused, the limit is taken to be for all.
+const REFUSED_MAX: u32 = 256;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 pub(super) trait Leased {
@@ -40,16 +44,6 @@ pub(super) enum Step {
     Wait(Duration),
     /// It goes back for so long, and others pass it.
     Postpone(Duration),
-}
-
-/// Which messages wait in the broker, not here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Postponing {
-    /// The broker is too old for it.
-    Never,
-    /// Those with a rate limit of their own.
-    Limited,
-    All,
 }
 
 pub(super) type Steps<T> = Vec<(T, Step)>;
@@ -81,6 +75,8 @@ pub(super) struct Ended {
     pub(super) outcome: Outcome,
     /// What a rate limit asks for.
     pub(super) pause: Duration,
+    /// The API has not named that time.
+    pub(super) is_guess: bool,
 }
 
 /// A message whose last call has failed.
@@ -97,6 +93,10 @@ struct Suspect {
 }
 
 impl Suspect {
+    const fn is_limited(&self) -> bool {
+        matches!(self.last.outcome, Outcome::Limited(_))
+    }
+
     fn is_proven(&self) -> bool {
         let may_be_target = self.saw_outage
             && self.last.outcome != Outcome::Failed(Verdict::Rejected)
@@ -114,12 +114,48 @@ enum Stage {
     Alone,
 }
 
+/// The signs of whether a rate limit is for all messages.
+#[derive(Debug, Default)]
+struct Limit {
+    /// The messages that were first refused since the last success.
+    refused: u32,
+    /// The pauses since the last success.
+    pauses: u32,
+    /// A pause has helped a refused message lately.
+    has_lifted: bool,
+    /// When the last successful call began, unless its message had been refused.
+    passed: Option<Instant>,
+}
+
+impl Limit {
+    const fn is_for_all(&self) -> bool {
+        self.has_lifted || self.refused > REFUSED_MAX
+    }
+
+    fn succeed(&mut self, begun: Instant, was_refused: bool) {
+        (self.refused, self.pauses) = (0, 0);
+        self.has_lifted |= was_refused;
+        self.passed = (!was_refused).then_some(begun);
+    }
+
+    fn refuse(&mut self, is_first: bool, begins_pause: bool) {
+        self.refused = self.refused.saturating_add(is_first.into());
+        self.pauses = self.pauses.saturating_add(begins_pause.into());
+        self.has_lifted &= self.pauses < 2;
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Breaker<T> {
     timing: Timing,
-    postponing: Postponing,
-    /// When the last call began, if it has succeeded. A message's own failure does not count.
+    can_postpone: bool,
+    /// When the last successful call began, unless a round has failed since.
     succeeded: Option<Instant>,
+    /// When that of any key began.
+    pub(super) succeeded_anywhere: Option<Instant>,
+    limit: Limit,
+    /// Until then no message that yields after a rate limit is tried again.
+    repeat_at: Instant,
     running: usize,
     /// The rounds that have failed in a row.
     round: u32,
@@ -141,10 +177,13 @@ pub(super) struct Breaker<T> {
 }
 
 impl<T: Leased> Breaker<T> {
-    pub(super) fn new(timing: Timing, postponing: Postponing, now: Instant) -> Self {
+    pub(super) fn new(timing: Timing, can_postpone: bool, now: Instant) -> Self {
         Self {
             timing,
-            postponing,
+            can_postpone,
+            succeeded_anywhere: None,
+            limit: Limit::default(),
+            repeat_at: now,
             succeeded: None,
             running: 0,
             round: 0,
@@ -170,17 +209,11 @@ impl<T: Leased> Breaker<T> {
         if now < self.held_until {
             return vec![(job, Step::Wait(self.held_until - now))];
         }
-        if self.postponing == Postponing::All
-            && let Some(suspect) = self.suspects.get_mut(&job.id())
-        {
-            if self.succeeded >= Some(suspect.at) {
-                suspect.stage = Stage::Alone;
-            } else if suspect.stage == Stage::Yields {
-                suspect.stage = Stage::Unproven;
-                return vec![(job, Step::Postpone(self.timing.wait(0)))];
+        if self.can_postpone {
+            if let Some(wait) = self.come_back(job.id(), now) {
+                return vec![(job, Step::Postpone(wait))];
             }
-        }
-        if self.yields(&job) && self.aside.len() < self.width() && job.make_way() {
+        } else if self.yields(&job) && self.aside.len() < self.width() && job.make_way() {
             self.aside.push((job, now));
             self.idle_since = now;
             return Vec::new();
@@ -194,9 +227,68 @@ impl<T: Leased> Breaker<T> {
         vec![(job, Step::Call)]
     }
 
+    /// Judges a suspect by the calls since its last. Returns how long others still go first.
+    fn come_back(&mut self, id: u64, now: Instant) -> Option<Duration> {
+        let suspect = self.suspects.get_mut(&id)?;
+        let (at, turn) = (suspect.at, self.timing.wait(0));
+        let success = match suspect.last.outcome {
+            Outcome::Limited(_) => self.limit.passed,
+            Outcome::Failed(Verdict::Rejected) => self.succeeded_anywhere,
+            _ => self.succeeded,
+        };
+        if success >= Some(at) {
+            suspect.stage = Stage::Alone;
+        }
+        if suspect.stage != Stage::Yields {
+            return None;
+        }
+        if !suspect.is_limited() {
+            suspect.stage = Stage::Unproven;
+            return Some(turn);
+        }
+        // New messages probe first, and then the one that has waited longest.
+        let ahead = self.suspects.values().filter(|of| of.is_limited() && of.at < at).take(8);
+        let until = ahead.fold(self.repeat_at, |until, _| until + turn / 2);
+        (now < until && !self.limit.is_for_all()).then(|| until - now)
+    }
+
+    /// A rate limit that may be for all. `own_wait` is the message's back-off.
+    fn refuse(&mut self, job: T, mut suspect: Suspect, own_wait: Duration) -> Steps<T> {
+        let (call, now, is_repeat) = (suspect.last, suspect.at, suspect.failures > 1);
+        let guess = self.timing.wait(self.limit.refused / PER_DOUBLING).max(own_wait);
+        let pause = if call.is_guess { call.pause.max(guess) } else { call.pause };
+        self.limit.refuse(!is_repeat, now >= self.held_until);
+        // One short pause is ordinary, and not worth a change of order.
+        if is_repeat || self.limit.pauses > 1 || pause >= Duration::from_secs(5) {
+            suspect.stage = Stage::Yields;
+        }
+        let yields =
+            suspect.stage == Stage::Yields && self.can_postpone && !self.limit.is_for_all();
+        self.suspects.insert(job.id(), suspect);
+        // The same message again says nothing new about the others.
+        if is_repeat && call.is_guess && yields {
+            self.repeat_at = self.repeat_at.max(now + pause);
+            return vec![(job, Step::Postpone(pause))];
+        }
+        // Each refused message takes a delivery to make way.
+        let to_pass = (self.timing.first * (self.limit.refused / 2 + 1)).min(self.timing.longest);
+        self.repeat_at = self.repeat_at.max(now + pause + to_pass);
+        if yields && now + pause < self.held_until + pause / 8 {
+            // The broker has this hold already. Given back, the message would take a place in the next probe.
+            self.held_until = self.held_until.max(now + pause);
+            return vec![(job, Step::Postpone(pause + to_pass))];
+        }
+        self.aside.push((job, now));
+        self.hold(pause, now)
+    }
+
     /// Whether such a failure is the message's own.
     pub(super) fn is_own(&self, id: u64, status: Option<u16>) -> bool {
-        self.suspects.get(&id).is_some_and(|of| of.is_proven() && of.last.status == status)
+        self.suspects.get(&id).is_some_and(|of| {
+            of.is_proven()
+                && of.last.status == status
+                && (!of.is_limited() || self.limit.passed.is_some())
+        })
     }
 
     pub(super) fn finish(&mut self, mut job: T, call: Ended, now: Instant) -> Steps<T> {
@@ -206,21 +298,20 @@ impl<T: Leased> Breaker<T> {
         let failures = old.as_ref().map_or(1, |of| of.failures.saturating_add(1));
         let saw_outage =
             self.is_down || failures > 2 || old.as_ref().is_some_and(|of| of.saw_outage);
-        let relapses =
-            old.map_or(0, |of| of.relapses.saturating_add((of.stage == Stage::Alone).into()));
+        let was_refused = old.as_ref().is_some_and(Suspect::is_limited);
+        let is_relapse = old.as_ref().is_some_and(|of| of.stage == Stage::Alone);
+        let relapses = old.map_or(0, |of| of.relapses.saturating_add(is_relapse.into()));
         if self.suspects.len() >= SUSPECTS_MAX {
             self.suspects.clear();
         }
         let suspect =
             |stage| Suspect { last: call, at: now, failures, stage, saw_outage, relapses };
         let own_wait = self.timing.wait(failures - 1);
-        if !is_own {
-            self.succeeded = (call.outcome == Outcome::Sure(Verdict::Done)).then_some(call.begun);
-        }
         let mut steps = Vec::new();
         match call.outcome {
             Outcome::Sure(verdict) => {
                 if verdict == Verdict::Done {
+                    self.limit.succeed(call.begun, was_refused);
                     steps = self.succeed(call.begun, now);
                 }
                 steps.push((job, Step::Settle(verdict)));
@@ -230,7 +321,7 @@ impl<T: Leased> Breaker<T> {
             {
                 steps.push((job, Step::Settle(verdict)));
             }
-            Outcome::Limited(_) if is_own && self.postponing != Postponing::Never => {
+            Outcome::Limited(_) if is_own && self.can_postpone => {
                 self.suspects.insert(id, suspect(Stage::Alone));
                 steps.push((job, Step::Postpone(call.pause.max(own_wait))));
             }
@@ -238,25 +329,21 @@ impl<T: Leased> Breaker<T> {
                 self.suspects.insert(id, suspect(Stage::Alone));
                 self.resting.push((job, now + call.pause.max(own_wait)));
             }
-            Outcome::Limited(_) => {
-                // One short pause is ordinary, and not worth a change of order.
-                let yields = failures > 1 || call.pause >= Duration::from_secs(5);
-                self.suspects
-                    .insert(id, suspect(if yields { Stage::Yields } else { Stage::Unproven }));
-                self.aside.push((job, now));
-                steps = self.hold(call.pause, now);
-            }
+            Outcome::Limited(_) => steps = self.refuse(job, suspect(Stage::Unproven), own_wait),
             _ if now < self.held_until => steps.push((job, Step::Wait(self.held_until - now))),
             Outcome::Unreachable => {
                 self.aside.push((job, now));
                 steps = self.end_round(now);
             }
-            Outcome::Failed(verdict) if self.postponing == Postponing::All => {
+            Outcome::Failed(verdict) if self.can_postpone => {
                 let few = if verdict == Verdict::Rejected { LEFT_OVER_MAX } else { ROUND - 1 };
                 self.suspects.insert(id, suspect(Stage::Unproven));
                 // A few that fail again and again must not hold the queue.
-                self.streak +=
-                    usize::from(!job.is_retried() && (failures == 1 || self.suspects.len() > few));
+                self.streak += usize::from(
+                    !job.is_retried()
+                        && !is_relapse
+                        && (failures == 1 || self.suspects.len() > few),
+                );
                 self.is_ending |= self.streak >= self.width();
                 // Or two slow failures would take turns for ever.
                 let for_others = (now - call.begun) * failures.min(16);
@@ -306,7 +393,10 @@ impl<T: Leased> Breaker<T> {
     }
 
     pub(super) fn may_be_forgotten(&self, now: Instant) -> bool {
-        self.running == 0 && !self.keeps_any() && (self.round == 0 || now > self.held_until + HOUR)
+        let is_calm = self.round == 0 && self.suspects.is_empty();
+        self.running == 0
+            && !self.keeps_any()
+            && (is_calm || now > self.held_until.max(self.idle_since) + HOUR)
     }
 
     pub(super) fn give_up_all(&mut self) -> Steps<T> {
@@ -343,6 +433,7 @@ impl<T: Leased> Breaker<T> {
     }
 
     fn succeed(&mut self, begun: Instant, now: Instant) -> Steps<T> {
+        self.succeeded = self.succeeded.max(Some(begun));
         if now >= self.held_until {
             (self.round, self.streak, self.known, self.is_down) = (0, 0, 0, false);
         }
@@ -367,7 +458,7 @@ impl<T: Leased> Breaker<T> {
 
     fn end_round(&mut self, now: Instant) -> Steps<T> {
         // The target may have begun to fail for all, so earlier successes prove nothing.
-        self.is_down = true;
+        (self.is_down, self.succeeded) = (true, None);
         for suspect in self.suspects.values_mut() {
             suspect.saw_outage = true;
             if suspect.stage == Stage::Alone {

@@ -1,9 +1,10 @@
 //! Makes the calls, and settles their deliveries as the breaker of each key says.
 
 use super::Forward;
-use super::breaker::{Breaker, Ended, MOMENT, Postponing, Step, Steps, Timing};
+use super::breaker::{Breaker, Ended, MOMENT, Step, Steps, Timing};
 use super::job::{Job, Report};
 use super::request::Template;
+use super::vendors;
 use super::verdict::{self, Outcome, Verdict};
 use crate::remote::queue::printable;
 use http::{HeaderMap, Response};
@@ -55,7 +56,9 @@ pub(super) struct Caller<'a> {
     template: Template,
     settings: QueueSettings,
     timing: Timing,
-    postponing: Postponing,
+    can_postpone: bool,
+    /// When the last successful call of any key began.
+    succeeded: Option<Instant>,
     key: Vec<Key>,
     lanes: HashMap<Values, Lane>,
     lanes_max: usize,
@@ -77,13 +80,6 @@ impl<'a> Caller<'a> {
         can_postpone: bool,
     ) -> Self {
         let room = ASIDE_MAX.min(view.settings.max_in_flight as usize / 2);
-        let per_key = view.other_settings.get("max_in_flight_per_key").is_some_and(|of| of != 0);
-        // Without room there is nothing to lose, and the queue may get a leader that can.
-        let postponing = match (can_postpone || room == 0, per_key || room < ASIDE_MAX) {
-            (false, _) => Postponing::Never,
-            (true, false) => Postponing::Limited,
-            (true, true) => Postponing::All,
-        };
         let throttles = view.throttles.iter().map(|of| &of.throttle).chain(&options.throttle);
         let limits = throttles.clone().flat_map(|of| &of.limits);
         let spacing = limits.filter_map(|of| of.per_ms.checked_div(of.count)).max().unwrap_or(0);
@@ -93,7 +89,9 @@ impl<'a> Caller<'a> {
             target: Arc::new(target),
             template,
             timing: Timing::new(Duration::from_millis(spacing), options.probe_interval),
-            postponing,
+            // Without room there is nothing to lose, and the queue may get a leader that can.
+            can_postpone: can_postpone || room == 0,
+            succeeded: None,
             key: throttles.flat_map(|of| of.key.clone()).collect(),
             lanes: HashMap::new(),
             lanes_max: LANES_MAX,
@@ -117,7 +115,9 @@ impl<'a> Caller<'a> {
             self.lanes.retain(|_, lane| !lane.breaker.may_be_forgotten(now));
             self.lanes_max = LANES_MAX.max(self.lanes.len() * 2);
         }
+        let succeeded = self.succeeded;
         self.in_lane(key, |Lane { pacer, breaker, error }| {
+            breaker.succeeded_anywhere = succeeded;
             breaker.arrive(job, Instant::now(), || {
                 let turn = pacer.try_ready().inspect_err(|paced| *error = Some(paced.to_string()));
                 turn.map_err(|paced| paced.wait)
@@ -132,7 +132,7 @@ impl<'a> Caller<'a> {
             Event::Settled(report) => return Some(report),
         };
         let outcome = match &response {
-            Ok(response) => verdict::of(response, &self.options.message_error, self.failures > 0),
+            Ok(response) => verdict::of(response, &self.options.message_error),
             Err(error) if error.advice() == Advice::Retry => Outcome::Unreachable,
             Err(_) if self.options.message_error.iter().any(|of| of.contains(&408)) => {
                 Outcome::Sure(Verdict::Failed)
@@ -157,18 +157,28 @@ impl<'a> Caller<'a> {
         }
         job.error = (!is_done).then(|| response.as_ref().map_or_else(ToString::to_string, quote));
         let headers = response.map(|of| of.into_parts().0.headers).unwrap_or_default();
+        let is_guess = is_limited && !names_time(&headers);
         self.in_lane(self.values(&job.delivery), |lane| {
             let mut pacer = lane.pacer.clone();
             if is_limited && lane.breaker.is_own(job.delivery.id, status) {
                 // This pause is not for the others.
                 pacer.observe(400, &HeaderMap::new());
                 pacer = Pacer::new(1, Duration::ZERO);
+            } else if is_guess {
+                // The breaker decides who waits.
+                pacer.observe(400, &headers);
+                pacer = Pacer::new(1, Duration::ZERO);
             }
             let pause = observe(&pacer, outcome, &headers);
             lane.error = job.error.clone().or(lane.error.take());
-            lane.breaker.finish(job, Ended { begun, status, outcome, pause }, Instant::now())
+            lane.breaker.finish(
+                job,
+                Ended { begun, status, outcome, pause, is_guess },
+                Instant::now(),
+            )
         });
         if is_done {
+            self.succeeded = self.succeeded.max(Some(begun));
             self.in_keeping(|breaker| breaker.succeed_elsewhere(begun));
         }
         None
@@ -214,7 +224,7 @@ impl<'a> Caller<'a> {
     fn in_lane(&mut self, key: Values, decide: impl FnOnce(&mut Lane) -> Steps<Job>) {
         let lane = self.lanes.entry(key.clone()).or_insert_with(|| Lane {
             pacer: Pacer::new(1, Duration::ZERO),
-            breaker: Breaker::new(self.timing, self.postponing, Instant::now()),
+            breaker: Breaker::new(self.timing, self.can_postpone, Instant::now()),
             error: None,
         });
         let mut steps = decide(lane);
@@ -233,6 +243,8 @@ impl<'a> Caller<'a> {
 
     fn start(&mut self, job: Job, step: Step) {
         let attempt = job.delivery.attempts;
+        let keys = u32::try_from(self.lanes.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        let for_keys = PER_KEY * keys.min(self.failures);
         match step {
             Step::Call => {
                 // Checked when it arrived.
@@ -252,6 +264,7 @@ impl<'a> Caller<'a> {
                     .spawn(async move { Event::Settled(job.settle(verdict, back_off).await) });
             }
             Step::Postpone(time) => {
+                let time = time.max(for_keys);
                 self.tasks
                     .spawn(async move { Event::Settled(job.wait(time, Nack::hold_alone).await) });
             }
@@ -259,14 +272,20 @@ impl<'a> Caller<'a> {
                 let holds_queue =
                     self.is_unreachable && job.status.is_none() && time <= self.timing.longest;
                 if !holds_queue && time > MOMENT {
-                    let keys = u32::try_from(self.lanes.len() - 1).unwrap_or(u32::MAX);
-                    time = time.max(PER_KEY * keys.min(self.failures));
+                    time = time.max(for_keys);
                 }
                 let hold = if holds_queue { Nack::hold_queue } else { Nack::hold };
                 self.tasks.spawn(async move { Event::Settled(job.wait(time, hold).await) });
             }
         }
     }
+}
+
+/// Whether a refusal says how long to wait. GitHub says it in its manual.
+fn names_time(headers: &HeaderMap) -> bool {
+    let pacer = Pacer::new(1, Duration::ZERO);
+    pacer.observe(400, headers);
+    pacer.try_ready().is_err() || vendors::is_github(headers)
 }
 
 /// Shows a response to a pacer. Returns the pause after a rate limit.

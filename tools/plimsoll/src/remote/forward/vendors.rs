@@ -33,6 +33,10 @@ pub(super) fn is_limit(body: &Value) -> bool {
     (is_of_meta || is_listed) && body["data"].is_null()
 }
 
+pub(super) fn is_github(headers: &http::HeaderMap) -> bool {
+    headers.contains_key("x-github-request-id")
+}
+
 /// GitHub's 403 for a secondary rate limit differs from that for a missing right only in its link. None without a link.
 pub(super) fn links_to_limit(body: &Value) -> Option<bool> {
     Some(body["documentation_url"].as_str()?.contains("rate-limit"))

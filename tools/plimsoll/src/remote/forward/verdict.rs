@@ -34,12 +34,8 @@ pub(super) enum Outcome {
     Unreachable,
 }
 
-/// `own` are the statuses of `--message-error`. `has_failed` tells of the call before this one.
-pub(super) fn of(
-    response: &Response<impl AsRef<[u8]>>,
-    own: &[RangeInclusive<u16>],
-    has_failed: bool,
-) -> Outcome {
+/// `own` are the statuses of `--message-error`.
+pub(super) fn of(response: &Response<impl AsRef<[u8]>>, own: &[RangeInclusive<u16>]) -> Outcome {
     let (status, headers, body) =
         (response.status().as_u16(), response.headers(), response.body().as_ref());
     let may_have_code = status >= 300 || memchr::memmem::find(body, b"\"error").is_some();
@@ -47,7 +43,6 @@ pub(super) fn of(
         may_have_code.then(|| serde_json::from_slice(body).ok()).flatten().unwrap_or_default();
     let (left, has_time) =
         (headers.get("x-ratelimit-remaining"), headers.contains_key(RETRY_AFTER));
-    let may_be_github = left.is_some() || headers.contains_key("x-github-request-id");
     let link = vendors::links_to_limit(&body);
     let is_own = own.iter().any(|of| of.contains(&status));
     match status {
@@ -60,10 +55,9 @@ pub(super) fn of(
         200..300 => Outcome::Sure(Verdict::Done),
         408 | 500.. if is_own => Outcome::Sure(Verdict::Failed),
         _ if is_own => Outcome::Sure(Verdict::Rejected),
-        403 if may_be_github && link.is_none() => Outcome::Limited(Verdict::Failed),
+        403 if vendors::is_github(headers) && link.is_none() => Outcome::Limited(Verdict::Failed),
         400.. if has_time => Outcome::Limited(Verdict::Failed),
-        // These are about the content. So is 400, but some APIs also give it for a bad key.
-        413 | 422 if !has_failed => Outcome::Sure(Verdict::Rejected),
+        // These are about the content, but a bad key or a changed API gives them to all.
         400 | 409 | 413 | 415 | 422 => Outcome::Failed(Verdict::Rejected),
         _ => Outcome::Failed(Verdict::Failed),
     }
@@ -86,19 +80,15 @@ mod tests {
             (204, "0", Outcome::Sure(Verdict::Done)),
             (301, "9", Outcome::Failed(Verdict::Failed)),
             (400, "0", Outcome::Failed(Verdict::Rejected)),
-            (403, "9", Outcome::Limited(Verdict::Failed)),
+            (403, "9", Outcome::Failed(Verdict::Failed)),
             (403, "0", Outcome::Limited(Verdict::Held)),
             (408, "9", Outcome::Failed(Verdict::Failed)),
-            (422, "9", Outcome::Sure(Verdict::Rejected)),
+            (422, "9", Outcome::Failed(Verdict::Rejected)),
             (429, "9", Outcome::Limited(Verdict::Held)),
             (503, "9", Outcome::Failed(Verdict::Failed)),
         ] {
             let response = Response::builder().status(status).header("X-RateLimit-Remaining", left);
-            assert_eq!(
-                of(&response.body("").unwrap(), &[], false),
-                outcome,
-                "{status}, {left} left"
-            );
+            assert_eq!(of(&response.body("").unwrap(), &[]), outcome, "{status}, {left} left");
         }
     }
 

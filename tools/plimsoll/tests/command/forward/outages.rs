@@ -120,7 +120,7 @@ fn each_vendors_way_to_limit_holds_the_message() {
         ("X-RateLimit-Remaining: 4000\r\n", r##"{"documentation_url":"#secondary-rate-limits"}"##);
     let cases = [
         (403, github, link, 60),
-        (403, github, "", 60),
+        (403, "X-GitHub-Request-Id: 1\r\n", "", 60),
         (503, "Retry-After: 120\r\n", "", 120),
         (200, github, r#"{"errors":[{"type":"RATE_LIMITED"}]}"#, 60),
         (200, "", r#"{"errors":[{"extensions":{"code":"THROTTLED"}}]}"#, 1),
@@ -217,9 +217,9 @@ fn bad_messages_at_the_end_of_a_burst_hold_up_no_new_one_and_die_by_its_success(
     let mut forward = Forwarding::start(&broker, &echo(), &dir);
     // Two rounds. After the second, a hold of the queue would last 2 s.
     assert_eq!([(); 8].map(|()| forward.next()["result"].take()), ["held"; 8]);
-    let explained = ask(broker.url(), "GET", "/api/v1/queue/jobs/explain", "").json();
-    let mut reasons = explained["receive"].as_array().unwrap().iter();
-    assert!(reasons.all(|of| of["ends_in_ms"].as_u64() < Some(10)), "{explained}");
+    fill(&broker, "jobs", 1, &["200"]);
+    let shown = ask(broker.url(), "GET", "/api/v1/queue/jobs", "").json();
+    assert!(shown["messages"]["throttled"].as_u64() < Some(1), "{shown}");
     until("a success shows whose fault it is", || {
         fill(&broker, "jobs", 1, &["200"]);
         while forward.next()["result"] != "done" {}
@@ -259,4 +259,34 @@ fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
     let (leader, other) = nodes.owner_and_other("jobs");
     wait(nodes.url(other), "done");
     assert_eq!(nodes.ask(leader, "GET /queue/jobs/messages/1", "").json()["attempts"], 0);
+}
+
+#[test]
+fn an_ordinary_403_with_rate_headers_is_no_limit() {
+    let dir = Dir::new();
+    let broker = broker(&dir, "", &[json!({ "payload": "x" })]);
+    let api = verbatim(|_, _| response(403, "X-RateLimit-Remaining: 4000\r\n", "{}"));
+    let told = Forwarding::start(&broker, &api, &dir).next();
+    assert!(told["hold_ms"].as_u64() < Some(50_000), "{told}");
+}
+
+#[test]
+fn a_row_of_limited_messages_is_passed() {
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    fill(&broker, "jobs", 1, &[&["429"; 20][..], &["200"]].concat());
+    let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
+    let statuses = std::iter::repeat_with(|| forward.next()["status"].as_u64()).flatten();
+    assert!(statuses.take(30).any(|of| of == 200));
+}
+
+#[test]
+fn a_lone_message_waits_without_a_lease_or_a_hold_of_the_queue() {
+    for status in [413, 422, 429, 503] {
+        let dir = Dir::new();
+        let broker = broker(&dir, r#"{"max_attempts":1}"#, &[json!({ "payload": "x" })]);
+        let api = verbatim(move |_, _| response(status, "", ""));
+        let _forward = Forwarding::start(&broker, &api, &dir);
+        until(&format!("it is delayed after {status}"), || counts(&broker) == [0, 0, 1, 0]);
+    }
 }
