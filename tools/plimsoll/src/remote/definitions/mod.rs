@@ -45,7 +45,7 @@ pub(crate) enum Command {
 ///
 /// It checks the whole file first. A setting that a queue leaves out gets its default. A second run changes nothing.
 ///
-/// The file may also be RabbitMQ's export of its definitions. Then it lists what it does not take and why, and a command that creates a token for each user. docs/guides/rabbitmq-definitions.md describes that.
+/// The file may also be RabbitMQ's export of its definitions. Then it lists what it does not take and why, and a command that creates a token for each user. docs/operating/rabbitmq-definitions.md describes that.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  plimsoll definitions apply definitions.json --dry-run")]
 pub(crate) struct Apply {
