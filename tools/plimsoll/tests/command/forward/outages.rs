@@ -5,6 +5,7 @@ use crate::support::scripted::{response, verbatim, verbatim_at};
 use crate::support::served::Running;
 use crate::support::{Dir, run, until};
 use serde_json::json;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use testkit::Network;
@@ -72,10 +73,18 @@ fn messages_that_always_fail_hold_up_no_other() {
     let dir = Dir::new();
     let broker = Running::over(&dir.data());
     fill(&broker, "jobs", 1, &["429", "400", "401", "404", "500", "503", "200", "200", "200"]);
-    let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
-    let mut ends = [(); 8].map(|()| forward.next_end());
-    ends.sort_by_key(|of| of["id"].to_string());
-    let results = ends.each_ref().map(|of| of["result"].as_str().unwrap()).join(" ");
+    let options = format!("{} --concurrency 1 --probe-interval 100ms", echo());
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    let mut ends = BTreeMap::new();
+    // If the good ones come late, the failures look like an outage, and it takes further successes to judge them.
+    until("all but the limited one have ended", || {
+        fill(&broker, "jobs", 1, &["200"]);
+        let told = forward.next_end();
+        let id: u64 = told["id"].as_str().unwrap().parse().unwrap();
+        ends.insert(id, told["result"].as_str().unwrap().to_owned());
+        ends.range(..=9).count() == 8
+    });
+    let results = Vec::from_iter(ends.into_values().take(8)).join(" ");
     assert_eq!(results, "rejected failed failed failed failed done done done");
     forward.interrupt();
     forward.finish().exits(0);
@@ -106,10 +115,20 @@ fn one_customers_expired_key_costs_nobody_a_message() {
         .into_iter()
         .map(|of| json!({ "payload": of, "headers": { "who": of } }));
     let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages.collect::<Vec<_>>());
-    let options = format!("{} --concurrency 1 --throttle crm=100/1s,by=who", echo());
-    let mut forward = Forwarding::start(&broker, &options, &dir);
-    assert_eq!([(); 6].map(|()| forward.next_end()["result"].take()), ["done"; 6]);
-    until("the others wait", || counts(&broker) == [6, 0, 0, 0]);
+    let options = "--concurrency 1 --throttle crm=100/1s,by=who --probe-interval 100ms";
+    let mut forward = Forwarding::start(&broker, &format!("{} {options}", echo()), &dir);
+    let (mut done, mut failed_afterwards) = (0, HashSet::new());
+    while failed_afterwards.len() < 6 {
+        let told = forward.next();
+        let result = if told["status"] == 200 { "done" } else { "held" };
+        assert!(told["result"] == result && told["attempt"] == 1, "{told}");
+        done += usize::from(result == "done");
+        if done == 6 && told["status"] == 401 {
+            failed_afterwards.insert(told["id"].to_string());
+        }
+    }
+    let [ready, in_flight, delayed, dead] = counts(&broker);
+    assert_eq!((ready + in_flight + delayed, dead), (6, 0));
 }
 
 #[test]
@@ -216,7 +235,8 @@ fn bad_messages_at_the_end_of_a_burst_hold_up_no_new_one_and_die_by_its_success(
     fill(&broker, "jobs", 1, &["400"; 4]);
     let mut forward = Forwarding::start(&broker, &echo(), &dir);
     // Two rounds. After the second, a hold of the queue would last 2 s.
-    assert_eq!([(); 8].map(|()| forward.next()["result"].take()), ["held"; 8]);
+    let calls = std::iter::repeat_with(|| forward.next()).filter(|of| of["status"] == 400);
+    assert!(calls.take(8).all(|of| of["result"] == "held"));
     fill(&broker, "jobs", 1, &["200"]);
     let shown = ask(broker.url(), "GET", "/api/v1/queue/jobs", "").json();
     assert!(shown["messages"]["throttled"].as_u64() < Some(1), "{shown}");
