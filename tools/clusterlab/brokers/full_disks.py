@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import shutil
+import signal
 import time
 from argparse import Namespace
 from typing import Any
@@ -43,9 +44,9 @@ async def give_back(lab: Any) -> None:
     async def pause(host: Any, count: int) -> None:
         while len(seen) < count:
             await asyncio.sleep(0)
-        host.freeze()
+        host.process.send_signal(signal.SIGSTOP)
         await asyncio.sleep(7)
-        host.thaw()
+        host.process.send_signal(signal.SIGCONT)
 
     for nth, host in enumerate(lab.hosts, 1):
         workers = [work(host, LAST_ATTEMPTS * nth // len(lab.hosts)) for _ in range(8)]
