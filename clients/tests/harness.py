@@ -59,7 +59,7 @@ class ProxyHandler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(content)
 
-    do_GET = do_POST = do_PUT = answer
+    do_GET = do_POST = do_PUT = do_PATCH = answer
 
     def forward(self, body):
         line = f"{self.command} {self.server.rewrite(self.path[len('/mq') :])}"

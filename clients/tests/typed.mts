@@ -53,3 +53,12 @@ export async function jobsKeepTheirTypes(): Promise<number> {
   await add.enqueue({ x: 'text' })
   return (await add.enqueue({ x: 1 })).result()
 }
+
+export async function groupsKeepTheirTypes(): Promise<string> {
+  const jobs = new Client().jobQueue('a')
+  const [part, last] = [jobs.job('part', (x: number, message) => message.progress(x)), jobs.job('last', () => 'text')]
+  // @ts-expect-error The data has another type.
+  part.call('text')
+  await (await part.enqueueAll([1]))[0].cancel({ running: true })
+  return (await part.enqueueAll([1, last.call().after([])], { then: last.call() })).result()
+}

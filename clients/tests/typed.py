@@ -44,4 +44,7 @@ async def jobs_keep_their_types() -> int:
     on_commit(add).enqueue("text")  # type: ignore[arg-type]
     add.enqueue("text")  # type: ignore[arg-type]
     await fetch.options(priority=1).enqueue(y=1)  # type: ignore[call-arg]
+    add.call("text")  # type: ignore[arg-type]
+    add.enqueue_all([{"x": 1}, add.call(1).after([])], then=add.call(1)).cancel(running=True)
+    await (await fetch.enqueue_all([{"x": 1}]))[0].status()
     return add(1) + add.enqueue(1).result() + await fetch(1) + await (await fetch.enqueue(1)).result()

@@ -30,6 +30,8 @@ export interface Route {
   send(texts: string[], retry: Retry): Promise<Results>
   /** Only publishes have one. */
   allowance?: Allowance
+  /** An error with this code is not retried. */
+  finalCode?: string
   onEnd(): void
 }
 
@@ -121,7 +123,7 @@ export class Batcher {
     const again: [Item, PlimsollError, number][] = []
     const judge = (item: Item, error: PlimsollError) => {
       const retry = this.#retry(item, sentMs)
-      const pauseMs = retry.pauseMs(error, sentMs, now(), Math.random())
+      const pauseMs = error.code === this.#route.finalCode ? null : retry.pauseMs(error, sentMs, now(), Math.random())
       if (pauseMs === null) item.finish(retry.final(error))
       else again.push([item, error, pauseMs])
     }

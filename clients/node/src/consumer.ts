@@ -5,7 +5,7 @@ import { PlimsollError } from './errors.js'
 import { cut } from './failure.js'
 import { Feed } from './feed.js'
 import { Fifo } from './fifo.js'
-import { freshContexts, GIVE_BACK, handle, type Route, type Settlement, withBackoff } from './handler.js'
+import { CANCELLED, freshContexts, GIVE_BACK, handle, type Route, type Settlement, withBackoff } from './handler.js'
 import { Lease, Leases } from './leases.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { type Operations, RESULT_ERROR } from './operations.js'
@@ -126,7 +126,7 @@ export class Consumer {
   }
 
   async #handle(delivery: Delivery, sinceMs: number): Promise<void> {
-    const lease = new Lease(delivery, sinceMs)
+    const lease = new Lease(delivery, sinceMs, this.#plan.queue.transport.log)
     this.#leases.add(lease)
     this.#unsettled.add(lease)
     if (this.feed.poll.stopped.aborted) lease.stopping.abort()
@@ -185,10 +185,10 @@ export class Consumer {
   }
 
   #call(lease: Lease): Promise<Settlement> | Settlement | undefined {
-    if (lease.isLost) return undefined
+    if (lease.isLost) return lease.isCancelled ? CANCELLED : undefined
     if (this.#isGraceOver) return GIVE_BACK
     const { queue, elsewhere, extendForMs } = this.#plan
-    const message = readMessage(lease.delivery, queue.name, lease)
+    const message = readMessage(lease, queue.name)
     const route = this.#plan.route(message)
     if (elsewhere) return elsewhere(lease, route)
     lease.begin(extendForMs, route.timeoutMs)

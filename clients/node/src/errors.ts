@@ -11,7 +11,7 @@ export class PlimsollError extends Error {
   readonly status?: number
   /** Whether one of the tries may have taken effect. */
   outcomeUnknown = false
-  /** The idempotency key of a failed publish. Use it to publish the message again. */
+  /** The idempotency key of a failed publish, or the name of a group. Use it to publish again. */
   key?: string
   retryAfterMs?: number
   requestId?: string
@@ -68,7 +68,12 @@ export class Hold extends Error {
   }
 }
 
-for (const [name, type] of Object.entries({ PlimsollError, RetryLater, Reject, Hold })) brand(type, name)
+/** A job's group has no room yet. Only that job waits. */
+export class Postponed extends Hold {
+  readonly isAlone = true
+}
+
+for (const [name, type] of Object.entries({ PlimsollError, RetryLater, Reject, Hold, Postponed })) brand(type, name)
 
 /** JavaScript checks no names, and a misspelt option would silently have its default. */
 export function refuseUnknown(options: object): void {

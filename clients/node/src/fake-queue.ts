@@ -1,11 +1,13 @@
 // One queue of the fake broker. The caller supplies the time.
 
 import { isUtf8 } from 'node:buffer'
+import { COUNTS_HEADER, type GroupCounts } from './message.js'
+import { TRACE_HEADERS } from './repeats.js'
 import type { Fields } from './values.js'
 
 // The settings that the fake acts on. It stores others without a look.
 export const SETTINGS = { max_attempts: 5, lease_ms: 30_000, retry_delay_ms: 0, retry_delay_max_ms: 3_600_000, result_retention_ms: 0 }
-const TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage']
+const DEADLINE_MS = 7 * 86_400_000
 const KEY_WINDOW_MS = 300_000
 const PAYLOAD_MAX = 256 << 10
 
@@ -23,6 +25,9 @@ export interface Body extends Partial<Record<'max' | 'after' | 'limit' | 'next' 
   ids?: string[]
   error?: string
   result?: unknown
+  progress?: unknown
+  running?: boolean
+  alone?: boolean
 }
 
 export class Refusal extends Error {
@@ -45,6 +50,18 @@ interface Stored {
   reason?: string
   error?: string
   result?: unknown
+  running?: { progress?: unknown; cancelling?: boolean }
+  group?: Group
+}
+
+interface Group {
+  name: string
+  size: number
+  check?: number
+  parent?: string
+  keep?: boolean
+  deadlineMs: number
+  members: Map<string, Stored>
 }
 
 /** The message as a receiver sees it. */
@@ -67,6 +84,7 @@ export class FakeQueue {
   #heldUntilMs = 0
   readonly #all = new Map<string, Stored>()
   readonly #open = new Map<string, Stored>()
+  readonly #lastSteps = new Map<string | undefined, Stored>()
   readonly #keys = new Map<string | undefined, Stored>()
   readonly #totals = { published: 0, delivered: 0, acked: 0, nacked: 0, expired: 0, dead: 0 }
 
@@ -87,9 +105,35 @@ export class FakeQueue {
       this.#totals.expired++
       this.#requeue(stored, 0)
     }
+    for (const last of this.#lastSteps.values()) {
+      if (last.group && last.state === 'waiting' && !last.receipt && counts(last.group).open === 0) last.untilMs = nowMs
+    }
   }
 
   publish(line: Body): object {
+    const { 'plimsoll-group': group = 'null', 'plimsoll-member': member = '', ...headers } = line.headers ?? {}
+    const [declared, [id, index]] = [JSON.parse(String(group)) as Group | null, String(member).split(':')]
+    const last = this.#lastSteps.get(declared?.name)
+    if (declared && last?.group && this.#keepsName(last, last.group)) {
+      if (declared.size === last.group.size && declared.check === last.group.check) return { status: 200, id: last.id, duplicate: true }
+      return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
+    }
+    const outer = this.isUnfinished(id) ? this.#open.get(id)?.group : undefined
+    if (id && !outer) return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', `group ${id} has ended`, { group: 'ended' }).fields
+    if (outer?.members.has(index)) return { status: 200, id: '0', duplicate: true }
+    return this.#store({ delay_ms: declared ? DEADLINE_MS : 0, ...line, headers }, (stored) => {
+      outer?.members.set(index, stored)
+      if (!declared) return
+      stored.group = { ...declared, deadlineMs: stored.untilMs, members: new Map() }
+      this.#lastSteps.set(declared.name, stored)
+    })
+  }
+
+  #keepsName({ id }: Stored, { keep, deadlineMs, parent = '' }: Group): boolean {
+    return (keep && this.#nowMs < deadlineMs) || this.isUnfinished(id) || this.#open.has(parent)
+  }
+
+  #store(line: Body, onStored: (stored: Stored) => void): object {
     const fields = { ...readLine(line, this.settings), published_ms: Math.floor(this.#nowMs) }
     const earlier = this.#keys.get(line.idempotency_key)
     if (earlier && this.#nowMs < earlier.fields.published_ms + KEY_WINDOW_MS && earlier.state !== 'dead') {
@@ -106,6 +150,7 @@ export class FakeQueue {
     this.#all.set(id, stored)
     this.#open.set(id, stored)
     if (line.idempotency_key) this.#keys.set(line.idempotency_key, stored)
+    onStored(stored)
     return { status: 201, id, duplicate: false }
   }
 
@@ -123,8 +168,9 @@ export class FakeQueue {
     const free = this.#next(Infinity).filter(({ fields }) => !running.has(this.#uniqueKey(fields)))
     return free.slice(0, this.#nowMs < this.#heldUntilMs ? 0 : most).map((stored) => {
       const receipt = `${stored.id}-${++this.#totals.delivered}`
-      Object.assign(stored, { state: 'in_flight', untilMs: this.#nowMs + leaseMs, receipt })
-      return { id: stored.id, ...stored.fields, receipt, attempts: ++stored.attempts, lease_ms: leaseMs }
+      Object.assign(stored, { state: 'in_flight', untilMs: this.#nowMs + leaseMs, receipt, running: undefined })
+      const headers = { ...stored.fields.headers, [COUNTS_HEADER]: stored.group && JSON.stringify(counts(stored.group)) }
+      return { id: stored.id, ...stored.fields, headers, receipt, attempts: ++stored.attempts, lease_ms: leaseMs }
     })
   }
 
@@ -132,14 +178,18 @@ export class FakeQueue {
     const stored = this.#open.get(receipt.split('-')[0])
     if (stored?.receipt !== receipt || stored.state === 'dead' || (stored.state !== 'in_flight' && verb !== 'ack')) return 'gone'
     stored.error = body.error ?? stored.error
-    if (verb === 'extend') stored.untilMs = this.#nowMs + (body.lease_ms ?? 0)
-    else if (verb === 'ack') this.#finish(stored, 'acked', body.result)
+    if (verb === 'extend') {
+      if (stored.running?.cancelling) return 'cancelled'
+      if (body.lease_ms) stored.untilMs = this.#nowMs + body.lease_ms
+      stored.running = { progress: body.progress ?? stored.running?.progress }
+    } else if (verb === 'ack') this.#finish(stored, 'acked', body.result)
+    else if (stored.running?.cancelling) this.#finish(stored, 'cancelled')
     else if (verb === 'reject') this.#kill(stored, 'rejected')
     else if (body.hold_ms) {
       stored.attempts--
       // The hold of 1 ms that gives a message back would never end on a frozen clock.
-      if (body.hold_ms > 1) this.#heldUntilMs = Math.max(this.#heldUntilMs, this.#nowMs + body.hold_ms)
-      this.#requeue(stored, 0)
+      if (body.hold_ms > 1 && !body.alone) this.#heldUntilMs = Math.max(this.#heldUntilMs, this.#nowMs + body.hold_ms)
+      this.#requeue(stored, body.alone ? body.hold_ms : 0)
     } else {
       const { retry_delay_ms: firstMs, retry_delay_max_ms: maxMs } = this.settings
       const longestMs = maxMs === SETTINGS.retry_delay_max_ms ? Math.max(firstMs, maxMs) : maxMs
@@ -149,11 +199,20 @@ export class FakeQueue {
     return 'done'
   }
 
-  cancel(id: string): object {
+  settleAll(verb: string, receipts: string[], body: Body): object {
+    const results = receipts.map((receipt, at) => this.settle(verb, receipt, { ...body, progress: (body.progress as unknown[])?.[at] }))
+    const cancelled = [...results.keys()].filter((at) => results[at] === 'cancelled')
+    return { results: results.map((result) => (result === 'done' ? result : 'gone')), cancelled }
+  }
+
+  cancel(id: string, running = false): object {
     const stored = this.#find(this.#open, id)
     const was = this.#state(stored)
-    if (was === 'in_flight') throw new Refusal(409, 'MESSAGE_IN_FLIGHT', `message ${id} is in flight`)
-    this.#finish(stored, 'cancelled')
+    if (was !== 'in_flight') {
+      for (const member of stored.group?.members.values() ?? []) if (member.state === 'waiting') this.cancel(member.id)
+      this.#finish(stored, 'cancelled')
+    } else if (running) stored.running = { ...stored.running, cancelling: true }
+    else throw new Refusal(409, 'MESSAGE_IN_FLIGHT', `message ${id} is in flight`)
     return { id, was }
   }
 
@@ -165,7 +224,8 @@ export class FakeQueue {
       ...summary(stored),
       queue: this.name,
       how,
-      state: this.#state(stored),
+      state: how ? null : this.#state(stored),
+      ...(stored.state === 'in_flight' && stored.running),
       ...(keptMs > 0 && { kept_ms: keptMs, result: stored.result }),
     }
   }
@@ -238,7 +298,8 @@ export class FakeQueue {
 
   #requeue(stored: Stored, delayMs: number): void {
     Object.assign(stored, { state: 'waiting', untilMs: this.#nowMs + delayMs })
-    if (this.settings.max_attempts > 0 && stored.attempts >= this.settings.max_attempts) this.#kill(stored, 'attempts')
+    if (stored.running?.cancelling) this.#finish(stored, 'cancelled')
+    else if (this.settings.max_attempts > 0 && stored.attempts >= this.settings.max_attempts) this.#kill(stored, 'attempts')
     else if (this.#holders(stored.fields).length > 1) this.#replace(stored)
   }
 
@@ -252,6 +313,12 @@ export class FakeQueue {
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
   }
+}
+
+function counts({ size, members }: Group): GroupCounts {
+  const count = (...states: string[]) => [...members.values()].filter(({ state }) => states.includes(state)).length
+  const [acked, failed] = [count('acked'), count('dead', 'cancelled')]
+  return { acked, failed, open: size - acked - failed }
 }
 
 /** What a repeat has in common with the first publish. */

@@ -2,12 +2,13 @@
 
 import { AsyncResource } from 'node:async_hooks'
 import { types } from 'node:util'
-import { Hold, Reject, RetryLater } from './errors.js'
+import { Hold, Postponed, Reject, RetryLater } from './errors.js'
 import { cut, describe, safely, traceOf } from './failure.js'
 import { around } from './hooks.js'
 import type { Lease } from './leases.js'
 import type { Message } from './message.js'
 import type { Operations } from './operations.js'
+import { handled } from './repeats.js'
 import { timerMs } from './time.js'
 import type { Log } from './transport.js'
 import { type Fields, toJson } from './values.js'
@@ -22,6 +23,7 @@ export type Handler = (message: Message) => unknown
 export interface Route {
   handler: Handler
   timeoutMs?: number
+  partialGroups?: boolean
 }
 
 export interface Settlement {
@@ -35,7 +37,9 @@ export interface Settlement {
   running?: Promise<unknown>
 }
 
-/** A hold is the only nack that uses no attempt. */
+/** Any nack ends a message that is cancelled. */
+export const CANCELLED: Settlement = { verb: 'nack' }
+/** With every version of the broker, a hold uses no attempt. */
 export const GIVE_BACK: Settlement = { verb: 'nack', fields: { hold_ms: 1 } }
 
 export function checkRoute<Checked>(handler: Checked, timeoutMs?: number): Checked {
@@ -43,6 +47,13 @@ export function checkRoute<Checked>(handler: Checked, timeoutMs?: number): Check
   if (types.isGeneratorFunction(handler)) throw new TypeError('the handler must not be a generator: calling it would run nothing')
   if (timeoutMs !== undefined && !(timeoutMs > 0)) throw new TypeError('the timeout of a handler must be more than 0 milliseconds')
   return handler
+}
+
+/** The last step of a group runs only if all members have succeeded, or if it has asked for partial groups. */
+export function unlessIncomplete(route: Route, { group }: Message): Route {
+  if (!group || route.partialGroups || !(group.failed || group.open)) return route
+  const text = `its group is incomplete: ${group.acked} acked, ${group.failed} failed, ${group.open} open`
+  return { handler: () => Promise.reject(new Reject(text)) }
 }
 
 /** Returns a function that runs each piece of work in a new copy of the present context. */
@@ -82,7 +93,7 @@ export function timedOut(ms: number, { delivery }: Lease, log: Log): Settlement 
 /** Runs the hooks and the handler, and never rejects. */
 export async function call({ handler }: Route, message: Message, { aroundJob, transport }: Operations): Promise<Settlement> {
   const work = async () => {
-    let value = await handler(message)
+    let value = await handled.run({ message }, handler, message)
     // As from `items.map(async …)`.
     if (Array.isArray(value) && value.some(types.isPromise)) value = await Promise.all(value)
     if ((Array.isArray(value) ? value : [value]).some(isUndone)) {
@@ -93,6 +104,7 @@ export async function call({ handler }: Route, message: Message, { aroundJob, tr
   try {
     return succeeded(await (aroundJob.length > 0 ? around(aroundJob, message, work) : work()))
   } catch (error) {
+    if (message.cancelled) return CANCELLED
     const asked = safely(() => askedFor(error), undefined)
     if (!asked) transport.log(`the handler failed on message ${message.id}`, error)
     return asked ?? { verb: 'nack', fields: { error: describe(error), trace: traceOf(error) } }
@@ -100,6 +112,7 @@ export async function call({ handler }: Route, message: Message, { aroundJob, tr
 }
 
 function askedFor(error: unknown): Settlement | undefined {
+  if (error instanceof Postponed) return { verb: 'nack', fields: { hold_ms: error.ms, alone: error.isAlone } }
   if (error instanceof Hold) return { verb: 'nack', fields: { hold_ms: error.ms, hold: error.scope } }
   if (error instanceof RetryLater) return { verb: 'nack', fields: { error: describe(error), delay_ms: error.ms, trace: traceOf(error) } }
   if (!(error instanceof Reject)) return undefined

@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import type { Plan } from './consumer.js'
 import { put, type ScheduleOptions, type ScheduleStatus } from './cron.js'
 import { Reject, refuseUnknown } from './errors.js'
+import { Call, fanOut } from './groups.js'
 import { checkRoute, type Route } from './handler.js'
 import type { Message } from './message.js'
 import { Operations, type Shared } from './operations.js'
@@ -17,7 +18,8 @@ import {
   UNIQUE_HEADER,
   writeJsonLine,
 } from './options.js'
-import { Queue } from './queue.js'
+import { type MessageStatus, Queue } from './queue.js'
+import { nameOfCall, withKeys } from './repeats.js'
 import type { Throttle } from './throttle.js'
 import { type Fields, requestFields, toJson } from './values.js'
 import { importing, makePlan, type WorkerOptions } from './worker.js'
@@ -34,14 +36,31 @@ export interface Enqueued<Result> extends Published {
   /** As `Queue.result`. */
   result(options?: { timeoutMs?: number }): Promise<Result>
   /** As `Queue.cancel`. */
-  cancel(): Promise<boolean>
+  cancel(options?: { running?: boolean }): Promise<boolean>
+  /** As `Queue.messageStatus`. */
+  status(): Promise<MessageStatus>
 }
+
+/** The options for publishing apply to the members that are given as data. */
+export interface GroupOptions<Last = unknown> extends PublishOptions {
+  /** The last step, which runs when all members are done. */
+  then: Call<Last>
+  /** A repeat with this name stores only what is missing. Inside a job it is the same in each attempt by default. */
+  group?: string
+}
+
+/** A worker's message has all fields. */
+type Delivered = Message & Required<Message>
 
 /** A function that workers run. */
 export interface Job<Data, Result> {
   readonly name: string
   /** Resolves when the job is on the broker's disk. */
   enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
+  /** The job with this data, as the last step or a member of a group. */
+  call(data: Data, options?: PublishOptions): Call<Result>
+  /** Enqueues a group, and resolves to its last step. Inside a job, a full queue puts that job off. */
+  enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<Enqueued<Last>>
   /** Enqueues one job for each item, as `Queue.publishAll` does. */
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
 }
@@ -52,6 +71,8 @@ type Parse<Value> = (json: any) => Value | Promise<Value>
 interface JobOptions<Data, Result> {
   timeoutMs?: number
   unique?: boolean
+  /** Whether it also runs as the last step of a group whose members have failed or are missing. */
+  partialGroups?: boolean
   /** Makes the job's data from its JSON, in which a Date is text. If it throws, the job is dead at once. */
   parse?: Parse<Data>
   /** Does the same for what `result` returns. */
@@ -85,8 +106,8 @@ export class JobQueue extends Queue {
    */
   job<Data = void, Result = unknown>(
     name: string,
-    work: (data: Data, message: Message) => Result,
-    { timeoutMs, unique, parse, parseResult, ...unknown }: JobOptions<Data, Result> = {},
+    work: (data: Data, message: Delivered) => Result,
+    { timeoutMs, unique, partialGroups, parse, parseResult, ...unknown }: JobOptions<Data, Result> = {},
   ): Job<Data, Awaited<Result>> {
     refuseUnknown(unknown)
     checkRoute(work, timeoutMs)
@@ -96,9 +117,9 @@ export class JobQueue extends Queue {
       this.#askForUniqueKey()
       this.#unique.add(name)
     }
-    const handler = (message: Message) =>
+    const handler = (message: Delivered) =>
       parse ? parseData(readData(message), parse).then((data) => work(data, message)) : work(readData(message) as Data, message)
-    this.#routes.set(name, { handler, timeoutMs, parseResult })
+    this.#routes.set(name, { handler: handler as Route['handler'], timeoutMs, partialGroups, parseResult })
     if (this.#routes.size === 1) importing.queues?.push((options) => this.#plan(options))
     const key = this.#operations.settings.unique_key as unknown[] | undefined
     if (this.#routes.size === 2 && key?.length && !hasHeader(key, UNIQUE_HEADER, 'job', 'plimsoll-schedule')) {
@@ -108,11 +129,8 @@ export class JobQueue extends Queue {
     return {
       name,
       enqueue: (data, options) => this.enqueue(name, data, options),
-      enqueueAll: async (items, options = {}) => {
-        refuseSharedKey(options)
-        const published = await this.#operations.publishAll([...items].map((data) => this.#write(name, data, options)))
-        return published.map((one) => this.#enqueued(name, one))
-      },
+      call: (data, options = {}) => this.#call(name, data, options),
+      enqueueAll: this.#enqueueAll.bind(this, name) as Job<Data, Awaited<Result>>['enqueueAll'],
     }
   }
 
@@ -128,6 +146,25 @@ export class JobQueue extends Queue {
   /** As `setSchedule`, for the job with this name. */
   scheduleJob(name: string, job: string, data: unknown, options: ScheduleOptions): Promise<ScheduleStatus> {
     return put(this.#operations, name, options, (rest) => this.#write(job, data, rest))
+  }
+
+  async #enqueueAll(name: string, items: Iterable<unknown>, { then, group, ...options }: Partial<GroupOptions> = {}): Promise<unknown> {
+    refuseSharedKey(options)
+    if (then === undefined && group === undefined) {
+      const call = nameOfCall('keys', this.name, name)
+      const afterHooks = call ? withKeys(call) : undefined
+      const published = await this.#operations.publishAll([...items].map((data) => ({ ...this.#write(name, data, options), afterHooks })))
+      return published.map((one) => this.#enqueued(name, one))
+    }
+    if (!(then instanceof Call)) throw new TypeError('a group needs what job.call() returns as then')
+    const members = [...items].map((one) => (one instanceof Call ? one : this.#call(name, one, options)))
+    const last = fanOut(this.#operations, name, then.after(members), group)
+    this.#operations.delayClose([last])
+    return this.#enqueued(then.name, await last)
+  }
+
+  #call<Result>(name: string, data: unknown, options: PublishOptions): Call<Result> {
+    return new Call(name, { queue: this.name, line: this.#write(name, data, options) })
   }
 
   #askForUniqueKey(): void {
@@ -151,15 +188,22 @@ export class JobQueue extends Queue {
 
   #enqueued<Result>(name: string, { id, duplicate }: Published): Enqueued<Result> {
     const parse = this.#routes.get(name)?.parseResult
-    return { id, duplicate, result: (options) => this.result(id, options).then(parse) as Promise<Result>, cancel: () => this.cancel(id) }
+    return {
+      id,
+      duplicate,
+      result: (options) => this.result(id, options).then(parse) as Promise<Result>,
+      // A program may pass this method as a listener, which gets an event.
+      cancel: (options) => this.cancel(id, { running: options?.running }),
+      status: () => this.messageStatus(id),
+    }
   }
 
   #plan(options: WorkerOptions): Plan {
     if (this.#routes.size === 0)
       throw new TypeError(`queue ${JSON.stringify(this.name)} has no jobs; import the module that defines them first`)
     const route = (message: Message) => {
-      const { handler, timeoutMs = options.timeoutMs } = this.#routes.get(message.headers.job) ?? { handler: unknownJob }
-      return { handler, timeoutMs }
+      const found: Route = this.#routes.get(message.headers.job) ?? { handler: unknownJob, partialGroups: true }
+      return { ...found, timeoutMs: found.timeoutMs ?? options.timeoutMs }
     }
     const throttles = [...this.#throttles, ...(options.throttles ?? [])]
     return makePlan(

@@ -1,17 +1,30 @@
-// Extends the leases of a worker's messages, many in one request.
+// Extends the leases of a worker's messages, many in one request. Progress and the news of a cancellation travel with that.
 
-import { ITEMS_MAX } from './batch.js'
 import { PlimsollError } from './errors.js'
 import type { Settlement } from './handler.js'
 import type { Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
 import { after, clearTimeout, now } from './time.js'
+import type { Log } from './transport.js'
+import { toJson } from './values.js'
+
+const PROGRESS_MAX = 256
+// With their progress, so many fit into the 256 KiB of a request.
+const BATCH_MAX = 500
+const REPORT_MS = 1_000
+// A broker that has refused progress may be upgraded.
+const REFUSED_MS = 600_000
 
 export class Lease {
   extendUntilMs = Infinity
   isHandled = false
   isLost = false
+  isCancelled = false
+  /** The latest, and the last that the broker got, as JSON. */
+  progress?: string
+  reported?: string
+  onProgress?: () => void
   /** Ends the handler, as far as that can be done, and has its message settled in this way. */
   interrupt?: (settlement: Settlement) => void
   #lost?: AbortController
@@ -21,6 +34,7 @@ export class Lease {
   constructor(
     readonly delivery: Delivery,
     public sinceMs: number,
+    private logOnce?: Log,
   ) {}
 
   get lost(): AbortController {
@@ -29,6 +43,21 @@ export class Lease {
 
   get stopping(): AbortController {
     return (this.#stopping ??= new AbortController())
+  }
+
+  setProgress(value: unknown): void {
+    try {
+      const text = toJson(value)
+      const size = Buffer.byteLength(text)
+      if (size > PROGRESS_MAX) throw new TypeError(`it has ${size} bytes, and at most ${PROGRESS_MAX} are allowed`)
+      // Only half of a surrogate pair is escaped in this way.
+      if (/\\ud[89a-f]/.test(text.replaceAll('\\\\', ''))) throw new TypeError('it has half of a surrogate pair')
+      this.progress = text
+      this.onProgress?.()
+    } catch (error) {
+      this.logOnce?.(`the progress of message ${this.delivery.id} is dropped: ${error}`)
+      this.logOnce = undefined
+    }
   }
 
   /** The handler's time counts from now. */
@@ -47,17 +76,25 @@ export class Leases {
   #dueMs = Infinity
   #timer?: NodeJS.Timeout
   #renewal?: Promise<void>
+  #hasProgress = false
+  #reportMs = 0
+  #refusedUntilMs = 0
+  readonly #noteProgress = () => {
+    this.#hasProgress = true
+    this.#plan(this.#reportMs)
+  }
 
   constructor(queue: Operations) {
     this.#queue = queue
   }
 
-  /** Whether one of them has run for a third of its length. */
+  /** Whether one of them has run for a third of its length, or has progress to report. */
   get areDue(): boolean {
     return now() >= this.#dueMs
   }
 
   add(lease: Lease): void {
+    lease.onProgress = this.#noteProgress
     this.#held.add(lease)
     this.#plan(lease.after(1 / 3))
   }
@@ -76,11 +113,12 @@ export class Leases {
       this.#renewal = undefined
       this.#dueMs = Infinity
       this.#plan([...this.#held].reduce((first, lease) => Math.min(first, lease.after(1 / 3)), Infinity))
+      if (this.#hasProgress) this.#plan(this.#reportMs)
     }))
   }
 
   #plan(dueMs: number): void {
-    if (dueMs >= this.#dueMs) return
+    if (dueMs >= this.#dueMs || this.#held.size === 0) return
     clearTimeout(this.#timer)
     this.#dueMs = dueMs
     this.#timer = after(dueMs - now(), () => void this.renew())
@@ -96,24 +134,49 @@ export class Leases {
       else if (!byLength.get(length)?.push(lease)) byLength.set(length, [lease])
     }
     for (const [lengthMs, leases] of byLength) {
-      for (let at = 0; at < leases.length; at += ITEMS_MAX) await this.#extend(leases.slice(at, at + ITEMS_MAX), lengthMs)
+      for (let at = 0; at < leases.length; at += BATCH_MAX) await this.#extend(leases.slice(at, at + BATCH_MAX), lengthMs)
     }
+    // One try, because the next renewal repeats it.
+    if (this.#hasProgress && now() >= this.#reportMs) await this.#report().catch(() => {})
+  }
+
+  async #report(): Promise<void> {
+    this.#hasProgress = false
+    this.#reportMs = now() + REPORT_MS
+    const changed = [...this.#held].filter(({ progress, reported }) => progress !== reported)
+    for (let at = 0; at < changed.length; at += BATCH_MAX) await this.#send(changed.slice(at, at + BATCH_MAX), new Retry(0, now()))
   }
 
   async #extend(leases: Lease[], lengthMs: number): Promise<void> {
-    const body = JSON.stringify({ receipts: leases.map(({ delivery }) => delivery.receipt), lease_ms: lengthMs })
     const [askedMs, endMs] = [now(), Math.min(...leases.map((lease) => lease.after(1)))]
-    const request = { path: `${this.#queue.path}/extend`, body, resultField: 'results' }
     try {
-      const retry = new Retry(endMs - askedMs, askedMs, { pauseMaxMs: lengthMs / 6 })
-      const { results } = (await this.#queue.transport.send<{ results: string[] }>(request, retry)).fields
-      leases.forEach((lease, at) => {
-        if (results[at] === 'gone' || results[at] === 'foreign') this.#lose(lease, 'it has ended')
-        else lease.sinceMs = askedMs
-      })
+      await this.#send(leases, new Retry(endMs - askedMs, askedMs, { pauseMaxMs: lengthMs / 6 }), lengthMs)
+      for (const lease of leases) lease.sinceMs = askedMs
     } catch (error) {
       const mayPass = error instanceof PlimsollError && isTemporary(error)
       for (const lease of leases) if (!mayPass || lease.after(1) <= Math.max(endMs, now())) this.#lose(lease, (error as Error).message)
+    }
+  }
+
+  async #send(leases: Lease[], retry: Retry, lengthMs?: number): Promise<void> {
+    const [{ path, transport }, values] = [this.#queue, leases.map(({ progress }) => progress)]
+    const hasProgress = values.some(Boolean) && now() >= this.#refusedUntilMs
+    if (!hasProgress && !lengthMs) return
+    const progress = hasProgress ? values.map((value) => JSON.parse(value ?? 'null')) : undefined
+    const body = JSON.stringify({ receipts: leases.map(({ delivery }) => delivery.receipt), lease_ms: lengthMs, progress })
+    const request = { path: `${path}/extend`, body, resultField: 'results' }
+    try {
+      const { results, cancelled = [] } = (await transport.send<{ results: string[]; cancelled?: number[] }>(request, retry)).fields
+      for (const at of cancelled) leases[at].isCancelled = true
+      leases.forEach((lease, at) => {
+        lease.reported = values[at]
+        if (['gone', 'foreign'].includes(results[at])) this.#lose(lease, lease.isCancelled ? 'the message is cancelled' : 'it has ended')
+      })
+    } catch (error) {
+      if (!(hasProgress && error instanceof PlimsollError && (error.status === 400 || error.status === 413))) throw error
+      transport.log(`progress is not shown, because the broker refuses it and may need an upgrade: ${error.message}`)
+      this.#refusedUntilMs = now() + REFUSED_MS
+      await this.#send(leases, retry, lengthMs)
     }
   }
 

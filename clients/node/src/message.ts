@@ -1,5 +1,10 @@
 // A message as a handler gets it.
 
+import { safely } from './failure.js'
+import type { Lease } from './leases.js'
+
+export const COUNTS_HEADER = 'plimsoll-group-counts'
+
 /** Where and why a message died before it came to a dead-letter queue. */
 export interface DeadLetter {
   queue: string
@@ -7,6 +12,13 @@ export interface DeadLetter {
   reason: string
   attempts: number
   error: string | null
+}
+
+/** How the members of a group had ended when its last step was released. */
+export interface GroupCounts {
+  acked: number
+  failed: number
+  open: number
 }
 
 /** One delivery of a message. */
@@ -26,10 +38,16 @@ export interface Message {
   deadLetter: DeadLetter | null
   /** Aborted when the lease is no longer extended, or the handler has timed out. Another worker may get the message. */
   leaseLost: AbortSignal
-  /** Aborted when the worker is asked to stop. Only a message that a test has made by hand lacks this and `queue`. */
+  /** Aborted when the worker is asked to stop. Only a message that a test has made by hand lacks the optional fields. */
   stopping?: AbortSignal
   /** The name of its queue. */
   queue?: string
+  /** Whether somebody has cancelled the message while it ran. `leaseLost` is aborted then too. */
+  cancelled?: boolean
+  /** Null except for the last step of a group. */
+  group?: GroupCounts | null
+  /** Shows how far the handler is, and never blocks. What is not JSON of at most 256 bytes is logged and dropped. */
+  progress?(value: unknown): void
   /** Decodes the payload as UTF-8. */
   text(): string
   /** Parses the payload as JSON. */
@@ -54,7 +72,10 @@ export type Delivery = ({ payload: string } | { payload_base64: string }) & {
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-export function readMessage(delivery: Delivery, queue: string, lease: Record<'lost' | 'stopping', AbortController>): Message {
+export function readMessage(lease: Lease, queue: string): Message {
+  const { delivery } = lease
+  // A job may pass its headers on to the next one.
+  const { [COUNTS_HEADER]: counts, ...headers } = delivery.headers
   let lost: AbortSignal | undefined
   const payload = 'payload' in delivery ? Buffer.from(delivery.payload) : Buffer.from(delivery.payload_base64, 'base64')
   return {
@@ -62,7 +83,7 @@ export function readMessage(delivery: Delivery, queue: string, lease: Record<'lo
     queue,
     payload,
     attempts: delivery.attempts ?? 0,
-    headers: delivery.headers,
+    headers,
     contentType: delivery.content_type,
     correlationId: delivery.correlation_id,
     priority: delivery.priority,
@@ -70,6 +91,8 @@ export function readMessage(delivery: Delivery, queue: string, lease: Record<'lo
     attributes: delivery.attributes ?? {},
     publishedMs: delivery.published_ms,
     deadLetter: delivery.dead_letter ?? null,
+    // An older broker lets a publisher write anything there.
+    group: counts ? safely(() => readCounts(JSON.parse(counts)), null) : null,
     // Most handlers never look, and a signal is costly to make.
     get leaseLost() {
       return lost ?? lease.lost.signal
@@ -80,7 +103,15 @@ export function readMessage(delivery: Delivery, queue: string, lease: Record<'lo
     get stopping() {
       return lease.stopping.signal
     },
+    get cancelled() {
+      return lease.isCancelled
+    },
+    progress: (value) => lease.setProgress(value),
     text: () => utf8.decode(payload),
     json: () => JSON.parse(utf8.decode(payload)),
   }
+}
+
+function readCounts({ acked, failed, open }: GroupCounts): GroupCounts | null {
+  return [acked, failed, open].every(Number.isInteger) ? { acked, failed, open } : null
 }

@@ -2,7 +2,7 @@
 
 import { Allowance } from './allowance.js'
 import { Batcher, type Results, type Route } from './batch.js'
-import { PlimsollError } from './errors.js'
+import { copied, PlimsollError } from './errors.js'
 import { type EnqueueHook, type JobHook, publishThrough } from './hooks.js'
 import { hasHeader, type Line, type Published, UNIQUE_HEADER } from './options.js'
 import type { Poll } from './pool.js'
@@ -25,10 +25,12 @@ const OMITTED: Fields = {
   max_payload_bytes: 0,
   max_ready_bytes: 0,
   dead_letter_dropped: false,
+  groups: false,
 }
 const FIXED = ['data_dir', 'ordering_key', 'unique_key']
 /** The only field of the result that stands for one which could not be kept. */
 export const RESULT_ERROR = 'plimsoll-result-error'
+const NEEDS_UPGRADE = 'the broker may need an upgrade'
 
 interface Outcome extends Fields {
   how: string | null
@@ -42,8 +44,8 @@ export class Shared {
   readonly compared = new Set<string>()
   /** The checks that queues have the key for unique jobs: true once one has passed. */
   readonly unique = new Map<string, Promise<void> | true>()
-  /** The publishes whose hooks are running. */
-  readonly hooked = new Set<Promise<unknown>>()
+  /** The publishes whose hooks are running, and groups. */
+  readonly unbatched = new Set<Promise<unknown>>()
   resultPolls = 0
 
   constructor(
@@ -53,7 +55,7 @@ export class Shared {
   ) {}
 
   async close(): Promise<void> {
-    if (this.hooked.size > 0) await Promise.all(this.hooked)
+    if (this.unbatched.size > 0) await Promise.all(this.unbatched)
     for (const check of this.unique.values()) if (check !== true) await check.catch(() => undefined)
     await Promise.all([...this.batchers.values()].map((batcher) => batcher.flush()))
     this.transport.close()
@@ -147,6 +149,19 @@ export class Operations {
     return known === true ? undefined : known
   }
 
+  /** Each group asks, because an older broker would take its headers for ordinary ones, and run the last step first. */
+  async requireGroups(): Promise<void> {
+    const settings = await this.ask<{ settings: Fields }>('GET', '', undefined, 'settings').then(
+      (shown) => shown.settings,
+      (error) => (hasCode(error, 'QUEUE_NOT_FOUND') ? this.createIfMissing() : Promise.reject(error)),
+    )
+    if (settings.groups) return
+    await this.ask('PATCH', '', { groups: true }, 'result').catch((error: PlimsollError) => {
+      const advice = error.status === 400 ? `, and ${NEEDS_UPGRADE}` : ''
+      throw copied(error, `queue ${JSON.stringify(this.name)} needs the setting groups${advice}: ${error.message}`)
+    })
+  }
+
   /** Tries once. Resolves to undefined if another try may help, and to no settings after a refusal. */
   currentSettings(): Promise<Fields | undefined> {
     const request = { method: 'GET', path: this.path, resultField: 'settings', lane: 'other' } as const
@@ -189,16 +204,22 @@ export class Operations {
   }
 
   publish(line: Line): Promise<Published> {
-    return this.#publishEach([line])[0]
+    return this.publishEach([line])[0]
   }
 
-  #publishEach(lines: Line[]): Promise<Published>[] {
-    const [{ hooks, hooked }, send] = [this.#shared, (line: Line) => this.#publish(line)]
+  publishEach(lines: Line[]): Promise<Published>[] {
+    const [{ hooks }, send] = [this.#shared, (line: Line) => this.#publish(line.afterHooks?.(line) ?? line)]
     if (hooks.aroundEnqueue.length === 0) return lines.map(send)
     const publishes = publishThrough(hooks.aroundEnqueue, this.name, lines, send)
-    const ended: Promise<unknown> = Promise.allSettled(publishes).then(() => hooked.delete(ended))
-    hooked.add(ended)
+    this.delayClose(publishes)
     return publishes
+  }
+
+  /** `close` waits for these, although they may be in no batch yet. */
+  delayClose(publishes: Promise<unknown>[]): void {
+    const { unbatched } = this.#shared
+    const ended: Promise<unknown> = Promise.allSettled(publishes).then(() => unbatched.delete(ended))
+    unbatched.add(ended)
   }
 
   async #publish(line: Line): Promise<Published> {
@@ -206,14 +227,12 @@ export class Operations {
     if (check) await check
     const size = Buffer.byteLength(line.text)
     // Delayed messages have a limit of their own, and must not hold up the others at it.
-    const kind = `${line.isDelayed} ${Boolean(this.#defaults)}`
+    const kind = `${line.isDelayed} ${Boolean(this.#defaults)} ${line.finalCode}`
+    const send: Route['send'] = (lines, retry) => this.#sendLines(lines, retry)
     const result =
       size > LINE_MAX
         ? new PlimsollError('BODY_TOO_LARGE', `the encoded message has more than ${LINE_MAX} bytes`, 413)
-        : await this.#batcher(kind, '/messages', (lines, retry) => this.#sendLines(lines, retry), this.#shared.allowance).add(
-            line.text,
-            size,
-          )
+        : await this.#batcher(kind, '/messages', send, this.#shared.allowance, line.finalCode).add(line.text, size)
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
     if (!this.#isCompared) await this.compare()
     const { id, duplicate } = result as Published
@@ -223,7 +242,7 @@ export class Operations {
   async publishAll(lines: Line[]): Promise<Published[]> {
     // A hook can throw anything.
     const asError = (cause: unknown) => (cause instanceof Error ? cause : new Error('a hook has failed', { cause }))
-    const results = await Promise.all(this.#publishEach(lines).map((publish) => publish.catch(asError)))
+    const results = await Promise.all(this.publishEach(lines).map((publish) => publish.catch(asError)))
     const error = results.find((result) => result instanceof Error)
     // Not enumerable, because the list holds this error too.
     if (error) throw Object.defineProperty(error, 'results', { value: results, enumerable: false, configurable: true })
@@ -243,12 +262,13 @@ export class Operations {
     }
   }
 
-  async cancel(id: string): Promise<boolean> {
+  async cancel(id: string, running: boolean): Promise<boolean> {
     try {
-      await this.ask('DELETE', messagePath(id), undefined, 'was')
+      await this.ask('DELETE', messagePath(id) + (running ? '?running=true' : ''), undefined, 'was')
       return true
     } catch (error) {
       if (hasCode(error, 'MESSAGE_NOT_FOUND', 'MESSAGE_IN_FLIGHT') && !error.outcomeUnknown) return false
+      if (running && hasCode(error, 'INVALID_REQUEST')) throw copied(error, `${error.message}; ${NEEDS_UPGRADE} to cancel running messages`)
       throw error
     }
   }
@@ -290,11 +310,11 @@ export class Operations {
     return this.transport.attempt(request, retry)
   }
 
-  #batcher(kind: string, below: string, send: Route['send'], allowance?: Allowance): Batcher {
+  #batcher(kind: string, below: string, send: Route['send'], allowance?: Allowance, finalCode?: string): Batcher {
     const [{ batchers, transport, timeoutMs }, key] = [this.#shared, `${kind} ${this.path}`]
     const batcher =
       batchers.get(key) ??
-      new Batcher({ path: this.path + below, transport, timeoutMs, send, allowance, onEnd: () => batchers.delete(key) })
+      new Batcher({ path: this.path + below, transport, timeoutMs, send, allowance, finalCode, onEnd: () => batchers.delete(key) })
     batchers.set(key, batcher)
     return batcher
   }

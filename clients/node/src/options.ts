@@ -42,6 +42,7 @@ export interface QueueSettings {
   deadLetterDropped?: boolean
   /** The largest payload, 32 KiB to 32 MiB; 256 KiB by default. */
   maxPayloadBytes?: number
+  groups?: boolean
   throttles?: (Throttle & { only?: { header: string; is: string[] } })[]
   webhook?: {
     sender?: 'github' | 'stripe' | 'slack' | 'standard'
@@ -82,6 +83,10 @@ export interface Line {
   isDelayed: boolean
   /** A job that needs UNIQUE_HEADER in its queue's unique key. */
   isUnique?: boolean
+  /** An error with this code is not retried. */
+  finalCode?: string
+  /** Makes the last changes. */
+  afterHooks?: (line: Line) => Line
 }
 
 export const UNIQUE_HEADER = 'plimsoll-unique'

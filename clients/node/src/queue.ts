@@ -5,6 +5,7 @@ import * as cron from './cron.js'
 import type { ScheduleOptions, ScheduleStatus } from './cron.js'
 import { refuseUnknown } from './errors.js'
 import { checkRoute, type Handler } from './handler.js'
+import { Lease } from './leases.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { messagePath, type Operations } from './operations.js'
 import {
@@ -29,6 +30,19 @@ export interface QueueStatus {
   messages: { ready: number; inFlight: number; delayed: number; dead: number }
   totals: { published: number; delivered: number; acked: number; nacked: number; expired: number; dead: number }
   settings: QueueSettings
+}
+
+export interface MessageStatus {
+  id: string
+  /** Null when it has finished. */
+  state: 'ready' | 'delayed' | 'in_flight' | null
+  /** Null until it has finished. */
+  how: 'acked' | 'dead' | 'expired' | 'dropped' | 'cancelled' | null
+  attempts: number
+  /** The latest that its running attempt has reported, or null. */
+  progress: unknown
+  cancelling: boolean
+  error?: string | null
 }
 
 export interface DeadMessage {
@@ -124,9 +138,16 @@ export class Queue {
     return this.#operations.result(id, timeoutMs)
   }
 
-  /** Deletes a ready, delayed or dead message. Resolves to false if it is in flight or finished. */
-  cancel(id: string): Promise<boolean> {
-    return this.#operations.cancel(id)
+  /** Deletes a ready, delayed or dead message, and with `running` stops one in flight. Resolves to false for any other. */
+  async cancel(id: string, { running = false, ...unknown } = {}): Promise<boolean> {
+    refuseUnknown(unknown)
+    return this.#operations.cancel(id, running)
+  }
+
+  /** How far a message is, or how it has finished. It does not wait. */
+  async messageStatus(id: string): Promise<MessageStatus> {
+    const shown = await this.#operations.ask<Fields>('GET', `${messagePath(id)}/result`, undefined, 'how')
+    return camelCase({ state: null, progress: null, cancelling: false, ...shown })
   }
 
   async status(): Promise<QueueStatus> {
@@ -142,8 +163,7 @@ export class Queue {
       undefined,
       'messages',
     )
-    const never = new AbortController()
-    return messages.map((message) => readMessage(message, this.name, { lost: never, stopping: never }))
+    return messages.map((message) => readMessage(new Lease(message, 0), this.name))
   }
 
   /** Dead messages by id, at most 1,000. */

@@ -11,8 +11,9 @@ const CENTURY_MS = 36_525 * 86_400_000
 /**
  * From `install` to `uninstall`, all clients of the process use it, whatever their URLs.
  *
- * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results and schedules. It ignores
- * throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens. Its clock follows `Date.now`.
+ * It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups,
+ * cancelling and progress. It ignores throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+ * Its clock follows `Date.now`.
  */
 export class FakeBroker {
   readonly #queues = new Map<string, [FakeQueue, FakeSchedules]>()
@@ -46,7 +47,8 @@ export class FakeBroker {
     const [path, query] = target.split('?')
     const [name, ...below] = path.split('/').slice('/api/v1/queue'.split('/').length)
     const lines: Body[] = JSON.parse(`[${content.split('\n')}]`)
-    const body: Body = { ...Object.fromEntries([...new URLSearchParams(query)].map(([key, value]) => [key, Number(value)])), ...lines[0] }
+    const asked = [...new URLSearchParams(query)].map(([key, value]) => [key, value === 'true' || Number(value)])
+    const body: Body = { ...Object.fromEntries(asked), ...lines[0] }
     const endMs = now() + (body.wait_ms ?? 0)
     // A real request lets timers and signals have their turn too.
     await nextTurn()
@@ -97,7 +99,7 @@ export class FakeBroker {
       case 'POST nack':
       case 'POST reject':
       case 'POST extend':
-        if (body.receipts) return { results: body.receipts.map((receipt) => queue.settle(verb, receipt, body)) }
+        if (body.receipts) return queue.settleAll(verb, body.receipts, body)
         if (queue.settle(verb, body.receipt ?? '', body) === 'done') return { result: 'done' }
         throw new Refusal(410, 'GONE', 'the message was delivered again since then, or is finished in another way')
       case 'POST throttles':
@@ -109,7 +111,7 @@ export class FakeBroker {
       case 'GET messages ID result':
         return queue.outcome(id)
       case 'DELETE messages ID':
-        return queue.cancel(id)
+        return queue.cancel(id, body.running)
       case 'GET dead':
         return { dead: queue.dead(body.after ?? 0, body.limit ?? 100) }
     }

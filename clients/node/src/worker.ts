@@ -3,6 +3,7 @@
 import { Consumer, type Plan } from './consumer.js'
 import { common } from './copies.js'
 import { refuseUnknown } from './errors.js'
+import { unlessIncomplete } from './handler.js'
 import type { Operations } from './operations.js'
 import { stopOnSignals } from './signals.js'
 import { type Throttle, writeThrottle } from './throttle.js'
@@ -30,10 +31,13 @@ export interface WorkerOptions {
   consumer?: string
   /** They apply to the whole queue while the worker runs. A handler throws `Hold` if its API refuses it anyway. */
   throttles?: Throttle[]
+  /** Whether the last step of a group also runs if members have failed or are missing. */
+  partialGroups?: boolean
 }
 
 export function makePlan(queue: Operations, route: Plan['route'], options: WorkerOptions, backoffMs?: number): Plan {
-  const { concurrency = 1, leaseMs, extendForMs = 3_600_000, timeoutMs, graceMs, consumer, throttles = [], ...unknown } = options
+  const { concurrency = 1, leaseMs, extendForMs = 3_600_000, timeoutMs, graceMs, consumer, ...more } = options
+  const { throttles = [], partialGroups, ...unknown } = more
   refuseUnknown(unknown)
   timeLimit(graceMs ?? 0, 'graceMs')
   if (!(concurrency >= 1 && concurrency < Infinity)) throw new TypeError('concurrency must be at least 1, and finite')
@@ -43,7 +47,7 @@ export function makePlan(queue: Operations, route: Plan['route'], options: Worke
   const receiveFields = requestFields({ leaseMs, consumer })
   return {
     queue,
-    route,
+    route: partialGroups ? route : (message) => unlessIncomplete(route(message), message),
     concurrency: Math.floor(concurrency),
     extendForMs,
     receiveFields,

@@ -6,10 +6,12 @@ import { call, freshContexts } from '../handler.js'
 import { Lease } from '../leases.js'
 import { readMessage } from '../message.js'
 import { STOP_SIGNALS } from '../signals.js'
+import { after, clearTimeout, now } from '../time.js'
 import { load } from './application.js'
 import type { Order, Report } from './child.js'
 import { readFlags } from './flags.js'
 
+const PROGRESS_MS = 100
 // A thread watches the parent, because a job may block the event loop for ever.
 const WATCH = `setInterval(() => {
   try {
@@ -33,6 +35,22 @@ function report(fields: Report): void {
   process.send?.(fields, () => {})
 }
 
+/** A job that blocks lets no timer run, so a value that is due goes out at once. Returns what ends the reports. */
+function reportProgress(lease: Lease): () => void {
+  let [dueMs, timer]: [number, NodeJS.Timeout?] = [0]
+  const send = () => {
+    clearTimeout(timer)
+    timer = undefined
+    dueMs = now() + PROGRESS_MS
+    report({ plimsoll: 'progress', text: lease.progress ?? 'null' })
+  }
+  lease.onProgress = () => (now() >= dueMs ? send() : (timer ??= after(dueMs - now(), send)))
+  return () => {
+    clearTimeout(timer)
+    lease.onProgress = undefined
+  }
+}
+
 ignoreSignals()
 new Thread(WATCH, { eval: true, execArgv: [], env: {} }).unref()
 // The watch also ends the programs that a job has started, so the process must last until then.
@@ -48,7 +66,10 @@ process.on('message', async (order: Order) => {
   if (order.plimsoll === 'stopping') return lease?.stopping.abort()
   const plan = plans.find(({ queue }) => queue.name === order.queue)
   if (!plan) throw new Error(`the modules no longer define a job for queue ${JSON.stringify(order.queue)}`)
-  const message = readMessage(order.delivery, order.queue, (lease = new Lease(order.delivery, 0)))
-  report({ plimsoll: 'done', settlement: await inFreshContext(() => call(plan.route(message), message, plan.queue)) })
+  lease = new Lease(order.delivery, 0, plan.queue.transport.log)
+  const [message, endProgress] = [readMessage(lease, order.queue), reportProgress(lease)]
+  const settlement = await inFreshContext(() => call(plan.route(message), message, plan.queue))
+  endProgress()
+  report({ plimsoll: 'done', settlement })
 })
 report({ plimsoll: 'ready' })

@@ -4,6 +4,7 @@ import { type ChildProcess, fork, type ForkOptions } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { cut, safely } from '../failure.js'
 import type { Settlement } from '../handler.js'
+import type { Lease } from '../leases.js'
 import type { Delivery } from '../message.js'
 import { after, clearTimeout } from '../time.js'
 import { EXIT_MS } from './application.js'
@@ -14,6 +15,7 @@ const START_MS = 120_000
 export type Order = { plimsoll: 'run'; queue: string; delivery: Delivery } | { plimsoll: 'stopping' } | { plimsoll: 'exit' }
 export type Report =
   | { plimsoll: 'ready' }
+  | { plimsoll: 'progress'; text: string }
   | { plimsoll: 'done'; settlement: Settlement }
   | { plimsoll: 'crash'; error: string; trace?: string }
 
@@ -25,6 +27,7 @@ export class Child {
   readonly #process: ChildProcess
   #timer: NodeJS.Timeout
   #settle?: (settlement: Settlement) => void
+  #lease?: Lease
   #crash?: { error: string; trace?: string }
 
   constructor(place: ForkOptions, onIdle: () => void) {
@@ -38,10 +41,12 @@ export class Child {
     })
     child.on('message', (report: Report | null) => {
       if (report?.plimsoll === 'crash') this.#crash = report
+      if (report?.plimsoll === 'progress') this.#lease?.setProgress(JSON.parse(report.text))
       if (report?.plimsoll === 'done' && this.state === 'busy') this.#settle?.(report.settlement)
       else if (report?.plimsoll === 'ready' && this.state === 'starting') clearTimeout(this.#timer)
       else return
       this.state = 'idle'
+      this.#lease = undefined
       onIdle()
     })
     child.on('exit', () => this.#killGroup())
@@ -53,11 +58,12 @@ export class Child {
   }
 
   /** After a crash or a kill it resolves only when the process is gone. */
-  run(queue: string, delivery: Delivery): Promise<Settlement> {
+  run(queue: string, lease: Lease): Promise<Settlement> {
     this.state = 'busy'
     this.jobs++
     this.#crash = undefined
-    this.send({ plimsoll: 'run', queue, delivery })
+    this.#lease = lease
+    this.send({ plimsoll: 'run', queue, delivery: lease.delivery })
     return new Promise((resolve) => (this.#settle = resolve))
   }
 

@@ -102,7 +102,7 @@ export class Children {
     lease.interrupt = end
     lost.onabort = () => end({ verb: 'nack', fields: { error: String(lost.reason) } })
     stopping.onabort = () => child.send({ plimsoll: 'stopping' })
-    const settlement = await child.run(queue.name, lease.delivery)
+    const settlement = await child.run(queue.name, lease)
     // The child may have another job by now.
     clearTimeout(timer)
     lost.onabort = stopping.onabort = null

@@ -4,8 +4,9 @@ from ._async_client import AsyncClient, AsyncEnqueued, AsyncJob, AsyncJobQueue, 
 from ._client import Client, Enqueued, Job, JobQueue, Queue
 from ._cron import ScheduleOptions
 from ._errors import Hold, PlimsollError, Reject, RetryLater
+from ._groups import Call
 from ._hooks import Outgoing
-from ._message import DeadLetter, Message, current_message
+from ._message import DeadLetter, GroupCounts, Message, current_message
 from ._operations import Published
 from ._options import PublishOptions, QueueConfig, QueueSettings, WorkerOptions
 from ._pacer import NotReady, Pacer
@@ -19,9 +20,11 @@ __all__ = [
     "AsyncJobQueue",
     "AsyncQueue",
     "AsyncWorker",
+    "Call",
     "Client",
     "DeadLetter",
     "Enqueued",
+    "GroupCounts",
     "Hold",
     "Job",
     "JobQueue",

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ca
 
 from . import _cron
 from ._cron import ScheduleOptions
+from ._groups import Call
 from ._io import wait
-from ._jobs import BaseJob, Registry, plans
+from ._jobs import BaseJob, Calls, Registry, plans
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
@@ -75,8 +76,11 @@ class AsyncQueue:
     async def result(self, id: str, timeout_ms: Duration = 30_000) -> Any:
         return await wait(self._operations.result(id, timeout_ms))
 
-    async def cancel(self, id: str) -> bool:
-        return await wait(self._operations.cancel(id))
+    async def cancel(self, id: str, *, running: bool = False) -> bool:
+        return await wait(self._operations.cancel(id, running))
+
+    async def message_status(self, id: str) -> dict[str, Any]:
+        return await wait(self._operations.message_status(id))
 
     async def status(self) -> dict[str, Any]:
         return await wait(self._operations.status())
@@ -156,7 +160,9 @@ class AsyncJobQueue(AsyncQueue):
     @overload
     def job(self, function: Callable[P, R], /) -> AsyncJob[P, R, R]: ...
     @overload
-    def job(self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False) -> Decorator: ...
+    def job(
+        self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False, partial_groups: bool = False
+    ) -> Decorator: ...
     def job(
         self,
         function: Callable[..., Any] | None = None,
@@ -165,10 +171,11 @@ class AsyncJobQueue(AsyncQueue):
         name: str | None = None,
         timeout_ms: Duration | None = None,
         unique: bool = False,
+        partial_groups: bool = False,
     ) -> Any:
         def register(function: Callable[..., Any]) -> BaseJob:
             job: BaseJob = AsyncJob(self._registry, function, name)
-            self._registry.add(job.name, function, timeout_ms, may_be_async=True, unique=unique)
+            self._registry.add(job.name, function, timeout_ms, may_be_async=True, unique=unique, partial_groups=partial_groups)
             return job
 
         return register if function is None else register(function)
@@ -196,8 +203,16 @@ class AsyncJob(BaseJob, Generic[P, R, C]):
     async def enqueue(self, *positional: P.args, **named: P.kwargs) -> AsyncEnqueued[R]:
         return AsyncEnqueued(self._queue, await self._queue.publish_async(self._line(positional, named)))
 
-    async def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[AsyncEnqueued[R]]:
-        return [AsyncEnqueued(self._queue, one) for one in await self._queue.publish_all_async(self._lines(calls))]
+    def call(self, /, *positional: P.args, **named: P.kwargs) -> Call:
+        return self._call(positional, named)
+
+    @overload
+    async def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[AsyncEnqueued[R]]: ...
+    @overload
+    async def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None) -> AsyncEnqueued[Any]: ...
+    async def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> Any:
+        sent = await self._queue.send_async(*self._bulk(calls, then, group))
+        return AsyncEnqueued(self._queue, sent) if then else [AsyncEnqueued(self._queue, one) for one in sent]
 
 
 class AsyncEnqueued(Generic[R]):
@@ -209,5 +224,8 @@ class AsyncEnqueued(Generic[R]):
     async def result(self, timeout_ms: Duration = 30_000) -> R:
         return cast(R, await wait(self._queue.result(self.id, timeout_ms)))
 
-    async def cancel(self) -> bool:
-        return await wait(self._queue.cancel(self.id))
+    async def cancel(self, *, running: bool = False) -> bool:
+        return await wait(self._queue.cancel(self.id, running))
+
+    async def status(self) -> dict[str, Any]:
+        return await wait(self._queue.message_status(self.id))

@@ -35,6 +35,7 @@ class Attempt:
     async def run(self) -> Settlement | None:
         """None if the handler has not begun, because the lease is nearly over."""
         route, message, (context, threads, loop, children) = self._route, self._lease.message, self._runners
+        self._lease.on_lost = self._on_lost
         try:
             if children:
                 return await self._run_in_child(children)
@@ -71,8 +72,14 @@ class Attempt:
             children.offer(child)
             return None
         self._child = child
-        self._lease.on_lost = lambda reason: self.interrupt(Settlement("nack", {"error": f"the lease was lost: {reason}"}))
-        return await self._watch(child.run(self._lease.message))
+        return await self._watch(child.run(self._lease.message, self._lease.lost.report))
+
+    def _on_lost(self, reason: str) -> None:
+        if self._child:
+            self.interrupt(Settlement("nack", {"error": f"the lease was lost: {reason}"}))
+        elif self._lease.lost.is_cancelled and self._runners.loop and self.running:
+            # The nack waits for the handler's end, because it frees the message's keys.
+            self._runners.loop.interrupt(self.running)
 
     def _watch(self, running: "asyncio.Future[Any]") -> "asyncio.Future[Settlement | None]":
         self.running = self._outcome = running

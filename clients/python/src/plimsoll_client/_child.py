@@ -10,8 +10,10 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
+from typing import BinaryIO
 
 from ._children import LENGTH_BYTES, frame
 from ._command import load
@@ -19,6 +21,39 @@ from ._consumer import Plan
 from ._handler import ACK, Awaiting, Settlement, awaited, call_in_thread, failed, succeeded
 from ._message import Event, Message
 from ._signals import ignore_signals
+
+PROGRESS_SECONDS = 0.1
+
+
+class Reports:
+    """Writes to the parent. A thread sends the progress, so that a job never waits for that."""
+
+    def __init__(self, writer: BinaryIO) -> None:
+        self._writer, self._writing, self._changed = writer, threading.Lock(), threading.Event()
+        self._job: Event | None = None
+        threading.Thread(target=self._send_progress, name="plimsoll-progress", daemon=True).start()
+
+    def begin(self, job: Event) -> Event:
+        self._job, job.on_progress = job, lambda: None if self._changed.is_set() else self._changed.set()
+        return job
+
+    def end(self, done: Settlement) -> None:
+        fields = None if done is ACK else (done.verb, done.fields, done.result, done.unfit_result)
+        with self._writing:
+            self._job = None
+            self._write((fields, bool(done.exit or done.broken_pool)))
+
+    def _send_progress(self) -> None:
+        while self._changed.wait():
+            self._changed.clear()
+            with self._writing, suppress(OSError):
+                if self._job and self._job.progress:
+                    self._write(self._job.progress)
+            time.sleep(PROGRESS_SECONDS)
+
+    def _write(self, report: object) -> None:
+        self._writer.write(frame(report))
+        self._writer.flush()
 
 
 def main() -> None:
@@ -56,14 +91,13 @@ def _serve(channel: int, plans: dict[str, Plan], stopping: Event) -> None:
     loop = asyncio.new_event_loop() if any(plan.queue._client._is_async for plan in plans.values()) else None
     done, pid = ACK, os.getpid()
     with open(channel, "rb", closefd=False) as reader, open(channel, "wb") as writer:
+        reports = Reports(writer)
         # A job's fork may come back here.
         while os.getpid() == pid:
-            fields = None if done is ACK else (done.verb, done.fields, done.result, done.unfit_result)
-            writer.write(frame((fields, bool(done.exit or done.broken_pool))))
-            writer.flush()
+            reports.end(done)
             if not (length := int.from_bytes(reader.read(LENGTH_BYTES), "big")):
                 return
-            message = Message(**marshal.loads(reader.read(length)), lease_lost=Event(stopping))
+            message = Message(**marshal.loads(reader.read(length)), lease_lost=reports.begin(Event(stopping)))
             done = contextvars.copy_context().run(_run, plans[message.queue], message, loop)
             # A later job may get this process killed.
             with suppress(Exception):

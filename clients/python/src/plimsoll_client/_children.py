@@ -49,7 +49,7 @@ def describe_exit(code: int) -> str:
 
 
 class Child(asyncio.Protocol):
-    """One process. Its first frame says that it is ready, and each further one settles a job."""
+    """One process. Its first frame says that it is ready, and each further one settles a job, or has its progress as text."""
 
     def __init__(self, on_free: Callable[["Child"], None]) -> None:
         self.jobs = 0
@@ -84,12 +84,12 @@ class Child(asyncio.Protocol):
             os.close(lifeline)
         await io_loop().create_unix_connection(lambda: self, sock=ours)
 
-    def run(self, message: Message) -> "asyncio.Future[Settlement]":
+    def run(self, message: Message, on_progress: Callable[[str], None]) -> "asyncio.Future[Settlement]":
         job: asyncio.Future[Settlement] = io_loop().create_future()
         if self.ending.done():
             job.set_result(GIVE_BACK)
         else:
-            self._job, self.jobs = job, self.jobs + 1
+            self._job, self._on_progress, self.jobs = job, on_progress, self.jobs + 1
             self._transport.write(frame({name: value for name, value in vars(message).items() if name != "lease_lost"}))
         return job
 
@@ -132,10 +132,16 @@ class Child(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._received += data
-        if self.ending.done() or len(self._received) < LENGTH_BYTES + int.from_bytes(self._received[:LENGTH_BYTES], "big"):
-            return
-        fields, is_spent = marshal.loads(self._received[LENGTH_BYTES:])
-        self._received.clear()
+        received = self._received
+        while not self.ending.done() and len(received) >= (end := LENGTH_BYTES + int.from_bytes(received[:LENGTH_BYTES], "big")):
+            report = marshal.loads(received[LENGTH_BYTES:end])
+            del received[:end]
+            if isinstance(report, str):
+                self._on_progress(report)
+            else:
+                self._settle(*report)
+
+    def _settle(self, fields: tuple[Any, ...] | None, is_spent: bool) -> None:
         if self._job:
             resolve(self._job, Settlement(*fields) if fields else ACK)
         self._job, self.is_ready = None, True

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overlo
 
 from . import _cron
 from ._cron import ScheduleOptions
-from ._jobs import BaseJob, Registry, plans
+from ._groups import Call
+from ._jobs import BaseJob, Calls, Registry, plans
 from ._message import Message
 from ._operations import BaseClient, Operations, Published, State
 from ._options import Payload, PublishOptions, QueueConfig, QueueSettings, WorkerOptions, write_json_line, write_line, write_lines
@@ -82,9 +83,13 @@ class Queue:
         """Waits for what the message's handler returns. Fails with JOB_FAILED, RESULT_TIMEOUT or RESULT_NOT_KEPT."""
         return block(self._operations.result(id, timeout_ms))
 
-    def cancel(self, id: str) -> bool:
-        """Deletes a ready, delayed or dead message. Returns False if it is in flight or finished."""
-        return block(self._operations.cancel(id))
+    def cancel(self, id: str, *, running: bool = False) -> bool:
+        """Deletes a ready, delayed or dead message, and with `running` stops one in flight. Returns False for any other."""
+        return block(self._operations.cancel(id, running))
+
+    def message_status(self, id: str) -> dict[str, Any]:
+        """A message's `state`, `attempts`, `progress` and whether it is `cancelling`, or `how` it has finished. It does not wait."""
+        return block(self._operations.message_status(id))
 
     def status(self) -> dict[str, Any]:
         """The queue as the HTTP API shows it, with `messages`, `totals` and `settings`."""
@@ -174,7 +179,7 @@ class JobQueue(Queue):
     def job(self, function: Callable[P, R], /) -> Job[P, R]: ...
     @overload
     def job(
-        self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False
+        self, /, *, name: str | None = None, timeout_ms: Duration | None = None, unique: bool = False, partial_groups: bool = False
     ) -> Callable[[Callable[P, R]], Job[P, R]]: ...
     def job(
         self,
@@ -184,15 +189,17 @@ class JobQueue(Queue):
         name: str | None = None,
         timeout_ms: Duration | None = None,
         unique: bool = False,
+        partial_groups: bool = False,
     ) -> Any:
         """A decorator that makes a function a job of this queue, by default under its own name.
 
-        A `unique` job is a repeat while one with its name and arguments is unfinished.
+        A `unique` job is a repeat while one with its name and arguments is unfinished. With `partial_groups` it also runs as the
+        last step of a group whose members have failed or are missing.
         """
 
         def register(function: Callable[P, R]) -> Job[P, R]:
             job: Job[P, R] = Job(self._registry, function, name)
-            self._registry.add(job.name, function, timeout_ms, may_be_async=False, unique=unique)
+            self._registry.add(job.name, function, timeout_ms, may_be_async=False, unique=unique, partial_groups=partial_groups)
             return job
 
         return register if function is None else register(function)
@@ -224,9 +231,22 @@ class Job(BaseJob, Generic[P, R]):
         """Returns when the job is on the broker's disk."""
         return Enqueued(self._queue, self._queue.publish(self._line(positional, named)))
 
-    def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[Enqueued[R]]:
-        """Enqueues one job for each mapping of arguments, as `Queue.publish_all` does."""
-        return [Enqueued(self._queue, one) for one in self._queue.publish_all(self._lines(calls))]
+    def call(self, /, *positional: P.args, **named: P.kwargs) -> Call:
+        """The job with these arguments, as the last step or a member of a group."""
+        return self._call(positional, named)
+
+    @overload
+    def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> list[Enqueued[R]]: ...
+    @overload
+    def enqueue_all(self, calls: Calls, *, then: Call, group: str | None = None) -> Enqueued[Any]: ...
+    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> Any:
+        """Enqueues one job for each mapping of arguments, as `Queue.publish_all` does.
+
+        With `then` they are a group, and it returns that last step, which runs when all are done. A repeat with the same name as
+        `group` stores only what is missing. Inside a job the name is the same in each attempt, and a full queue puts the job off.
+        """
+        sent = self._queue.send_blocking(*self._bulk(calls, then, group))
+        return Enqueued(self._queue, sent) if then else [Enqueued(self._queue, one) for one in sent]
 
 
 class Enqueued(Generic[R]):
@@ -239,6 +259,10 @@ class Enqueued(Generic[R]):
         """As `Queue.result`."""
         return cast(R, block(self._queue.result(self.id, timeout_ms)))
 
-    def cancel(self) -> bool:
+    def cancel(self, *, running: bool = False) -> bool:
         """As `Queue.cancel`."""
-        return block(self._queue.cancel(self.id))
+        return block(self._queue.cancel(self.id, running))
+
+    def status(self) -> dict[str, Any]:
+        """As `Queue.message_status`."""
+        return block(self._queue.message_status(self.id))

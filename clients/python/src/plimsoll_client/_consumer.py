@@ -11,7 +11,7 @@ from typing import Any
 from ._attempt import Attempt, Runners
 from ._errors import PlimsollError
 from ._feed import Feed
-from ._handler import ACK, GIVE_BACK, Route, Settlement, with_backoff
+from ._handler import ACK, CANCELLED, GIVE_BACK, Route, Settlement, with_backoff
 from ._io import io_loop, resolve, spawn
 from ._leases import Arrivals, Lease, Leases
 from ._message import Event, Message, read_message
@@ -130,8 +130,9 @@ class Consumer:
             await self._plan.queue.transport.send(request, Retry(timeout_ms, now_ms()))
 
     def _accept(self, delivery: dict[str, Any]) -> None:
-        message = read_message(delivery, self._plan.queue.name, self._stopping)
-        lease = Lease(message, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
+        lost = Event(self._stopping)
+        message = read_message(delivery, self._plan.queue.name, lost)
+        lease = Lease(message, lost, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
         self._leases.add(lease)
         task = asyncio.create_task(self._handle(lease))
         self._handling.add(task)
@@ -200,7 +201,7 @@ class Consumer:
                 return GIVE_BACK
             renewals += 1
             await asyncio.wait([self._leases.renew()])
-        return None
+        return CANCELLED if lease.lost.is_cancelled else None
 
     async def _settle(self, lease: Lease, settlement: Settlement) -> None:
         if settlement.exit:

@@ -20,7 +20,7 @@ class PlimsollError(Exception):
         self.outcome_unknown = False
         """Whether one of the tries may have taken effect."""
         self.key: str | None = None
-        """The idempotency key of a failed publish. Use it to publish the message again."""
+        """The idempotency key of a failed publish, or the name of a group. Use it to publish again."""
         self.retry_after_ms: float | None = None
         self.request_id: str | None = None
         self.details: dict[str, Any] = {}
@@ -67,3 +67,7 @@ class Hold(Exception):
         super().__init__(ms, scope)
         self.ms = math.ceil(min(max(milliseconds(ms, "ms"), 1), 86_400_000))
         self.scope = scope
+
+
+class Postponed(Hold):
+    """A job's group has no room yet. Only that job waits."""

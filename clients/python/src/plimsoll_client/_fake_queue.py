@@ -1,16 +1,21 @@
 """One queue of the fake broker. The caller supplies the time."""
 
 import base64
+import json
 import math
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
+
+from ._message import COUNTS_HEADER
+from ._repeats import TRACE_HEADERS
 
 Fields = dict[str, Any]
 
 # The settings that the fake acts on. It stores others without a look.
 SETTINGS: Fields = {"max_attempts": 5, "lease_ms": 30_000, "retry_delay_ms": 0, "retry_delay_max_ms": 3_600_000, "result_retention_ms": 0}
 KEY_WINDOW_MS = 300_000
+DEADLINE_MS = 7 * 86_400_000
 PAYLOAD_MAX = 256 << 10
 
 
@@ -34,6 +39,23 @@ class Stored:
     trace: str | None = None
     result: object = None
     kept_until_ms: float | None = None
+    running: Fields = field(default_factory=dict)
+    """The `progress` and `cancelling` of its attempt."""
+    group: "Group | None" = None
+
+    def is_unfinished(self) -> bool:
+        return self.state in ("waiting", "in_flight")
+
+
+@dataclass
+class Group:
+    declared: Fields
+    deadline_ms: float
+    members: dict[str, Stored] = field(default_factory=dict)
+
+    def counts(self) -> dict[str, int]:
+        ended = Counter(one.state == "acked" for one in self.members.values() if not one.is_unfinished())
+        return {"acked": ended[True], "failed": ended[False], "open": self.declared["size"] - ended.total()}
 
 
 def read_line(line: Fields, settings: Fields) -> Fields:
@@ -54,7 +76,7 @@ def read_line(line: Fields, settings: Fields) -> Fields:
 
 def _content(fields: Fields) -> object:
     """What a repeat must share with the first publish."""
-    headers = {name: value for name, value in fields["headers"].items() if name not in ("traceparent", "tracestate", "baggage")}
+    headers = {name: value for name, value in fields["headers"].items() if name not in TRACE_HEADERS}
     return fields.get("payload"), fields.get("payload_base64"), fields["content_type"], headers
 
 
@@ -64,6 +86,7 @@ class FakeQueue:
         self._now_ms = self._held_until_ms = 0.0
         self._all: dict[str, Stored] = {}
         self._open: dict[str, Stored] = {}
+        self._last_steps: dict[str, Stored] = {}
         self._keys: dict[str, tuple[Stored, Fields, float]] = {}
         self._totals = Counter(dict.fromkeys(("published", "delivered", "acked", "nacked", "expired", "dead"), 0))
 
@@ -73,8 +96,37 @@ class FakeQueue:
             if stored.until_ms <= now_ms:
                 self._totals["expired"] += 1
                 self._requeue(stored, 0)
+        for last in self._last_steps.values():
+            if last.group and last.state == "waiting" and not last.receipt and not last.group.counts()["open"]:
+                last.until_ms = self._after(0)
 
     def publish(self, line: Fields) -> Fields:
+        headers = dict(line.get("headers", {}))
+        declared = json.loads(headers.pop("plimsoll-group", "{}"))
+        id, _, index = headers.pop("plimsoll-member", "").partition(":")
+        if (last := self._last_steps.get(declared.get("name"))) and last.group and self._keeps_name(last, last.group):
+            if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
+                return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
+            return {"status": 200, "id": last.id, "duplicate": True}
+        outer = self._all[id].group if id in self._all and self._all[id].is_unfinished() else None
+        if id and not outer:
+            return Refusal(409, "IDEMPOTENCY_KEY_REUSED", f"group {id} has ended", group="ended").fields
+        if outer and index in outer.members:
+            return {"status": 200, "id": "0", "duplicate": True}
+        result = self._store({"delay_ms": DEADLINE_MS if declared else 0, **line, "headers": headers})
+        if result["status"] == 201:
+            stored = self._all[result["id"]]
+            if outer:
+                outer.members[index] = stored
+            if declared:
+                stored.group, self._last_steps[declared["name"]] = Group(declared, stored.until_ms), stored
+        return result
+
+    def _keeps_name(self, last: Stored, group: Group) -> bool:
+        is_kept = "keep" in group.declared and self._now_ms < group.deadline_ms
+        return is_kept or last.is_unfinished() or group.declared.get("parent") in self._open
+
+    def _store(self, line: Fields) -> Fields:
         fields, key = read_line(line, self.settings), line.get("idempotency_key")
         if key in self._keys:
             stored, content, end_ms = self._keys[key]
@@ -110,6 +162,9 @@ class FakeQueue:
             stored.state, stored.until_ms, stored.receipt = "in_flight", self._now_ms + lease_ms, f"{stored.id}-{self._totals['delivered']}"
             stored.attempts += 1
             message.update(receipt=stored.receipt, attempts=stored.attempts, lease_ms=lease_ms)
+            stored.running = {}
+            if stored.group:
+                message["headers"] = {**message["headers"], COUNTS_HEADER: json.dumps(stored.group.counts())}
         return messages
 
     def settle(self, verb: str, receipt: str, body: Fields) -> str:
@@ -119,12 +174,21 @@ class FakeQueue:
         stored.error = body.get("error") or stored.error
         stored.trace = body.get("trace") or stored.trace
         if verb == "extend":
-            stored.until_ms = self._now_ms + body["lease_ms"]
+            if "cancelling" in stored.running:
+                return "cancelled"
+            stored.until_ms = self._now_ms + body["lease_ms"] if "lease_ms" in body else stored.until_ms
+            if body.get("progress") is not None:
+                stored.running["progress"] = body["progress"]
         elif verb == "ack":
             self._totals["acked"] += 1
             self._finish(stored, "acked", body.get("result"))
+        elif "cancelling" in stored.running:
+            self._finish(stored, "cancelled", None)
         elif verb == "reject":
             self._kill(stored, "rejected")
+        elif body.get("alone"):
+            stored.attempts -= 1
+            self._requeue(stored, body["hold_ms"])
         elif "hold_ms" in body:
             stored.attempts -= 1
             self._held_until_ms = max(self._held_until_ms, self._now_ms + body["hold_ms"])
@@ -137,11 +201,23 @@ class FakeQueue:
             self._requeue(stored, body.get("delay_ms", backoff_ms))
         return "done"
 
-    def cancel(self, id: str) -> Fields:
+    def settle_all(self, verb: str, body: Fields) -> Fields:
+        pairs = zip(body["receipts"], body.get("progress") or [None] * len(body["receipts"]), strict=True)
+        results = [self.settle(verb, receipt, {**body, "progress": progress}) for receipt, progress in pairs]
+        cancelled = [at for at, result in enumerate(results) if result == "cancelled"]
+        return {"results": ["done" if result == "done" else "gone" for result in results], "cancelled": cancelled}
+
+    def cancel(self, id: str, running: bool) -> Fields:
         stored = self._find(self._open, id)
-        if (was := self._state(stored)) == "in_flight":
+        if (was := self._state(stored)) != "in_flight":
+            for member in stored.group.members.values() if stored.group else ():
+                if member.state == "waiting":
+                    self.cancel(member.id, running=False)
+            self._finish(stored, "cancelled", None)
+        elif running:
+            stored.running["cancelling"] = True
+        else:
             raise Refusal(409, "MESSAGE_IN_FLIGHT", f"message {id} is in flight")
-        self._finish(stored, "cancelled", None)
         return {"id": id, "was": was}
 
     def show(self, id: str) -> Fields:
@@ -150,8 +226,10 @@ class FakeQueue:
 
     def outcome(self, id: str) -> Fields:
         stored = self._find(self._all, id)
-        is_finished = stored.state not in ("waiting", "in_flight")
-        fields = {**self._summary(stored), "queue": self.name, "how": stored.state if is_finished else None, "state": self._state(stored)}
+        how, state = (None, self._state(stored)) if stored.is_unfinished() else (stored.state, None)
+        fields = {**self._summary(stored), "queue": self.name, "how": how, "state": state}
+        if state == "in_flight":
+            fields.update(stored.running)
         if (kept_ms := (stored.kept_until_ms or 0) - self._now_ms) > 0:
             fields.update(kept_ms=math.ceil(kept_ms), result=stored.result)
         return fields
@@ -208,7 +286,9 @@ class FakeQueue:
 
     def _requeue(self, stored: Stored, delay_ms: float) -> None:
         stored.state, stored.until_ms = "waiting", self._after(delay_ms)
-        if 0 < self.settings["max_attempts"] <= stored.attempts:
+        if "cancelling" in stored.running:
+            self._finish(stored, "cancelled", None)
+        elif 0 < self.settings["max_attempts"] <= stored.attempts:
             self._kill(stored, "attempts")
         elif len(self._holders(stored.fields)) > 1:
             self._replace(stored)

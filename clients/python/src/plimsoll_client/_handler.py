@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ._errors import Hold, Reject, RetryLater
+from ._errors import Hold, Postponed, Reject, RetryLater
 from ._failure import describe, text_of, trace_of
 from ._io import caller_mailbox, log, resolve, shared_loop
 from ._message import Message, handled
@@ -32,6 +32,7 @@ class Route(NamedTuple):
     call: Callable[[Message], object]
     is_async: bool
     timeout_ms: float | None
+    partial_groups: bool = False
 
 
 @dataclass(frozen=True)
@@ -48,7 +49,9 @@ class Settlement:
 
 
 ACK = Settlement("ack")
-# A hold is the only nack that uses no attempt.
+# Any nack ends a message that is cancelled.
+CANCELLED = Settlement("nack")
+# With every version of the broker, a hold uses no attempt.
 GIVE_BACK = Settlement("nack", {"hold_ms": 1})
 
 
@@ -67,6 +70,17 @@ def check_handler(handler: object, may_be_async: bool) -> bool:
     if inspect.iscoroutinefunction(handler) and not may_be_async:
         raise TypeError("an async handler needs AsyncClient")
     return inspect.iscoroutinefunction(handler)
+
+
+def unless_incomplete(route: Route, message: Message) -> Route:
+    """The last step of a group runs only if all members have succeeded, or if it has asked for partial groups."""
+    if not (counts := message.group) or route.partial_groups or not (counts["failed"] or counts["open"]):
+        return route
+
+    def reject(_: Message) -> None:
+        raise Reject("its group is incomplete: {acked} acked, {failed} failed, {open} open".format_map(counts))
+
+    return Route(reject, False, None)
 
 
 def finished(value: object) -> object:
@@ -175,8 +189,12 @@ def succeeded(value: object) -> Settlement:
 
 
 def failed(error: BaseException, message: Message) -> Settlement:
+    if message.cancelled and isinstance(error, Exception):
+        return CANCELLED
     # A subclass may lack the fields, and a logging filter may raise.
     with suppress(Exception):
+        if isinstance(error, Postponed):
+            return Settlement("nack", {"hold_ms": error.ms, "alone": True})
         if isinstance(error, Hold):
             return Settlement("nack", {"hold_ms": error.ms, "hold": error.scope})
         if isinstance(error, Reject):

@@ -5,17 +5,19 @@ import functools
 import hashlib
 import inspect
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 from ._arguments import Fields
 from ._consumer import Plan
 from ._errors import Reject
+from ._groups import Call, FanOut
 from ._handler import Route, check_handler
 from ._io import write_warning
 from ._message import Message
 from ._operations import BaseClient, Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
+from ._repeats import name_of_call, with_keys
 from ._throttle import Throttle
 from ._values import Duration, to_json
 from ._worker import handler_timeout, make_plan
@@ -27,6 +29,8 @@ DEFAULTS = {"retry_delay_ms": 10_000, "result_retention_ms": 3_600_000}
 SHAPES_MAX = 64
 
 J = TypeVar("J", bound="BaseJob")
+Calls = Iterable[Mapping[str, object] | Call]
+Send = Callable[[Sequence[Line]], Coroutine[Any, Any, Any]]
 
 
 def _digest(name: str, arguments: dict[str, Any]) -> str:
@@ -48,7 +52,9 @@ class Registry:
         self._fields: dict[str, Fields] = {}
         self._unique: set[str] = set()
 
-    def add(self, name: str, function: Callable[..., object], timeout: Duration | None, may_be_async: bool, unique: bool) -> None:
+    def add(
+        self, name: str, function: Callable[..., object], timeout: Duration | None, may_be_async: bool, unique: bool, partial_groups: bool
+    ) -> None:
         if name in self._routes:
             raise ValueError(f"queue {self.queue.name!r} already has a job {name!r}")
         is_async = check_handler(function, may_be_async)
@@ -59,7 +65,7 @@ class Registry:
             self._unique.add(name)
         if Registry.found is not None and self not in Registry.found:
             Registry.found.append(self)
-        self._routes[name] = Route(call, is_async, handler_timeout(timeout))
+        self._routes[name] = Route(call, is_async, handler_timeout(timeout), partial_groups)
         key = self.queue.settings.get("unique_key")
         if len(self._routes) == 2 and key and not any(part in key for part in TELL_JOBS_APART):
             write_warning(f"the unique_key of queue {self.queue.name!r} lacks the header {HEADER!r}, so one job can be a repeat of another")
@@ -86,7 +92,7 @@ class Registry:
         timeout_ms = handler_timeout(options.get("timeout_ms"))
 
         def route(message: Message) -> Route:
-            found = self._routes.get(message.headers.get(HEADER, "")) or Route(_unknown, False, None)
+            found = self._routes.get(message.headers.get(HEADER, "")) or Route(_unknown, False, None, partial_groups=True)
             return found if found.timeout_ms or not timeout_ms else found._replace(timeout_ms=timeout_ms)
 
         options = {**options, "throttles": [*self._throttles, *options.get("throttles", ())]}
@@ -153,6 +159,24 @@ class BaseJob:
                 self._valid_calls.add(shape)
         return self._write(self.name, {**dict(zip(self._signature.parameters, positional, strict=False)), **named}, self._options)
 
-    def _lines(self, calls: Iterable[Mapping[str, object]]) -> list[Line]:
+    def _call(self, positional: Sequence[object], named: Mapping[str, object]) -> Call:
+        return Call(self._queue.name, self._line(positional, named))
+
+    def _bulk(self, calls: Calls, then: Call | None, group: str | None) -> tuple[Send, list[Line]]:
+        """What `enqueue_all` publishes, and how. That gives the last step if there is one, or else a list."""
         refuse_shared_key(self._options)
-        return [self._line((), arguments) for arguments in calls]
+        if then is not None:
+            if not isinstance(then, Call):
+                raise TypeError("then needs what job.call() returns")
+            last = then.after(one if isinstance(one, Call) else self._call((), one) for one in calls)
+            fan_out = FanOut(self._queue, self.name, last, group)
+            return fan_out.send, fan_out.lines
+        if group is not None:
+            raise TypeError("a group needs a last step as then")
+        lines = []
+        for one in calls:
+            if isinstance(one, Call):
+                raise TypeError("only a group can have calls as items, and it needs a last step as then")
+            lines.append(self._line((), one))
+        name = name_of_call("keys", self._queue.name, self.name)
+        return lambda changed: self._queue.send_all(with_keys(changed, name) if name else changed), lines

@@ -1,14 +1,15 @@
-"""Extends the leases of a worker's messages, many in one request."""
+"""Extends the leases of a worker's messages, many in one request. Progress and the news of a cancellation travel with that."""
 
 import asyncio
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from typing import Any
 
-from ._batch import ITEMS_MAX
 from ._errors import PlimsollError
 from ._io import io_loop, spawn
-from ._message import Message
+from ._message import Event, Message
 from ._operations import Operations
 from ._process import now_ms
 from ._retry import Retry, is_temporary
@@ -16,18 +17,25 @@ from ._transport import Request
 from ._values import encode_request
 from ._waits import warn
 
+# With their progress, so many fit into the 256 KiB of a request.
+BATCH_MAX = 500
 TICK_MS = 100
+REPORT_MS = 1_000
+# A broker that has refused progress may be upgraded.
+REFUSED_MS = 600_000
 
 
 @dataclass(eq=False, slots=True)
 class Lease:
     message: Message
+    lost: Event
     receipt: str
     length_ms: int
     since_ms: float
     """It began then or later."""
     extend_until_ms: float = math.inf
     is_handled: bool = False
+    reported: str | None = None
     on_lost: Callable[[str], None] | None = None
 
     def after(self, part: float) -> float:
@@ -61,8 +69,12 @@ class Leases:
         self._due_ms = math.inf
         self._timer: asyncio.TimerHandle | None = None
         self._renewal: asyncio.Task[None] | None = None
+        self._mailbox = io_loop().mailbox
+        self._has_progress = False
+        self._report_ms = self._refused_until_ms = 0.0
 
     def add(self, lease: Lease) -> None:
+        lease.lost.on_progress = self._note_progress
         self._held.add(lease)
         self._plan(lease.after(1 / 3))
 
@@ -78,6 +90,12 @@ class Leases:
     def renew(self) -> "asyncio.Task[None]":
         self._renewal = self._renewal or spawn(self._renew())
         return self._renewal
+
+    def _note_progress(self) -> None:
+        """For any thread."""
+        if not self._has_progress:
+            self._has_progress = True
+            self._mailbox.post(lambda: self._plan(self._report_ms))
 
     def _plan(self, due_ms: float) -> None:
         if due_ms < self._due_ms:
@@ -96,30 +114,59 @@ class Leases:
                 by_length.setdefault(lease.length_ms, []).append(lease)
         try:
             for leases in by_length.values():
-                for at in range(0, len(leases), ITEMS_MAX):
-                    await self._extend(leases[at : at + ITEMS_MAX])
+                for at in range(0, len(leases), BATCH_MAX):
+                    await self._extend(leases[at : at + BATCH_MAX])
+            if self._has_progress and now >= self._report_ms:
+                await self._report()
         except Exception as error:
             self._held.clear()
             self._on_failure(error)
         self._renewal, self._due_ms = None, math.inf
         self._plan(min((lease.after(1 / 3) for lease in self._held), default=math.inf))
+        if self._has_progress:
+            self._plan(self._report_ms)
+
+    async def _report(self) -> None:
+        self._has_progress, self._report_ms = False, now_ms() + REPORT_MS
+        changed = [lease for lease in self._held if lease.lost.progress != lease.reported]
+        # One try, because the next renewal repeats it.
+        with suppress(PlimsollError):
+            for at in range(0, len(changed), BATCH_MAX):
+                await self._send(changed[at : at + BATCH_MAX], {}, Retry(0, now_ms()))
 
     async def _extend(self, leases: list[Lease]) -> None:
-        body = encode_request({"receipts": [lease.receipt for lease in leases], "lease_ms": leases[0].length_ms})
-        asked_ms, end_ms = now_ms(), min(lease.after(1) for lease in leases)
+        asked_ms, end_ms, length_ms = now_ms(), min(lease.after(1) for lease in leases), leases[0].length_ms
         try:
-            request = Request(f"{self._queue.path}/extend", body, "results", lane=None)
-            reply = await self._queue.transport.send(request, Retry(end_ms - asked_ms, asked_ms, pause_max_ms=leases[0].length_ms / 6))
+            await self._send(leases, {"lease_ms": length_ms}, Retry(end_ms - asked_ms, asked_ms, pause_max_ms=length_ms / 6))
         except PlimsollError as error:
             for lease in leases:
                 if lease.after(1) <= max(end_ms, now_ms()) or not is_temporary(error):
                     self._lose(lease, error.message)
             return
-        for lease, result in zip(leases, reply.fields["results"], strict=True):
+        for lease in leases:
+            lease.since_ms = asked_ms
+
+    async def _send(self, leases: list[Lease], fields: dict[str, Any], retry: Retry) -> None:
+        body = encode_request({"receipts": [lease.receipt for lease in leases], **fields})
+        values = [lease.lost.progress for lease in leases]
+        if has_progress := any(values) and now_ms() >= self._refused_until_ms:
+            body = body[:-1] + f',"progress":[{",".join(value or "null" for value in values)}]}}'.encode()
+        elif not fields:
+            return
+        try:
+            reply = await self._queue.transport.send(Request(f"{self._queue.path}/extend", body, "results", lane=None), retry)
+        except PlimsollError as error:
+            if not has_progress or error.status not in (400, 413):
+                raise
+            warn(f"progress is not shown, because the broker refuses it and may need an upgrade: {error.message}")
+            self._refused_until_ms = now_ms() + REFUSED_MS
+            return await self._send(leases, fields, retry)
+        for at in reply.fields.get("cancelled", ()):
+            leases[at].lost.is_cancelled = True
+        for lease, value, result in zip(leases, values, reply.fields["results"], strict=True):
+            lease.reported = value
             if result in ("gone", "foreign"):
-                self._lose(lease, "it has ended")
-            else:
-                lease.since_ms = asked_ms
+                self._lose(lease, "the message is cancelled" if lease.lost.is_cancelled else "it has ended")
 
     def _lose(self, lease: Lease, reason: str) -> None:
         if lease in self._held and not lease.is_handled:

@@ -3,9 +3,17 @@
 import base64
 import json
 import threading
+from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, TypedDict
+
+from ._io import write_warning
+from ._values import to_json
+
+PROGRESS_MAX = 256
+COUNTS_HEADER = "plimsoll-group-counts"
 
 
 class DeadLetter(TypedDict):
@@ -18,13 +26,34 @@ class DeadLetter(TypedDict):
     error: str | None
 
 
+class GroupCounts(TypedDict):
+    """How the members of a group had ended when its last step was released."""
+
+    acked: int
+    failed: int
+    open: int
+
+
 class Event(threading.Event):
-    """Lets a message be pickled for a process pool. The copy keeps the state that it had then."""
+    """Lets a message be pickled for a process pool. The copy keeps the state that it had then.
+
+    A message's `lease_lost` also carries what else changes during an attempt.
+    """
+
+    is_cancelled = has_warned = False
+    progress: str | None = None
+    """The latest, as JSON."""
+    on_progress: Callable[[], None] | None = None
 
     def __init__(self, stopping: threading.Event | None = None) -> None:
         super().__init__()
         if stopping:
             self._stopping = stopping
+
+    def report(self, progress: str) -> None:
+        self.progress = progress
+        if self.on_progress:
+            self.on_progress()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Event, (vars(self).get("_stopping"),), self.is_set()
@@ -54,6 +83,13 @@ class Message:
     attributes: dict[str, str] = field(default_factory=dict)
     """What the queue's script computed."""
     queue: str = field(default="", compare=False)
+    group: GroupCounts | None = None
+    """Only for the last step of a group."""
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether somebody has cancelled the message while it ran. `lease_lost` is set then too."""
+        return isinstance(self.lease_lost, Event) and self.lease_lost.is_cancelled
 
     @property
     def stopping(self) -> threading.Event:
@@ -61,6 +97,20 @@ class Message:
         # Programs turn `vars(message)` into JSON, and know only of one event that they must leave out.
         beside: dict[str, threading.Event] = vars(self.lease_lost)
         return beside.get("_stopping") or beside.setdefault("_stopping", Event())
+
+    def progress(self, value: object) -> None:
+        """Shows how far the handler is, and never blocks. What is not JSON of at most 256 bytes is logged and dropped."""
+        if not isinstance(state := self.lease_lost, Event):
+            return
+        try:
+            if (size := len((text := to_json(value)).encode())) > PROGRESS_MAX:
+                raise ValueError(f"it has {size} bytes, and at most {PROGRESS_MAX} are allowed")
+        except (TypeError, ValueError) as error:
+            if not state.has_warned:
+                state.has_warned = True
+                write_warning(f"the progress of message {self.id} is dropped: {error}")
+        else:
+            state.report(text)
 
     def text(self) -> str:
         """Decodes the payload as UTF-8."""
@@ -79,7 +129,7 @@ def current_message() -> Message:
     return handled.get()
 
 
-def read_message(delivery: dict[str, Any], queue: str, stopping: Event) -> Message:
+def read_message(delivery: dict[str, Any], queue: str, lease_lost: Event) -> Message:
     return Message(
         id=delivery["id"],
         payload=delivery["payload"].encode() if "payload" in delivery else base64.b64decode(delivery["payload_base64"]),
@@ -93,5 +143,16 @@ def read_message(delivery: dict[str, Any], queue: str, stopping: Event) -> Messa
         attributes=delivery.get("attributes", {}),
         dead_letter=delivery.get("dead_letter"),
         queue=queue,
-        lease_lost=Event(stopping),
+        group=_take_counts(delivery["headers"]),
+        lease_lost=lease_lost,
     )
+
+
+def _take_counts(headers: dict[str, str]) -> GroupCounts | None:
+    """Removes them, because a job may pass its headers on to the next one."""
+    if text := headers.pop(COUNTS_HEADER, None):
+        # An older broker lets a publisher write anything there.
+        with suppress(Exception):
+            counts = json.loads(text)
+            return GroupCounts(acked=int(counts["acked"]), failed=int(counts["failed"]), open=int(counts["open"]))
+    return None

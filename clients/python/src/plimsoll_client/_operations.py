@@ -10,7 +10,7 @@ from typing import Any, Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from ._allowance import Allowance
-from ._batch import ITEMS_MAX, Batcher
+from ._batch import ITEMS_MAX, Batcher, Send
 from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
 from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
@@ -30,7 +30,16 @@ POLL_MS = 5_000
 # Each takes a connection. Further callers that wait for a result ask again and again instead.
 RESULT_POLLS_MAX = 16
 # The broker leaves out these defaults.
-OMITTED = {"unique_key": [], "when_duplicate": "keep", "max_in_flight_per_key": 0, "concurrency_key": [], "max_payload_bytes": 0}
+OMITTED = {
+    "unique_key": [],
+    "when_duplicate": "keep",
+    "max_in_flight_per_key": 0,
+    "concurrency_key": [],
+    "max_payload_bytes": 0,
+    "max_ready_bytes": 0,
+    "dead_letter_dropped": False,
+    "groups": False,
+}
 FIXED = ("data_dir", "ordering_key", "unique_key")
 # The one field of a result that stands for a value which could not be kept.
 RESULT_ERROR = "plimsoll-result-error"
@@ -159,6 +168,22 @@ class Operations:
             raise PlimsollError("QUEUE_EXISTS", f"queue {self.name!r} cannot keep a job unique: {advice}", 409)
         known.add(self.name)
 
+    async def require_groups(self) -> None:
+        """Each group asks, because an older broker would take its headers for ordinary ones, and run the last step first."""
+        try:
+            settings = (await self.status())["settings"]
+        except PlimsollError as error:
+            if error.code != "QUEUE_NOT_FOUND":
+                raise
+            settings = await self.create_if_missing()
+        try:
+            if not settings.get("groups"):
+                await self.update({"groups": True})
+        except PlimsollError as error:
+            advice = ", and the broker may need an upgrade" if error.status == 400 else ""
+            error.message = f"queue {self.name!r} needs the setting groups{advice}: {error.message}"
+            raise
+
     async def compare_once(self) -> None:
         """It comes after a publish and tries once, so that a warning costs no job."""
         if self._is_uncompared():
@@ -224,12 +249,18 @@ class Operations:
     async def dead_groups(self) -> list[dict[str, Any]]:
         return list((await self.ask("GET", "/dead/groups", None, "groups"))["groups"])
 
-    async def cancel(self, id: str) -> bool:
+    async def message_status(self, id: str) -> dict[str, Any]:
+        shown = await self.ask("GET", f"{_message_path(id)}/result", None, "how")
+        return {"state": None, "progress": None, "cancelling": False, **shown}
+
+    async def cancel(self, id: str, running: bool) -> bool:
         try:
-            await self.ask("DELETE", _message_path(id), None, "was")
+            await self.ask("DELETE", _message_path(id) + ("?running=true" if running else ""), None, "was")
         except PlimsollError as error:
             if error.code in ("MESSAGE_NOT_FOUND", "MESSAGE_IN_FLIGHT") and not error.outcome_unknown:
                 return False
+            if running and error.code == "INVALID_REQUEST":
+                error.message += "; the broker may need an upgrade to cancel running messages"
             raise
         return True
 
@@ -246,40 +277,40 @@ class Operations:
         return count
 
     def publish(self, line: Line) -> Published:
-        return self._send_blocking(self._publish_one, [line])
+        return self.send_blocking(self._publish_one, [line])
 
     def publish_all(self, lines: Sequence[Line]) -> list[Published]:
-        return self._send_blocking(self._publish_all, lines)
+        return self.send_blocking(self.send_all, lines)
 
     def publish_async(self, line: Line) -> Awaitable[Published]:
-        return self._send_async(self._publish_one, [line])
+        return self.send_async(self._publish_one, [line])
 
     def publish_all_async(self, lines: Sequence[Line]) -> Awaitable[list[Published]]:
-        return self._send_async(self._publish_all, lines)
+        return self.send_async(self.send_all, lines)
 
-    def _send_blocking(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
+    def send_blocking(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
         hooks = self._client.around_enqueue
         return cast(T, Sending(self.name, lines, send).run(hooks)) if hooks and lines else block(send(lines))
 
-    def _send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> Awaitable[T]:
+    def send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> Awaitable[T]:
         hooks = self._client.around_enqueue
         return Sending(self.name, lines, send).run_async(hooks) if hooks and lines else wait(send(lines))
 
     async def _publish_one(self, lines: Sequence[Line]) -> Published:
-        [result] = await self._publish(lines)
+        [result] = await self.publish_each(lines)
         if isinstance(result, PlimsollError):
             raise result
         return result
 
-    async def _publish_all(self, lines: Sequence[Line]) -> list[Published]:
-        results = await self._publish(lines)
+    async def send_all(self, lines: Sequence[Line]) -> list[Published]:
+        results = await self.publish_each(lines)
         for error in results:
             if isinstance(error, PlimsollError):
                 error.results = results
                 raise error
         return [result for result in results if isinstance(result, Published)]
 
-    async def _publish(self, lines: Sequence[Line]) -> list[Published | PlimsollError]:
+    async def publish_each(self, lines: Sequence[Line], final_code: str | None = None) -> list[Published | PlimsollError]:
         if lines and lines[0].is_unique:
             await self.require_unique_key()
         outcomes: dict[int, Any] = {}
@@ -292,8 +323,8 @@ class Operations:
                 kinds.setdefault(line.is_delayed, []).append(index)
         failing_since_ms = None
         for is_delayed, indexes in sorted(kinds.items()):
-            key = self.name, is_delayed, bool(self._defaults)
-            batcher = self._batcher(key, "/messages", self._send_lines, self._client._shared.get().allowance)
+            key = self.name, is_delayed, bool(self._defaults), final_code
+            batcher = self._batcher(key, "/messages", self._send_lines, self._client._shared.get().allowance, final_code)
             begun_ms = now_ms()
             results = await batcher.submit([lines[index].data for index in indexes], failing_since_ms)
             outcomes.update(zip(indexes, results, strict=True))
@@ -324,9 +355,7 @@ class Operations:
         body = encode_request({"receipts": [receipt.decode() for receipt in receipts]})
         return await self.transport.attempt(Request(f"{self.path}/ack", body, "results", lane="settle"), retry)
 
-    def _batcher(
-        self, key: object, below: str, send: Callable[[Sequence[bytes], Retry], Awaitable[Reply]], allowance: Allowance | None
-    ) -> Batcher:
+    def _batcher(self, key: object, below: str, send: Send, allowance: Allowance | None, final_code: str | None = None) -> Batcher:
         def forget(ended: Batcher) -> None:
             if batchers.get(name) is ended:
                 batchers.pop(name, None)
@@ -334,7 +363,7 @@ class Operations:
         batchers, name = self._client._shared.get().batchers, (_sharers(), key)
         if found := batchers.get(name):
             return found
-        return batchers.setdefault(name, Batcher(self.path + below, send, self._client._timeout_ms, allowance, forget))
+        return batchers.setdefault(name, Batcher(self.path + below, send, self._client._timeout_ms, allowance, forget, final_code))
 
     async def result(self, id: str, timeout: Duration) -> Any:
         timeout_ms, begun_ms = time_limit(timeout, "timeout_ms"), now_ms()

@@ -59,6 +59,7 @@ class QueueSettings(TypedDict, total=False):
     dead_letter_dropped: bool
     max_payload_bytes: int
     webhook: Webhook | None
+    groups: bool
 
 
 class QueueConfig(QueueSettings, total=False):
@@ -97,6 +98,8 @@ class WorkerOptions(TypedDict, total=False):
     """A name for the broker's list of consumers."""
     throttles: Sequence[Throttle]
     """They apply to the whole queue while the worker runs. A handler raises `Hold` if its API refuses it anyway."""
+    partial_groups: bool
+    """Whether the last step of a group also runs if members have failed or are missing."""
 
 
 class Line(NamedTuple):

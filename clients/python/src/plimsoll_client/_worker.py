@@ -14,7 +14,7 @@ from typing import ClassVar
 from ._attempt import Runners
 from ._children import Children
 from ._consumer import Consumer, Plan
-from ._handler import Loop, Route, check_handler
+from ._handler import Loop, Route, check_handler, unless_incomplete
 from ._hooks import check_hooks
 from ._io import Call, IoLoop, Threads, caller_mailbox, io_loop, resolve, shared_loop
 from ._leases import Arrivals
@@ -42,7 +42,11 @@ def make_plan(queue: Operations, route: Callable[[Message], Route], options: Wor
     grace_ms = math.inf if (grace := options.get("grace_ms")) is None else time_limit(grace, "grace_ms")
     client, throttles = queue._client, write_throttles(options.get("throttles", ()))
     check_hooks(client.around_job, client._is_async)
-    return Plan(queue, lambda one: with_hooks(route(one), client), concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms)
+
+    def choose(message: Message) -> Route:
+        return with_hooks(route(message) if options.get("partial_groups") else unless_incomplete(route(message), message), client)
+
+    return Plan(queue, choose, concurrency, extend_for_ms, fields, throttles, backoff_ms, grace_ms)
 
 
 def handler_timeout(timeout: Duration | None) -> float | None:

@@ -1,11 +1,13 @@
 """Enqueues jobs when a transaction of Django commits. A worker looks after Django's connections without this module."""
 
 import contextvars
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Generic, ParamSpec
 
 from ._client import Job
+from ._groups import Call
+from ._jobs import Calls
 
 __all__ = ["OnCommit", "on_commit"]
 
@@ -23,12 +25,12 @@ class OnCommit(Generic[P]):
     def enqueue(self, /, *positional: P.args, **named: P.kwargs) -> None:
         self._defer(self._job._queue.publish, self._job._line(positional, named))
 
-    def enqueue_all(self, calls: Iterable[Mapping[str, object]]) -> None:
-        self._defer(self._job._queue.publish_all, self._job._lines(calls))
+    def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> None:
+        self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group))
 
-    def _defer(self, publish: Callable[[Any], object], written: object) -> None:
+    def _defer(self, publish: Callable[..., object], *written: object) -> None:
         context = contextvars.copy_context()
-        import_module("django.db.transaction").on_commit(lambda: context.run(publish, written), using=self._using)
+        import_module("django.db.transaction").on_commit(lambda: context.run(publish, *written), using=self._using)
 
 
 def on_commit(job: Job[P, Any], *, using: str | None = None) -> OnCommit[P]:

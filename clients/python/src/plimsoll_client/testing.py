@@ -20,8 +20,8 @@ __all__ = ["FakeBroker"]
 class FakeBroker:
     """Inside `with FakeBroker():` all clients of the process use it, whatever their URLs.
 
-    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results and schedules. It ignores
-    throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
+    It has idempotency and unique keys, priorities, delays, leases, retries, holds, dead messages, results, schedules, groups,
+    cancelling and progress. It ignores throttles, limits of queues, TTLs, fairness, ordering keys, scripts, dead-letter queues and tokens.
     """
 
     def __init__(self, *, inline: bool | None = None) -> None:
@@ -61,7 +61,7 @@ class FakeBroker:
         path, _, query = target.removeprefix("/api/v1/queue/").removeprefix("/api/v1/queues/").partition("?")
         name, *below = path.split("/")
         lines = [json.loads(line) for line in content.splitlines()]
-        body = {**{key: int(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
+        body = {**{key: json.loads(value) for key, value in parse_qsl(query)}, **(lines[0] if lines else {})}
         end_ms = now_ms() + body.get("wait_ms", 0)
         try:
             while True:
@@ -99,8 +99,8 @@ class FakeBroker:
                 return {"messages": queue.receive(body.get("max", 1), body.get("lease_ms"))}
             case ["POST", "ack" | "nack" | "reject" | "extend" as verb]:
                 if "receipts" in body:
-                    return {"results": [queue.settle(verb, receipt, body) for receipt in body["receipts"]]}
-                if queue.settle(verb, body["receipt"], body) == "gone":
+                    return queue.settle_all(verb, body)
+                if queue.settle(verb, body["receipt"], body) != "done":
                     raise Refusal(410, "GONE", "the message was delivered again since then, or is finished in another way")
                 return {"result": "done"}
             case ["POST", "throttles"]:
@@ -112,7 +112,7 @@ class FakeBroker:
             case ["GET", "messages", id, "result"]:
                 return queue.outcome(id)
             case ["DELETE", "messages", id]:
-                return queue.cancel(id)
+                return queue.cancel(id, body.get("running", False))
             case ["GET", "messages", id] | ["GET", "messages", id, "trace"]:
                 return queue.show(id)
             case ["GET", "schedules"]:

@@ -1,0 +1,72 @@
+"""The application of test_groups.py, for threads, asyncio and the worker command. node/groups.mjs is its twin.
+
+It enqueues trees. A leaf is a text that says what its job does, and a group is a list of its last step and its members.
+"""
+
+import asyncio
+import json
+import os
+import sys
+
+from driver import IS_ASYNC, blocking, done, drive, emit, outcome
+from plimsoll_client import AsyncClient, Client, Reject, RetryLater, current_message
+
+client = (AsyncClient if IS_ASYNC else Client)()
+jobs, others = client.job_queue(os.environ["QUEUE"]), client.job_queue(os.environ["QUEUE"] + " 2")
+
+
+def define(queue, name, function, **options):
+    return queue.job(name=name, **options)(function if IS_ASYNC else lambda **arguments: drive(function(**arguments)))
+
+
+async def run_step(text):
+    message = current_message()
+    emit(text=text, group=message.group, headers=message.headers, pid=os.getpid())
+    if text == "reject":
+        raise Reject
+    if text in ("long", "finish"):
+        for value in (*range(1_000), {"done": "ü"}, "x" * 255, float("nan")):
+            message.progress(value)
+        try:
+            await (asyncio.Event().wait() if IS_ASYNC else blocking(message.lease_lost.wait))
+        except asyncio.CancelledError:
+            pass
+        emit(cancelled=message.cancelled)
+        if text == "long":
+            raise RuntimeError
+
+
+def call(tree):
+    return call(tree[0]).after(map(call, tree[1:])) if isinstance(tree, list) else special.get(tree, step).call(text=tree)
+
+
+def enqueue(tree, **options):
+    items = (call(one) if isinstance(one, list) else {"text": one} for one in tree[1:])
+    return step.enqueue_all(items, then=call(tree[0]) if tree[0] else None, **options)
+
+
+async def run_parent(attempts):
+    """Has a list of trees for each attempt."""
+    for tree in attempts[current_message().attempts - 1]:
+        await done(enqueue(tree))
+    if current_message().attempts < len(attempts):
+        raise RetryLater(0)
+
+
+step = define(jobs, "step", run_step)
+special = {
+    "partial": define(jobs, "partial", run_step, partial_groups=True),
+    "elsewhere": define(others, "step", run_step),
+}
+define(jobs, "parent", run_parent), define(others, "parent", run_parent)
+
+
+async def main(steps):
+    for tree, options in steps:
+        emit(**await outcome(enqueue, tree, **options))
+    if not steps:
+        await done(client.worker(jobs, others).run())
+
+
+if __name__ == "__main__":
+    (asyncio.run if IS_ASYNC else drive)(main(json.loads(sys.argv[1])))

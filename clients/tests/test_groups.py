@@ -1,0 +1,139 @@
+"""Groups, cancelling a running job, and progress."""
+
+import json
+import os
+import sys
+from pathlib import Path
+from urllib.parse import quote
+
+from case import DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own_process
+from testkit import NDJSON, until
+
+SOURCE = Path(__file__).parent / ("node/groups.mjs" if LANGUAGE == "node" else "groups.py")
+UNKNOWN_FIELD = 400, {}, b'{"code": "INVALID_REQUEST", "message": "unknown field"}'
+
+
+@needs_own_process
+class Application(Case):
+    def setUp(self):
+        super().setUp()
+        self.ask("PATCH", result_retention_ms=600_000)
+        self.module = Path(self.file(SOURCE.read_text(), SUFFIX))
+        self.environment.update(QUEUE=self.queue, PYTHONPATH=str(DRIVER.parent))
+
+    def enqueue(self, *trees, **options):
+        caller = self.program(self.module, json.dumps([(tree, options) for tree in trees]))
+        return [caller.event() for _ in trees]
+
+    def worker(self):
+        return self.program(self.module, "[]")
+
+    def command(self):
+        if LANGUAGE == "node":
+            return self.program(DRIVER.parent / "node_modules/.bin/plimsoll-worker", self.module, "--processes=1")
+        return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, "--processes=1")
+
+    def add_job(self, name, priority=4, **arguments):
+        line = {"payload": json.dumps(arguments), "headers": {"job": name}, "priority": priority}
+        return self.broker.send(f"POST /api/v1/queue/{quote(self.queue, safe='')}/messages", line, NDJSON).json()["results"][0]["id"]
+
+    def outcome(self, id):
+        return self.ask("GET", f"/messages/{id}/result?wait_ms=25000")
+
+    def texts(self, worker, count):
+        return [worker.event()["text"] for _ in range(count)]
+
+
+class Groups(Application):
+    @also_on_fake
+    def test_a_tree_is_stored_once_and_each_last_step_follows_its_members(self):
+        tree = ["last", "a", ["third", ["second", "first"]], ["empty"]]
+        first, again, *others, foreign = self.enqueue(tree, tree, tree[:-1], ["last", "b", *tree[2:]], ["elsewhere", "a"], group="g")
+        self.assertEqual(again["value"], {**first["value"], "duplicate": True})
+        for other in others:
+            self.assertHas(other, status=409, key="g")
+        self.assertIn("one queue", foreign["mistake"])
+        worker = self.worker()
+        self.assertEqual([text for text in self.texts(worker, 5) if text not in ("a", "empty")], ["first", "second", "third"])
+        self.assertHas(worker.event(), text="last", group={"acked": 3, "failed": 0, "open": 0}, headers={"job": "step"})
+        self.assertHas(self.ask("GET")["totals"], published=6)
+
+    @also_on_fake
+    def test_only_a_job_that_asks_for_it_follows_an_incomplete_group(self):
+        trees = ["last", "a", "reject"], ["partial", "reject"], ["last", "b", ["inner", "c"]]
+        strict, partial, cancelled = (one["value"]["id"] for one in self.enqueue(*trees))
+        self.ask("DELETE", f"/messages/{cancelled}")
+        self.assertHas(self.outcome(cancelled), how="cancelled")
+        self.until_queue("messages.ready", 3)
+        worker = self.worker()
+        self.assertHas(self.outcome(strict), how="dead", error="its group is incomplete: 1 acked, 1 failed, 0 open")
+        self.assertHas(self.outcome(partial), how="acked")
+        self.assertEqual(self.texts(worker, 3), ["a", "reject", "reject"])
+        self.assertHas(worker.event(), text="partial", group={"acked": 0, "failed": 1, "open": 0})
+
+    @also_on_fake
+    def test_a_job_that_is_retried_after_its_children_repeats_none(self):
+        groups = [["last", "a"], ["last", "a"]]
+        # Its low priority lets all that the first attempt has made end before the second.
+        parent = self.add_job("parent", 0, attempts=[[*groups, [None, "b", "b", "c"]], [*groups, [None, "d", "b", "b"]]])
+        worker = self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=2)
+        self.assertCountEqual(self.texts(worker, 8), [*"aabbcd", "last", "last"])
+        self.assertHas(self.ask("GET")["totals"], published=9)
+
+    def test_a_group_that_is_larger_than_its_queue_needs_one_process_and_one_attempt(self):
+        self.ask("PATCH", max_queue_depth=5, max_attempts=1)
+        parent, worker = self.add_job("parent", attempts=[[["last", *"abc", ["inner", *"def"]]]]), self.command()
+        self.assertEqual(self.texts(worker, 8), [*"abcdef", "inner", "last"])
+        self.assertHas(self.outcome(parent), how="acked", attempts=1)
+        self.assertHas(self.ask("GET")["totals"], published=9)
+
+    def test_a_repeat_sends_only_what_is_missing(self):
+        relay, tree = self.relay(), ["last", *"a" * 1_001]
+        self.enqueue(tree, tree, group="g")
+        self.assertEqual(b"".join(relay.requests).count(b"plimsoll-member"), 1_001)
+
+    def test_nothing_is_stored_if_the_broker_has_no_groups(self):
+        self.proxy(**{quote(self.queue, safe=""): [None, UNKNOWN_FIELD]})
+        self.assertIn("may need an upgrade", self.enqueue(["last", "a"])[0]["message"])
+        self.assertHas(self.ask("GET")["totals"], published=0)
+
+
+class Running(Application):
+    def setUp(self):
+        super().setUp()
+        self.ask("PATCH", lease_ms=9_000)
+
+    def begin(self, worker, text):
+        id, event = self.add_job("step", text=text), worker.event()
+        until(lambda: self.ask("GET", f"/messages/{id}/result").get("progress") == {"done": "ü"})
+        return id, event["pid"]
+
+    @also_on_fake
+    def test_a_handler_reports_its_progress_and_is_told_of_its_cancellation(self):
+        worker = self.worker()
+        id, _ = self.begin(worker, "long")
+        status, plain, running = self.calls(("message_status", id, {}), ("cancel", id, {}), ("cancel", id, {"running": True}))
+        self.assertHas(status["value"], state="in_flight", how=None, progress={"done": "ü"}, cancelling=False)
+        self.assertEqual([plain, running, worker.event()], [{"value": False}, {"value": True}, {"cancelled": True}])
+        self.assertHas(self.outcome(id), how="cancelled")
+        self.assertEqual(worker.log().count("is dropped"), 1)
+        self.assertNotIn("failed", worker.log())
+        id, _ = self.begin(worker, "finish")
+        self.ask("DELETE", f"/messages/{id}?running=true")
+        self.assertHas(self.outcome(id), how="acked")
+
+    def test_a_cancellation_kills_the_child(self):
+        worker = self.command()
+        id, pid = self.begin(worker, "finish")
+        self.ask("DELETE", f"/messages/{id}?running=true")
+        self.assertHas(self.outcome(id), how="cancelled")
+        self.assertRaises(ProcessLookupError, os.kill, pid, 0)
+        self.assertHas(self.outcome(self.add_job("step", text="a")), how="acked")
+
+    def test_a_broker_that_refuses_progress_costs_no_lease(self):
+        proxy = self.proxy(extend=[UNKNOWN_FIELD])
+        id, worker = self.add_job("step", text="long"), self.worker()
+        until(lambda: proxy.seen.count("extend") > 1 and "may need an upgrade" in worker.log())
+        self.assertHas(self.ask("GET", f"/messages/{id}/result"), state="in_flight", attempts=1, progress=None)
+        self.assertNotIn("no longer extended", worker.log())
