@@ -306,6 +306,15 @@ fn check_throttle_events(log: &[&[u8]]) {
     check_events(&log.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
+/// The same for the changes of groups, between other events.
+fn check_group_events(log: &[&[u8]]) {
+    let front = |of: &&[u8]| {
+        if of.first() < Some(&3) { [&[0x1f, 0x22, 1], *of].concat() } else { of.to_vec() }
+    };
+    let log: Vec<_> = log.iter().map(front).collect();
+    check_events(&log.iter().map(Vec::as_slice).collect::<Vec<_>>());
+}
+
 /// What is written is read, and is the same when it is written again: in the boot in which it was read.
 fn check_shard(shard: &Shard, frame: &Frame) {
     let again = |parts: &[Vec<u8>]| {
@@ -347,6 +356,7 @@ fuzz_target!(|input: Input<'_>| match input {
     Input::Events(log) => {
         check_events(&log);
         check_throttle_events(&log);
+        check_group_events(&log);
     }
     Input::Snapshot(parts) => {
         let frame = Frame { boot: 1, now_ms: 1 << 40, wall_ms: 1 << 41 };

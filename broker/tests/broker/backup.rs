@@ -14,7 +14,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-fn serve(broker: &Broker) -> (Served, Caller) {
+pub(crate) fn serve(broker: &Broker) -> (Served, Caller) {
     let served = Served::over(broker.clone(), tempfile::tempdir().unwrap(), |_| {});
     let address = Address { client: Ipv4Addr::LOCALHOST.into(), is_loopback: true };
     let caller = served.server.service().unwrap().login(Credentials::None, address).unwrap();
@@ -32,7 +32,7 @@ async fn read(mut backup: Backup) -> Result<Vec<(Record, Vec<u8>)>, BadBackup> {
     verifier.finish().map(|_| all)
 }
 
-async fn save(caller: &Caller) -> Vec<(Record, Vec<u8>)> {
+pub(crate) async fn save(caller: &Caller) -> Vec<(Record, Vec<u8>)> {
     read(caller.backup("", false).await.unwrap()).await.unwrap()
 }
 
@@ -120,7 +120,7 @@ async fn a_deleted_queue_and_a_damaged_one_are_named() {
 }
 
 /// One record a request, which gives the most steps.
-async fn restore(caller: &Caller, records: &[(Record, Vec<u8>)]) -> Result<(), Error> {
+pub(crate) async fn restore(caller: &Caller, records: &[(Record, Vec<u8>)]) -> Result<(), Error> {
     let part = |some: &[(Record, Vec<u8>)], first| {
         let mut bytes = Vec::new();
         some.iter().for_each(|(record, payload)| backup::put(&mut bytes, record, payload));

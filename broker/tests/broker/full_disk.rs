@@ -1,6 +1,6 @@
 //! A full disk never stops a worker, whatever features are in use.
 
-use broker_tests::checks::full_disk::{Scale, check, growth};
+use broker_tests::checks::full_disk::{Scale, check, groups, growth, large};
 use std::ops::Range;
 
 /// `BROKER_SEED` plays one seed in their place.
@@ -34,6 +34,16 @@ fn workers_go_on_with_throttles_that_are_declared_on_the_full_disk() {
 #[test]
 fn a_low_reserve_gets_back_the_files_behind_unmoved_messages() {
     growth::events_behind_messages(Scale::SMALL).unwrap();
+}
+
+#[test]
+fn large_messages_that_cannot_be_copied_keep_only_their_volume() {
+    large::stuck_messages(Scale::SMALL, 700_000, 10, 6 << 20).unwrap();
+}
+
+#[test]
+fn the_reserve_pays_for_copies_of_large_messages() {
+    large::stuck_messages(Scale { disk: 1 << 30, ..Scale::SMALL }, 270_000, 2, 5 << 19).unwrap();
 }
 
 #[test]
@@ -74,4 +84,10 @@ fn workers_go_on_with_a_large_state() {
 #[ignore = "second tier"]
 fn workers_go_on_with_a_throttle_key_for_each_message() {
     growth::throttle_keys(Scale { messages: 400_000, ..Scale::LARGE }, 1, false).unwrap();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn followers_run_on_a_small_disk_with_as_many_groups_as_a_shard_takes() {
+    groups::at_their_bounds(Scale { messages: 50_000, ..Scale::SMALL }).unwrap();
 }

@@ -14,6 +14,7 @@ mod dead;
 mod failing;
 mod fairness;
 mod full_disk;
+mod groups;
 mod http;
 mod keys;
 mod life;

@@ -73,6 +73,11 @@ impl Served {
         place.again()
     }
 
+    /// Ends the server. Its broker, which must be on a simulated disk, goes on.
+    pub fn leave_broker(self) {
+        self.place.again();
+    }
+
     /// Stops, lets somebody change the data directory, and starts anew.
     pub async fn again(self, change: impl FnOnce(&Path)) -> Self {
         let directory = self.stop().await;

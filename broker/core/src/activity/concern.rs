@@ -65,7 +65,7 @@ impl Concern {
 
     fn of(reason: &str) -> Option<Self> {
         Some(match reason {
-            "empty" | "delayed" => return None,
+            "empty" | "delayed" | "group" => return None,
             "storage" | "unreadable" => Self::Storage,
             "disk" => Self::Disk,
             "memory" => Self::Memory,

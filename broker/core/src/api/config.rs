@@ -24,6 +24,8 @@ pub struct ExtraSettings {
     pub max_ready_bytes: u64,
     /// Whether a message that `drop_oldest` drops is kept as dead, also without a `dead_letter_queue`. Left out if it is false.
     pub dead_letter_dropped: bool,
+    /// Whether it takes the followers and members of groups. It cannot be turned off again. Left out if it is false.
+    pub groups: bool,
     #[cfg(test)]
     pub(crate) trial: u32,
 }
@@ -82,6 +84,12 @@ impl QueueConfig {
         ) {
             let reason = "0, or 32768 to 33554432 are allowed";
             return Err(super::SettingsError { field: "max_payload_bytes", reason });
+        }
+        if self.extra.groups && !self.ordering_key.is_empty() {
+            return Err(super::SettingsError {
+                field: "groups",
+                reason: "not with an ordering_key",
+            });
         }
         self.base.check()
     }

@@ -87,7 +87,7 @@ pub enum Fault {
         max: u64,
     },
     /// More than all that the queue may hold: there will never be room for it. 413.
-    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_bytes or max_ready_bytes)", .queue.as_str())]
+    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_bytes)", .queue.as_str())]
     LargerThanQueue {
         /// The queue.
         queue: QueueName,
@@ -150,6 +150,25 @@ pub enum Fault {
         /// An eighth of the disk.
         max: u64,
     },
+    /// As [`Self::LargerThanQueue`], for the limit on ready messages.
+    #[error("the message has {len} bytes, and queue {:?} holds at most {max} bytes (max_ready_bytes)", .queue.as_str())]
+    LargerThanReady {
+        /// The queue.
+        queue: QueueName,
+        /// The message's size.
+        len: u64,
+        /// The queue's limit.
+        max: u64,
+    },
+    /// A follower or a member for a queue without the setting `groups`. 400.
+    #[error("the queue takes no groups: turn its setting groups on")]
+    GroupsOff,
+    /// A member whose follower is finished or dead. 409.
+    #[error("group {0} has ended")]
+    GroupEnded(Seq),
+    /// A follower whose name a different group has. 409.
+    #[error("group {0} has this name, and another size or check")]
+    OtherGroup(Seq),
 }
 
 /// A fault's kind: what its code and status follow from.
@@ -201,16 +220,20 @@ impl Fault {
     pub const fn kind(&self) -> FaultKind {
         match self {
             Self::Name(_) => FaultKind::Name,
-            Self::Invalid(_) => FaultKind::Invalid,
+            Self::Invalid(_) | Self::GroupsOff => FaultKind::Invalid,
             Self::NoQueue(_) => FaultKind::NoQueue,
             Self::NoMessage { .. } => FaultKind::NoMessage,
             Self::MessageInFlight { .. } => FaultKind::MessageInFlight,
             Self::OtherSettings { .. } => FaultKind::OtherSettings,
             Self::OtherRevision { .. } => FaultKind::OtherRevision,
-            Self::KeyReused(_) | Self::UniqueKeyTaken => FaultKind::KeyReused,
+            Self::KeyReused(_)
+            | Self::UniqueKeyTaken
+            | Self::GroupEnded(_)
+            | Self::OtherGroup(_) => FaultKind::KeyReused,
             Self::PayloadTooLarge { .. }
             | Self::LargerThanDisk { .. }
             | Self::LargerThanQueue { .. }
+            | Self::LargerThanReady { .. }
             | Self::LargerThanQuota { .. } => FaultKind::PayloadTooLarge,
             Self::HeadersTooLarge { .. } => FaultKind::HeadersTooLarge,
             Self::Limited(_) => FaultKind::Limited,

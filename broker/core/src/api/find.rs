@@ -104,6 +104,9 @@ pub struct Hit {
     /// What this message waits for, beside `until_ms`. Only if `ids` names it alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<MessageWaits>,
+    /// Its progress needs the right `consume`.
+    #[serde(flatten)]
+    pub running: super::Running,
 }
 
 impl From<FoundMessage> for Hit {
@@ -117,7 +120,7 @@ impl From<FoundMessage> for Hit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 pub struct MessageWaits {
-    /// `throttled`, `ordered`, `key_in_flight_cap` or `in_line`; or what holds up its whole queue, such as `paused` or `busy`.
+    /// `throttled`, `ordered`, `key_in_flight_cap`, `group` or `in_line`; or what holds up its whole queue, such as `paused` or `busy`.
     pub reason: String,
     /// A sentence.
     pub detail: String,

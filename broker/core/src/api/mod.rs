@@ -11,10 +11,12 @@ mod contradictions;
 mod dead;
 mod fault;
 mod find;
+pub(crate) mod group;
 mod label;
 mod message;
 mod queue;
 mod rates;
+mod running;
 mod schedule;
 mod search;
 mod serial;
@@ -47,6 +49,9 @@ pub use queue::{
     Waits, WhenDuplicate,
 };
 pub use rates::{RATE_MAX, Rate, RateLimit, RateLimited, Rates, RatesError, TENANT_MAX, Tier};
+#[doc(hidden)]
+pub use running::Running;
+pub(crate) use running::is_valid_progress;
 pub use schedule::{
     DUE_HEADER, Missed, SCHEDULE_HEADER, SCHEDULED_MESSAGE_MAX, SCHEDULES_MAX, ScheduleDefinition,
     SchedulePage, ScheduleRan, ScheduleRun, ScheduleSelection, ScheduleView, ScheduledMessage,
@@ -99,6 +104,9 @@ pub const LARGE_ENVELOPE_MAX: usize = 192 << 10;
 pub const HEADERS_MAX: usize = 4_096;
 /// The header in which AMQP keeps a message's exchange, routing key and properties.
 pub const ENVELOPE_HEADER: &str = "plimsoll-amqp";
+/// A header of a large message of which the dashboard gets only the start: the length of its payload.
+#[doc(hidden)]
+pub const WHOLE_BYTES_HEADER: &str = ":whole-bytes";
 /// Beside that header: the prefix of the publisher's token, if it has one.
 #[doc(hidden)]
 pub const PREFIX_HEADER: &str = "plimsoll-amqp-prefix";

@@ -69,6 +69,9 @@ pub struct Queue {
     pub next_id: u64,
     /// What it held when the backup began.
     pub bytes: u64,
+    /// Their stored form, in base64.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub groups: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -334,7 +337,7 @@ impl Message {
             delay_ms: self.delay_ms,
             moved_from: None,
             attributes: match self.unclassified {
-                true => Attributes::Unclassified,
+                true => Attributes::Computed(self.attributes).unclassified(),
                 false => Attributes::Computed(self.attributes),
             },
             tenant: self.tenant,

@@ -103,7 +103,7 @@ impl Broker {
 /// Whether a reason of a queue's owner says something about each message. Its `throttled` is a hold of the whole queue.
 fn holds_for_one(reason: &str, is_in_line: bool) -> bool {
     match reason {
-        "empty" | "delayed" | "retrying" | "ordered" | "key_in_flight_cap" => false,
+        "empty" | "delayed" | "group" | "retrying" | "ordered" | "key_in_flight_cap" => false,
         "busy" | "none_waiting" | "in_flight_cap" | "node_in_flight_cap" | "delayed_cap" => {
             is_in_line
         }

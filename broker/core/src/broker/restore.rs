@@ -186,6 +186,10 @@ impl Broker {
                 Record::Queue(mut queue) if queue.name == *name => {
                     queue.paused |= !resume;
                     queue.held_until_ms = queue.held_until_ms.map(|at| at.saturating_add(shift_ms));
+                    for text in &queue.groups {
+                        let change = crate::state::groups::Change::restored(text, shift_ms);
+                        batch.groups.push(change.ok_or_else(|| invalid("a group cannot be read"))?);
+                    }
                     batch.queue = Some(*queue);
                 }
                 Record::Message(message) if message.queue == *name => {

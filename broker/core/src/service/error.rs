@@ -171,7 +171,13 @@ fn details(fault: &Fault) -> Option<Value> {
             json!({ "queue": queue.as_str(), "revision": revision })
         }
         Fault::ThrottleConflict(conflict) => json!(conflict),
+        Fault::GroupsOff => json!({ "group": "off" }),
+        Fault::GroupEnded(id) => json!({ "group": "ended", "id": id.to_string() }),
+        Fault::OtherGroup(id) => json!({ "group": "other_size", "id": id.to_string() }),
         Fault::KeyReused(seq) => json!({ "id": seq.to_string() }),
+        Fault::LargerThanReady { queue, len, max } => {
+            json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_ready_bytes" })
+        }
         Fault::LargerThanQueue { queue, len, max } => {
             json!({ "queue": queue.as_str(), "bytes": len, "max": max, "setting": "max_bytes" })
         }

@@ -4,6 +4,7 @@ use super::index::Index;
 use super::pacing::Pacing;
 use super::relocated::Relocated;
 use super::retention::Seen;
+use super::running::Attempt;
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
 use super::unordered::Unordered;
@@ -126,8 +127,11 @@ pub struct Queue {
     /// only.
     pub(super) keyed_last: u16,
     pub(super) pacing: Option<Box<Pacing>>,
+    pub(super) groups: Option<Box<super::groups::Groups>>,
     /// Empty unless the broker has a retention.
     pub(super) seen: BTreeMap<Place, Seen>,
+    /// Only of deliveries that are cancelled, or have reported progress.
+    pub(super) running: BTreeMap<Place, Attempt>,
 }
 
 /// All places of a band.
@@ -306,6 +310,7 @@ impl Queue {
     }
 
     fn forget_from(&mut self, from: Place) {
+        self.forget_members_from(from);
         let lost = self.tracked.range(from..=*places(from.band).end());
         for place in lost.map(|(place, _)| *place).collect::<Vec<_>>() {
             self.drop_entry(place);
@@ -321,6 +326,7 @@ impl Queue {
     /// Passes over records that cannot be read: what is before `to` is not delivered. Kept in memory only; the next delivery
     /// behind it makes it last.
     pub fn skip(&mut self, band: Band, to: Offset) {
+        self.note_skipped();
         let state = self.band_mut(band);
         state.cursor = state.cursor.max(to.min(state.end));
         self.tidy(band, Offset(u64::MAX));
@@ -345,6 +351,7 @@ impl Queue {
         let tracked = self.tracked.remove(&place)?;
         self.index.unlink(place, &tracked);
         self.relocated.remove(place);
+        self.end_attempt(place);
         Some(tracked)
     }
 }

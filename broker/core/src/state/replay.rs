@@ -1,6 +1,6 @@
 //! A shard from its event log.
 
-use super::{Frame, Shard};
+use super::{Frame, Shard, groups};
 use crate::api::{QueueId, QueueSettings};
 use crate::event::{BadEvent, Entry, Event};
 use crate::timetable::Change;
@@ -25,11 +25,18 @@ struct Unfinished {
     want: u32,
     parts: Vec<Vec<u8>>,
     /// Events since its begin.
-    since: Vec<Event>,
+    since: Vec<Step>,
     /// Queues with events since then that only a later version knows.
     newer: Vec<QueueId>,
     /// Changes of schedules since then.
     changes: Vec<(QueueId, Change)>,
+}
+
+/// What must be applied in its order.
+#[derive(Debug)]
+enum Step {
+    Event(Event),
+    Groups(QueueId, groups::Change),
 }
 
 impl Replay {
@@ -52,7 +59,7 @@ impl Replay {
             Entry::Event(event) => {
                 self.shard.apply(&event, &self.frame);
                 if let Some(snapshot) = &mut self.snapshot {
-                    snapshot.since.push(event);
+                    snapshot.since.push(Step::Event(event));
                 }
             }
             Entry::SnapshotBegin { parts: want } => {
@@ -67,6 +74,14 @@ impl Replay {
                     snapshot.changes.push((queue, change.clone()));
                 }
                 self.shard.change_timetable(queue, change);
+            }
+            Entry::Newer { kind, queue, ref rest }
+                if let Some(change) = groups::Change::decode(kind, rest) =>
+            {
+                self.shard.change_groups(queue, &change);
+                if let Some(snapshot) = &mut self.snapshot {
+                    snapshot.since.push(Step::Groups(queue, change));
+                }
             }
             Entry::Newer { queue, .. } => {
                 self.shard.note_newer(queue);
@@ -104,8 +119,11 @@ impl Replay {
         for (id, settings) in &self.catalogue {
             shard.add(*id, settings);
         }
-        for event in &snapshot.since {
-            shard.apply(event, &self.frame);
+        for step in &snapshot.since {
+            match step {
+                Step::Event(event) => shard.apply(event, &self.frame),
+                Step::Groups(queue, change) => shard.change_groups(*queue, change),
+            }
         }
         snapshot.changes.iter().for_each(|(id, of)| shard.change_timetable(*id, of.clone()));
         snapshot.newer.iter().for_each(|queue| shard.note_newer(*queue));

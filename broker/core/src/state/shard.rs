@@ -214,6 +214,9 @@ impl Shard {
         let (mut finished, mut buried) = (Vec::new(), Vec::new());
         if let Some(mut queue) = self.queue_mut(id) {
             queue.apply(event, frame, &mut finished);
+            if queue.groups.is_some() {
+                queue.count_members(event);
+            }
             buried = std::mem::take(&mut queue.buried);
         }
         for seq in buried {

@@ -42,6 +42,7 @@ impl Queue {
         let (index, entries) = (&self.index, self.tracked.len() as u64);
         let now = QUEUE * (1 + self.bands.len() as u64)
             + ENTRY * entries
+            + self.groups.as_ref().map_or(0, |of| of.snapshot_bytes())
             + MORE * (index.in_flight + (index.dead.len() + self.relocated.len()) as u64)
             + DELAY * (index.delayed.len() as u64).saturating_sub(index.retries);
         let fresh = self.bands.values().map(super::BandState::fresh).fold(0, u64::saturating_add);

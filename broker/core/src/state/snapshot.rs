@@ -5,7 +5,7 @@ use super::offsets::Bits;
 use super::queue::{BandState, Finished, How, Queue};
 use super::tracked::{State, Tracked};
 use super::transfer::Transfer;
-use super::{Frame, Shard, retention};
+use super::{Frame, Shard, groups, retention};
 use crate::api::{QueueId, QueueSettings, Seq};
 use crate::event::codec::{self, band, reason, reason_code};
 use crate::event::wire::{self, Reader};
@@ -158,6 +158,9 @@ impl Shard {
                 for body in queue.seen_snapshot() {
                     to.put_more(retention::KIND, *id, body);
                 }
+            }
+            for change in queue.groups.iter().flat_map(|of| of.snapshot()) {
+                to.put_more(groups::KIND, *id, change.encode());
             }
             if self.with_parts.contains(id) {
                 to.put_more(super::HAS_PARTS, *id, Vec::new());
@@ -326,12 +329,16 @@ impl Load<'_> {
                         self.changes.push((id, change));
                         continue;
                     }
+                    if let Some(change) = groups::Change::decode(kind, bytes) {
+                        self.queue(&from)?.change_groups(&change);
+                        continue;
+                    }
                     let mut body = Reader::new(bytes);
                     if kind == retention::KIND {
                         self.queue(&from)?.restore_seen(body)?;
                         continue;
                     }
-                    if !ThrottleEvent::KINDS.contains(&kind) {
+                    if !ThrottleEvent::has_kind(kind) {
                         self.newer.extend((kind != super::HAS_PARTS).then_some(id));
                         continue;
                     }

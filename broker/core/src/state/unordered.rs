@@ -115,6 +115,9 @@ impl Queue {
         let state = self.bands.entry(place.band).or_default();
         let next = state.cursor == place.offset;
         state.cursor = place.offset.plus(1);
+        if !next && let Some(groups) = &mut self.groups {
+            groups.is_checked = false;
+        }
         let Some(unordered) =
             self.unordered.get_mut(&place.band).filter(|unordered| unordered.taken.len() > 0)
         else {
@@ -205,6 +208,7 @@ impl Queue {
     pub fn pass(&mut self, place: Place) {
         if !self.was_taken(place) {
             self.take_out(place);
+            self.note_skipped();
         }
     }
 

@@ -50,7 +50,8 @@ pub(super) fn store(
     }
     let schedules =
         batch.schedules.iter().map(|of| timetable::size(&of.name, &of.schedule.definition) as u64);
-    if let Err(fault) = shard.admit(Class::NewWork, 1 + schedules.sum::<u64>()) {
+    let groups = batch.queue.iter().flat_map(|of| &of.groups).map(|of| of.len() as u64);
+    if let Err(fault) = shard.admit(Class::NewWork, 1 + schedules.chain(groups).sum::<u64>()) {
         return drop(answer.send(Err(fault)));
     }
     let Some(band) = batch.messages.first().map(|(first, _)| first.content.band()) else {
@@ -66,8 +67,9 @@ pub(super) fn store(
         return drop(answer.send(Err(Fault::Invalid(why.into()))));
     }
     let (shared, digests) = (Arc::clone(&shard.shared), shard.dedup.digests());
-    let has_large = batch.messages.iter().any(|(of, _)| shared.large.needs_parts(&of.content));
-    let writer = has_large.then(|| shard.parts_writer(queue, band)).flatten();
+    let has_large = batch.messages.iter().any(|(of, _)| shared.needs_parts(&of.content));
+    let bytes = batch.messages.iter().map(|(of, _)| of.content.payload.len() as u64).sum();
+    let writer = has_large.then(|| shard.parts_writer(queue, band, Some(bytes))).flatten();
     shard.lane(queue, band).into_iter().for_each(|lane| lane.busy = true);
     shard.spawn(async move {
         let result = append(&shared, (log, writer), digests, &batch, (end, total)).await;
@@ -93,7 +95,7 @@ async fn append(
         // Without a stamp, delays and times to live go by the record's time.
         let head = MessageHead { seq: stored.seq, band: content.band(), total };
         let payload = if let Some(writer) = &writer
-            && shared.large.needs_parts(content)
+            && shared.needs_parts(content)
         {
             check_room(&shared.node, content.payload.len() as u64, false)?;
             message::encode_large_headers(&head, content, &mut headers);
@@ -235,6 +237,7 @@ fn finish(
         schedule.progress.last.iter_mut().for_each(|last| last.place = None);
         shard.change_timetable(queue, Change::Set(name, Box::new(schedule)));
     }
+    batch.groups.iter().for_each(|change| shard.change_groups(queue, change));
     if let Some(saved) = &batch.queue {
         let next = shard.next_seq(queue).max(Seq(saved.next_id.saturating_add(ID_GAP)));
         shard.next_seq.insert(queue, next);

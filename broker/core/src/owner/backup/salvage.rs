@@ -123,6 +123,7 @@ pub(crate) fn lost(meta: &QueueEntry, why: String) -> (QueueId, Saved) {
         held_until_ms: None,
         next_id: 1,
         bytes: 0,
+        groups: Vec::new(),
     };
     let ((unfinished, at_ms, schedules, bands, side_floor, results), damage) =
         (Default::default(), Some(why));

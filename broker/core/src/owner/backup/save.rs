@@ -31,6 +31,7 @@ pub(super) fn begin_cut(
         held_until_ms: (held_ms > 0).then_some(now.wall_ms + held_ms),
         next_id: 0,
         bytes: state.bytes(),
+        groups: state.saved_groups(now.wall_ms),
     };
     Cut {
         unfinished: shard.unfinished(state),

@@ -148,4 +148,5 @@ pub(crate) struct Batch {
     pub(crate) messages: Vec<(StoredMessage, Progress)>,
     pub(crate) results: Vec<Entry>,
     pub(crate) schedules: Vec<backup::Scheduled>,
+    pub(crate) groups: Vec<crate::state::groups::Change>,
 }

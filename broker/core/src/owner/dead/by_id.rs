@@ -55,8 +55,8 @@ pub(crate) fn seek(
     let place = state.find(seq);
     let deed = match (place, deed) {
         // All that is needed for this is in memory.
-        (Some(place), Deed::Cancel(answer)) if !shard.keeps_outcomes(queue) => {
-            let next = cancel(shard, deliveries, queue, seq, place, 0, answer);
+        (Some(place), Deed::Cancel(running, answer)) if !shard.keeps_outcomes(queue) => {
+            let next = cancel(shard, deliveries, queue, seq, place, 0, (running, answer));
             return publishes.follow_up(shard, deliveries, next);
         }
         (_, deed) => deed,
@@ -66,14 +66,17 @@ pub(crate) fn seek(
     let ranges = ranges(state);
     let why = runtime.unreadable.as_ref().map_or("a log of the queue is not open", |(why, _)| why);
     let closed = closed.then(|| why.to_owned());
-    let completer = matches!(deed, Deed::Look(_)).then(|| shard.completer());
+    let completer =
+        if let Deed::Look(most, _) = deed { Some((shard.completer(), most)) } else { None };
     let work = shard.block(move || {
         let found = match at {
             Some(at) => read_one(&sources, at)?,
             None => search(&sources, &ranges, seq).map_err(|error| error.to_string())?,
         };
         match (found, completer) {
-            (Some(loaded), Some(completer)) => completer.complete(&sources, loaded),
+            (Some(loaded), Some((completer, most))) => {
+                completer.complete_up_to(&sources, loaded, most)
+            }
             (found, _) => Ok(found),
         }
     });
@@ -108,14 +111,14 @@ pub(super) fn finish_seek(
         |why: &str| Fault::Unavailable(format!("message {seq} cannot be read: {why}").into());
     // A message that cannot be read can be cancelled all the same.
     let deed = match (deed, at) {
-        (Deed::Cancel(answer), Some(at)) => {
+        (Deed::Cancel(running, answer), Some(at)) => {
             shard.note_excerpts(queue, found.iter().flatten().map(|loaded| &loaded.message));
-            let next = cancel(shard, deliveries, queue, seq, at.place, 0, answer);
+            let next = cancel(shard, deliveries, queue, seq, at.place, 0, (running, answer));
             return publishes.follow_up(shard, deliveries, next);
         }
         (deed, _) => deed,
     };
-    let loaded = match found {
+    let mut loaded = match found {
         Ok(Some(loaded)) => loaded,
         Ok(None) => {
             return match at.filter(|_| state.find(seq).is_some()) {
@@ -134,7 +137,7 @@ pub(super) fn finish_seek(
     let is_over =
         loaded.is_over(&shard.time.stamp()) && stands.as_ref().is_some_and(|of| of.expires());
     let answer = match deed {
-        Deed::Look(answer) => answer,
+        Deed::Look(_, answer) => answer,
         Deed::Locate(answer) => {
             return drop(answer.send(Ok(deliveries.position(shard, queue, &loaded))));
         }
@@ -150,12 +153,16 @@ pub(super) fn finish_seek(
             shard.touch(queue);
             return publishes.follow_up(shard, deliveries, FollowUp::Dispatch(queue));
         }
-        Deed::Cancel(answer) => {
+        Deed::Cancel(running, answer) => {
             shard.note_excerpts(queue, [&loaded.message]);
-            let next = cancel(shard, deliveries, queue, seq, loaded.place, bytes, answer);
+            let next =
+                cancel(shard, deliveries, queue, seq, loaded.place, bytes, (running, answer));
             return publishes.follow_up(shard, deliveries, next);
         }
     };
+    if runtime.meta.extra.groups {
+        state.show_group(&mut loaded.message, loaded.place, false);
+    }
     let shown = stands.map(|stands| MessageView {
         error: shard.state.error_of(&stands).map(str::to_owned),
         state: stands.state,
@@ -166,7 +173,7 @@ pub(super) fn finish_seek(
     let _ = answer.send(shown.map(|view| (view, is_over)).ok_or(missing));
 }
 
-/// Deletes a message that is not in flight; `bytes` is its size, if it was never delivered.
+/// Deletes a message, or marks it if it is `running`; `bytes` is its size, if it was never delivered.
 fn cancel(
     shard: &mut Shard<impl Sink>,
     deliveries: &mut Deliveries,
@@ -174,7 +181,7 @@ fn cancel(
     seq: Seq,
     place: Place,
     bytes: u32,
-    answer: ReplyTo<Cancelled>,
+    (running, answer): (bool, ReplyTo<Cancelled>),
 ) -> FollowUp {
     let (Some(state), Some(runtime)) = (shard.state.queue(queue), shard.queues.get(&queue)) else {
         let _ = answer.send(Err(shard.no_queue(queue)));
@@ -184,6 +191,10 @@ fn cancel(
     let in_flight = |why| Fault::MessageInFlight { queue: name(), seq, why };
     let item = match state.withdrawable(seq, place, bytes) {
         Ok(item) => item,
+        Err(Stays::InFlight) if running => {
+            deliver::cancel_delivery(shard, queue, place, answer);
+            return FollowUp::Nothing;
+        }
         Err(stays) => {
             let fault = match stays {
                 Stays::Gone => Fault::NoMessage { queue: name(), seq },

@@ -108,7 +108,7 @@ impl Deliveries {
             return;
         };
         // A crash must not forget a delivery that counts in a bucket, or that holds back others with its key.
-        let fast = runtime.meta.settings.delivery == Delivery::Fast
+        let mut fast = runtime.meta.settings.delivery == Delivery::Fast
             && tokens.buckets().next().is_none()
             && runtime.meta.settings.max_in_flight_per_key == 0
             && !runtime.meta.settings.debounces()
@@ -141,6 +141,11 @@ impl Deliveries {
                 large.push(DeliveredItem { id, bytes });
             }
             items.push(DeliveredItem { id, bytes });
+            if attempt > 1
+                && let Some(state) = shard.state.queue(queue)
+            {
+                own.receivers.suspects.note(state, &waiter, id);
+            }
             if let Some(credit) = waiter.credit.as_ref().filter(|_| !planted!("credit_not_taken")) {
                 own.receivers.take_credit(&id, credit);
             }
@@ -158,6 +163,15 @@ impl Deliveries {
                 message,
                 lease,
             });
+        }
+        if runtime.meta.extra.groups
+            && let Some(state) = shard.state.queue(queue)
+        {
+            for (one, item) in delivered.iter_mut().zip(&items) {
+                state.show_group(&mut one.message, item.id.place, true);
+                // Else a crash could bring a member back after its follower has run.
+                fast &= !state.is_follower(item.id.seq);
+            }
         }
         let has_last_attempt =
             delivered.iter().any(|of| runtime.meta.settings.is_exhausted(of.attempts));
@@ -255,7 +269,11 @@ impl Deliveries {
             };
             let held_back = held_back.filter(|_| allowed.is_ok());
             let allowed = held_back.map_or(allowed, |(why, _)| Err(why));
-            let why = allowed.err().unwrap_or(NoMessages::Empty);
+            let why = match allowed {
+                Ok(_) if self.holds_suspect(shard, queue, &waiter) => NoMessages::Concurrency,
+                Ok(_) => NoMessages::Empty,
+                Err(why) => why,
+            };
             // If nothing is ready, an unreadable message is not the cause; if a log is closed, we cannot tell.
             let none = allowed.is_err() && matches!(why, NoMessages::Empty | NoMessages::Delayed);
             let unreadable = unreadable.as_ref().filter(|_| !none || lacks_a_log);

@@ -75,10 +75,11 @@ pub(super) fn complete_first(
         };
         let result = match (leased.await.ok()?, found) {
             (Ok(mut received), Ok(found)) => {
-                for Loaded { message, .. } in found {
-                    let seq = message.seq;
-                    received.messages.iter_mut().find(|of| of.message.seq == seq)?.message =
-                        message;
+                for Loaded { mut message, .. } in found {
+                    let old =
+                        received.messages.iter_mut().find(|of| of.message.seq == message.seq)?;
+                    crate::api::group::copy_headers(&old.message.content, &mut message.content);
+                    old.message = message;
                 }
                 Ok(received)
             }

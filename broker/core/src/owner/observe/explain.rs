@@ -65,8 +65,11 @@ pub(crate) fn explain(
     let pressure = pressure(own.unwrap_or(shard.journal.log()));
     // The broker adds an item for each throttle.
     let found = Found { pressure, held_back, throttled: 0 };
-    let explained =
+    let mut explained =
         explained(shard, publishes, deliveries, queue, found).ok_or_else(|| shard.no_queue(queue));
+    if let (Ok(explained), Some(state)) = (&mut explained, shard.state.queue(queue)) {
+        explained.receive.extend(state.explain_groups());
+    }
     let _ = answer.send(explained);
 }
 

@@ -9,7 +9,8 @@ use super::stored::Append;
 use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
 use super::write_path::WritePath;
-use super::{Done, Publishes, Sink};
+use super::{Done, Publishes, Sink, groups};
+use crate::api::group::is_role;
 use crate::api::{
     Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq,
 };
@@ -62,6 +63,13 @@ impl Publishes {
         {
             hashes.clear();
         }
+        let mut refused = Vec::new();
+        if let Some(runtime) = runtime
+            && messages.iter().any(|of| of.headers.iter().any(is_role))
+        {
+            hashes.clear();
+            refused = groups::prepare(runtime, &mut messages);
+        }
         // All messages of an ordering key must go to one log, whoever publishes them.
         if runtime.is_some_and(|of| !of.meta.settings.tenant_fairness || of.is_ordered()) {
             let is_unique = runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty());
@@ -105,11 +113,14 @@ impl Publishes {
         let class = if exemptions.level_hard { WriteClass::Replicate } else { WriteClass::Publish };
         let may_exceed = exemptions.queue_length;
         match runtime.map_or(Ok(()), check) {
-            Ok(()) => self.publish(
-                shard,
-                deliveries,
-                Job { hashes, class, may_exceed, ..Job::new(queue, messages, held, answer) },
-            ),
+            Ok(()) => {
+                let mut job =
+                    Job { hashes, class, may_exceed, ..Job::new(queue, messages, held, answer) };
+                for (at, fault) in refused {
+                    job.answers[at] = Some(Err(fault));
+                }
+                self.publish(shard, deliveries, job);
+            }
             Err(fault) => drop(answer.send(Err(fault))),
         }
     }
@@ -467,7 +478,7 @@ fn admitted(
         let message = &job.messages[picks[at].0];
         let (band, mut bytes) = (message.band(), message.size() + encoding_max(message));
         // Parts are admitted as they are written.
-        if message.payload.len() > NEVER_LARGE && shard.shared.large.needs_parts(message) {
+        if message.payload.len() > NEVER_LARGE && shard.shared.needs_parts(message) {
             bytes -= (message.payload.len() - Reference::ENCODED_MAX) as u64;
         }
         if let Some((.., sum)) = lanes.iter_mut().find(|(of, ..)| *of == band) {
@@ -565,7 +576,10 @@ pub(crate) fn full_fault(shard: &Shard<impl Sink>, queue: QueueId, stop: Stop) -
     let Some(runtime) = shard.queues.get(&queue) else { return shard.no_queue(queue) };
     let queue = runtime.meta.name.clone();
     match stop {
-        Stop::TooLarge { len, max } => Fault::LargerThanQueue { queue, len, max },
+        Stop::TooLarge { len, max } if max == runtime.meta.settings.max_bytes => {
+            Fault::LargerThanQueue { queue, len, max }
+        }
+        Stop::TooLarge { len, max } => Fault::LargerThanReady { queue, len, max },
         Stop::Full { limit, there, max } => {
             let retry_after = FULL_HINT;
             Fault::Full(Box::new(Full { queue, limit, depth: there, max, retry_after }))

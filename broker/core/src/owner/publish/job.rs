@@ -32,6 +32,8 @@ pub(crate) struct Job {
     pub(super) events: u64,
     /// What gives way to its stored messages may be there again: they are confirmed when that is gone for good.
     pub(super) owes: bool,
+    /// Its stored messages have joined groups, by events that may not be durable yet.
+    pub(super) has_joined: bool,
     /// An append has failed: what was not tried yet is refused.
     pub(super) stop: Option<Fault>,
     pub(super) held: Held,
@@ -57,6 +59,7 @@ impl Job {
             permits: BTreeMap::new(),
             events: 0,
             owes: false,
+            has_joined: false,
             stop: None,
             held,
             answer,

@@ -4,6 +4,7 @@
 
 mod admit;
 mod capacity;
+mod groups;
 mod idempotency;
 mod job;
 mod large;
@@ -23,7 +24,7 @@ pub(super) use capacity::Stop;
 pub(super) use idempotency::knows_keys;
 
 use super::deliver::{self, Deliveries, FollowUp};
-use super::shard::{Mode, Shard};
+use super::shard::{Mode, Runtime, Shard};
 use crate::api::{ByQueue, Fault, QueueId};
 use idempotency::KeyWaiters;
 use job::Job;
@@ -37,8 +38,8 @@ pub(super) enum Done {
     Append(Box<PublishDone>),
     /// A publish has waited out its delay, or for events to be durable.
     Delayed(Box<Job>),
-    /// The parts of one of its messages are in the log of that band, or have failed.
-    Parts(crate::api::Band, Box<Job>),
+    /// The parts of one of its messages are durable, or have failed.
+    Parts(Box<Job>),
     Tenants(QueueId, tenants::Looked),
     Unique(QueueId, Box<Result<unique::Found, String>>),
 }
@@ -127,7 +128,7 @@ impl Publishes {
             Done::Append(done) => self.publish_done(shard, deliveries, *done),
             // A job that waits for the log goes before those that come now; a delayed one takes its turn among them.
             Done::Delayed(job) => self.publish(shard, deliveries, *job),
-            Done::Parts(band, job) => self.parts_written(shard, deliveries, band, *job),
+            Done::Parts(job) => self.parts_written(shard, deliveries, *job),
             Done::Tenants(queue, looked) => self.tenants_read(shard, deliveries, queue, looked),
             Done::Unique(queue, found) => self.unique_read(shard, deliveries, queue, *found),
         }
@@ -143,14 +144,19 @@ impl Publishes {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
         while shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
             let runtime = shard.queues.get(&queue);
-            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring())
-                && !overflow::is_paused(shard, queue);
-            if runtime.is_some_and(|of| !of.meta.settings.unique_key.is_empty()) {
+            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
+            let mut has_groups = false;
+            if runtime.is_some_and(Runtime::has_keys) {
+                has_groups = runtime.is_some_and(|of| of.meta.extra.groups);
                 // Where keys cannot be read, what there is goes out.
-                let _ = self.knows_unique(shard, queue);
+                has_groups &= matches!(self.knows_unique(shard, queue), Ok(true));
                 self.drop_superseded(shard, deliveries, queue);
             }
             deliveries.serve(shard, queue);
+            // A last member may have just expired.
+            if has_groups && groups::release(shard, queue) {
+                continue;
+            }
             if !trims || !self.trim_ready(shard, deliveries, queue) {
                 return;
             }

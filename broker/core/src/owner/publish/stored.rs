@@ -1,6 +1,7 @@
 //! What became of messages that were appended: counted, marked and answered, or released.
 
 use super::job::{Chunk, Job, Part};
+use super::overflow::go_on_when_durable;
 use super::sharing::{entries, records, staged_shared};
 use super::{Done, Publishes, Sink};
 use crate::api::{Fault, Published, Turn};
@@ -280,7 +281,7 @@ impl Publishes {
             );
             deliveries.schedule_published(shard, queue, part.placed(&job.messages), at, wall);
             self.wake_keys(&job, part);
-            self.stored_unique(shard, deliveries, (&job, part), at);
+            job.has_joined |= self.stored_unique(shard, deliveries, (&job, part), at);
         }
         shard.touch(queue);
         job
@@ -291,9 +292,11 @@ impl Publishes {
         &mut self,
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
-        job: Job,
+        mut job: Job,
     ) {
-        if job.is_answered() && !job.owes {
+        if std::mem::take(&mut job.has_joined) {
+            go_on_when_durable(shard, job)
+        } else if job.is_answered() && !job.owes {
             job.finish()
         } else {
             self.publish(shard, deliveries, job)

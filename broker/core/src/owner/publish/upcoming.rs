@@ -2,11 +2,13 @@
 
 use super::Sink;
 use super::admit::encoding_max;
+use super::groups::{self, Gathered};
 use super::job::Job;
 use super::unique::{Unique, Verdict};
 use crate::api::{Fault, Published};
 use crate::dedup::Look;
 use crate::owner::shard::Shard;
+use crate::state::groups::Verdict as InGroup;
 
 /// The most bytes and messages of one append.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -37,6 +39,8 @@ pub(super) fn look_ahead(
     // A key that comes twice in one chunk is new only once.
     let mut keys = std::collections::HashSet::new();
     let mut unique_keys = std::collections::BTreeSet::new();
+    let has_groups = unique.is_some() && groups::are_on(shard, job.queue);
+    let mut gathered = has_groups.then(Box::<Gathered>::default);
     for (at, message) in job.messages.iter().enumerate() {
         if job.answers[at].is_some() {
             continue;
@@ -71,6 +75,25 @@ pub(super) fn look_ahead(
             }
             other => other,
         };
+        if let (Some(gathered), Look::New) = (&mut gathered, &look) {
+            match gathered.verdict(shard, job.queue, message) {
+                InGroup::Store => {}
+                InGroup::Repeat(seq) => {
+                    shard.stats.duplicates += 1;
+                    job.answers[at] =
+                        Some(Ok(Published { seq, bytes: message.size(), duplicate: true }));
+                    continue;
+                }
+                InGroup::Refuse(fault) => {
+                    shard.stats.queue_full += u64::from(matches!(fault, Fault::Full(_)));
+                    job.answers[at] = Some(Err(fault));
+                    continue;
+                }
+                _ if !picks.is_empty() => break,
+                InGroup::Claimed => return Upcoming::Waits(groups::CLAIMED.to_owned()),
+                InGroup::Ending => return Upcoming::Dying,
+            }
+        }
         let verdict = unique.as_mut().filter(|_| matches!(look, Look::New));
         match verdict.map(|of| of.verdict(shard, job.queue, message)) {
             None | Some(Verdict::Store(None)) => {}

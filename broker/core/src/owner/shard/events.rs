@@ -7,7 +7,7 @@ use crate::api::{Fault, QueueId};
 use crate::event::{Entry, Event};
 use crate::owner::command::ReplyTo;
 use crate::reserve;
-use crate::state::Frame;
+use crate::state::{Frame, groups};
 use crate::timetable::Change;
 use futures_util::FutureExt;
 use std::time::Duration;
@@ -69,6 +69,12 @@ impl<D: Sink> Shard<D> {
     pub(crate) fn change_timetable(&mut self, queue: QueueId, change: Change) {
         self.journal.push(&change.entry(queue), None);
         self.state.change_timetable(queue, change);
+    }
+
+    /// The same for its groups.
+    pub(crate) fn change_groups(&mut self, queue: QueueId, change: &groups::Change) {
+        self.journal.push(&Entry::Newer { kind: groups::KIND, queue, rest: change.encode() }, None);
+        self.state.change_groups(queue, change);
     }
 
     pub(crate) fn answer_when_durable<T: Send + 'static>(

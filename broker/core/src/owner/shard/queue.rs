@@ -195,7 +195,7 @@ pub(crate) struct Failed {
 /// What unique keys keep from delivery for a moment.
 #[derive(Debug, Default)]
 pub(crate) struct HeldBack {
-    /// All messages: some may have been replaced before a crash.
+    /// All messages: some may have been replaced before a crash, or belong to a cancelled group.
     pub(crate) reads_keys: bool,
     /// Those whose replacements are being stored.
     pub(crate) replaced: BTreeSet<Place>,
@@ -258,6 +258,11 @@ impl Runtime {
     /// It does so beyond a limit on its ready messages.
     pub(crate) fn drops_ready(&self) -> bool {
         self.drops() && self.meta.extra.limits_ready()
+    }
+
+    /// A start reads its messages, for their unique keys or their groups.
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.meta.settings.unique_key.is_empty() || self.meta.extra.groups
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
@@ -360,7 +365,11 @@ impl Runtime {
     }
 
     pub(crate) fn parts_logs(&self) -> impl Iterator<Item = Log> {
-        self.lanes.values().filter_map(|lane| lane.open()?.parts.log())
+        self.lanes
+            .values()
+            .filter_map(Lane::open)
+            .flat_map(|of| of.parts.volumes())
+            .map(|of| of.log)
     }
 
     /// Its own logs that are open.

@@ -5,10 +5,12 @@
 
 mod backlog;
 mod coverage;
+pub mod groups;
 pub mod growth;
-mod large;
+pub mod large;
 mod routes;
 mod run;
+mod running;
 
 use backlog::Backlog;
 use run::{HOUR_MS, Run};
@@ -76,6 +78,8 @@ fn play(run: &mut Run) {
     run.publish("purged", &vec![json!({ "payload": "x".repeat(1_000) }); 200]);
     run.publish("forgotten", &vec![json!({ "payload": "x" }); 200]);
     large::publish(run);
+    running::publish(run);
+    groups::publish(run, 2, 2);
     let running = debounce(run);
     for work in Work::ALL {
         let most =
@@ -87,6 +91,8 @@ fn play(run: &mut Run) {
     }
     run.fill_disk();
 
+    run.phase = "full: cancelling";
+    running::cancel(run);
     for round in 0..2 {
         run.phase = ["full: first flood", "full: second flood"][round];
         flood(run, round);
@@ -94,8 +100,12 @@ fn play(run: &mut Run) {
         backlogs.iter_mut().for_each(|of| of.retry(run));
         run.end_delays();
     }
+    run.phase = "full: cancelled leases";
+    running::check_ended(run);
     run.phase = "full: debounce";
     end_debounce(run, &running);
+    run.phase = "full: groups";
+    groups::drain(run, 2);
     run.phase = "full: each route";
     routes::play(run, "late", &token);
     run.phase = "full: purge";
@@ -115,6 +125,7 @@ fn play(run: &mut Run) {
         let left = ["ready", "delayed", "in_flight"].map(|state| run.count(queue, state));
         assert_eq!(left, [0; 3], "finished messages of {queue} are back");
     }
+    running::check_ended(run);
     until("a publish", || run.send("POST /queue/purged/messages", "", "x").status == 201);
     coverage::require_routes(run);
 }

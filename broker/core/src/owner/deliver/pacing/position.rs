@@ -8,7 +8,7 @@ use crate::owner::shard::{Loaded, Shard};
 use crate::throttle::key_of;
 
 impl Deliveries {
-    /// None unless the message is ready. Takes nothing.
+    /// None unless the message is ready, or waits for its group. Takes nothing.
     pub(crate) fn position(
         &mut self,
         shard: &mut Shard<impl Sink>,
@@ -17,6 +17,13 @@ impl Deliveries {
     ) -> Option<Position> {
         self.pace(shard, queue);
         let (state, pacing) = (shard.state.queue(queue)?, self.pacing(queue));
+        if let Some(in_line) = state.group_waits(of.message.seq) {
+            return Some(Position {
+                buckets: Vec::new(),
+                behind_key: Some(in_line.clone()),
+                in_line,
+            });
+        }
         let keyed = of.place.band.by(Turn::Key);
         let has_keys = pacing.is_some() || of.place.band == keyed || state.ready_in(keyed) > 0;
         let in_line = in_line(state.ahead_of(of.place)?, has_keys);

@@ -22,7 +22,8 @@ impl Key {
     /// None if the message lacks a part, or is a dead letter: no failure is a repeat of another.
     pub(super) fn of(secret: &[u8; 16], parts: &[KeyPart], message: &NewMessage) -> Option<Self> {
         let mut hasher = SipHasher24::new_with_key(secret);
-        let values = key_of(message, parts).filter(|_| message.dead_letter.is_none())?;
+        let values = key_of(message, parts)
+            .filter(|all| !all.is_empty() && message.dead_letter.is_none())?;
         let header = || message.headers.iter().find(|(name, _)| name == TENANT_HEADER);
         let tenant = message.tenant.as_deref().or_else(|| Some(&header()?.1));
         for value in values.into_iter().chain(tenant) {

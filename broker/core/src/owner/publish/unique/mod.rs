@@ -11,12 +11,13 @@ pub(super) use keys::Key;
 pub(super) use read::Found;
 
 use super::job::{Chunk, Job, Part};
-use super::{Publishes, Sink};
+use super::{Publishes, Sink, groups};
 use crate::api::{Band, Fault, NewMessage, Published, QueueId, Seq, TENANT_HEADER, WhenDuplicate};
 use crate::event::{Event, Stamp};
 use crate::message::{Life, check_within};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Loaded, Shard, until_ms};
+use crate::state::groups::Claims;
 use keys::{Holder, Keys, Look, Now};
 use plimsoll::Offset;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,9 @@ pub(super) struct Unique {
     /// The keys of each band are known up to here, and those in the side log.
     known: BTreeMap<Band, Offset>,
     known_relocated: Option<Offset>,
+    /// Else that was read only for groups.
+    has_key: bool,
+    groups: groups::Upkeep,
     is_reading: bool,
     /// Why the last read failed, and when the next may begin.
     failed: Option<(Fault, Duration)>,
@@ -166,6 +170,9 @@ impl Publishes {
         let replaced: Vec<_> = keys.filter_map(|key| unique.keys.claim(key, now)).collect();
         let held = &mut shard.queues.get_mut(&queue)?.held_back.replaced;
         held.extend(replaced.iter().map(Holder::place));
+        for part in &chunk.parts {
+            groups::claim(shard, (&chunk.job, part), Claims::add);
+        }
         Some(())
     }
 
@@ -193,21 +200,22 @@ impl Publishes {
         for pick in &part.picks {
             self.end_claim(shard, job.queue, &job.messages[pick.index]);
         }
+        self.end_group_claims(shard, (job, part), false);
         let lane = shard.lane(job.queue, part.band);
         if let Some(why) = lane.and_then(|lane| lane.own()?.stopped()) {
             shard.reopen(job.queue, part.band, &why);
         }
     }
 
-    /// Messages that were published `at` are stored, and have their keys now.
+    /// Messages that were published `at` are stored, and have their keys now. Says whether any has joined a group.
     pub(super) fn stored_unique(
         &mut self,
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
         (job, part): (&Job, &Part),
         at: Stamp,
-    ) {
-        let Some(unique) = self.unique(job.queue) else { return };
+    ) -> bool {
+        let Some(unique) = self.unique(job.queue) else { return false };
         let known = unique.known.entry(part.band).or_default();
         if *known == part.first {
             *known = part.first.plus(part.picks.len() as u64);
@@ -219,6 +227,7 @@ impl Publishes {
             found.extend(key.map(|key| Keyed::new(key, &loaded())));
         }
         self.add_unique(shard, deliveries, job.queue, found);
+        self.end_group_claims(shard, (job, part), true)
     }
 
     /// Takes note of stored messages, and deletes those that they replace.

@@ -1,13 +1,15 @@
-//! Reads the unique keys of messages that this owner has not stored itself. The queue's publishes and deliveries wait for that.
+//! Reads the unique keys and groups of messages that this owner has not stored itself, and the members of cancelled groups.
+//! The queue's publishes and deliveries wait for that.
 
 use super::{Key, Keyed};
 use crate::api::{Band, Fault, QueueId};
 use crate::owner::deliver::Deliveries;
-use crate::owner::publish::{Done, Publishes, Sink};
+use crate::owner::publish::{Done, Publishes, Sink, groups};
 use crate::owner::shard::{
     KEYS_SEEN, LaneLog, Loaded, Mode, Read, ReadDone, Shard, Sources, Wanted, read_range,
     read_up_to, wanted,
 };
+use crate::state::groups::Joiner;
 use plimsoll::Offset;
 use plimsoll::error::ReadError;
 use std::ops::Range;
@@ -20,15 +22,23 @@ const RETRY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(crate) struct Found {
     keyed: Vec<Keyed>,
-    /// None for the side log.
-    band: Option<Band>,
-    next: Offset,
+    joiners: Vec<Joiner>,
+    reached: Reached,
+}
+
+#[derive(Debug)]
+enum Reached {
+    Band(Band, Offset),
+    Relocated(Offset),
+    /// With those that are lost.
+    Cancelled(Vec<Loaded>, Vec<Wanted>),
 }
 
 enum Unread {
     Band(Band, Range<Offset>),
     /// With their offsets in the side log.
     Relocated(Vec<(Wanted, Offset)>),
+    Cancelled(Vec<Wanted>),
 }
 
 impl Publishes {
@@ -38,7 +48,7 @@ impl Publishes {
         shard: &mut Shard<impl Sink>,
         queue: QueueId,
     ) -> Result<bool, Fault> {
-        if shard.queues.get(&queue).is_none_or(|of| of.meta.settings.unique_key.is_empty()) {
+        if shard.queues.get(&queue).is_none_or(|of| !of.has_keys()) {
             return Ok(true);
         }
         let known = self.read_unique(shard, queue).unwrap_or(Ok(false));
@@ -65,6 +75,11 @@ impl Publishes {
         if let Some((fault, _)) = unique.failed.as_ref().filter(|of| shard.time.elapsed() < of.1) {
             return Some(Err(fault.clone()));
         }
+        if !runtime.meta.settings.unique_key.is_empty()
+            && !std::mem::replace(&mut unique.has_key, true)
+        {
+            unique.known.clear();
+        }
         let band = state.bands().find_map(|(band, of)| {
             let known = unique.known.entry(band).or_default();
             if *known < of.end() {
@@ -81,25 +96,39 @@ impl Publishes {
                 kept.map(|of| (wanted(state, of.id.seq, of.id.place), of.at)).collect();
             (!kept.is_empty()).then_some(Unread::Relocated(kept))
         });
-        let Some(unread) = unread.filter(|_| !planted!("unique_keys_not_read")) else {
-            unique.known_relocated = None;
-            return Some(Ok(true));
-        };
-        let is_storing = runtime.lanes.values().any(|lane| lane.flying > 0);
-        if is_storing || shard.mode != Mode::Running || shard.stopping.is_some() {
+        let unread = unread.filter(|_| !planted!("unique_keys_not_read"));
+        if unread.is_some() && runtime.lanes.values().any(|lane| lane.flying > 0) {
             return None;
         }
-        let (secret, parts) = (shard.layout.key, runtime.meta.settings.unique_key.clone());
-        let sources = shard.sources(queue)?;
+        let has_groups = runtime.meta.extra.groups && shard.mode == Mode::Running;
+        let unread = unread.or_else(|| {
+            unique.known_relocated = None;
+            has_groups.then(|| unique.groups.advance(shard, queue))?.map(Unread::Cancelled)
+        });
+        let Some(unread) = unread else { return Some(Ok(true)) };
+        if shard.mode != Mode::Running || shard.stopping.is_some() {
+            return None;
+        }
+        let parts = shard.queues.get(&queue)?.meta.settings.unique_key.clone();
+        let (secret, sources) = (shard.layout.key, shard.sources(queue)?);
+        let joins = has_groups && !planted!("members_not_read");
         unique.is_reading = true;
         let work = shard.block(move || {
-            let (band, (messages, next)) = match unread {
-                Unread::Band(band, range) => (Some(band), read_band(&sources, band, range)?),
-                Unread::Relocated(kept) => (None, read_relocated(&sources, &kept)?),
-            };
+            let (messages, reached) =
+                match unread {
+                    Unread::Band(band, range) => read_band(&sources, band, range)
+                        .map(|of| (of.0, Reached::Band(band, of.1)))?,
+                    Unread::Relocated(kept) => read_relocated(&sources, &kept)
+                        .map(|of| (of.0, Reached::Relocated(of.1)))?,
+                    Unread::Cancelled(places) => (Vec::new(), read_cancelled(&sources, &places)?),
+                };
             let keyed =
                 |of: &Loaded| Some(Keyed::new(Key::of(&secret, &parts, &of.message.content)?, of));
-            Ok(Found { keyed: messages.iter().filter_map(keyed).collect(), band, next })
+            let joiner = |of: &Loaded| {
+                groups::joiner(of.item(), &of.message.content, of.message.published_ms)
+            };
+            let joiners = messages.iter().take_while(|_| joins).filter_map(joiner).collect();
+            Ok(Found { keyed: messages.iter().filter_map(keyed).collect(), joiners, reached })
         });
         shard.spawn(async move {
             let found = work.await.map(|found| found.map_err(|error: ReadError| error.to_string()));
@@ -120,15 +149,19 @@ impl Publishes {
         };
         unique.is_reading = false;
         match found {
-            Ok(Found { keyed, band, next }) => {
-                match band {
-                    Some(band) => drop(unique.known.insert(band, next)),
-                    None => unique.known_relocated = Some(next),
+            Ok(Found { keyed, joiners, reached }) => {
+                match reached {
+                    Reached::Band(band, next) => drop(unique.known.insert(band, next)),
+                    Reached::Relocated(next) => unique.known_relocated = Some(next),
+                    Reached::Cancelled(found, lost) => {
+                        groups::cancel(shard, deliveries, queue, (&found, &lost))
+                    }
                 }
+                unique.groups.early.extend(groups::join(shard, queue, joiners));
                 self.add_unique(shard, deliveries, queue, keyed);
             }
             Err(why) => {
-                let why = format!("the queue's unique keys cannot be read: {why}");
+                let why = format!("the queue's unique keys or groups cannot be read: {why}");
                 unique.failed =
                     Some((Fault::Unavailable(why.into()), shard.time.elapsed() + RETRY));
             }
@@ -178,4 +211,11 @@ fn read_relocated(
     let ReadDone { found, lost, error, .. } = read_up_to(sources, &places);
     let last = kept.get((found.len() + lost.len()).saturating_sub(1));
     error.map_or(Ok((found, last.map_or(Offset(u64::MAX), |(_, at)| at.plus(1)))), Err)
+}
+
+/// The first of these members. Blocks.
+fn read_cancelled(sources: &Sources, places: &[Wanted]) -> Result<Reached, ReadError> {
+    let ReadDone { found, mut lost, error, .. } = read_up_to(sources, places);
+    lost.extend(places.iter().filter(|of| !sources.has(of)));
+    error.map_or(Ok(Reached::Cancelled(found, lost)), Err)
 }

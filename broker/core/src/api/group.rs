@@ -1,0 +1,119 @@
+//! The headers that make a message the follower or a member of a group.
+
+use super::{Fault, KEY_MAX, NewMessage, Seq};
+use ring::digest::{SHA256, digest};
+use serde::Deserialize;
+
+const FOLLOWER: &str = "plimsoll-group";
+const MEMBER: &str = "plimsoll-member";
+/// Only in what is delivered or shown.
+pub(crate) const COUNTS: &str = "plimsoll-group-counts";
+
+pub(crate) const SIZE_MAX: usize = 100_000;
+/// The delay of a follower that has none.
+pub(crate) const DEADLINE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+
+/// A hash of a group's tenant and name. It has no secret, so it is the same after a restore.
+pub(crate) type Name = [u64; 2];
+
+/// How long a name stays taken after its group has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Keep {
+    No,
+    /// While this message is in the queue.
+    Parent(Seq),
+    /// Unix milliseconds.
+    Until(u64),
+}
+
+/// What a follower says of its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Definition {
+    pub(crate) name: Name,
+    /// A hash; 0 for none.
+    pub(crate) tenant: u64,
+    pub(crate) size: usize,
+    pub(crate) check: u32,
+    pub(crate) keep: Keep,
+}
+
+/// A message can be both.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Role {
+    pub(crate) follower: Option<Definition>,
+    /// Its group, and its index there.
+    pub(crate) member: Option<(Seq, usize)>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    name: String,
+    size: usize,
+    check: Option<u32>,
+    parent: Option<String>,
+    keep: Option<bool>,
+}
+
+fn header<'a>(message: &'a NewMessage, name: &str) -> Option<&'a str> {
+    message.headers.iter().find(|of| of.0 == name).map(|of| of.1.as_str())
+}
+
+fn hash(bytes: &[u8]) -> Name {
+    let all = digest(&SHA256, bytes);
+    [0, 1].map(|nth| u64::from_le_bytes(all.as_ref().as_chunks().0[nth]))
+}
+
+/// As [`Definition::tenant`].
+pub(crate) fn tenant_of(message: &NewMessage) -> u64 {
+    message.owner().map_or(0, |name| hash(name.as_bytes())[0].max(1))
+}
+
+pub(crate) fn is_role((name, _): &(String, String)) -> bool {
+    name == FOLLOWER || name == MEMBER
+}
+
+/// Gives a message that was read again the headers of groups that its delivery has.
+pub(crate) fn copy_headers(from: &NewMessage, to: &mut NewMessage) {
+    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS;
+    to.headers.retain(|of| !is_own(of));
+    to.headers.extend(from.headers.iter().filter(|of| is_own(of)).cloned());
+}
+
+impl Definition {
+    fn parse(text: &str, tenant: u64, deadline_ms: u64) -> Result<Self, String> {
+        let Written { name, size, check, parent, keep } =
+            serde_json::from_str(text).map_err(|why| why.to_string())?;
+        if !(1..=KEY_MAX).contains(&name.len()) || size > SIZE_MAX {
+            return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
+        }
+        let keep = match (parent, keep) {
+            (_, Some(true)) => Keep::Until(deadline_ms),
+            (Some(id), _) => Keep::Parent(id.parse().map_err(|_| "parent is no message's id")?),
+            (None, _) => Keep::No,
+        };
+        let name = hash(&[&tenant.to_le_bytes(), name.as_bytes()].concat());
+        Ok(Self { name, tenant, size, check: check.unwrap_or(0), keep })
+    }
+}
+
+impl Role {
+    pub(crate) fn of(message: &NewMessage, published_ms: u64) -> Result<Self, Fault> {
+        let invalid = |name, why: &str| Fault::Invalid(format!("the header {name}: {why}").into());
+        let follower = header(message, FOLLOWER).map(|text| {
+            let deadline_ms = published_ms.saturating_add(message.delay_ms);
+            Definition::parse(text, tenant_of(message), deadline_ms)
+                .map_err(|why| invalid(FOLLOWER, &why))
+        });
+        let member = header(message, MEMBER).map(|text| {
+            text.split_once(':')
+                .and_then(|(id, index)| id.parse().ok().zip(index.parse().ok()))
+                .ok_or_else(|| invalid(MEMBER, "expected a group's id and an index, as in 17:0"))
+        });
+        Ok(Self { follower: follower.transpose()?, member: member.transpose()? })
+    }
+
+    pub(crate) const fn is_none(&self) -> bool {
+        self.follower.is_none() && self.member.is_none()
+    }
+}

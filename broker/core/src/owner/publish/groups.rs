@@ -1,0 +1,233 @@
+//! Publishes of followers and members, which *join* their groups once they are stored. `state::groups` decides.
+//!
+//! If a crash comes before they have joined, the read of the queue's unique keys finds them.
+
+use super::job::{Job, Part};
+use super::{Publishes, Sink, Stop, full_fault};
+use crate::api::group::{DEADLINE_MS, Role, is_role, tenant_of};
+use crate::api::{ENVELOPE_HEADER, Fault, NewMessage, QueueId, Seq};
+use crate::event::{DeliveredItem, DeliveryId, Event, Place};
+use crate::owner::deliver::Deliveries;
+use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
+use crate::state::groups::{Claims, Joiner, Room, Verdict};
+use crate::throttle::key_of;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Publishes wait for a claim under this name, which no idempotency key has.
+pub(super) const CLAIMED: &str = "";
+const CANCELLED_A_TURN: usize = 1_000;
+const FORGET_EVERY: Duration = Duration::from_secs(60);
+
+/// Checks the followers and members of a new publish. Gives those that are refused.
+#[cold]
+pub(super) fn prepare(runtime: &Runtime, messages: &mut [NewMessage]) -> Vec<(usize, Fault)> {
+    let all = messages.iter_mut().enumerate().filter(|(_, of)| of.headers.iter().any(is_role));
+    all.filter_map(|(at, message)| Some((at, prepare_one(runtime, message).err()?))).collect()
+}
+
+fn prepare_one(runtime: &Runtime, message: &mut NewMessage) -> Result<(), Fault> {
+    // A copy belongs to no group. AMQP makes its dead letters itself.
+    let is_amqp = message.headers.iter().any(|of| of.0 == ENVELOPE_HEADER);
+    if message.dead_letter.is_some() || message.moved_from.is_some() || is_amqp {
+        message.headers.retain(|of| !is_role(of));
+        return Ok(());
+    } else if !runtime.meta.extra.groups {
+        return Err(Fault::GroupsOff);
+    }
+    let (role, unique) = (Role::of(message, 0)?, &runtime.meta.settings.unique_key);
+    if !unique.is_empty() && key_of(message, unique).is_some() {
+        let why = "a message of a group cannot have a unique key: its group would wait for a dropped repeat";
+        return Err(Fault::Invalid(why.into()));
+    }
+    if role.follower.is_some() && message.delay_ms == 0 {
+        message.delay_ms = DEADLINE_MS;
+    }
+    // Its index alone says whether it is a repeat.
+    message.key.take_if(|_| role.member.is_some());
+    Ok(())
+}
+
+/// The followers and members that are gathered for one append.
+#[derive(Debug, Default)]
+pub(super) struct Gathered {
+    claims: Claims,
+    /// By tenant.
+    room: BTreeMap<u64, Room>,
+    has_follower: bool,
+}
+
+impl Gathered {
+    pub(super) fn verdict(
+        &mut self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        message: &NewMessage,
+    ) -> Verdict {
+        let role = Role::of(message, 0).unwrap_or_default();
+        let Some(state) = shard.state.queue(queue).filter(|_| !role.is_none()) else {
+            return Verdict::Store;
+        };
+        let tenant = tenant_of(message);
+        match state.group_verdict(&role, tenant, shard.time.wall_ms()) {
+            _ if self.claims.has(&role) => return Verdict::Claimed,
+            Verdict::Store => {}
+            other => return other,
+        }
+        if let Some(new) = role.follower {
+            let room =
+                || shard.state.room_for_groups(&shard.shared.registry.tenancy, queue, tenant);
+            match self.room.entry(tenant).or_insert_with(room).take(new.size) {
+                Ok(()) => self.has_follower = true,
+                // The next append counts again.
+                Err(_) if self.has_follower => return Verdict::Claimed,
+                Err((limit, (there, max))) => {
+                    let stop = Stop::Full { limit, there: there as u64, max: max as u64 };
+                    return Verdict::Refuse(full_fault(shard, queue, stop));
+                }
+            }
+        }
+        self.claims.add(&role);
+        Verdict::Store
+    }
+}
+
+pub(super) fn are_on(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+    shard.queues.get(&queue).is_some_and(|of| of.meta.extra.groups)
+}
+
+pub(super) fn joiner(
+    item: DeliveredItem,
+    message: &NewMessage,
+    published_ms: u64,
+) -> Option<Joiner> {
+    Role::of(message, published_ms)
+        .ok()
+        .filter(|of| !of.is_none())
+        .map(|role| Joiner { item, role })
+}
+
+/// Begins or ends the claims of an append, and gives its followers and members.
+pub(super) fn claim(
+    shard: &mut Shard<impl Sink>,
+    (job, part): (&Job, &Part),
+    how: fn(&mut Claims, &Role),
+) -> Vec<Joiner> {
+    if !are_on(shard, job.queue) {
+        return Vec::new();
+    }
+    let wall_ms = shard.time.wall_ms();
+    let all = Vec::from_iter(part.placed(&job.messages).filter_map(|(place, seq, message)| {
+        let bytes = u32::try_from(message.size()).unwrap_or(u32::MAX);
+        joiner(DeliveredItem { id: DeliveryId { seq, place, attempt: 0 }, bytes }, message, wall_ms)
+    }));
+    if let Some(mut state) = shard.state.queue_mut(job.queue) {
+        all.iter().for_each(|of| how(state.group_claims(), &of.role));
+    }
+    all
+}
+
+/// Writes where these are, unless that is known. Gives the members whose groups are not known.
+pub(super) fn join(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    mut all: Vec<Joiner>,
+) -> Vec<Joiner> {
+    let Some(state) = shard.state.queue(queue) else { return Vec::new() };
+    for change in Vec::from_iter(all.iter().filter_map(|of| state.plan_follower(of))) {
+        shard.change_groups(queue, &change);
+    }
+    for change in shard.state.queue(queue).map(|of| of.plan_members(&mut all)).unwrap_or_default() {
+        shard.change_groups(queue, &change);
+    }
+    all
+}
+
+impl Publishes {
+    /// An append is over. Says whether its publisher must wait for events: a member that ended before it had joined would never count.
+    pub(super) fn end_group_claims(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        of: (&Job, &Part),
+        is_stored: bool,
+    ) -> bool {
+        let (queue, all) = (of.0.queue, claim(shard, of, Claims::remove));
+        if all.is_empty() {
+            return false;
+        }
+        self.woken.extend(self.key_waiters.take(queue, CLAIMED.to_owned()));
+        if all.iter().any(|of| of.role.follower.is_some()) {
+            shard.state.trim_groups(&shard.shared.registry.tenancy, shard.time.wall_ms());
+        }
+        let joins = is_stored && shard.mode == Mode::Running;
+        if joins {
+            join(shard, queue, all);
+        }
+        joins
+    }
+}
+
+/// Makes the followers of complete groups ready, and says whether there were any.
+pub(super) fn release(shard: &mut Shard<impl Sink>, queue: QueueId) -> bool {
+    let has_any = shard.state.queue_mut(queue).is_some_and(|mut of| of.release_followers());
+    if has_any {
+        shard.touch(queue);
+    }
+    has_any
+}
+
+/// What is done for a queue's groups between its reads.
+#[derive(Debug, Default)]
+pub(super) struct Upkeep {
+    /// Members that were read before their followers.
+    pub(super) early: Vec<Joiner>,
+    forget_at: Duration,
+}
+
+impl Upkeep {
+    /// All messages of the queue have been read. Gives the members that are cancelled next, since that takes their ids and sizes.
+    pub(super) fn advance(
+        &mut self,
+        shard: &mut Shard<impl Sink>,
+        queue: QueueId,
+    ) -> Option<Vec<Wanted>> {
+        if !self.early.is_empty() {
+            join(shard, queue, std::mem::take(&mut self.early));
+        }
+        release(shard, queue);
+        let (now, mut state) = (shard.time.elapsed(), shard.state.queue_mut(queue)?);
+        state.note_durable(shard.journal.pushed(), shard.journal.durable());
+        if now >= self.forget_at {
+            self.forget_at = now + FORGET_EVERY;
+            state.forget_names(shard.time.wall_ms());
+        }
+        let places: Vec<Place> = state.members_to_cancel(CANCELLED_A_TURN)?;
+        Some(places.into_iter().map(|place| wanted(&state, Seq(0), place)).collect())
+    }
+}
+
+/// Those members were read, or are lost.
+pub(super) fn cancel(
+    shard: &mut Shard<impl Sink>,
+    deliveries: &mut Deliveries,
+    queue: QueueId,
+    (found, lost): (&[Loaded], &[Wanted]),
+) {
+    let Some(mut state) = shard.state.queue_mut(queue) else { return };
+    for one in lost {
+        if one.stayed(&state) {
+            state.give_up_member(one.place);
+        }
+    }
+    let items = found.iter().map(Loaded::item);
+    let items =
+        Vec::from_iter(items.filter_map(|of| state.leaving(of.id.seq, of.id.place, of.bytes)));
+    drop(state);
+    if !items.is_empty() {
+        deliveries.forget_read(shard, queue, &items);
+        shard.note_excerpts(queue, found.iter().map(|of| &of.message));
+        let event = Event::Withdrawn { queue, next_seq: shard.next_seq(queue), to: None, items };
+        shard.because("its group was cancelled", |shard| shard.event(event, None));
+        shard.touch(queue);
+    }
+}

@@ -1,0 +1,114 @@
+//! Whether a follower or a member is new.
+
+use super::{Groups, Mark};
+use crate::api::group::{Definition, Name, Role};
+use crate::api::{Fault, Seq};
+use crate::state::Queue;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The id in the answer to a repeat whose first message is not known any more.
+const UNKNOWN: Seq = Seq(0);
+
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    Store,
+    Repeat(Seq),
+    Refuse(Fault),
+    /// The same is being stored.
+    Claimed,
+    /// Its group has ended, by an event that is not durable yet.
+    Ending,
+}
+
+/// Followers and members that are being stored.
+#[derive(Debug, Default)]
+pub(crate) struct Claims {
+    pub(super) followers: BTreeMap<Name, Definition>,
+    members: BTreeSet<(Seq, usize)>,
+}
+
+impl Claims {
+    pub(crate) fn has(&self, role: &Role) -> bool {
+        role.follower.is_some_and(|of| self.followers.contains_key(&of.name))
+            || role.member.is_some_and(|of| self.members.contains(&of))
+    }
+
+    pub(crate) fn add(&mut self, role: &Role) {
+        self.followers.extend(role.follower.map(|of| (of.name, of)));
+        self.members.extend(role.member);
+    }
+
+    pub(crate) fn remove(&mut self, role: &Role) {
+        role.follower.iter().for_each(|of| _ = self.followers.remove(&of.name));
+        role.member.iter().for_each(|of| _ = self.members.remove(of));
+    }
+
+    pub(super) fn has_members_of(&self, id: Seq) -> bool {
+        self.members.range((id, 0)..=(id, usize::MAX)).next().is_some()
+    }
+}
+
+fn invalid(why: String) -> Verdict {
+    Verdict::Refuse(Fault::Invalid(why.into()))
+}
+
+impl Groups {
+    fn is_ending(&self, role: &Role) -> bool {
+        let (id, name) = (role.member.map(|of| of.0), role.follower.map(|of| of.name));
+        self.ending.iter().any(|of| Some(of.0) == id || Some(of.1) == name)
+    }
+}
+
+impl Queue {
+    pub(crate) fn group_claims(&mut self) -> &mut Claims {
+        &mut self.groups.get_or_insert_default().claims
+    }
+
+    /// So many events of the shard are written, and so many durable.
+    pub(crate) fn note_durable(&mut self, pushed: u64, durable: u64) {
+        if let Some(groups) = &mut self.groups {
+            groups.ending.retain_mut(|of| *of.2.get_or_insert(pushed) > durable);
+        }
+    }
+
+    pub(crate) fn group_verdict(&self, role: &Role, tenant: u64, wall_ms: u64) -> Verdict {
+        match &self.groups {
+            Some(groups) if groups.claims.has(role) => return Verdict::Claimed,
+            Some(groups) if groups.is_ending(role) => return Verdict::Ending,
+            _ => {}
+        }
+        let as_member = role.member.map(|(id, index)| self.member_verdict(id, index, tenant));
+        let named = role.follower.and_then(|new| {
+            let id = *self.groups.as_ref()?.names.get(&new.name)?;
+            let old = self.group(id).filter(|of| of.keeps_name(self, wall_ms))?.of;
+            Some((id, (old.size, old.check) == (new.size, new.check)))
+        });
+        match (named, as_member) {
+            (None, verdict) => verdict.unwrap_or(Verdict::Store),
+            (Some((id, false)), _) => Verdict::Refuse(Fault::OtherGroup(id)),
+            // As a repeat, it would leave its index open.
+            (Some((id, _)), Some(Verdict::Store)) => {
+                invalid(format!("group {id} has this name, and is not this member"))
+            }
+            (Some((id, _)), _) => Verdict::Repeat(id),
+        }
+    }
+
+    fn member_verdict(&self, id: Seq, index: usize, tenant: u64) -> Verdict {
+        let group = match self.group(id).filter(|of| of.is_open) {
+            Some(group) if group.of.tenant == tenant => group,
+            None if id == UNKNOWN || id < self.next_seq() => {
+                return Verdict::Refuse(Fault::GroupEnded(id));
+            }
+            _ => return invalid(format!("this publisher has no group {id} in the queue")),
+        };
+        match group.marks.get(index) {
+            None => invalid(format!(
+                "the index is {index}, and group {id} has the size {}",
+                group.of.size
+            )),
+            Some(Mark::Absent) => Verdict::Store,
+            Some(_) => Verdict::Repeat(UNKNOWN),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! How many groups a shard takes, and how much it remembers of those that have ended.
+
+use super::{Follower, Group, Groups};
+use crate::api::group::{Definition, Keep};
+use crate::api::{QueueId, Seq};
+use crate::share::{self, Sharer, Tenancy};
+use crate::state::{Queue, Shard};
+use std::collections::BTreeMap;
+
+/// Open groups, and their members.
+const BOUNDS: [(&str, usize); 2] = [("groups", 10_000), ("group_members", 1_000_000)];
+/// About what a snapshot has for a group beside its marks, and for a run.
+const GROUP_BYTES: usize = 64;
+const RUN_BYTES: usize = 8;
+/// For kept names, and the counts of dead followers.
+const ENDED_BYTES: usize = 10_000 * GROUP_BYTES;
+
+#[derive(Debug, Default)]
+pub(super) struct Sums {
+    /// As [`BOUNDS`].
+    open: [usize; 2],
+    ended_bytes: usize,
+}
+
+const fn bytes(group: &Group) -> usize {
+    GROUP_BYTES + group.marks.len() / 4
+}
+
+impl Sums {
+    pub(super) fn change(&mut self, group: &Group, by: fn(usize, usize) -> usize) {
+        if group.is_open {
+            self.open = [by(self.open[0], 1), by(self.open[1], group.of.size)];
+        } else {
+            self.ended_bytes = by(self.ended_bytes, bytes(group));
+        }
+    }
+}
+
+/// What one tenant uses of each bound, and the most that it may.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room([(usize, usize); 2]);
+
+impl Room {
+    /// Takes a group, or says which bound stops it.
+    pub(crate) fn take(&mut self, size: usize) -> Result<(), (&'static str, (usize, usize))> {
+        let [groups, members] = self.0;
+        let then = [(groups.0 + 1, groups.1), (members.0 + size, members.1)];
+        if let Some(at) = then.iter().position(|(used, max)| used > max) {
+            return Err((BOUNDS[at].0, self.0[at]));
+        }
+        self.0 = then;
+        Ok(())
+    }
+}
+
+fn sharer(tenancy: &Tenancy, queue: QueueId, tenant: u64) -> Sharer<u64> {
+    tenancy.sharer(queue.0, (tenant != 0).then_some(tenant))
+}
+
+impl Groups {
+    pub(in crate::state) fn snapshot_bytes(&self) -> u64 {
+        let Sums { open: [groups, members], ended_bytes } = self.sums;
+        (groups * GROUP_BYTES + members / 4 + ended_bytes + self.runs.len() * RUN_BYTES) as u64
+    }
+
+    fn forget(&mut self, id: Seq) {
+        if let Some(mut group) = self.take(id) {
+            self.drop_members(&mut group);
+        }
+    }
+}
+
+impl Queue {
+    /// Forgets the names that are no longer kept.
+    pub(crate) fn forget_names(&mut self, wall_ms: u64) {
+        self.with_groups(|groups, queue| {
+            let is_over =
+                |of: &Group| of.follower == Follower::Gone && !of.keeps_name(queue, wall_ms);
+            let over = groups.all.iter().filter(|of| is_over(of.1)).map(|of| *of.0);
+            for id in Vec::from_iter(over) {
+                groups.forget(id);
+            }
+        });
+    }
+}
+
+impl Shard {
+    fn groups(&self) -> impl Iterator<Item = (QueueId, &Groups)> {
+        self.queues.iter().filter_map(|(id, of)| Some((*id, of.groups.as_deref()?)))
+    }
+
+    /// It may be too small while the shard is half empty, but then any one group fits.
+    pub(crate) fn room_for_groups(&self, tenancy: &Tenancy, queue: QueueId, tenant: u64) -> Room {
+        let add = |sum: [usize; 2], of: &Definition| [sum[0] + 1, sum[1] + of.size];
+        let all = self.groups().fold([0; 2], |sum, (_, of)| {
+            of.claims.followers.values().fold([0, 1].map(|at| sum[at] + of.sums.open[at]), add)
+        });
+        if tenant == 0 && !tenancy.is_used() {
+            return Room([0, 1].map(|at| (all[at], BOUNDS[at].1)));
+        }
+        let own = if all.iter().zip(BOUNDS).all(|(used, (_, max))| *used <= max / 2) {
+            all
+        } else {
+            let who = sharer(tenancy, queue, tenant);
+            let queues = self.groups().filter(|(id, _)| sharer(tenancy, *id, tenant) == who);
+            let groups = queues.flat_map(|(_, of)| {
+                let open = of.all.values().filter(|one| one.is_open);
+                open.map(|one| &one.of).chain(of.claims.followers.values())
+            });
+            groups.filter(|of| of.tenant == tenant).fold([0; 2], add)
+        };
+        Room([0, 1].map(|at| {
+            let more = share::room(own[at] as u64, BOUNDS[at].1.saturating_sub(all[at]) as u64);
+            (own[at], own[at] + usize::try_from(more).unwrap_or(0))
+        }))
+    }
+
+    /// Forgets ended groups if there are too many. The tenants that have the most lose their oldest.
+    pub(crate) fn trim_groups(&mut self, tenancy: &Tenancy, wall_ms: u64) {
+        if self.groups().map(|(_, of)| of.sums.ended_bytes).sum::<usize>() <= ENDED_BYTES {
+            return;
+        }
+        self.queues.values_mut().for_each(|of| of.forget_names(wall_ms));
+        let mut shares = BTreeMap::<_, (usize, Vec<_>)>::new();
+        for (queue, groups) in self.groups() {
+            let ended = groups
+                .all
+                .iter()
+                .filter(|(_, of)| !of.is_open && of.follower != Follower::Cancelled);
+            for (newer, (id, group)) in ended.rev().enumerate() {
+                let (used, all) =
+                    shares.entry(sharer(tenancy, queue, group.of.tenant)).or_default();
+                let has_parent =
+                    matches!(group.of.keep, Keep::Parent(_)) && group.follower == Follower::Gone;
+                *used += bytes(group);
+                all.push((!has_parent, newer, queue, *id, bytes(group)));
+            }
+        }
+        let level = share::level(shares.values().map(|of| of.0), ENDED_BYTES / 10 * 9);
+        for (mut used, mut all) in shares.into_values() {
+            all.sort_unstable();
+            while used > level
+                && let Some((.., queue, id, bytes)) = all.pop()
+            {
+                used -= bytes;
+                if let Some(groups) = self.queues.get_mut(&queue).and_then(|of| of.groups.as_mut())
+                {
+                    groups.forget(id);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Groups: a *follower* waits until all of its *members* are done.
+//!
+//! A [`Change`] says where they are. From then on the ordinary events count them, so no end of a message is ever stored without its count.
+
+mod admit;
+mod bounds;
+mod change;
+mod show;
+
+pub(crate) use admit::{Claims, Verdict};
+pub(crate) use bounds::Room;
+pub(crate) use change::{Change, Joiner, KIND};
+
+use super::tracked::{State, Tracked};
+use super::{Phase, Queue};
+use crate::api::Seq;
+use crate::api::group::{Definition, Keep, Name};
+use crate::event::{DeliveredItem, DeliveryId, End, Event, Place};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where one index of a group stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Absent,
+    Stored,
+    Acked,
+    Failed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Follower {
+    /// With its size.
+    At(Place, u32),
+    /// After a restore, until its record is read.
+    Unplaced,
+    /// Its waiting members have yet to go.
+    Cancelled,
+    /// Only the name is kept.
+    Gone,
+}
+
+/// Members whose offsets and indexes are both consecutive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    group: Seq,
+    index: usize,
+    count: usize,
+}
+
+impl Run {
+    fn members(self, first: Place) -> impl Iterator<Item = (usize, Place)> {
+        let place = move |nth| Place { offset: first.offset.plus(nth as u64), ..first };
+        (0..self.count).map(move |nth| (self.index + nth, place(nth)))
+    }
+}
+
+#[derive(Debug)]
+struct Group {
+    of: Definition,
+    follower: Follower,
+    /// Its follower is neither finished nor dead.
+    is_open: bool,
+    marks: Vec<Mark>,
+    /// How many have each mark.
+    counts: [usize; 4],
+    /// Where its runs begin.
+    runs: BTreeSet<Place>,
+}
+
+impl Group {
+    const fn count(&self, mark: Mark) -> usize {
+        self.counts[mark as usize]
+    }
+
+    const fn undone(&self) -> usize {
+        self.count(Mark::Absent) + self.count(Mark::Stored)
+    }
+
+    fn keeps_name(&self, queue: &Queue, wall_ms: u64) -> bool {
+        match self.of.keep {
+            _ if self.is_open => true,
+            Keep::No => false,
+            Keep::Parent(seq) => queue.find(seq).is_some(),
+            Keep::Until(end_ms) => wall_ms < end_ms,
+        }
+    }
+}
+
+/// Those of one queue, each by the id of its follower.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    all: BTreeMap<Seq, Group>,
+    names: BTreeMap<Name, Seq>,
+    runs: BTreeMap<Place, Run>,
+    /// Their followers may be due.
+    complete: BTreeSet<Seq>,
+    cancelled: BTreeSet<Seq>,
+    /// No message has left without an event since all were last looked at.
+    pub(super) is_checked: bool,
+    /// Groups whose end a crash may undo, until so many events are durable.
+    ending: Vec<(Seq, Name, Option<u64>)>,
+    claims: Claims,
+    sums: bounds::Sums,
+}
+
+impl Groups {
+    /// Takes a group in, and forgets what it no longer needs.
+    fn put(&mut self, queue: &Queue, id: Seq, mut group: Group) {
+        let is_open = match group.follower {
+            Follower::At(place, _) => queue.phase(place) != Phase::Over,
+            other => other == Follower::Unplaced,
+        };
+        if std::mem::replace(&mut group.is_open, is_open) && !is_open {
+            self.ending.push((id, group.of.name, None));
+        }
+        match group.follower {
+            Follower::Gone if !group.keeps_name(queue, 0) => return self.drop_members(&mut group),
+            Follower::Gone => self.drop_members(&mut group),
+            Follower::Cancelled => _ = self.cancelled.insert(id),
+            _ => self.complete.extend((group.undone() == 0).then_some(id)),
+        }
+        self.names.entry(group.of.name).and_modify(|of| *of = id.max(*of)).or_insert(id);
+        self.sums.change(&group, usize::saturating_add);
+        self.all.insert(id, group);
+    }
+
+    fn take(&mut self, id: Seq) -> Option<Group> {
+        let group = self.all.remove(&id)?;
+        self.sums.change(&group, usize::saturating_sub);
+        self.cancelled.remove(&id);
+        if self.names.get(&group.of.name) == Some(&id) {
+            self.names.remove(&group.of.name);
+        }
+        Some(group)
+    }
+
+    fn drop_members(&mut self, group: &mut Group) {
+        group.marks = Vec::new();
+        for first in std::mem::take(&mut group.runs) {
+            self.runs.remove(&first);
+        }
+    }
+
+    fn set_follower(&mut self, queue: &Queue, id: Seq, follower: Follower) {
+        if let Some(group) = self.take(id) {
+            self.put(queue, id, Group { follower, ..group });
+        }
+    }
+
+    /// A message has changed that may be a follower.
+    fn check_follower(&mut self, queue: &Queue, id: Seq, if_finished: Follower) {
+        if let Some(there @ Follower::At(place, _)) = self.all.get(&id).map(|of| of.follower) {
+            self.set_follower(
+                queue,
+                id,
+                if queue.is_finished(place) { if_finished } else { there },
+            );
+        }
+    }
+
+    /// Where the run of a member begins, that run, and its index.
+    fn member_at(&self, place: Place) -> Option<(Place, Run, usize)> {
+        let (first, run) =
+            self.runs.range(..=place).next_back().filter(|of| of.0.band == place.band)?;
+        let nth = usize::try_from(place.offset.0 - first.offset.0).ok()?;
+        (nth < run.count).then(|| (*first, *run, run.index + nth))
+    }
+
+    fn set(&mut self, id: Seq, index: usize, mark: Mark) {
+        let Some(group) = self.all.get_mut(&id).filter(|of| index < of.marks.len()) else { return };
+        group.counts[std::mem::replace(&mut group.marks[index], mark) as usize] -= 1;
+        group.counts[mark as usize] += 1;
+        self.complete.extend((group.undone() == 0).then_some(id));
+    }
+
+    /// Gives the member at this place a mark, if there is one.
+    fn mark(&mut self, place: Place, mark: Mark) -> Option<()> {
+        let (first, run, index) = self.member_at(place)?;
+        let group = self.all.get(&run.group)?;
+        // A redrive does not reopen a complete group: its follower may be running.
+        if *group.marks.get(index)? == Mark::Acked || mark == Mark::Stored && group.undone() == 0 {
+            return None;
+        }
+        self.set(run.group, index, mark);
+        let group = self.all.get_mut(&run.group)?;
+        let is_cancelled = group.follower == Follower::Cancelled;
+        let is_final = |of: &Mark| *of == Mark::Acked || is_cancelled && *of == Mark::Failed;
+        if group.marks.get(run.index..run.index + run.count)?.iter().rev().all(is_final) {
+            group.runs.remove(&first);
+            self.runs.remove(&first);
+        }
+        Some(())
+    }
+
+    fn fail_where(&mut self, has_failed: impl Fn(Place) -> bool) {
+        for (first, run) in self.runs.clone() {
+            for (_, place) in run.members(first).filter(|of| has_failed(of.1)) {
+                self.mark(place, Mark::Failed);
+            }
+        }
+    }
+
+    fn end_where(&mut self, queue: &Queue, is_gone: impl Fn(Follower) -> bool) {
+        let gone = self.all.iter().filter(|(_, of)| is_gone(of.follower));
+        for id in Vec::from_iter(gone.map(|(id, _)| *id)) {
+            self.set_follower(queue, id, Follower::Gone);
+        }
+    }
+
+    /// For messages that have left without being named.
+    fn check_all(&mut self, queue: &Queue) {
+        self.end_where(
+            queue,
+            |of| matches!(of, Follower::At(place, _) if queue.is_finished(place)),
+        );
+        self.fail_where(|place| queue.phase(place) == Phase::Over);
+    }
+
+    fn count(&mut self, queue: &Queue, event: &Event) {
+        let (mark, if_finished) = match event {
+            Event::Ended { end: End::Acked, .. } => (Mark::Acked, Follower::Gone),
+            Event::Redriven { .. } => (Mark::Stored, Follower::Gone),
+            Event::Withdrawn { to: None, .. } => (Mark::Failed, Follower::Cancelled),
+            Event::Purged { .. } => return self.check_all(queue),
+            _ => (Mark::Failed, Follower::Gone),
+        };
+        let one = |id: &DeliveryId| {
+            let has_happened = match mark {
+                Mark::Acked => queue.is_finished(id.place),
+                _ => (queue.phase(id.place) == Phase::Over) == (mark == Mark::Failed),
+            };
+            if has_happened {
+                self.mark(id.place, mark);
+                self.check_follower(queue, id.seq, if_finished);
+            }
+        };
+        match event {
+            Event::Ended { items, .. }
+            | Event::Redriven { items, .. }
+            | Event::Moved { items, .. } => {
+                items.iter().for_each(one);
+            }
+            Event::Removed { items, .. } | Event::Withdrawn { items, .. } => {
+                items.iter().map(|of| &of.id).for_each(one);
+            }
+            _ => {}
+        }
+    }
+
+    /// Up to `max` members of a cancelled group that wait. A group that has none left is forgotten.
+    fn next_cancelled(&mut self, queue: &Queue, max: usize) -> Option<Vec<Place>> {
+        for id in self.cancelled.clone() {
+            let group = self.all.get(&id)?;
+            let runs = group.runs.iter().filter_map(|at| Some(self.runs.get(at)?.members(*at)));
+            let waiting = runs.flatten().filter(|(index, place)| {
+                group.marks.get(*index) == Some(&Mark::Stored)
+                    && queue.leaving(id, *place, 0).is_some()
+            });
+            let places = Vec::from_iter(waiting.map(|of| of.1).take(max));
+            if !places.is_empty() {
+                return Some(places);
+            } else if !self.claims.has_members_of(id) {
+                self.set_follower(queue, id, Follower::Gone);
+            }
+        }
+        None
+    }
+}
+
+impl Queue {
+    fn with_groups<T>(&mut self, change: impl FnOnce(&mut Groups, &Self) -> T) -> Option<T> {
+        let mut groups = self.groups.take()?;
+        let result = change(&mut groups, self);
+        self.groups = Some(groups);
+        Some(result)
+    }
+
+    /// Follows an event that was just applied.
+    pub(super) fn count_members(&mut self, event: &Event) {
+        self.with_groups(|groups, queue| groups.count(queue, event));
+    }
+
+    /// Records that cannot be read were passed over.
+    pub(super) fn note_skipped(&mut self) {
+        if let Some(groups) = &mut self.groups {
+            groups.is_checked = false;
+        }
+    }
+
+    /// A log has lost its records from here on, and others will stand there.
+    pub(super) fn forget_members_from(&mut self, from: Place) {
+        let is_lost = |place: Place| place.band == from.band && place >= from;
+        self.with_groups(|groups, queue| {
+            groups.end_where(queue, |of| matches!(of, Follower::At(place, _) if is_lost(place)));
+            groups.fail_where(is_lost);
+            groups.all.values_mut().for_each(|of| of.runs.retain(|first| !is_lost(*first)));
+            groups.runs.retain(|first, run| {
+                run.count = run.members(*first).filter(|of| !is_lost(of.1)).count();
+                run.count > 0
+            });
+        });
+    }
+
+    /// Up to `max` waiting members whose follower is cancelled.
+    pub(crate) fn members_to_cancel(&mut self, max: usize) -> Option<Vec<Place>> {
+        self.with_groups(|groups, queue| groups.next_cancelled(queue, max))?
+    }
+
+    /// One of those cannot be read.
+    pub(crate) fn give_up_member(&mut self, place: Place) {
+        self.with_groups(|groups, _| groups.mark(place, Mark::Failed));
+    }
+
+    /// The follower is in the delay of its publish, or has not been read since.
+    fn awaits_members(&self, place: Place) -> bool {
+        let is_delayed = |of: &Tracked| of.state == State::Delayed && of.attempts == 0;
+        self.tracked.get(&place).map_or_else(|| !self.was_taken(place), is_delayed)
+    }
+
+    /// Makes the followers of complete groups ready, and says whether there were any. In memory only, as at the end of any delay. All
+    /// stored messages must have joined their groups.
+    pub(crate) fn release_followers(&mut self) -> bool {
+        let complete = self.with_groups(|groups, queue| {
+            if !std::mem::replace(&mut groups.is_checked, true) {
+                groups.end_where(queue, |of| of == Follower::Unplaced);
+                groups.check_all(queue);
+                if planted!("complete_groups_not_released") {
+                    groups.complete.clear();
+                }
+            }
+            let ids = std::mem::take(&mut groups.complete).into_iter();
+            Vec::from_iter(ids.filter_map(|id| {
+                Some((id, groups.all.get(&id).filter(|of| of.undone() == 0)?.follower))
+            }))
+        });
+        let mut has_any = false;
+        for (seq, follower) in complete.unwrap_or_default() {
+            let Follower::At(place, bytes) = follower else { continue };
+            if self.take_fresh(&DeliveredItem { id: DeliveryId { seq, place, attempt: 0 }, bytes })
+            {
+                self.insert(place, Tracked::new(seq, bytes, State::Untouched));
+                has_any = true;
+            } else if self.awaits_members(place) {
+                self.update(place, |of| of.state = State::Untouched);
+                has_any = true;
+            }
+        }
+        if has_any {
+            self.tidy_due();
+        }
+        has_any
+    }
+}

@@ -1,0 +1,79 @@
+//! What consumers and operators are told of a group.
+
+use super::{Follower, Mark};
+use crate::api::group::{COUNTS, Role, is_role};
+use crate::api::{Seq, StoredMessage, Waits};
+use crate::event::Place;
+use crate::state::Queue;
+use serde_json::json;
+
+/// How many groups `explain` names.
+const NAMED: usize = 3;
+
+/// No count here reaches a million.
+fn thousands(count: usize) -> String {
+    match count / 1_000 {
+        0 => count.to_string(),
+        high => format!("{high},{:03}", count % 1_000),
+    }
+}
+
+impl Queue {
+    /// Gives a follower its counts. A delivery loses the other headers of groups, so that it can be published again as it is.
+    pub(crate) fn show_group(&self, message: &mut StoredMessage, place: Place, is_delivery: bool) {
+        let counts = if let Some(group) = self.group(message.seq) {
+            let [acked, failed] = [Mark::Acked, Mark::Failed].map(|of| group.count(of));
+            let mut counts = json!({ "acked": acked, "failed": failed, "open": group.undone() });
+            if !is_delivery {
+                counts["next"] =
+                    group.marks.iter().take_while(|of| **of != Mark::Absent).count().into();
+            }
+            Some(counts)
+        } else {
+            // It has not joined, because a log of its queue cannot be read.
+            let follower = Role::of(&message.content, 0).unwrap_or_default().follower;
+            follower
+                .filter(|_| self.is_as_published(place))
+                .map(|of| json!({ "acked": 0, "failed": 0, "open": of.size }))
+        };
+        let headers = &mut message.content.headers;
+        headers.retain(|of| of.0 != COUNTS && !(is_delivery && is_role(of)));
+        headers.extend(counts.map(|of| (COUNTS.to_owned(), of.to_string())));
+    }
+
+    pub(crate) fn is_follower(&self, id: Seq) -> bool {
+        self.group(id).is_some()
+    }
+
+    fn is_waiting_follower(&self, id: Seq) -> bool {
+        let follower = self.group(id).filter(|of| of.undone() > 0).map(|of| of.follower);
+        matches!(follower, Some(Follower::At(place, _)) if self.awaits_members(place))
+    }
+
+    /// What a follower waits for.
+    pub(crate) fn group_waits(&self, id: Seq) -> Option<Waits> {
+        let group = self.group(id).filter(|_| self.is_waiting_follower(id))?;
+        let [undone, size] = [group.undone(), group.of.size].map(thousands);
+        let mut parts = vec![format!("message {id} waits for {undone} of {size} in its group")];
+        for (mark, what) in [(Mark::Failed, "failed"), (Mark::Absent, "not published yet")] {
+            let count = group.count(mark);
+            parts.extend((count > 0).then(|| format!("{} {what}", thousands(count))));
+        }
+        Some(Waits::new("group", parts.join("; ")))
+    }
+
+    /// The same of the oldest ones.
+    pub(crate) fn explain_groups(&self) -> Vec<Waits> {
+        let ids = self.groups.iter().flat_map(|of| of.all.keys().copied());
+        let mut ids = ids.filter(|id| self.is_waiting_follower(*id));
+        let mut all =
+            Vec::from_iter(ids.by_ref().take(NAMED).filter_map(|id| self.group_waits(id)));
+        if let more @ 1.. = ids.count() {
+            all.push(Waits::new(
+                "group",
+                format!("{} groups wait in all", thousands(NAMED + more)),
+            ));
+        }
+        all
+    }
+}

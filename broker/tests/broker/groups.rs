@@ -1,0 +1,334 @@
+//! Groups: followers and their members.
+
+use crate::backup::{restore, save, serve};
+use broker_tests::common::{self, message, name};
+use broker_tests::scene::{DAY, Scene, texts};
+use plimsoll::fs::sim::{Fault as Bad, OpKind, What};
+use plimsoll::{NewRecord, WriteClass};
+use plimsoll_broker::api::{Delivered, Fault, NewMessage, QueueId, QueueSettings, Seq, Verb};
+use plimsoll_broker::broker::ShardLog;
+use plimsoll_broker::event::Entry;
+use plimsoll_broker::state::{Frame, Replay};
+use serde_json::{Value, json};
+use std::time::Duration;
+use testkit::asynchronous::until;
+
+async fn change(scene: &Scene, settings: Value) -> bool {
+    let (served, caller) = serve(&scene.broker);
+    let is_changed = caller.change(&scene.queue, settings, None).await.is_ok();
+    served.leave_broker();
+    is_changed
+}
+
+async fn with_groups(mut settings: Value) -> Scene {
+    let scene = Scene::with(json!({}), |_| ()).await;
+    scene.beside("dead", json!({})).await;
+    settings["groups"] = true.into();
+    assert!(change(&scene, settings).await);
+    scene
+}
+
+fn with(mut message: NewMessage, name: &str, value: impl ToString) -> NewMessage {
+    message.headers.push((name.to_owned(), value.to_string()));
+    message
+}
+
+fn follower(name: &str, size: usize) -> NewMessage {
+    with(message(name), "plimsoll-group", json!({ "name": name, "size": size }))
+}
+
+fn kept(name: &str, how: &str, value: Value) -> NewMessage {
+    with(message(name), "plimsoll-group", json!({ "name": name, "size": 1, how: value }))
+}
+
+fn member(group: u64, index: usize) -> NewMessage {
+    with(message(&format!("m{index}")), "plimsoll-member", format!("{group}:{index}"))
+}
+
+fn members(group: u64, size: usize) -> Vec<NewMessage> {
+    (0..size).map(|index| member(group, index)).collect()
+}
+
+fn by(tenant: &str, message: NewMessage) -> NewMessage {
+    NewMessage { tenant: Some(tenant.into()), ..message }
+}
+
+/// For each message `new`, `=` with the id of a repeat, or its fault.
+async fn send(scene: &Scene, messages: impl Into<Vec<NewMessage>>) -> String {
+    let answers = scene.broker.publish(&scene.queue, messages.into()).await.unwrap();
+    let said = answers.into_iter().map(|answer| match answer {
+        Ok(of) if of.duplicate => format!("={}", of.seq),
+        Ok(_) => "new".to_owned(),
+        Err(Fault::Full(full)) => full.limit.to_owned(),
+        Err(fault) => format!("{fault:?}").split('(').next().unwrap().to_owned(),
+    });
+    Vec::from_iter(said).join(" ")
+}
+
+/// Acked, failed and open, of a follower that came alone.
+fn counts(got: &[Delivered]) -> [u64; 3] {
+    let [one] = got else { panic!("{}", texts(got)) };
+    let [(_, counts)] = &one.message.content.headers[..] else { panic!("{one:?}") };
+    ["acked", "failed", "open"].map(|of| counts.parse::<Value>().unwrap()[of].as_u64().unwrap())
+}
+
+async fn work(scene: &Scene, verb: Verb, max: usize) -> Vec<Delivered> {
+    let got = scene.take(max).await;
+    scene.settle(verb, &got).await;
+    got
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fan_out_larger_than_its_queue_stores_each_member_once_through_crashes() {
+    let mut scene = with_groups(json!({ "max_messages": 3 })).await;
+    assert_eq!(
+        send(&scene, [follower("f", 3), follower("f", 3), follower("f", 4)]).await,
+        "new =1 OtherGroup"
+    );
+    assert_eq!(send(&scene, members(1, 3)).await, "new new max_messages");
+    assert_eq!(send(&scene, members(1, 3)).await, "=0 =0 max_messages");
+    let got = scene.take(9).await;
+    assert!(got.iter().all(|of| of.message.content.headers.is_empty()));
+    scene.crash().await;
+    scene.settle(Verb::Ack, &got).await;
+    assert_eq!(scene.after(DAY).await, "");
+    assert_eq!(send(&scene, members(1, 4)).await, "=0 =0 new Invalid");
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m2");
+    scene.crash().await;
+    assert_eq!(counts(&work(&scene, Verb::NackAfter(DAY), 9).await), [3, 0, 0]);
+    scene.crash().await;
+    assert_eq!((&*scene.all().await, &*send(&scene, [follower("f", 3)]).await), ("", "=1"));
+    scene.pass(DAY * 2).await;
+    assert_eq!(counts(&work(&scene, Verb::Ack, 9).await), [3, 0, 0]);
+    assert_eq!(send(&scene, [member(1, 0), follower("f", 0)]).await, "GroupEnded new");
+    assert_eq!(counts(&scene.take(9).await), [0; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_other_end_counts_as_failed_and_a_dead_letter_is_no_member() {
+    let settings = json!({ "dead_letter_queue": "dead", "max_messages": 5, "overflow": "drop_oldest", "max_attempts": 1 });
+    let scene = with_groups(settings).await;
+    send(&scene, [follower("f", 5)]).await;
+    send(&scene, members(1, 4)).await;
+    send(&scene, [NewMessage { ttl_ms: Some(5), ..member(1, 4) }]).await;
+    scene.broker.cancel(&scene.queue, Seq(3)).await.unwrap();
+    work(&scene, Verb::Reject, 1).await;
+    work(&scene, Verb::Nack, 1).await;
+    scene.pass(Duration::from_secs(1)).await;
+    assert_eq!(counts(&scene.take(9).await), [0, 5, 0]);
+    let letters = async || scene.broker.peek(&name("dead"), 9).await.unwrap();
+    scene.until(Duration::from_millis(100), async || letters().await.len() >= 3).await;
+    assert!(letters().await.iter().all(|of| of.content.headers.is_empty()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redriven_member_counts_again_also_for_a_redriven_follower() {
+    let scene = with_groups(json!({})).await;
+    let redrive =
+        async |id| scene.broker.redrive(&scene.queue, Some([Seq(id)].into())).await.unwrap();
+    send(&scene, [follower("f", 2)]).await;
+    send(&scene, members(1, 2)).await;
+    let got = scene.take(2).await;
+    scene.settle(Verb::Reject, &got[..1]).await;
+    redrive(2).await;
+    scene.settle(Verb::Ack, &got[1..]).await;
+    assert_eq!(texts(&work(&scene, Verb::Reject, 9).await), "m0");
+    assert_eq!(counts(&work(&scene, Verb::Reject, 9).await), [1, 1, 0]);
+    redrive(2).await;
+    work(&scene, Verb::Ack, 9).await;
+    redrive(1).await;
+    assert_eq!(counts(&scene.take(9).await), [2, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deadline_and_a_purge_end_the_wait() {
+    let scene = with_groups(json!({})).await;
+    send(&scene, [follower("f", 3)]).await;
+    assert_eq!(scene.after(DAY * 6).await, "");
+    scene.pass(DAY * 2).await;
+    let got = scene.take(9).await;
+    assert_eq!(counts(&got), [0, 0, 3]);
+    send(&scene, [follower("g", 1), member(1, 0)]).await;
+    scene.broker.purge(&scene.queue, false).await.unwrap();
+    scene.settle(Verb::Nack, &got).await;
+    assert_eq!(counts(&scene.take(9).await), [0, 1, 2]);
+    assert_eq!(send(&scene, [member(2, 0), follower("g", 2)]).await, "GroupEnded new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_retry_of_the_parent_starts_no_second_group() {
+    let mut scene = with_groups(json!({})).await;
+    scene.publish("parent").await;
+    work(&scene, Verb::NackAfter(DAY * 10), 1).await;
+    let both = [kept("a", "parent", json!("1")), kept("b", "keep", json!(true))];
+    send(&scene, both.clone()).await;
+    send(&scene, [member(2, 0), member(3, 0)]).await;
+    work(&scene, Verb::Ack, 9).await;
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "a b");
+    scene.broker.stop().await;
+    scene.crash().await;
+    assert_eq!(send(&scene, both.clone()).await, "=2 =3");
+    assert_eq!(
+        send(&scene, [member(2, 0), kept("a", "check", json!(7))]).await,
+        "GroupEnded OtherGroup"
+    );
+    scene.pass(DAY * 11).await;
+    assert_eq!(send(&scene, both).await, "=2 new");
+    work(&scene, Verb::Ack, 1).await;
+    assert_eq!(send(&scene, [follower("a", 1)]).await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelling_a_follower_cancels_its_tree_but_not_what_runs() {
+    let mut scene = with_groups(json!({})).await;
+    send(&scene, [follower("top", 1)]).await;
+    let inner = with(follower("inner", 1_200), "plimsoll-member", "1:0");
+    assert_eq!(send(&scene, [inner.clone(), inner]).await, "new =2");
+    scene.publish_all(members(2, 1_200)).await;
+    scene.publish("other").await;
+    let running = scene.take(1).await;
+    scene.broker.cancel(&scene.queue, Seq(1)).await.unwrap();
+    scene.crash().await;
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "other");
+    scene.settle(Verb::Ack, &running).await;
+    assert_eq!(scene.broker.show(&scene.queue).await.unwrap().summary.counts.stored(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_finds_a_member_that_has_not_joined() {
+    let mut scene = Scene::with(json!({}), |of| of.shard_log = ShardLog::Never).await;
+    assert!(change(&scene, json!({ "groups": true })).await);
+    send(&scene, [follower("f", 2)]).await;
+    // Faults go by the names that files have after a start.
+    scene.crash().await;
+    send(&scene, [member(1, 0)]).await;
+    scene.fs.inject(Bad::nth(OpKind::Write, 0, What::Errno(5)).on("events/").forever());
+    let lost = scene.clone();
+    tokio::spawn(async move { lost.broker.publish(&lost.queue, vec![member(1, 1)]).await });
+    until("its event to fail", async || scene.broker.stats().reloads > 0).await;
+    let lost = scene.fs.clone();
+    scene.crash().await;
+    lost.clear_faults();
+    scene.fs.clear_faults();
+    assert_eq!(send(&scene, members(1, 2)).await, "=0 =0");
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0 m1");
+    assert_eq!(counts(&scene.take(9).await), [2, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_group_goes_on_where_it_was() {
+    let (source, scene) = (with_groups(json!({})).await, Scene::with(json!({}), |_| ()).await);
+    let all = Vec::from_iter(members(1, 4).into_iter().map(|of| by("acme", of)));
+    send(&source, [by("acme", follower("f", 4))]).await;
+    send(&source, all.clone()).await;
+    work(&source, Verb::Ack, 1).await;
+    work(&source, Verb::Reject, 1).await;
+    source.take(1).await;
+    scene.broker.delete(&scene.queue, None).await.unwrap();
+    let ((_source, from), (_target, to)) = (serve(&source.broker), serve(&scene.broker));
+    restore(&to, &save(&from).await).await.unwrap();
+    scene.broker.pause(&scene.queue, false).await.unwrap();
+    assert_eq!(send(&scene, [by("acme", follower("f", 4))]).await, "=1");
+    assert_eq!(send(&scene, all).await, "=0 =0 =0 =0");
+    scene.broker.redrive(&scene.queue, None).await.unwrap();
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1 m2 m3");
+    assert_eq!(counts(&scene.take(9).await), [4, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenants_have_their_own_groups_and_shares() {
+    let scene = with_groups(json!({ "tenant_fairness": false })).await;
+    let large = |tenant, count| {
+        Vec::from_iter((0..count).map(|nth: u8| by(tenant, follower(&nth.to_string(), 100_000))))
+    };
+    assert_eq!(send(&scene, large("a", 8)).await, "new ".repeat(7) + "group_members");
+    assert_eq!(send(&scene, large("b", 3)).await, "new new group_members");
+    let claimed = with(member(1, 0), "plimsoll-tenant", "a");
+    assert_eq!(
+        send(&scene, [by("b", member(1, 0)), claimed, by("a", member(1, 0))]).await,
+        "Invalid Invalid new"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "second tier"]
+async fn one_tenant_pushes_out_only_its_own_kept_names() {
+    let scene = with_groups(json!({})).await;
+    let one = |tenant, nth: usize| by(tenant, kept(&nth.to_string(), "keep", json!(true)));
+    send(&scene, [one("quiet", 0)]).await;
+    for first in [0, 6_000] {
+        scene.publish_all((first..first + 6_000).map(|nth| one("busy", nth)).collect()).await;
+        scene.broker.purge(&scene.queue, false).await.unwrap();
+    }
+    send(&scene, [one("busy", 12_000)]).await;
+    assert_eq!(
+        send(&scene, [one("quiet", 0), one("busy", 0), one("busy", 11_999)]).await,
+        "=1 new =12001"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_uses_are_refused_one_by_one() {
+    let scene = Scene::with(json!({}), |_| ()).await;
+    let unique = with(message("u"), "plimsoll-unique", "u");
+    assert_eq!(send(&scene, [follower("f", 1), unique.clone()]).await, "GroupsOff new");
+    assert!(change(&scene, json!({ "groups": true })).await);
+    assert_eq!(send(&scene, [message("x"), message("x")]).await, "new new");
+    let key = json!({ "unique_key": [{ "header": "plimsoll-unique" }], "max_queue_depth": 99 });
+    assert!(change(&scene, key).await && !change(&scene, json!({ "groups": false })).await);
+    let both = with(follower("f", 1), "plimsoll-unique", "f");
+    let wrong = [follower("", 1), follower("f", 100_001), member(99, 0), both, unique];
+    assert_eq!(send(&scene, wrong).await, "Invalid ".repeat(4) + "=1");
+    let ordered = scene.beside("ordered", json!({ "ordering_key": ["fairness_key"] })).await;
+    assert!(!change(&ordered, json!({ "groups": true })).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relocated_follower_is_released() {
+    let mut scene = Scene::with(json!({}), |of| of.shard_log = ShardLog::Never).await;
+    assert!(change(&scene, json!({ "groups": true })).await);
+    send(&scene, [follower("f", 1)]).await;
+    for _ in 0..20 {
+        send(&scene, [NewMessage { delay_ms: 1, ..message(&"x".repeat(30_000)) }]).await;
+    }
+    scene.pass(DAY).await;
+    work(&scene, Verb::Ack, 99).await;
+    let on_disk = async || scene.broker.show(&scene.queue).await.unwrap().bytes_on_disk;
+    scene.until(Duration::from_secs(1), async || on_disk().await < 300_000).await;
+    common::events_written(&scene.broker, &scene.queue).await;
+    scene.crash().await;
+    send(&scene, [member(1, 0)]).await;
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
+    assert_eq!(counts(&scene.take(9).await), [1, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_has_all_that_the_events_say_of_a_group() {
+    let mut scene = with_groups(json!({ "max_in_flight_per_key": 9 })).await;
+    send(&scene, [kept("ended", "keep", json!(true)), follower("f", 9_000), follower("g", 3)])
+        .await;
+    send(&scene, [member(2, 8_999), member(3, 2), member(3, 0), member(3, 1)]).await;
+    scene.broker.cancel(&scene.queue, Seq(1)).await.unwrap();
+    work(&scene, Verb::Ack, 2).await;
+    work(&scene, Verb::Reject, 1).await;
+    let (node, log) = scene.open("broker/events/01").await;
+    let frame = Frame { boot: 1, now_ms: 0, wall_ms: 0 };
+    let mut replay = Replay::new([(QueueId(1), QueueSettings::default())].into(), frame);
+    let mut reader = log.read_from(log.head()).unwrap();
+    while let Some(record) = reader.next().unwrap() {
+        replay.take(Entry::decode(&record.payload).unwrap()).unwrap();
+    }
+    for entry in Entry::snapshot(replay.finish().snapshot()) {
+        let mut bytes = Vec::new();
+        entry.encode(&mut bytes);
+        log.publish(WriteClass::Acknowledge, &[NewRecord::new(&bytes)]).unwrap();
+    }
+    scene.crash().await;
+    drop(node);
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1");
+    assert_eq!(counts(&scene.take(9).await), [2, 1, 0]);
+    assert_eq!(
+        send(&scene, [follower("ended", 1), member(2, 8_999), member(2, 999)]).await,
+        "=1 =0 new"
+    );
+}
