@@ -11,7 +11,7 @@ use crate::view::View;
 use http::StatusCode;
 use maud::{Markup, html};
 use plimsoll_broker::access::Right;
-use plimsoll_broker::api::{Hit, Trace};
+use plimsoll_broker::api::{Hit, Running, Trace};
 use plimsoll_broker::http::responses::OneMessageResponse;
 
 /// Only the reasons that hold for this message.
@@ -28,7 +28,7 @@ pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_
     let reasons = |hits: &Vec<Hit>| {
         html! {
             @for of in hits.iter().flat_map(|hit| &hit.waits) {
-                @let level = if of.reason == "in_line" { "idle" } else { "soft" };
+                @let level = if matches!(&*of.reason, "in_line" | "group") { "idle" } else { "soft" };
                 @let said = html! { span class={ "badge " (level) } { (of.reason.replace('_', " ")) } " " (sentence(&of.detail)) };
                 (with_outlook(&said, &of.reason, of.ends_in_ms))
             }
@@ -45,15 +45,25 @@ pub(super) async fn waiting(view: &View, name: &str, one: &OneMessageResponse<'_
                     "It is ready, and has not been delivered" @if attempts > 0 { " again" } " yet."
                 } @else if attempts > 0 {
                     "After " (counted(attempts, "attempt")) " it waits for the next, at " (until) "."
+                } @else if one.message.headers.0.iter().any(|of| of.0 == "plimsoll-group") {
+                    "It runs when all members of its group are done, or else at " (until) ". Cancelling it cancels the members that wait."
                 } @else {
                     "It was published with a delay, which ends at " (until) "."
                 }
             }
+            (running(&one.running))
             (shown(found.as_ref(), "What holds it up", &reasons))
             @if is_delayed && view.may(Right::Declare) {
                 form.fields method="post" action=(url(&action(name, "run"), &[("id", &one.message.id)])) { button { "Run now" } }
             }
         }
+    }
+}
+
+pub(super) fn running(of: &Running) -> Markup {
+    html! {
+        @if let Some(value) = &of.progress { div { "Progress: " code { (line(&value.to_string())) } } }
+        @if of.cancelling { div { span.badge.soft { "cancelling" } " Its worker has not stopped yet." } }
     }
 }
 

@@ -76,9 +76,11 @@ fn each(reply: &Reply, count: usize, whole: Option<&Error>) -> serde_json::Resul
         return Ok(all);
     }
     let problems = serde_json::from_slice::<Lines<Problem>>(&reply.body)?.results;
-    let results = lines
-        .iter()
-        .zip(problems)
-        .map(|(line, problem)| line.stored().ok_or_else(|| problem.into_error(line.status, whole)));
+    let results = lines.iter().zip(problems).map(|(line, problem)| {
+        if problem.details.as_ref().is_some_and(|of| of.group.as_deref() == Some("ended")) {
+            return Ok(Published { id: 0, duplicate: true });
+        }
+        line.stored().ok_or_else(|| problem.into_error(line.status, whole))
+    });
     Ok(results.collect())
 }

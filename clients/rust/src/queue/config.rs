@@ -51,6 +51,8 @@ pub struct QueueConfig {
     pub dead_letter_dropped: bool,
     /// The largest payload, 32 KiB to 32 MiB; 0 for the broker's default. Publishers also set [`payload_max`](crate::ClientBuilder::payload_max).
     pub max_payload_bytes: u64,
+    /// Whether it takes [groups](crate::Group). It cannot be turned off again.
+    pub groups: bool,
 }
 
 impl Settings for QueueConfig {}

@@ -79,6 +79,7 @@ pub(crate) struct Problem {
 pub(crate) struct Details {
     queue: Option<String>,
     setting: Option<String>,
+    pub(crate) group: Option<String>,
     /// Any JSON: a rate such as 0.5 must not make the whole refusal unreadable.
     limit: serde_json::Value,
 }
@@ -116,7 +117,7 @@ impl Problem {
                     Refusal { retry_after: hint.unwrap_or_default(), ..refusal.clone() }
                 }
                 (details, _) => {
-                    let Details { queue, setting, limit } = details.unwrap_or_default();
+                    let Details { queue, setting, limit, .. } = details.unwrap_or_default();
                     let reason = self.reason.unwrap_or_else(|| self.code.to_lowercase());
                     let retry_after = hint.unwrap_or_default();
                     Refusal { reason, setting, limit: limit.as_u64(), queue, retry_after }

@@ -7,6 +7,7 @@
 )]
 
 mod config;
+mod groups;
 mod served;
 mod throttles;
 
@@ -241,6 +242,23 @@ async fn a_change_leaves_all_other_settings_as_they_are() {
     assert_eq!(stale.code(), Some("REVISION_MISMATCH"));
     let unknown = queue.update(&json!({"colour": "red"}), None).await.unwrap_err();
     assert_eq!(unknown.code(), Some("INVALID_REQUEST"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_job_reports_progress_and_learns_that_it_is_cancelled() {
+    let served = Served::new().await;
+    let queue = client_of(&served).queue("jobs");
+    queue.declare(&QueueSettings::default()).await.unwrap();
+    let id = queue.publish("a").await.unwrap().id;
+    let held = one(&queue).await;
+    assert_eq!(queue.cancel_running(id).await.unwrap(), "in_flight");
+    assert!(held.progress("x".repeat(255)).is_err());
+    held.progress(40).unwrap();
+    tokio::time::timeout(testkit::PATIENCE, held.cancelled()).await.unwrap();
+    let found = queue.message(id).await.unwrap();
+    assert_eq!((found.cancelling, found.progress), (true, Some(40.into())));
+    held.nack().await.unwrap();
+    assert_eq!(queue.outcome(id).await.unwrap()["how"], "cancelled");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 mod faults;
 mod forwarding;
+mod groups;
 mod keys;
 pub(crate) mod nodes;
 mod placement;

@@ -25,6 +25,7 @@ fn fill(url: &str) -> String {
         newer[setting] = 99_999.into();
     }
     newer["dead_letter_dropped"] = true.into();
+    newer["groups"] = true.into();
     // The names are those of fields, because some records have them as keys.
     for (line, body) in [
         (
@@ -39,6 +40,8 @@ fn fill(url: &str) -> String {
     ] {
         by(url, &tenant, line, &body.to_string()).has(201);
     }
+    let follower = r#"Plimsoll-Headers: {"plimsoll-group":"{\"name\":\"g\",\"size\":2}"}"#;
+    by(url, &tenant, &format!("POST /queue/id/messages\n{follower}"), "x").has(201);
     for (verb, mut body) in
         [("ack", json!({ "result": 1 })), ("nack", json!({ "hold_ms": 999_999, "alone": true }))]
     {
@@ -156,4 +159,19 @@ fn the_released_command_applies_its_export_of_a_queue_with_a_length() {
     assert_eq!((&before["max_ready"], &settings(from.url())), (&json!(5), &before));
     earlier("apply file", to.url());
     assert_eq!(settings(to.url())["max_messages"], 5);
+}
+
+#[test]
+fn the_released_command_is_told_why_it_cannot_save_a_large_message() {
+    let Some(program) = released("the_released_command_is_told_why") else { return };
+    let dir = Dir::new();
+    let broker = Running::over(&dir.data());
+    ask(broker.url(), "PUT /queue/q", r#"{"max_payload_bytes":2000000}"#).has(201);
+    ask(broker.url(), "POST /queue/q/messages", &"x".repeat(1_024_001)).has(201);
+    let mut command = std::process::Command::new(program);
+    command.args(["backup", "save", "--url", broker.url()]).arg(dir.path("file"));
+    let done = command.output().unwrap();
+    let said = String::from_utf8_lossy(&done.stderr);
+    assert!(!done.status.success() && said.contains("more than 1000 KiB"), "{said}");
+    assert!(std::fs::metadata(dir.path("file")).is_err());
 }

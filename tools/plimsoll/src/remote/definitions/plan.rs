@@ -367,6 +367,7 @@ impl File {
                     match ["data_dir", "ordering_key"]
                         .into_iter()
                         .chain((!may).then_some("unique_key"))
+                        .chain((before["groups"] == true).then_some("groups"))
                         .find(|of| is_changed(of))
                     {
                         Some(fixed) => return wrong(&format!("{fixed} cannot be changed")),

@@ -263,7 +263,9 @@ fn reason(who: &str, waits: &Waits) -> String {
     let ends = waits.ends_in_ms.map(|ms| format!("; may end in {:.1} s", ms as f64 / 1000.0));
     let who = match waits.reason.as_str() {
         // Here it is the other way round.
-        "no_consumer" | "none_waiting" | "busy" | "retrying" | "target" => "messages wait",
+        "no_consumer" | "none_waiting" | "busy" | "retrying" | "target" | "group" => {
+            "messages wait"
+        }
         _ => who,
     };
     let (reason, detail) = (styled(ODD, printable(&waits.reason)), printable(&waits.detail));

@@ -10,7 +10,7 @@ use crate::output::numbers::{count, within};
 use clap::Args;
 use plimsoll::limits::Size;
 use plimsoll_broker::api::LARGE_PAYLOAD_MAX;
-use plimsoll_client::{Client, Error, Message, Published, Queue};
+use plimsoll_client::{Client, Error, Group, Message, Published, Queue};
 use serde_json::json;
 use std::io::Read;
 use std::time::Duration;
@@ -30,6 +30,8 @@ Examples:
   plimsoll queue publish jobs 'hello' --header type=greeting
   plimsoll queue publish images - --content-type image/png < photo.png
   seq 1000 | plimsoll queue publish jobs --lines
+  plimsoll queue publish jobs report --group import-7 --group-size 1000
+  seq 1000 | plimsoll queue publish jobs --lines --member-of 17
   plimsoll queue publish jobs --ndjson < messages.ndjson")]
 pub(crate) struct Publish {
     /// The queue
@@ -50,6 +52,18 @@ pub(crate) struct Publish {
     /// A larger payload is not sent; up to 32MiB, as the queue's max_payload_bytes or else broker.payload_max allows
     #[arg(long, value_name = "SIZE", default_value = "256KiB", value_parser = payload_max)]
     pub(super) payload_max: usize,
+    /// Deliver it when all members of this group are done, or else after --delay (7d); the queue needs groups=true
+    #[arg(long, value_name = "NAME", requires = "group_size", conflicts_with_all = ["lines", "ndjson"])]
+    group: Option<String>,
+    /// How many members that group has, at most 100000
+    #[arg(long, value_name = "N", requires = "group")]
+    group_size: Option<usize>,
+    /// Publish members of the group with this id; each index is stored once
+    #[arg(long, value_name = "ID")]
+    member_of: Option<u64>,
+    /// The index of the first of those members
+    #[arg(long, value_name = "N", requires = "member_of", default_value = "0")]
+    index: u32,
     #[command(flatten)]
     about: About,
 }
@@ -122,6 +136,17 @@ impl About {
 }
 
 impl Publish {
+    /// The nth message of the input, with its groups.
+    fn in_groups(&self, mut message: Message, nth: usize) -> Message {
+        if let (Some(name), Some(size)) = (&self.group, self.group_size) {
+            message = message.follows(&Group::new(name, size));
+        }
+        match self.member_of {
+            Some(id) => message.member(id, self.index as usize + nth),
+            None => message,
+        }
+    }
+
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
         let given = self.payload.as_deref().filter(|payload| *payload != "-");
@@ -135,10 +160,13 @@ impl Publish {
         }
         let payload =
             given.map_or_else(|| all_input(self.payload_max), |payload| Ok(payload.into()))?;
-        let published =
-            with_note(&queue, as_json, queue.publish(self.about.message(payload))).await?;
+        let message = self.in_groups(self.about.message(payload), 0);
+        let published = with_note(&queue, as_json, queue.publish(message)).await?;
         if as_json {
             return output::line(told(&published));
+        }
+        if published.id == 0 && self.member_of.is_some() {
+            return output::line("this member was stored before, or its group has ended");
         }
         let before = if published.duplicate { " already, with the same key" } else { "" };
         output::line(format_args!("message {} is stored in {}{before}", published.id, self.queue))
@@ -158,13 +186,15 @@ impl Publish {
         input: &mut Input,
         as_json: bool,
     ) -> Result<(), Failure> {
-        let mut stored = Stored::default();
+        let (mut stored, mut nth) = (Stored::default(), 0..);
         let with_stored = |failure: Failure, stored: Stored| {
             failure.and(format_args!("; {}", stored.said(""))).with("stored", stored.all)
         };
         loop {
             let batch = input.next(|payload| self.about.message(payload));
             let (lines, messages): (Vec<u64>, Vec<Message>) = batch.messages.into_iter().unzip();
+            let numbered = messages.into_iter().zip(&mut nth);
+            let messages = Vec::from_iter(numbered.map(|(of, nth)| self.in_groups(of, nth)));
             let mut failed: Option<(u64, Error)> = None;
             for (line, result) in
                 lines.iter().zip(with_note(queue, as_json, queue.publish_all(messages)).await)
