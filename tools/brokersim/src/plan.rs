@@ -50,12 +50,17 @@ impl Plan {
         });
         let mut features = subset(chance, |feature| match feature {
             Feature::Load => 2,
-            Feature::Large => 0,
+            Feature::Cancelling | Feature::Groups | Feature::Large => 0,
             _ => 3,
         });
         // Drawn on the side, so that the seeds which tests name keep their runs.
         features
             .extend((Rng::with_seed(!chance.get_seed()).u8(..4) == 0).then_some(Feature::Large));
+        features.extend(
+            (Rng::with_seed(chance.get_seed() ^ 0x22).u8(..4) == 0).then_some(Feature::Groups),
+        );
+        let mut side = Rng::with_seed(chance.get_seed().rotate_left(17));
+        features.extend((side.u8(..4) == 0).then_some(Feature::Cancelling));
         let faults = subset(chance, |of| if of == Fault::Crash { 2 } else { 3 });
         if self.scenes.is_empty() {
             self.scenes = scenes;

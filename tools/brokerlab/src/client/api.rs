@@ -213,9 +213,19 @@ impl Client {
 
     /// Publishes one message as a raw body.
     pub async fn publish(&mut self, queue: &str, message: &Publish) -> Answer<Stored> {
+        self.publish_with(queue, message, None).await
+    }
+
+    /// The same with headers of its own, as JSON.
+    pub async fn publish_with(
+        &mut self,
+        queue: &str,
+        message: &Publish,
+        own: Option<&str>,
+    ) -> Answer<Stored> {
         let path = format!("/api/v1/queue/{queue}/messages");
         // No content type: it is a part of the content that a key stands for, and lines have none either.
-        let mut headers: Vec<(&'static str, &str)> = Vec::new();
+        let mut headers = Vec::from_iter(own.map(|json| ("plimsoll-headers", json)));
         if let Some(key) = &message.key {
             headers.push(("idempotency-key", key));
         }

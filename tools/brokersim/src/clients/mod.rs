@@ -2,6 +2,8 @@
 
 mod amqp;
 mod backups;
+mod cancelling;
+mod groups;
 mod large;
 mod ordered;
 pub(crate) mod progress;
@@ -38,6 +40,8 @@ pub(crate) enum Feature {
     Load,
     Backups,
     Large,
+    Cancelling,
+    Groups,
 }
 
 impl Feature {
@@ -64,6 +68,8 @@ impl Feature {
             Self::Results => Box::pin(results::start(cluster.clone(), chance.fork()).await),
             Self::Tokens => Box::pin(tokens::start(cluster.nodes.len(), chance.fork()).await),
             Self::Large => Box::pin(large::start(chance.fork()).await),
+            Self::Groups => Box::pin(groups::start(chance.fork()).await),
+            Self::Cancelling => Box::pin(cancelling::start(chance.fork()).await),
             Self::Amqp => Box::pin(amqp::start(chance.fork()).await),
             Self::Load => Box::pin(
                 queues::Queues::busy(plan.keeps_keys(), cluster.is_skewed, chance).await.finish(),
