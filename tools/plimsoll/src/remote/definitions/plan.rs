@@ -334,6 +334,8 @@ impl File {
                 return wrong(&format!("{WEBHOOK}: {why}"));
             }
             let mut differs = differences(&before, settings);
+            // Clients turn it on for good, which must not break a file that was right before.
+            differs.retain(|of| of.0 != "groups" || of.1 != true);
             let is_changed = |field: &str| differs.iter().any(|of| of.0 == field);
             // One that was deleted earlier keeps no queue from staying as it is.
             if let Some(letters) = settings[LETTERS].as_str()
@@ -367,7 +369,6 @@ impl File {
                     match ["data_dir", "ordering_key"]
                         .into_iter()
                         .chain((!may).then_some("unique_key"))
-                        .chain((before["groups"] == true).then_some("groups"))
                         .find(|of| is_changed(of))
                     {
                         Some(fixed) => return wrong(&format!("{fixed} cannot be changed")),

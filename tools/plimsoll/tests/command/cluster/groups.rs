@@ -53,3 +53,16 @@ fn a_group_goes_on_after_a_takeover_and_after_a_restore() {
         assert!(command(url, &members, b"a\nb").text().starts_with("0 messages are stored"));
     }
 }
+
+#[test]
+fn definitions_apply_after_a_client_has_turned_groups_on() {
+    let dir = Dir::new();
+    let (broker, file) = (Running::over(&dir.data()), dir.path("definitions.json"));
+    let url = broker.url();
+    ask(url, "PUT /queue/jobs", "{}").has(201);
+    let export = run(&format!("definitions export --url {url}"), &file).exits(0);
+    std::fs::write(&file, export.text()).unwrap();
+    ask(url, "PATCH /queue/jobs", r#"{"groups":true}"#).has(200);
+    run(&format!("definitions apply {{}} --url {url}"), &file).exits(0);
+    assert_eq!(ask(url, "GET /queue/jobs", "").json()["settings"]["groups"], true);
+}
