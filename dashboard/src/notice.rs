@@ -18,6 +18,7 @@ pub(crate) fn text(query: &Params) -> Option<String> {
             format!("Redrove {messages}. Others could not move, or time ran out. They stay dead.")
         }
         "cancelled" => format!("Message {number} was deleted."),
+        "cancelling" => format!("Message {number} is cancelled. Its worker may still finish it."),
         "run" => format!("Message {number} is ready now."),
         "not-waiting" => {
             format!("Message {number} was not waiting for a time. Nothing was changed.")

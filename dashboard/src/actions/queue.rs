@@ -42,6 +42,9 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
         "redrive-all" => (Method::POST, "/redrive".into(), json!({ "all": true })),
         "run" => (Method::POST, format!("/messages/{}/run", segment(id)), Value::Null),
         "cancel" => (Method::DELETE, format!("/messages/{}", segment(id)), Value::Null),
+        "cancel-running" => {
+            (Method::DELETE, format!("/messages/{}?running=true", segment(id)), Value::Null)
+        }
         "delete" => (Method::DELETE, String::new(), Value::Null),
         _ => return Err(Problem::no_page()),
     };
@@ -50,7 +53,10 @@ pub(super) async fn run(view: &View, action: &str, form: &Params) -> Outcome {
         "pause" => done(name, "paused", ""),
         "resume" => done(name, "resumed", ""),
         "purge" | "purge-dead" => done(name, "purged", &parse::<Purged>(&said)?.purged.to_string()),
-        "cancel" => done(name, "cancelled", &parse::<CancelledResponse>(&said)?.id),
+        "cancel" | "cancel-running" => {
+            let CancelledResponse { id, was } = parse(&said)?;
+            done(name, if was == "in_flight" { "cancelling" } else { "cancelled" }, &id)
+        }
         // Not to the message's page, which is gone as soon as a worker has finished it.
         "run" => match parse(&said)? {
             RunNow { id, was: FoundState::Delayed | FoundState::Retrying } => {

@@ -96,6 +96,15 @@ pub(super) async fn render(view: &View) -> Result<Page, Problem> {
         (failure)
         section.card { h2 { "Payload" } (payload(message, ON_PAGE)) }
         section.card { dl.pairs.facts { (facts(&one)) } }
+        @if view.may(Right::Declare) && state == "in_flight" && !one.running.cancelling {
+            details.card {
+                summary { "Cancel this job" }
+                form.fields method="post" action=(to("cancel-running")) {
+                    button.danger { "Cancel it for good" }
+                    span.quiet { "It is never delivered again. Its worker is told to stop, unless that uses AMQP." }
+                }
+            }
+        }
         @if view.may(Right::Declare) && state != "in_flight" {
             @if state == "dead" || message.dead_letter.is_some() {
                 form.fields method="post" action=(to("redrive-one")) { button { "Redrive this message" } }

@@ -126,11 +126,11 @@ pub(super) fn messages(
     let heads: Vec<_> =
         heads.iter().filter(|(_, is_shown)| *is_shown).map(|(head, _)| *head).collect();
     let rows = html! {
-        @for (name, Hit { base: message, job, matched, .. }) in rows {
+        @for (name, Hit { base: message, job, matched, running, .. }) in rows {
             tr {
                 th.job scope="row" { (jobs::link(view, name, &message.id, job.as_deref())) }
                 @if names_queue { td.name data-label="in" { (queue_link(name)) } }
-                td.state { (standing(view, message)) }
+                td.state { (standing(view, message)) (super::diagnosis::running(running)) }
                 td.number data-label="attempts" { (message.attempts) }
                 @if has_errors { td.words { (error(message.error.as_deref().unwrap_or(""))) } }
                 @if may_read {

@@ -209,4 +209,22 @@ describe(`among ${JOBS} jobs`, () => {
       const { groups } = await broker.queue("GET", "orders", "/dead/groups");
       assert.deepEqual(groups.map(({ group, count }) => [group, count]), [["card declined: insufficient funds", before.dead / 2]]);
     }));
+
+  it("a running job shows its progress, and is cancelled", () =>
+    inTab(broker, desk, async (page) => {
+      await broker.queue("PUT", "exports", "", {});
+      await broker.publish("exports", [job("export_orders", another())]);
+      const ask = { consumer: "export-1", lease_ms: HOUR_MS, wait_ms: 10_000 };
+      const [{ id, receipt }] = (await broker.queue("POST", "exports", "/receive", ask)).messages;
+      await broker.queue("POST", "exports", "/extend", { receipt, progress: { rows: 212, step: "<b>pack</b>" } });
+      await page.goto(`/ui/message?name=exports&id=${id}`);
+      await sees(page, "#waits", "<b>pack</b>");
+      await page.getByText("Cancel this job").click();
+      await shot(page, "running");
+      await press(page, "Cancel it for good");
+      await sees(page, "#notice", "is cancelled");
+      await tab(page, "In flight");
+      await sees(page, "#messages", /"rows":212.*cancelling/s);
+      await shot(page, "tab-cancelling");
+    }));
 });

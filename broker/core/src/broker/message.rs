@@ -1,7 +1,7 @@
 //! One message by its number: looked at, cancelled, or run now.
 
 use super::{Broker, detached, in_time, owners};
-use crate::api::{Cancelled, Fault, FoundState, MessageView, RunNow, Seq};
+use crate::api::{Cancelled, Fault, FoundState, MessageView, RunNow, Seq, StoredMessage, bounds};
 use crate::audit::Action;
 use crate::name::QueueName;
 use crate::owner::{Command, Deed};
@@ -12,7 +12,28 @@ impl Broker {
     /// # Errors
     /// No such queue, [`Fault::NoMessage`], or of storage.
     pub async fn message(&self, name: &QueueName, seq: Seq) -> Result<MessageView, Fault> {
-        match self.find_message(name, seq).await? {
+        self.message_up_to(name, seq, None).await
+    }
+
+    /// [`Broker::peek`] with at most so many bytes of each large payload.
+    pub(crate) async fn peek_up_to(
+        &self,
+        name: &QueueName,
+        max: usize,
+        most: Option<usize>,
+    ) -> Result<Vec<StoredMessage>, Fault> {
+        bounds::max(max)?;
+        self.look(name, |queue, answer| Command::Peek(queue, (max, most), answer)).await
+    }
+
+    /// [`Broker::message`] with at most so many bytes of a large payload.
+    pub(crate) async fn message_up_to(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+        most: Option<usize>,
+    ) -> Result<MessageView, Fault> {
+        match self.find_message(name, seq, most).await? {
             (view, false) => Ok(view),
             (_, true) => Err(Fault::NoMessage { queue: name.clone(), seq }),
         }
@@ -23,9 +44,11 @@ impl Broker {
         &self,
         name: &QueueName,
         seq: Seq,
+        most: Option<usize>,
     ) -> Result<(MessageView, bool), Fault> {
-        let found =
-            self.look(name, |queue, answer| Command::One(queue, seq, Deed::Look(answer))).await;
+        let found = self
+            .look(name, |queue, answer| Command::One(queue, seq, Deed::Look(most, answer)))
+            .await;
         self.or_missing(name, found).await
     }
 
@@ -35,11 +58,21 @@ impl Broker {
     /// # Errors
     /// No such queue, [`Fault::NoMessage`], [`Fault::MessageInFlight`], or of storage.
     pub async fn cancel(&self, name: &QueueName, seq: Seq) -> Result<Cancelled, Fault> {
+        self.cancel_message(name, seq, false).await
+    }
+
+    /// With `running`, a message in flight is marked, and never delivered again.
+    pub(crate) async fn cancel_message(
+        &self,
+        name: &QueueName,
+        seq: Seq,
+        running: bool,
+    ) -> Result<Cancelled, Fault> {
         self.inner.owners.check_running()?;
         let listed = self.inner.registry.find(name)?;
         let (id, audit, of) = (listed.id, self.inner.audit.clone(), name.clone());
         let work = async move {
-            let deed = |answer| Command::One(id, seq, Deed::Cancel(answer));
+            let deed = |answer| Command::One(id, seq, Deed::Cancel(running, answer));
             let cancelled: Cancelled = owners::ask(&listed.owner, deed).await?;
             let said = format!("message {seq}, before {}", cancelled.was.name());
             audit.note(Action::Cancel, Some(of.as_str()), &said);

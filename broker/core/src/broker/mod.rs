@@ -19,6 +19,7 @@ mod outcome;
 mod owners;
 pub(crate) mod restore;
 mod routing;
+mod running;
 mod salvage;
 mod schedules;
 mod search;
@@ -566,8 +567,7 @@ impl Broker {
     /// # Errors
     /// No such queue, or of storage.
     pub async fn peek(&self, name: &QueueName, max: usize) -> Result<Vec<StoredMessage>, Fault> {
-        bounds::max(max)?;
-        self.look(name, |queue, answer| Command::Peek(queue, max, answer)).await
+        self.peek_up_to(name, max, None).await
     }
 
     /// Deletes what is ready, retries included, and what is dead too if asked; what is in flight stays.

@@ -29,7 +29,7 @@ const WITHDRAWN: u64 = 1;
 
 /// Whether this version knows a kind that follows [`MORE`].
 pub(super) fn is_known(kind: u64) -> bool {
-    kind == WITHDRAWN || ThrottleEvent::KINDS.contains(&kind)
+    kind == WITHDRAWN || ThrottleEvent::has_kind(kind)
 }
 
 /// The least bytes of a delivery's id, of one with a number behind it, and of a purged band's end.

@@ -30,6 +30,7 @@ fn throttle_events() -> impl Strategy<Value = ThrottleEvent> {
         hold().prop_map(move |hold| ThrottleEvent::BucketHeld(bucket, hold)),
         vec(ids(), 0..9).prop_map(ThrottleEvent::Excused),
         vec(ids(), 0..9).prop_map(ThrottleEvent::NotRedriven),
+        vec(ids(), 0..9).prop_map(ThrottleEvent::Cancelling),
         (time(), vec((time(), any::<u32>()), 0..9))
             .prop_map(move |(keep_us, steps)| ThrottleEvent::Counted { bucket, keep_us, steps }),
     ]

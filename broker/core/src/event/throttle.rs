@@ -1,11 +1,10 @@
-//! Events of throttles, and their bytes. Snapshots hold the same as items.
+//! Events of throttles, holds and cancelling, and their bytes. Snapshots hold the same as items.
 
 use super::codec::{ids, put_ids, put_stamp, stamp};
 use super::wire::{self, BadEvent, Reader, put_list};
 use super::{DeliveryId, Stamp};
 use crate::api::{KEY_MAX, KeyPart, Limit, Missing, QueueId, Throttle};
 use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
 
 /// The queue of events about buckets, which outlive their queues. No queue has this number.
 pub const NO_QUEUE: QueueId = QueueId(0);
@@ -18,6 +17,7 @@ const BUCKET_HELD: u64 = 6;
 const EXCUSED: u64 = 7;
 const COUNTED: u64 = 8;
 const NOT_REDRIVEN: u64 = 9;
+const CANCELLING: u64 = 12;
 
 /// Names a bucket by two hashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -93,10 +93,15 @@ pub enum ThrottleEvent {
     },
     /// For snapshots: these messages have attempts that do not count only because they were excused.
     NotRedriven(Vec<DeliveryId>),
+    /// These deliveries are the last ones of their messages. Any end but an ack is written as a withdrawal.
+    #[doc(hidden)]
+    Cancelling(Vec<DeliveryId>),
 }
 
 impl ThrottleEvent {
-    pub(crate) const KINDS: RangeInclusive<u64> = DECLARED..=NOT_REDRIVEN;
+    pub(crate) const fn has_kind(kind: u64) -> bool {
+        matches!(kind, DECLARED..=NOT_REDRIVEN | CANCELLING)
+    }
 
     pub(crate) const fn kind(&self) -> u64 {
         match self {
@@ -108,6 +113,7 @@ impl ThrottleEvent {
             Self::Excused(_) => EXCUSED,
             Self::Counted { .. } => COUNTED,
             Self::NotRedriven(_) => NOT_REDRIVEN,
+            Self::Cancelling(_) => CANCELLING,
         }
     }
 
@@ -135,7 +141,9 @@ impl ThrottleEvent {
                 put_bucket(out, *bucket);
                 put_hold(out, hold);
             }
-            Self::Excused(items) | Self::NotRedriven(items) => put_ids(out, items),
+            Self::Excused(items) | Self::NotRedriven(items) | Self::Cancelling(items) => {
+                put_ids(out, items);
+            }
             Self::Counted { bucket, keep_us, steps } => {
                 put_bucket(out, *bucket);
                 wire::put_number(out, *keep_us);
@@ -174,6 +182,7 @@ impl ThrottleEvent {
                 steps: from.list(1, |from| Ok((from.number()?, from.small()?)))?,
             },
             NOT_REDRIVEN => Self::NotRedriven(ids(from)?),
+            CANCELLING => Self::Cancelling(ids(from)?),
             _ => return Err(from.bad("a kind that is not known")),
         })
     }

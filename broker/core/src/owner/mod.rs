@@ -26,8 +26,8 @@ mod timetable;
 pub(crate) use backup::{lost, mend_events, pad_logs, salvage};
 pub(crate) use command::{
     BackupStep, Batch, Bookmark, Change, Command, Credit, Cut, Deed, Ends, Expected, Handle, Held,
-    Inbox, Movable, Pins, ReplyTo, Saved, Select, ShardCommand, Step, Taken, ThrottleCommand,
-    Waiting, Which, Wish, elsewhere, stopping,
+    Inbox, Movable, Pins, ReplyTo, Report, Saved, Select, ShardCommand, Step, Taken,
+    ThrottleCommand, Waiting, Which, Wish, elsewhere, stopping,
 };
 pub use command::{Handoff, Received};
 pub(crate) use command::{HandoffOutcome, Leased, Relay, ScheduleCommand, Shown};
@@ -35,7 +35,7 @@ pub(crate) use dead::{Arrivals, expect_again};
 pub(crate) use load::{Files, LoadedShard, forget, load};
 pub use shard::ShardLog;
 pub(crate) use shard::{
-    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, check_room, check_size,
+    LargeMessages, Layout, Listed, Registry, STOP_MAX, Shared, VolumeSize, check_room, check_size,
 };
 
 use crate::task::{on_other_thread, spawn};

@@ -107,6 +107,13 @@ impl Owner {
                 shard.set_trace(None);
                 publishes.follow_up(shard, deliveries, next);
             }
+            Command::Progress(queue, reports, answer) => {
+                let results = deliver::note_progress(shard, queue, reports);
+                shard.answer_when_durable(answer, results.ok_or_else(|| shard.no_queue(queue)));
+            }
+            Command::Running(queue, messages, answer) => {
+                drop(answer.send(deliver::show_running(shard, queue, &messages)));
+            }
             Command::Search(queue, from, state, answer) => {
                 drop(answer.send(observe::window(shard, queue, from, state)))
             }

@@ -21,10 +21,12 @@ impl Class {
     pub(crate) const fn of_throttle(event: &ThrottleEvent) -> Self {
         use ThrottleEvent as Of;
         match event {
-            // No throttled delivery is allowed without these.
-            Of::Drawn { .. } | Of::OutOfOrder(_) | Of::Counted { .. } | Of::NotRedriven(_) => {
-                Self::FreesSpace
-            }
+            // No throttled delivery is allowed without the first four.
+            Of::Drawn { .. }
+            | Of::OutOfOrder(_)
+            | Of::Counted { .. }
+            | Of::NotRedriven(_)
+            | Of::Cancelling(_) => Self::FreesSpace,
             Of::Declared(..) | Of::QueueHeld(_) | Of::BucketHeld(..) | Of::Excused(_) => {
                 Self::Bookkeeping
             }
@@ -109,7 +111,9 @@ pub(crate) fn reduced(event: Event) -> Option<Event> {
 pub(crate) fn growth(event: &ThrottleEvent) -> u64 {
     let bytes = match event {
         ThrottleEvent::Drawn { draws, .. } => draws.iter().map(|of| 8 * of.buckets.len()).sum(),
-        ThrottleEvent::Excused(items) | ThrottleEvent::NotRedriven(items) => 16 * items.len(),
+        ThrottleEvent::Excused(items)
+        | ThrottleEvent::NotRedriven(items)
+        | ThrottleEvent::Cancelling(items) => 16 * items.len(),
         ThrottleEvent::OutOfOrder(_)
         | ThrottleEvent::QueueHeld(_)
         | ThrottleEvent::BucketHeld(..) => 0,

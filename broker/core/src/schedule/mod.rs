@@ -39,6 +39,8 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 1_024;
 /// The most changed messages that are looked up at once. At a start, each one that was ever delivered has changed.
 const CHANGES_MAX: usize = 4_096;
+/// The line in which suspects wait while a receiver may have none.
+const SUSPECTS: u64 = 1;
 
 /// A message that has left the index for a receiver. It ends by [`Schedule::confirm`], [`Schedule::put_back`] or
 /// [`Schedule::discard`].
@@ -81,6 +83,8 @@ pub(crate) struct Schedule {
     pub(crate) receivable: u32,
     /// The classes that were passed over since the last break.
     passed: usize,
+    /// So many more suspects may be picked.
+    suspects_left: usize,
 }
 
 impl Drop for Schedule {
@@ -124,6 +128,7 @@ impl Schedule {
             picked: HashSet::default(),
             receivable: 0,
             passed: 0,
+            suspects_left: usize::MAX,
         }
     }
 
@@ -135,6 +140,13 @@ impl Schedule {
     pub(crate) fn wake(&mut self, buckets: &[u64], any: bool) {
         buckets.iter().for_each(|hash| self.index.wake(*hash));
         self.index.wake_buckets(any);
+    }
+
+    /// After so many more suspects, other messages pass them.
+    pub(crate) fn allow_suspects(&mut self, count: usize) {
+        if std::mem::replace(&mut self.suspects_left, count) == 0 && count > 0 {
+            self.index.wake(SUSPECTS);
+        }
     }
 
     /// Other tasks should run, and then it is to [resume](Self::resume). It says so early, so that small jobs are never cut short.
@@ -266,6 +278,13 @@ impl Schedule {
             let one = self.index.first(now)?;
             if self.is_stale(state, &one) {
                 self.index.pop(false);
+            } else if self.suspects_left == 0 && state.is_suspect(one.place) {
+                self.index.park(Obstacle {
+                    line: SUSPECTS,
+                    throttle: 0,
+                    until: None,
+                    is_asked: false,
+                });
             } else if let Some(obstacle) = self.obstacle(&one, now) {
                 self.park(&one, obstacle);
             } else {
@@ -354,6 +373,9 @@ impl Schedule {
                 _ => self.index.pop(true),
             }
             self.picked.insert(place);
+            if state.is_suspect(place) {
+                self.suspects_left = self.suspects_left.saturating_sub(1);
+            }
             self.update_group(place, Some(label.group), Phase::InFlight);
             self.update_slot(place, label.slot, Phase::InFlight);
             return Some(Pick { candidate, tokens });

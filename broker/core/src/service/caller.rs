@@ -106,7 +106,7 @@ impl Caller {
 
     /// False while a node of an earlier version may lead the queue.
     #[doc(hidden)]
-    pub async fn can_postpone(&self, queue: &QueueName) -> bool {
+    pub async fn has_current_leader(&self, queue: &QueueName) -> bool {
         let Some(cluster) = self.broker().cluster() else { return true };
         match self.route_now(super::forward::Target::Queue(queue)) {
             Some(Route::Here) => true,

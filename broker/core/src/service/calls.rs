@@ -10,7 +10,7 @@ use super::{Caller, Charged, Error, IfMatch, Operation, Purge, QueueReport, Redr
 use crate::api::{
     ActiveThrottle, BucketView, Cancelled, Consumer, DeadFilter, DeadGroups, DeadMessages,
     DeadPage, Declaration, Declared, Deleted, Explained, Hits, HoldScope, MessageView, Moved,
-    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, RunNow, ScheduleDefinition,
+    PAYLOAD_CEILING, Paused, Purged, Query, QueueConfig, RunNow, Running, ScheduleDefinition,
     ScheduleSelection, ScheduleView, Seq, Settled, StoredMessage, ThrottleView, Trace, Verb,
 };
 use crate::broker::{QueueHistory, RestorePart, Standing};
@@ -125,6 +125,12 @@ calls! {
     Outcome, Wait, Queue: outcome(seq: Seq, wait: Duration) -> Standing;
     /// Deletes one message that is not in flight.
     Manage, Write, Queue: cancel(seq: Seq) -> Cancelled;
+    /// A part of [`Caller::cancel_running`].
+    #[doc(hidden)]
+    Manage, Write, Queue: cancel_or_mark(seq: Seq) -> Cancelled;
+    /// A part of [`Caller::running`].
+    #[doc(hidden)]
+    Outcome, Read, Queue: show_running(seq: Seq) -> Running;
     /// Makes dead messages ready again, in the queue `to` if one is named.
     Manage, Write, Queue: redrive(which: Redrive, to: Option<QueueName>) -> Moved;
     /// Deletes messages.
@@ -140,12 +146,15 @@ calls! {
     Consume, Settle, Queue: ack_with_result(receipt: String, result: String) -> (Vec<Settled>, bool);
     /// Gives deliveries back without counting their attempts, and closes their buckets or their queue for so long.
     Consume, Settle, Queue: nack_and_hold(receipts: Vec<String>, scope: HoldScope, time: Duration) -> Vec<Settled>;
-    /// Delays messages without using their attempts. Only if [`Caller::can_postpone`].
+    /// Delays messages without using their attempts. Only if [`Caller::has_current_leader`].
     #[doc(hidden)]
     Consume, Settle, Queue: postpone(receipts: Vec<String>, error: String, time: Duration) -> Vec<Settled>;
     /// Keeps the cause of a hold for `explain`. Nodes of earlier versions lack it.
     #[doc(hidden)]
     Consume, Settle, Queue: note_hold(error: String, time: Duration) -> ();
+    /// A part of [`Caller::renew`].
+    #[doc(hidden)]
+    Consume, Settle, Queue: note_progress(receipts: Vec<String>, progress: Vec<Option<String>>) -> Vec<(Settled, bool)>;
     /// Ends a subscription, and says whether there was one. With `keep`, only so many of its deliveries stay leased.
     Consume, Settle, Queue: end_subscription(subscription: String, keep: Option<u64>) -> bool;
 

@@ -38,6 +38,7 @@ mod refused;
 mod refused_webhooks;
 mod rights;
 mod routing;
+mod running;
 mod sampler;
 mod schedules;
 mod search;

@@ -84,7 +84,11 @@ impl Local<'_> {
         if query.looks_inside() || !query.ids.is_empty() {
             may_read?;
         }
-        let mut page = self.page(self.broker.search(self.name, &query, shows_content)).await?;
+        let search = async {
+            let found = self.broker.search(self.name, &query, shows_content).await?;
+            self.broker.with_running(self.name, found, shows_content).await
+        };
+        let mut page = self.page(search).await?;
         for of in
             page.result.iter_mut().flat_map(|of| &mut of.messages).flat_map(|of| &mut of.waits)
         {

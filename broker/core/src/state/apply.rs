@@ -197,7 +197,7 @@ impl Queue {
         }
         match end {
             End::Acked => self.finish(id.place, How::Acked, finished),
-            End::Nacked => self.leave(id.place, |tracked| tracked.state = State::Returned),
+            End::Nacked => self.leave(id.place, |of| (of.state, of.lapses) = (State::Returned, 0)),
             End::Dead(reason) => self.leave(id.place, |tracked| tracked.die(reason, at_ms)),
             End::Undone => self.leave(id.place, Tracked::undo),
         }
@@ -205,6 +205,7 @@ impl Queue {
 
     /// A delivery ends, and its message stays.
     pub(super) fn leave(&mut self, place: Place, change: impl FnOnce(&mut Tracked)) {
+        self.end_attempt(place);
         self.update(place, |tracked| {
             tracked.consumer = None;
             change(tracked);

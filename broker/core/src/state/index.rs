@@ -34,6 +34,7 @@ pub(super) struct Index {
     pub(super) redelivered: u64,
     /// Of what is delayed, what was delivered before.
     pub(super) retries: u64,
+    pub(super) suspects: u64,
     /// Bytes of all entries, and of the dead ones.
     pub(super) bytes: u64,
     pub(super) dead_bytes: u64,
@@ -65,6 +66,7 @@ impl Index {
     /// Takes an entry in, as it is now.
     pub(super) fn link(&mut self, place: Place, tracked: &Tracked) {
         self.bytes += u64::from(tracked.bytes);
+        self.suspects += u64::from(tracked.is_suspect());
         if tracked.state.in_flight() {
             self.in_flight += 1;
             self.held_bytes += u64::from(tracked.bytes);
@@ -119,6 +121,7 @@ impl Index {
     pub(super) fn unlink(&mut self, place: Place, tracked: &Tracked) {
         self.note(place, false);
         self.bytes -= u64::from(tracked.bytes);
+        self.suspects -= u64::from(tracked.is_suspect());
         if tracked.state.in_flight() {
             self.in_flight -= 1;
             self.held_bytes -= u64::from(tracked.bytes);

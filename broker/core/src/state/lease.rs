@@ -59,15 +59,29 @@ impl Queue {
                 break;
             };
             let Some(id) = self.last_delivery(place) else { break };
+            // With AMQP a lease ends because a node has failed, not a worker.
+            let counts = !self.last_attempt(place).1.is_some_and(ConsumerName::is_amqp);
+            let lapse = |of: &mut Tracked, state| {
+                (of.state, of.lapses) = (state, of.lapses.saturating_add(counts.into()));
+            };
             if self.settings.is_exhausted(self.counted(&id)) {
-                self.update(place, |tracked| tracked.state = State::Exhausted);
+                self.update(place, |tracked| lapse(tracked, State::Exhausted));
                 expired.exhausted.push(id);
             } else {
-                self.leave(place, |tracked| tracked.state = State::Late);
+                self.leave(place, |tracked| lapse(tracked, State::Late));
                 expired.ready.push(id);
             }
         }
         expired
+    }
+
+    /// Its lease has run out twice in a row.
+    pub(crate) fn is_suspect(&self, place: Place) -> bool {
+        self.index.suspects > 0 && self.tracked.get(&place).is_some_and(Tracked::is_suspect)
+    }
+
+    pub(crate) const fn has_several_suspects(&self) -> bool {
+        self.index.suspects > 1
     }
 
     /// A delivery reached its receiver, or was extended: its lease runs until then. `u64::MAX` stands for a lease that does not run yet, for
@@ -103,7 +117,7 @@ impl Queue {
     }
 
     /// Names an entry's last delivery.
-    pub(super) fn last_delivery(&self, place: Place) -> Option<DeliveryId> {
+    pub(crate) fn last_delivery(&self, place: Place) -> Option<DeliveryId> {
         let tracked = self.tracked.get(&place)?;
         Some(DeliveryId { seq: tracked.seq, place, attempt: tracked.attempts })
     }

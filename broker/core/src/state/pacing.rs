@@ -50,6 +50,7 @@ impl Queue {
             ThrottleEvent::OutOfOrder(is) => pacing.is_out_of_order = *is,
             ThrottleEvent::QueueHeld(hold) => pacing.hold = (hold.for_ms > 0).then_some(*hold),
             ThrottleEvent::Excused(items) => items.iter().for_each(|id| self.excuse(id)),
+            ThrottleEvent::Cancelling(items) => items.iter().for_each(|id| self.mark_cancelled(id)),
             ThrottleEvent::NotRedriven(items) => {
                 items.iter().for_each(|id| self.update(id.place, |of| of.redriven = false));
             }
@@ -80,6 +81,7 @@ impl Queue {
         events.extend(
             self.sets().iter().map(|(id, set)| ThrottleEvent::Declared(id.clone(), set.clone())),
         );
+        events.extend(self.cancelled().map(|id| ThrottleEvent::Cancelling(vec![id])));
         events.extend(self.hold().map(ThrottleEvent::QueueHeld));
         events.extend(self.is_out_of_order().then_some(ThrottleEvent::OutOfOrder(true)));
         events

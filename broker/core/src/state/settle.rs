@@ -109,7 +109,10 @@ impl Queue {
     /// The answer to a verb.
     #[must_use]
     pub fn settle(&self, verb: Verb, id: &DeliveryId) -> Settled {
-        settled(verb, self.check(id))
+        match verb {
+            Verb::Extend(_) if self.must_stop(id) => Settled::Gone,
+            _ => settled(verb, self.check(id)),
+        }
     }
 
     /// How a verb ends a delivery that it may end: given back after the last attempt, a message is dead. `None` if it ends

@@ -70,6 +70,8 @@ pub(super) struct Tracked {
     pub(super) state: State,
     /// The delivery before the last was given back: what an undone delivery goes back to.
     pub(super) returned_before: bool,
+    /// How many of its leases have run out in a row. In memory only.
+    pub(super) lapses: u8,
 }
 
 impl Tracked {
@@ -90,6 +92,7 @@ impl Tracked {
             error: 0,
             state,
             returned_before: false,
+            lapses: 0,
         }
     }
 
@@ -103,6 +106,11 @@ impl Tracked {
             state: if is_retry { ready } else { self.state },
             ..*self
         }
+    }
+
+    /// It may be what crashes its workers.
+    pub(super) const fn is_suspect(&self) -> bool {
+        self.lapses >= 2
     }
 
     /// How many deliveries count.
@@ -142,7 +150,7 @@ impl Tracked {
 
     /// It is dead since then.
     pub(super) fn die(&mut self, reason: DeadReason, at_ms: u64) {
-        (self.state, self.at_ms) = (State::Dead(reason), at_ms);
+        (self.state, self.at_ms, self.lapses) = (State::Dead(reason), at_ms, 0);
     }
 
     /// Keeps it from being ready for so long after its return, as an event says or a snapshot: by boot time in the same boot,
@@ -150,7 +158,7 @@ impl Tracked {
     pub(super) fn delay(&mut self, at: &Stamp, delay_ms: u32, frame: &Frame) {
         let full = unpack_delay(delay_ms);
         let left = full - elapsed_ms(at, &frame.stamp(), full);
-        (self.state, self.lease_ms) = (State::Delayed, delay_ms);
+        (self.state, self.lease_ms, self.lapses) = (State::Delayed, delay_ms, 0);
         (self.at_ms, self.until_ms) = (at.wall_ms, frame.now_ms.saturating_add(left));
     }
 

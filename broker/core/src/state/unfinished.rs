@@ -90,6 +90,8 @@ impl Shard {
             let is_ready = of.state == State::Untouched || of.state.in_flight();
             (*place, Known { seq, bytes, relocated, is_redriven, is_ready, progress })
         };
+        // No ack can come after a restore, so a cancelled message is finished.
+        let entries = queue.tracked.iter().filter(|(place, _)| !queue.is_cancelled(**place));
         Unfinished {
             cursors: queue.bands().map(|(band, state)| (band, state.cursor)).collect_tree(),
             taken: queue
@@ -97,7 +99,7 @@ impl Shard {
                 .iter()
                 .map(|(band, of)| (*band, of.taken.clone()))
                 .collect_tree(),
-            known: queue.tracked.iter().map(known).collect_tree(),
+            known: entries.map(known).collect_tree(),
         }
     }
 

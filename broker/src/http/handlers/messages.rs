@@ -1,8 +1,9 @@
 //! Messages: received, settled, looked at.
 
-use super::{Call, Given, number, rates};
+use super::{Call, Given, field, number, rates};
 use crate::api::{
-    Declaration, Fault, PAYLOAD_MAX, RECEIVE_MAX, Receive, SETTLE_MAX, Settled, StoredMessage, Verb,
+    Declaration, Fault, MessageState, PAYLOAD_MAX, RECEIVE_MAX, Receive, Running, SETTLE_MAX,
+    Settled, StoredMessage, Verb, WHOLE_BYTES_HEADER,
 };
 use crate::broker::Received;
 use crate::http::answer::Answer;
@@ -15,15 +16,17 @@ use crate::http::wire::{
     ResultsResponse, SettleRequest, millis, received,
 };
 use crate::name::ConsumerName;
+use serde_json::{json, value::RawValue};
 use std::time::Duration;
 
 /// A page shows only the start of a payload, so it gets no more. Returns the whole length of one that is cut.
 fn cut_for_page(call: &Call<'_>, message: &mut StoredMessage) -> Option<usize> {
-    let payload = &mut message.content.payload;
-    let len = Some(payload.len()).filter(|len| *len > PAYLOAD_MAX)?;
     call.parts.extensions.get::<FromPage>()?;
+    let payload = Some(&mut message.content.payload).filter(|of| of.len() >= PAYLOAD_MAX)?;
+    let whole = message.content.headers.extract_if(.., |of| of.0 == WHOLE_BYTES_HEADER).last();
+    let len = whole.and_then(|of| of.1.parse().ok()).unwrap_or(payload.len());
     // Between two characters, if it is text.
-    let end = (PAYLOAD_MAX - 3..PAYLOAD_MAX).find(|at| payload[*at] & 0xc0 != 0x80);
+    let end = (PAYLOAD_MAX - 4..PAYLOAD_MAX).find(|at| payload[*at] & 0xc0 != 0x80);
     payload.truncate(end.unwrap_or(PAYLOAD_MAX));
     Some(len)
 }
@@ -46,17 +49,29 @@ pub(super) async fn peek(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
 pub(super) async fn show(call: &Call<'_>) -> Given {
     let mut view = call.caller.message(call.queue()?, call.message()?).await?;
     let whole_bytes = cut_for_page(call, &mut view.message);
+    let running = match view.state {
+        MessageState::InFlight { .. } => {
+            call.caller.running(call.queue()?, call.message()?).await?
+        }
+        _ => Running::default(),
+    };
     call.encoded(bytes_in([&view.message]), move || {
-        let mut response = OneMessageResponse::from(&view);
+        let mut response = OneMessageResponse { running, ..OneMessageResponse::from(&view) };
         response.message.whole_bytes = whole_bytes;
         Answer::json(200, &response)
     })
     .await
 }
 
-pub(super) async fn cancel(call: &Call<'_>) -> Given {
-    let cancelled = call.caller.cancel(call.queue()?, call.message()?).await?;
-    Ok(Answer::json(200, &CancelledResponse::from(&cancelled)))
+pub(super) async fn cancel(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
+    let (name, seq) = (call.queue()?, call.message()?);
+    let cancelled = match field(fields, "running") {
+        None | Some("false") => call.caller.cancel(name, seq).await?,
+        Some("true") => call.caller.cancel_running(name, seq).await?,
+        Some(_) => return Err(Problem::invalid("running: expected true or false")),
+    };
+    let status = if matches!(cancelled.was, MessageState::InFlight { .. }) { 202 } else { 200 };
+    Ok(Answer::json(status, &CancelledResponse::from(&cancelled)))
 }
 
 /// What a receive asks for, and what it declares. The broker checks the bounds.
@@ -138,7 +153,10 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
         (Some(time), scope, None) => {
             let (receipts, single) = receipts;
             let (caller, queue) = (&call.caller, call.queue()?);
-            let results = match alone && caller.can_postpone(queue).await {
+            if alone && !caller.has_current_leader(queue).await {
+                return Err(Problem::invalid("alone needs a leader of version 0.3.0 or later"));
+            }
+            let results = match alone {
                 true => {
                     caller
                         .postpone(queue, receipts, error.clone().unwrap_or_default(), time)
@@ -163,15 +181,37 @@ pub(super) async fn nack(mut call: Call<'_>) -> Given {
 }
 
 pub(super) async fn extend(mut call: Call<'_>) -> Given {
-    let ExtendRequest { receipts: many, receipt: one, lease_ms } = call.json().await?;
-    let (lease, receipts) = (Duration::from_millis(lease_ms), receipts(many, one)?);
-    let begun = tokio::time::Instant::now();
-    let answer = settled(&call, Verb::Extend(lease), receipts.clone()).await?;
+    let ExtendRequest { receipts: many, receipt: one, lease_ms, progress } = call.json().await?;
+    let (lease, (receipts, single)) = (lease_ms.map(Duration::from_millis), receipts(many, one)?);
+    let progress = match progress {
+        None if lease.is_none() => return Err(Problem::invalid("expected lease_ms or progress")),
+        None => Vec::new(),
+        Some(value) if single => vec![Some(value.get().to_owned())],
+        Some(list) => progress_of_each(&list, receipts.len())?,
+    };
+    let (name, begun) = (call.queue()?, tokio::time::Instant::now());
+    let (mut results, mut cancelled) = call.caller.renew(name, &receipts, lease, &progress).await?;
     // After a pause of a node the new lease may be over too. Its worker must not hear `done` while another one has the message.
-    if begun.elapsed() >= lease {
-        return settled(&call, Verb::Extend(lease), receipts).await;
+    if lease.is_some_and(|lease| begun.elapsed() >= lease) {
+        (results, cancelled) = call.caller.renew(name, &receipts, lease, &[]).await?;
     }
-    Ok(answer)
+    if cancelled.is_empty() {
+        answered(results, single, None)
+    } else if single {
+        let details = Some(Box::new(json!({ "cancelled": true })));
+        Err(Problem { details, ..Problem::new(Code::Gone, "the message is cancelled") })
+    } else {
+        Ok(Answer::json(200, &ResultsResponse { results, cancelled }))
+    }
+}
+
+fn progress_of_each(list: &RawValue, count: usize) -> Result<Vec<Option<String>>, Problem> {
+    match serde_json::from_str::<Vec<Option<&RawValue>>>(list.get()) {
+        Ok(values) if values.len() == count => {
+            Ok(values.into_iter().map(|of| Some(of?.get().to_owned())).collect())
+        }
+        _ => Err(Problem::invalid("progress: expected a list with a value for each receipt")),
+    }
 }
 
 async fn settled(call: &Call<'_>, verb: Verb, (receipts, single): (Vec<String>, bool)) -> Given {
@@ -199,7 +239,7 @@ fn answered(results: Vec<Settled>, single: bool, result_kept: Option<bool>) -> G
         Some(result) if single => {
             Ok(Answer::json(200, &ResultResponse { result: *result, result_kept }))
         }
-        _ => Ok(Answer::json(200, &ResultsResponse { results })),
+        _ => Ok(Answer::json(200, &ResultsResponse { results, cancelled: Vec::new() })),
     }
 }
 

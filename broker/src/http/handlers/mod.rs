@@ -305,7 +305,7 @@ pub(super) async fn handle(mut call: Call<'_>) -> Given {
         Endpoint::Webhook => Err(Problem::new(Code::Internal, "a webhook has no login")),
         Endpoint::Peek => Box::pin(messages::peek(&call, &fields)).await,
         Endpoint::Message => Box::pin(messages::show(&call)).await,
-        Endpoint::Cancel => Box::pin(messages::cancel(&call)).await,
+        Endpoint::Cancel => Box::pin(messages::cancel(&call, &fields)).await,
         Endpoint::Receive => Box::pin(messages::receive(call)).await,
         Endpoint::Ack => Box::pin(messages::ack(call)).await,
         Endpoint::AckInQueues => Box::pin(gathered::ack(call)).await,

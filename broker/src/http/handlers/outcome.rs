@@ -11,7 +11,11 @@ pub(super) async fn show(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
     let wait = Duration::from_millis(whole(fields, "wait_ms")?.unwrap_or(0));
     let standing = call.caller.outcome(name, seq, wait).await?;
     let status = if matches!(standing, Standing::Open { .. }) { 202 } else { 200 };
-    call.held(Answer::json(status, &OutcomeResponse::new(name, seq, standing))).await
+    let mut response = OutcomeResponse::new(name, seq, standing);
+    if response.state.as_deref() == Some("in_flight") {
+        response.running = call.caller.running(name, seq).await?;
+    }
+    call.held(Answer::json(status, &response)).await
 }
 
 pub(super) async fn list(call: &Call<'_>, fields: &[(&str, String)]) -> Given {

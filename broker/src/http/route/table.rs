@@ -212,9 +212,16 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         RouteMethod::Delete,
         "/api/v1/queue/{queue}/messages/{id}",
         Endpoint::Cancel,
-        "Cancels a message that is ready, delayed or dead: it is gone for good.",
-        &[ok("The message is gone.", json(schema!(CancelledResponse)))],
+        "Cancels a message: it is never delivered again.",
+        &[
+            ok("The message is gone.", json(schema!(CancelledResponse))),
+            Success {
+                status: 202,
+                ..ok("Its consumer still has it.", json(schema!(CancelledResponse)))
+            },
+        ],
     )
+    .query(&[field("running", "`true` cancels a message in flight too.")])
     .errors(&[Code::Fault(FaultKind::MessageInFlight), Code::Fault(FaultKind::Unknown)]),
     post(
         "/api/v1/queue/{queue}/receive",
@@ -263,8 +270,12 @@ pub(in crate::http) static ROUTES: &[Route] = &[
         "Rejects messages. They are dead at once.",
     )
     .body(&[json(schema!(RejectRequest))]),
-    settle("/api/v1/queue/{queue}/extend", Endpoint::Extend, "Extends leases, counted from now.")
-        .body(&[json(schema!(ExtendRequest))]),
+    settle(
+        "/api/v1/queue/{queue}/extend",
+        Endpoint::Extend,
+        "Extends leases, counted from now, and reports progress.",
+    )
+    .body(&[json(schema!(ExtendRequest))]),
     get(
         "/api/v1/queue/{queue}/dead",
         Endpoint::Dead,

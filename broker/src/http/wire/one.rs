@@ -1,7 +1,7 @@
 //! One message that is asked for by its number.
 
 use super::MessageOut;
-use crate::api::{Cancelled, MessageState, MessageView};
+use crate::api::{Cancelled, MessageState, MessageView, Running};
 #[cfg(feature = "schema")]
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,8 @@ pub struct OneMessageResponse<'a> {
     pub died_ms: Option<u64>,
     /// The last error that a consumer reported, or null.
     pub error: Option<Cow<'a, str>>,
+    #[serde(flatten)]
+    pub running: Running,
 }
 
 impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
@@ -57,13 +59,13 @@ impl<'a> From<&'a MessageView> for OneMessageResponse<'a> {
     }
 }
 
-/// A message that is gone for good.
+/// A message that is never delivered again.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Cancelled"))]
 pub struct CancelledResponse {
     pub id: String,
-    /// Its state before: `ready`, `delayed` or `dead`.
+    /// Its state before: `ready`, `delayed`, `in_flight` or `dead`.
     pub was: Cow<'static, str>,
 }
 

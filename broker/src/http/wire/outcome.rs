@@ -1,6 +1,6 @@
 //! What became of messages.
 
-use crate::api::Seq;
+use crate::api::{Running, Seq};
 use crate::name::QueueName;
 use crate::service::{Outcome, Standing};
 #[cfg(feature = "schema")]
@@ -38,6 +38,8 @@ pub struct OutcomeResponse {
     /// How much longer the queue keeps this. Left out if it does not, and in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
+    #[serde(flatten)]
+    pub running: Running,
 }
 
 impl OutcomeResponse {

@@ -81,7 +81,7 @@ pub(in crate::http) struct NackRequest {
     pub(in crate::http) hold_ms: Option<u64>,
     /// What `hold_ms` closes; `key` by default.
     pub(in crate::http) hold: Option<HoldScope>,
-    /// With `hold_ms`: only these messages wait, and others pass them. While a node before 0.3.0 leads the queue, `hold` applies instead.
+    /// With `hold_ms`: only these messages wait, and others pass them. Refused with 400 while a node before 0.3.0 leads the queue.
     #[serde(default)]
     pub(in crate::http) alone: bool,
 }
@@ -96,8 +96,11 @@ pub(in crate::http) struct ExtendRequest {
     pub(in crate::http) receipts: Option<Vec<String>>,
     /// A single receipt. The response has `result`, or is 404 or 410.
     pub(in crate::http) receipt: Option<String>,
-    /// How long the leases run from now, 100 to 43200000.
-    pub(in crate::http) lease_ms: u64,
+    /// How long the leases run from now, 100 to 43200000. With `progress` it may be left out: the leases then stay as they are.
+    pub(in crate::http) lease_ms: Option<u64>,
+    /// Any JSON of at most 256 bytes; with `receipts`, a list with a value for each. Null changes nothing.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<serde_json::Value>"))]
+    pub(in crate::http) progress: Option<Box<serde_json::value::RawValue>>,
 }
 
 /// What to purge.

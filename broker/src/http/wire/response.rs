@@ -329,6 +329,9 @@ pub(in crate::http) struct ReceivedResponse<'a> {
 #[cfg_attr(feature = "schema", schemars(rename = "Settled"))]
 pub(in crate::http) struct ResultsResponse {
     pub(in crate::http) results: Vec<Settled>,
+    /// For an extend: the indexes of the results that are `gone` because their messages are cancelled. Left out if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::http) cancelled: Vec<usize>,
 }
 
 /// The result of a receipt.

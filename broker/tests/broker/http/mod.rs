@@ -24,6 +24,7 @@ mod probes;
 mod rates;
 pub(crate) mod rights;
 mod routes;
+mod running;
 mod search;
 mod shares;
 mod stream;

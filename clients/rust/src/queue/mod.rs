@@ -221,6 +221,17 @@ impl Queue {
         let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;
         Ok(cancelled.was)
     }
+
+    /// As [`cancel`](Self::cancel), also if a consumer has the message. Then it returns `in_flight`, and the message is never delivered
+    /// again. The consumer [is told](crate::Delivery::cancelled), and may still acknowledge it.
+    ///
+    /// # Errors
+    /// `INVALID_REQUEST` if the broker is too old for this, and those of [`message`](Self::message).
+    pub async fn cancel_running(&self, id: u64) -> Result<String, Error> {
+        let below = format!("/messages/{id}?running=true");
+        let cancelled: view::Cancelled = self.ask(Method::DELETE, &below, None).await?.read()?;
+        Ok(cancelled.was)
+    }
 }
 
 pub(crate) fn behind(after: Option<u64>) -> String {

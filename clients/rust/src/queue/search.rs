@@ -126,6 +126,12 @@ pub struct FoundMessage {
     /// What it waits for, beside `until_ms`. Only if [`Search::ids`] names it alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<Waits>,
+    /// It is cancelled, and its consumer still has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelling: bool,
+    /// What its consumer has last reported in this attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<serde_json::Value>,
 }
 
 /// The stack trace of a failure.

@@ -323,6 +323,12 @@ pub struct Found {
     pub died_ms: Option<u64>,
     /// What its last consumer said went wrong.
     pub error: Option<String>,
+    /// It is cancelled, and its consumer still has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelling: bool,
+    /// What its consumer has last reported in this attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<serde_json::Value>,
 }
 
 /// Something that was done to the broker.

@@ -12,6 +12,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The broker keeps no more bytes of progress.
+const PROGRESS_MAX: usize = 256;
+
 /// A message that is leased to this process. Its fields are those of [`Stored`].
 ///
 /// The lease is extended for as long as the delivery is held, so work may take as long as it takes; the runtime has to get
@@ -85,15 +88,37 @@ impl Delivery {
         self.held.receipt()
     }
 
+    /// Reports how far the work is, for those who look at the message. It never waits: the latest value is sent at most once a second.
+    ///
+    /// # Errors
+    /// The value has more than 256 bytes as JSON.
+    pub fn progress(&self, value: impl Into<Value>) -> Result<(), Error> {
+        let value = value.into();
+        if value.to_string().len() > PROGRESS_MAX {
+            return Err(Error::invalid(&format!("progress has at most {PROGRESS_MAX} bytes")));
+        }
+        self.held.set_progress(value);
+        Ok(())
+    }
+
+    /// Whether the message is known to be [cancelled](crate::Queue::cancel_running). That takes up to a third of its lease.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.held.is_cancelled()
+    }
+
+    /// Waits until that is so. Then stop the work, and [`nack`](Self::nack): the lease is not extended any more.
+    pub async fn cancelled(&self) {
+        self.held.cancelled().await;
+    }
+
     async fn settle(self, verb: &str, mut body: Value) -> Result<Settled, Error> {
         body["receipt"] = self.receipt().into();
         self.may_settle().await;
         let mut result = settle(self.held.queue(), verb, &body).await;
-        // An older broker refuses these fields.
+        // An older broker refuses this field.
         if result.as_ref().is_err_and(|error| error.status() == Some(400))
-            && body.as_object_mut().is_some_and(|fields| {
-                ["trace", "alone"].map(|name| fields.remove(name)) != [None, None]
-            })
+            && body.as_object_mut().is_some_and(|fields| fields.remove("trace").is_some())
         {
             result = settle(self.held.queue(), verb, &body).await;
         }
@@ -132,6 +157,23 @@ impl Delivery {
     #[must_use = "nothing is said before it is awaited"]
     pub fn nack(self) -> Nack {
         Nack { delivery: self, body: json!({}) }
+    }
+
+    /// Gives the message back for `time`, without using an attempt or holding others.
+    ///
+    /// # Errors
+    /// As [`ack`](Self::ack). The status 400 if a broker before 0.3.0 leads the queue: the message is then still leased.
+    #[doc(hidden)]
+    pub async fn postpone(&mut self, time: Duration, error: String) -> Result<Settled, Error> {
+        let (hold_ms, error) = (millis(time).clamp(1, 86_400_000), short(error));
+        let body =
+            json!({ "receipt": self.receipt(), "hold_ms": hold_ms, "alone": true, "error": error });
+        self.may_settle().await;
+        let settled = settle(self.held.queue(), "nack", &body).await?;
+        if let Some(credit) = self.credit.take() {
+            credit.settled();
+        }
+        Ok(settled)
     }
 
     /// Gives the message up: it is dead, whatever attempts are left. To be awaited, as [`ack`](Self::ack) is, with its
@@ -185,14 +227,6 @@ impl Nack {
     #[must_use = "nothing is said before it is awaited"]
     pub fn hold_queue(mut self, time: Duration) -> Self {
         self.body["hold"] = "queue".into();
-        self.hold(time)
-    }
-
-    /// As [`hold`](Self::hold), for this message alone. With a broker before 0.3.0 it is that hold.
-    #[doc(hidden)]
-    #[must_use = "nothing is said before it is awaited"]
-    pub fn hold_alone(mut self, time: Duration) -> Self {
-        self.body["alone"] = true.into();
         self.hold(time)
     }
 

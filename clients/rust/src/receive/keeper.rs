@@ -1,17 +1,23 @@
-//! Extends the leases of deliveries for as long as they are held.
+//! Extends the leases of deliveries for as long as they are held. The same requests carry progress, and learn of cancelling.
 
 use super::settle::{RECEIPTS_MAX, request};
 use crate::error::Error;
 use crate::lock;
 use crate::message::millis;
 use crate::queue::Queue;
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_PATIENCE: Duration = Duration::from_secs(5);
+/// So many receipts fit into a request together with their progress.
+const AT_ONCE: usize = RECEIPTS_MAX / 2;
 
 /// Keeps the deliveries of one receive or of one subscription. Ends with the last of them.
 #[derive(Debug)]
@@ -30,7 +36,9 @@ impl Drop for Keeper {
 impl Keeper {
     pub(super) fn start(queue: Queue) -> Arc<Self> {
         let leases = Arc::new(Leases::default());
-        let task = tokio::spawn(keep(queue.clone(), leases.clone())).abort_handle();
+        let (of, kept) = (queue.clone(), leases.clone());
+        let both = async move { tokio::join!(keep(&of, &kept), send_progress(&of, &kept)) };
+        let task = tokio::spawn(both).abort_handle();
         Arc::new(Self { queue, leases, task })
     }
 
@@ -58,12 +66,38 @@ impl Held {
         &self.keeper.queue
     }
 
+    pub(super) fn set_progress(&self, value: Value) {
+        if let Some(lease) = self.keeper.leases.all().get_mut(&self.receipt) {
+            (lease.progress, lease.is_unsent) = (Some(Box::new(value)), true);
+        }
+        self.keeper.leases.progressed.notify_one();
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.keeper.leases.all().get(&self.receipt).is_some_and(|of| of.is_cancelled)
+    }
+
+    pub(super) async fn cancelled(&self) {
+        loop {
+            let news = self.keeper.leases.cancelled.notified();
+            if self.is_cancelled() {
+                return;
+            }
+            news.await;
+        }
+    }
+
     /// Its lease runs so long from now.
     pub(super) fn extended(&self, length: Duration) {
-        let lease = Lease { length, since: Instant::now() };
-        self.keeper.leases.all().insert(self.receipt.clone(), lease);
+        let next = {
+            let (mut all, since) = (self.keeper.leases.all(), Instant::now());
+            let new =
+                Lease { length, since, progress: None, is_unsent: false, is_cancelled: false };
+            let entry = all.entry(self.receipt.clone());
+            entry.and_modify(|of| (of.length, of.since) = (length, since)).or_insert(new).next()
+        };
         // To wake the task for each delivery would make it look at all the others each time.
-        if self.keeper.leases.looks_at().is_none_or(|at| lease.next() < at) {
+        if self.keeper.leases.looks_at().is_none_or(|at| next < at) {
             self.keeper.leases.more.notify_one();
         }
     }
@@ -75,10 +109,14 @@ impl Drop for Held {
     }
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Lease {
     length: Duration,
     since: Instant,
+    /// Each renewal repeats it, because a failover loses it.
+    progress: Option<Box<Value>>,
+    is_unsent: bool,
+    is_cancelled: bool,
 }
 
 impl Lease {
@@ -93,6 +131,8 @@ struct Leases {
     /// By receipt.
     all: Mutex<HashMap<Arc<str>, Lease>>,
     more: Notify,
+    progressed: Notify,
+    cancelled: Notify,
     /// When the task looks at them by itself.
     looks_at: Mutex<Option<Instant>>,
 }
@@ -124,6 +164,31 @@ impl Leases {
         due
     }
 
+    /// Those whose progress is new.
+    fn take_unsent(&self) -> Vec<String> {
+        let mut all = self.all();
+        all.iter_mut()
+            .filter_map(|(receipt, of)| {
+                std::mem::take(&mut of.is_unsent).then(|| receipt.to_string())
+            })
+            .collect()
+    }
+
+    /// None if none of them has any.
+    fn progress(&self, receipts: &[String]) -> Option<Value> {
+        let all = self.all();
+        let each =
+            Vec::from_iter(receipts.iter().map(|of| all.get(of.as_str())?.progress.as_ref()));
+        each.iter().any(Option::is_some).then(|| json!(each))
+    }
+
+    fn cancel(&self, receipt: &str) {
+        if let Some(lease) = self.all().get_mut(receipt) {
+            lease.is_cancelled = true;
+        }
+        self.cancelled.notify_waiters();
+    }
+
     fn extended(&self, receipts: &[String], since: Instant) {
         let mut all = self.all();
         for receipt in receipts {
@@ -134,7 +199,7 @@ impl Leases {
     }
 }
 
-async fn keep(queue: Queue, leases: Arc<Leases>) {
+async fn keep(queue: &Queue, leases: &Leases) {
     loop {
         let Some(next) = leases.next() else {
             leases.more.notified().await;
@@ -146,9 +211,9 @@ async fn keep(queue: Queue, leases: Arc<Leases>) {
             () = leases.more.notified() => continue,
         }
         for (length, receipts) in leases.due() {
-            for receipts in receipts.chunks(RECEIPTS_MAX) {
+            for receipts in receipts.chunks(AT_ONCE) {
                 let asked = Instant::now();
-                if extend(&queue, receipts, length).await.is_ok() {
+                if extend(queue, leases, receipts, Some(length)).await.is_ok() {
                     // One that is gone is told to whoever settles it.
                     leases.extended(receipts, asked);
                 } else {
@@ -159,10 +224,48 @@ async fn keep(queue: Queue, leases: Arc<Leases>) {
     }
 }
 
-async fn extend(queue: &Queue, receipts: &[String], length: Duration) -> Result<(), Error> {
-    let body = json!({ "receipts": receipts, "lease_ms": millis(length) });
-    let ask = request(queue.name(), "extend", &body)?;
+async fn send_progress(queue: &Queue, leases: &Leases) {
+    loop {
+        leases.progressed.notified().await;
+        for receipts in leases.take_unsent().chunks(AT_ONCE) {
+            // Boxed, as most workers never come here.
+            let _ = Box::pin(extend(queue, leases, receipts, None)).await;
+        }
+        sleep(PROGRESS_EVERY).await;
+    }
+}
+
+/// Without a length it only sends progress.
+async fn extend(
+    queue: &Queue,
+    leases: &Leases,
+    receipts: &[String],
+    length: Option<Duration>,
+) -> Result<(), Error> {
+    #[derive(Default, Deserialize)]
+    struct Answer {
+        cancelled: Vec<usize>,
+    }
+
     // A connection that hangs must leave time for another try.
-    let reply = queue.client.ask_within(ask, length / 4).await?;
-    if reply.status == 200 { Ok(()) } else { Err(reply.error()) }
+    let patience = length.map_or(PROGRESS_PATIENCE, |length| length / 4);
+    let mut progress = leases.progress(receipts);
+    let reply = loop {
+        let mut body = json!({ "receipts": receipts, "lease_ms": length.map(millis) });
+        let has_both = length.is_some() && progress.is_some();
+        if let Some(progress) = progress.take() {
+            body["progress"] = progress;
+        }
+        let reply =
+            queue.client.ask_within(request(queue.name(), "extend", &body)?, patience).await?;
+        match reply.status {
+            200 => break reply,
+            // An older broker refuses progress.
+            400 if has_both => {}
+            _ => return Err(reply.error()),
+        }
+    };
+    let Answer { cancelled } = reply.read().unwrap_or_default();
+    cancelled.iter().filter_map(|nth| receipts.get(*nth)).for_each(|of| leases.cancel(of));
+    Ok(())
 }

@@ -28,7 +28,7 @@ pub(crate) use transfer::{Ends, Expected, Movable, Step, Taken, Which};
 use crate::api::{
     Cancelled, Consumer, Counts, DeadMessages, DeadPage, Declaration, Deleted, Exemptions,
     Explained, ExtraSettings, Fault, FoundState, MessageView, NewMessage, Paused, PublishAnswer,
-    Purged, QueueId, QueueView, Receive, Redriven, Seq, Settled, StoredMessage, Verb,
+    Purged, QueueId, QueueView, Receive, Redriven, Running, Seq, Settled, StoredMessage, Verb,
 };
 use crate::catalogue::QueueEntry;
 use crate::event::Place;
@@ -42,6 +42,8 @@ use tokio::sync::oneshot;
 pub(crate) type ReplyTo<T> = oneshot::Sender<Result<T, Fault>>;
 /// What is given back when a publish's messages leave memory.
 pub(crate) type Held = Option<Box<dyn fmt::Debug + Send + Sync>>;
+/// A receipt, and the progress of its delivery as JSON.
+pub(crate) type Report = (String, Option<String>);
 
 /// One command to a shard's owner. Those about a queue name it by its number: a queue that was deleted and declared again is
 /// another one.
@@ -55,8 +57,12 @@ pub(crate) enum Command {
     Settle(QueueId, Verb, Vec<String>, Option<Box<str>>, ReplyTo<Vec<Settled>>),
     /// A nack or a rejection with a stack trace.
     Fail(QueueId, Verb, Vec<String>, Option<Box<str>>, Arc<str>, ReplyTo<Vec<Settled>>),
+    /// Also says which deliveries are cancelled.
+    Progress(QueueId, Vec<Report>, ReplyTo<Vec<(Settled, bool)>>),
+    Running(QueueId, Vec<Seq>, ReplyTo<Vec<Running>>),
     Search(QueueId, Place, Option<FoundState>, ReplyTo<Option<Window>>),
-    Peek(QueueId, usize, ReplyTo<Vec<StoredMessage>>),
+    /// So many messages, and at most so many bytes of each large payload.
+    Peek(QueueId, (usize, Option<usize>), ReplyTo<Vec<StoredMessage>>),
     Dead(QueueId, Option<Seq>, usize, ReplyTo<DeadPage>),
     PeekDead(QueueId, Option<Seq>, usize, ReplyTo<DeadMessages>),
     Redrive(QueueId, Option<BTreeSet<Seq>>, ReplyTo<(Redriven, u64)>),
@@ -103,6 +109,8 @@ impl Command {
             | Self::Receive(queue, ..)
             | Self::Settle(queue, ..)
             | Self::Fail(queue, ..)
+            | Self::Progress(queue, ..)
+            | Self::Running(queue, ..)
             | Self::Search(queue, ..)
             | Self::Peek(queue, ..)
             | Self::Dead(queue, ..)
@@ -131,6 +139,8 @@ impl Command {
             Self::Receive(.., answer) => no(answer, fault),
             Self::Settle(.., answer) | Self::AckWithResult(.., answer) => no(answer, fault),
             Self::Fail(.., answer) => no(answer, fault),
+            Self::Progress(.., answer) => no(answer, fault),
+            Self::Running(.., answer) => no(answer, fault),
             Self::Search(.., answer) => no(answer, fault),
             Self::Peek(_, _, answer) => no(answer, fault),
             Self::Dead(_, _, _, answer) => no(answer, fault),
@@ -190,8 +200,10 @@ pub(super) const NOTHING: Counts =
 #[derive(Debug)]
 pub(crate) enum Deed {
     /// Also says whether its time to live is over. Such a message is not delivered any more, and goes when it comes first.
-    Look(ReplyTo<(MessageView, bool)>),
-    Cancel(ReplyTo<Cancelled>),
+    /// At most so many bytes of a large payload are read.
+    Look(Option<usize>, ReplyTo<(MessageView, bool)>),
+    /// With the flag, also if a consumer has it.
+    Cancel(bool, ReplyTo<Cancelled>),
     /// Ends its wait, and says where it stood.
     RunNow(ReplyTo<FoundState>),
     /// None unless it is ready.
@@ -201,10 +213,10 @@ pub(crate) enum Deed {
 impl Deed {
     pub(super) fn refuse(self, fault: &Fault) {
         match self {
-            Self::Look(answer) => no(answer, fault),
+            Self::Look(_, answer) => no(answer, fault),
             Self::RunNow(answer) => no(answer, fault),
             Self::Locate(answer) => no(answer, fault),
-            Self::Cancel(answer) => no(answer, fault),
+            Self::Cancel(_, answer) => no(answer, fault),
         }
     }
 }

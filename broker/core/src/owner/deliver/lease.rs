@@ -1,6 +1,7 @@
 //! When a lease begins, and what happens when it ends.
 
 use super::prefetch::adapts;
+use super::running::end_cancelled;
 use super::{Deliveries, FollowUp, Sink};
 use crate::api::{QueueId, SETTLE_MAX};
 use crate::event::{DeadReason, DeliveryId, End, Event, Note, ThrottleEvent};
@@ -88,7 +89,11 @@ impl Deliveries {
         receivers.give_credit_back(&items);
         shard.stats.undone += items.len() as u64;
         // No larger than the event of an ack: a full disk has only small files.
-        for items in items.chunks(SETTLE_MAX).map(<[_]>::to_vec) {
+        for mut items in items.chunks(SETTLE_MAX).map(<[_]>::to_vec) {
+            end_cancelled(shard, queue, &mut items);
+            if items.is_empty() {
+                continue;
+            }
             if own_term.is_none() {
                 let (end, note) = (End::Undone, Note::default());
                 shard.event(Event::Ended { queue, end, note, items }, None);
@@ -134,27 +139,33 @@ impl Deliveries {
             of_channel.or(reprieve.filter(|_| is_last))
         };
         let max = shard.state.queue_mut(queue).map_or(0, |mut of| of.prolong(now, max, later));
-        if let Some(state) = shard.state.queue(queue).filter(|_| adapts(shard, queue)) {
-            let places: Vec<_> = state.overdue(now).take(max).collect();
+        let Some(state) = shard.state.queue(queue) else { return FollowUp::Nothing };
+        let places = Vec::from_iter(state.overdue(now).take(max));
+        let mut ending = Vec::from_iter(places.iter().filter_map(|of| state.last_delivery(*of)));
+        if adapts(shard, queue) {
             self.adapt(shard, queue, &places, true);
         }
-        let Some(mut state) = shard.state.queue_mut(queue) else { return FollowUp::Nothing };
-        let expired = state.expire(now, max);
-        drop(state);
         if let Some(receivers) = self.receivers(queue) {
-            receivers.lose_credit(&expired.ready);
-            receivers.lose_credit(&expired.exhausted);
+            receivers.lose_credit(&ending);
         }
-        let dead = expired.exhausted.len() as u64;
-        let ended = expired.ready.len() as u64 + dead;
+        end_cancelled(shard, queue, &mut ending);
+        let Some(mut state) = shard.state.queue_mut(queue) else { return FollowUp::Nothing };
+        let exhausted = state.expire(now, ending.len()).exhausted;
+        let (ended, dead) = (places.len() as u64, exhausted.len() as u64);
+        let (suspects, others): (Vec<_>, _) =
+            exhausted.into_iter().partition(|id| state.is_suspect(id.place));
+        drop(state);
         shard.count(queue, |totals| {
             totals.expired += ended;
             totals.dead += dead;
         });
-        if !expired.exhausted.is_empty() {
-            let end = End::Dead(DeadReason::Attempts);
-            let note = Note { at_ms: shard.time.wall_ms(), error: None };
-            shard.event(Event::Ended { queue, end, note, items: expired.exhausted }, None);
+        // The others keep what their consumer last said.
+        for (items, error) in [(suspects, Some("its lease ran out")), (others, None)] {
+            if !items.is_empty() {
+                let end = End::Dead(DeadReason::Attempts);
+                let note = Note { at_ms: shard.time.wall_ms(), error: error.map(Into::into) };
+                shard.event(Event::Ended { queue, end, note, items }, None);
+            }
         }
         shard.touch(queue);
         FollowUp::Dispatch(queue)

@@ -17,14 +17,17 @@ mod read;
 mod receivers;
 mod retention;
 mod retry;
+mod running;
 mod settle;
 mod share;
+mod suspects;
 mod target;
 
 pub(super) use control::pause;
 pub(super) use dispatch::ends_in;
 pub(super) use pacing::{end_hold, keep_sets};
 pub(super) use retry::wake;
+pub(super) use running::{cancel_delivery, note_progress, show_running};
 
 use super::command::HandoffOutcome;
 use super::shard::{self, Lane, ReadDone, Runtime, Shard};

@@ -1,5 +1,6 @@
 //! What is read for deliveries and looks: ahead in a band, and single messages wherever they are.
 
+use super::running::end_cancelled;
 use super::{Deliveries, Done, FollowUp, Sink};
 use crate::api::{Band, NewMessage, QueueId, Seq, Turn};
 use crate::event::{DeadReason, DeliveredItem, DeliveryId, End, Event, Note, Place, Stamp};
@@ -215,7 +216,12 @@ fn give_up_unreadable(shard: &mut Shard<impl Sink>, queue: QueueId, dead: &[Seq]
 }
 
 /// Messages are dead, named by the deliveries that could not be read.
-pub(super) fn end_unreadable(shard: &mut Shard<impl Sink>, queue: QueueId, items: Vec<DeliveryId>) {
+pub(super) fn end_unreadable(
+    shard: &mut Shard<impl Sink>,
+    queue: QueueId,
+    mut items: Vec<DeliveryId>,
+) {
+    end_cancelled(shard, queue, &mut items);
     if items.is_empty() {
         return;
     }

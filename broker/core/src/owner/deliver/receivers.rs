@@ -2,6 +2,7 @@
 
 use super::prefetch::Windows;
 use super::share::Throughput;
+use super::suspects::Suspects;
 use super::{Deliveries, Sink};
 use crate::api::{Consumer, Declaration, Fault, QueueId, RECEIVE_MAX, Receive, Seq};
 use crate::event::DeliveryId;
@@ -63,6 +64,7 @@ pub(super) struct Receivers {
     pub(super) promoting: bool,
     pub(super) windows: Windows,
     pub(super) throughput: Throughput,
+    pub(super) suspects: Suspects,
 }
 
 impl Receivers {
@@ -175,6 +177,10 @@ impl Receivers {
         all.find(|(_, wanted)| *wanted > 0).unwrap_or((self.waiting.len(), 0))
     }
 
+    pub(super) fn get(&self, at: usize) -> Option<&Waiter> {
+        self.waiting.get(at)
+    }
+
     pub(super) fn get_mut(&mut self, at: usize) -> Option<&mut Waiter> {
         self.waiting.get_mut(at)
     }
@@ -255,7 +261,23 @@ impl Deliveries {
     pub(crate) fn is_asked_for(&self, shard: &Shard<impl Sink>, queue: QueueId) -> bool {
         let mut waiting =
             self.queues.get(&queue).into_iter().flat_map(|own| &own.receivers.waiting);
-        waiting.any(|of| of.wanted() > 0 && self.allowed(shard, queue, &of.ask).is_ok())
+        waiting.any(|of| {
+            of.wanted() > 0
+                && !self.holds_suspect(shard, queue, of)
+                && self.allowed(shard, queue, &of.ask).is_ok()
+        })
+    }
+
+    /// Other suspects wait for that one.
+    pub(super) fn holds_suspect(
+        &self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        waiter: &Waiter,
+    ) -> bool {
+        let room =
+            || self.queues.get(&queue)?.receivers.suspects.room(shard.state.queue(queue)?, waiter);
+        room() == Some(0)
     }
 
     /// How many new messages would go to waiting receivers at once.

@@ -3,6 +3,7 @@
 use super::lease::leased_until;
 use super::prefetch::adapts;
 use super::retry::given_back;
+use super::running::end_cancelled;
 use super::{Deliveries, FollowUp, Sink};
 use crate::api::{QueueId, Settled, Verb};
 use crate::event::{DeliveryId, End, Event, Note};
@@ -36,9 +37,16 @@ impl Deliveries {
         let mut renewed = (Vec::new(), 0);
         let (mut acked, mut nacked, mut dead) = (0, 0, 0);
         let gives_back = matches!(verb, Verb::Nack | Verb::NackAfter(_));
-        for (end, items) in ended {
+        let ends_some = !ended.is_empty();
+        for (end, mut items) in ended {
             if let Some(receivers) = self.receivers(queue) {
                 receivers.give_credit_back(&items);
+            }
+            if end != End::Acked {
+                end_cancelled(shard, queue, &mut items);
+                if items.is_empty() {
+                    continue;
+                }
             }
             if (gives_back || end == End::Acked) && adapts(shard, queue) {
                 let places: Vec<_> = items.iter().map(|id| id.place).collect();
@@ -70,9 +78,9 @@ impl Deliveries {
             totals.dead += dead;
         });
         let Some(last) = events.pop() else {
-            // Nothing to write: but what the answers go by may not be durable yet.
+            // Nothing more to write: but what the answers go by may not be durable yet.
             shard.answer_when_durable(answer, Ok(results));
-            return FollowUp::Nothing;
+            return if ends_some { FollowUp::Dispatch(queue) } else { FollowUp::Nothing };
         };
         for event in events {
             shard.event(event, None);

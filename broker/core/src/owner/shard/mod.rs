@@ -12,6 +12,7 @@ mod lane_log;
 mod large;
 mod logs;
 mod parts;
+mod progress;
 mod queue;
 mod read;
 mod registry;
@@ -19,6 +20,7 @@ mod reserve;
 mod shared;
 mod side_log;
 mod unmoved;
+mod volume;
 
 pub(super) use amount::Amount;
 pub(super) use excerpts::{Excerpts, ReadExcerpts, read_excerpts};
@@ -41,6 +43,8 @@ pub(super) use shared::{DEDUP_BYTES, report_share};
 pub(crate) use shared::{Layout, Shared};
 pub(super) use side_log::{relocated_from, unwrap_relocated, wrap_relocated};
 pub(super) use unmoved::{LaneId, Source, Unmoved};
+pub(super) use volume::Volume;
+pub(crate) use volume::VolumeSize;
 
 use super::command::Tally;
 use crate::api::{Band, ByQueue, Counts, Fault, QueueId, QueueTotals, Seq};

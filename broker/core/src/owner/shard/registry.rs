@@ -237,10 +237,11 @@ pub(crate) struct Registry {
     pub(crate) scripts: Arc<Pool>,
     pub(crate) tenancy: Arc<crate::share::Tenancy>,
     pub(crate) holders: super::holders::Holders,
+    pub(crate) progress: super::progress::ProgressMemory,
     /// A node of the cluster is away, and may still give deliveries back.
     pub(crate) awaits_node: AtomicBool,
     /// Set until all nodes of the cluster are known to read format 3.
-    pub(crate) is_mixed: AtomicBool,
+    is_mixed: AtomicBool,
     /// The retention for all queues, once it applies.
     pub(crate) retention_ms: OnceLock<u64>,
     /// Set if any prefix has a bound.
@@ -250,6 +251,10 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    pub(crate) fn set_older_nodes(&self, has_any: bool) {
+        self.is_mixed.store(has_any, Ordering::Relaxed);
+    }
+
     pub(crate) fn has_older_nodes(&self) -> bool {
         self.is_mixed.load(Ordering::Relaxed)
     }

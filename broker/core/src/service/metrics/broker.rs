@@ -86,6 +86,8 @@ pub(super) fn write(text: &mut Text, broker: &Broker) {
     ] {
         text.single(name, "counter", help, value);
     }
+    let help = "Progress values that were too large, or found no room.";
+    text.single("progress_dropped_total", "counter", help, broker.progress_dropped());
     let help = "Failed attempts: deliveries that were given back with a nack.";
     text.single("deliveries_nacked_total", "counter", help, stats.nacked);
     let help = "Deprecated: use plimsoll_publishes_refused_total{reason=\"queue_full\"}. \

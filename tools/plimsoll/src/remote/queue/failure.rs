@@ -51,7 +51,7 @@ impl From<Error> for Failure {
                 failure.and("; messages that are done, cancelled, purged or moved are gone")
             }
             Some("MESSAGE_IN_FLIGHT") => {
-                failure.and("; `plimsoll queue message` says when its lease ends")
+                failure.and("; `plimsoll queue message` says when its lease ends, and --running cancels it anyway")
             }
             None if error.is_payload_too_large() => failure.and(LARGER),
             None if error.advice() == Advice::Retry => {

@@ -127,7 +127,7 @@ fn finished(
     print_trace(trace)
 }
 
-/// Cancel a message that is not in flight: it is deleted
+/// Cancel a message: it is never delivered again
 ///
 /// For example a delayed message that is no longer wanted. To publish it again within five minutes, use another idempotency key:
 /// with the same one it is taken for a duplicate, and not stored.
@@ -139,15 +139,25 @@ pub(crate) struct Cancel {
     /// The message
     #[arg(value_parser = id)]
     id: u64,
+    /// Also if a consumer has it; that is told to stop, and may still finish it
+    #[arg(long)]
+    running: bool,
 }
 
 impl Cancel {
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
-        let was = client.queue(&self.queue).cancel(self.id).await.map_err(without)?;
+        let queue = client.queue(&self.queue);
+        let was = if self.running {
+            queue.cancel_running(self.id).await
+        } else {
+            queue.cancel(self.id).await
+        };
+        let was = was.map_err(without)?;
         if as_json {
             return output::line(json!({ "id": self.id.to_string(), "was": was }));
         }
-        let (id, was) = (self.id, printable(&was));
+        let running = "running, and its consumer may still finish it";
+        let (id, was) = (self.id, printable(if was == "in_flight" { running } else { &was }));
         output::line(format_args!("message {id} of {} is cancelled; it was {was}", self.queue))
     }
 }
@@ -174,6 +184,8 @@ fn about(found: &Found) -> Vec<String> {
         ("published", Some(stamp(message.published_ms))),
         (until, time(found.until_ms)),
         ("consumer", text(&found.consumer)),
+        ("cancelled", found.cancelling.then(|| "yes; its consumer has not stopped yet".into())),
+        ("progress", found.progress.as_ref().map(|value| printable(&value.to_string()))),
         ("died", time(found.died_ms)),
         ("reason", text(&found.reason)),
         ("died", origin),

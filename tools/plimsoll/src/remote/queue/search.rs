@@ -143,9 +143,11 @@ fn print(messages: &[FoundMessage]) -> Result<(), Failure> {
     ];
     let row = |of: &FoundMessage| {
         let matched = of.matched.as_deref().map(|text| format!("  ({})", printable(text)));
+        let state = if of.cancelling { "cancelling" } else { of.how.as_ref().unwrap_or(&of.state) };
+        let with_progress = of.progress.as_ref().map(|value| format!("{state} {value}"));
         vec![
             Cell::new(of.id.to_string()),
-            cell(Some(of.how.as_ref().unwrap_or(&of.state))),
+            cell(Some(with_progress.as_deref().unwrap_or(state))),
             Cell::new(thousands(of.attempts.into())),
             cell(of.until_ms.map(stamp).as_deref()),
             cell(of.error.as_deref()),

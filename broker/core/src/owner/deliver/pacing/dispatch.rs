@@ -103,10 +103,18 @@ impl Deliveries {
                 .into_iter()
                 .for_each(|(of, _)| of.schedule.receivable = receivable);
         }
+        let has_suspects = shard.state.queue(queue).is_some_and(Queue::has_several_suspects);
         while let Some(max) = self.next_receiver(shard, queue, &mut at) {
-            let Some(batch) = self.next_batch(shard, queue, at, max) else {
+            let room =
+                if has_suspects { self.limit_suspects(shard, queue, at) } else { Some(usize::MAX) };
+            let Some(batch) = room.and_then(|_| self.next_batch(shard, queue, at, max)) else {
                 is_awaited = true;
-                break;
+                if room > Some(0) {
+                    break;
+                }
+                // The next receiver may take the suspects that this one may not.
+                at += 1;
+                continue;
             };
             if let Some(waiter) = self.receivers(queue).and_then(|of| of.remove(at)) {
                 self.deliver_batch(shard, queue, waiter, batch);
@@ -114,6 +122,7 @@ impl Deliveries {
         }
         if let Some((scheduler, state)) = self.scheduler(shard, queue) {
             scheduler.is_awaited = is_awaited;
+            scheduler.schedule.allow_suspects(usize::MAX);
             if !scheduler.is_fetching {
                 scheduler.put_back(&state);
             }
@@ -128,6 +137,21 @@ impl Deliveries {
             let wait = Duration::from_micros(at.saturating_sub(shard.time.boot_us()).max(1_000));
             shard.next_tick = shard.next_tick.min(shard.time.elapsed() + wait);
         }
+    }
+
+    /// Says how many suspects the receiver at this place may get, and tells the scheduler. None if more are picked already.
+    fn limit_suspects(
+        &mut self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        at: usize,
+    ) -> Option<usize> {
+        let (own, state) = (self.queues.get_mut(&queue)?, shard.state.queue(queue)?);
+        let room = own.receivers.suspects.room(state, own.receivers.get(at)?).unwrap_or(usize::MAX);
+        let scheduler = own.pacing.as_mut()?.scheduler.as_mut()?;
+        let picked = scheduler.picks.iter().filter(|(of, _)| state.is_suspect(of.place())).count();
+        scheduler.schedule.allow_suspects(room.checked_sub(picked)?);
+        Some(room)
     }
 
     /// Whether a receiver waits that may have messages, or is likely to ask again. Otherwise the queue's claims would only delay others.

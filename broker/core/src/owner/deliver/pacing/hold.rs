@@ -5,6 +5,7 @@ use super::throttle_event;
 use crate::api::{Fault, HoldScope, QueueId, Settled, Verb};
 use crate::event::{BucketId, DeliveryId, Event, Hold, NO_QUEUE, Place, ThrottleEvent};
 use crate::owner::command::ReplyTo;
+use crate::owner::deliver::running::end_cancelled;
 use crate::owner::deliver::settle::settle_results;
 use crate::owner::deliver::{Deliveries, FollowUp, Sink};
 use crate::owner::shard::{Mode, Shard, Wanted, not_written, read_places, wanted};
@@ -97,7 +98,7 @@ impl Deliveries {
         let batch =
             state.settle_all(Verb::Nack, &ids.iter().flatten().copied().collect::<Vec<_>>());
         let results = settle_results(&ids, batch.answers);
-        let items: Vec<_> = batch.ends.into_iter().flat_map(|(_, items)| items).collect();
+        let mut items: Vec<_> = batch.ends.into_iter().flat_map(|(_, items)| items).collect();
         let held = Duration::from_millis(state.held_ms(|| shard.time.stamp()));
         let each = items.iter().map(|id| buckets.get(&id.place).map_or(&[][..], Vec::as_slice));
         let mut holds_queue = postponed.is_none() && each.clone().any(<[_]>::is_empty);
@@ -108,8 +109,11 @@ impl Deliveries {
         if holds_queue && held < time {
             throttle_event(shard, queue, ThrottleEvent::QueueHeld(hold_for(shard, time)));
         }
-        if let Some(receivers) = self.receivers(queue).filter(|_| !items.is_empty()) {
+        if let Some(receivers) = self.receivers(queue) {
             receivers.give_credit_back(&items);
+        }
+        end_cancelled(shard, queue, &mut items);
+        if !items.is_empty() {
             shard.count(queue, |totals| totals.nacked += items.len() as u64);
             if let Some((error, is_stored)) = postponed {
                 let Hold { at, for_ms } = hold_for(shard, time);

@@ -1,5 +1,5 @@
-//! Queues whose deliveries go through the scheduler: those with throttles, an ordering key, a limit for each key, weights, or a long
-//! backlog with fairness keys. Other queues have nothing of this.
+//! Queues whose deliveries go through the scheduler: those with throttles, an ordering key, a limit for each key, weights, several
+//! suspects, or a long backlog with fairness keys. Other queues have nothing of this.
 
 mod cache;
 mod dispatch;
@@ -134,6 +134,7 @@ fn needs_pacing(state: &Queue, is_paced: bool) -> bool {
         || !settings.ordering_key.is_empty()
         || settings.max_in_flight_per_key > 0
         || settings.debounces()
+        || state.has_several_suspects()
         || !settings.fairness_weights.is_empty()
         || state.bands().any(|(band, of)| band.turn() == Turn::Key && of.fresh() > short)
 }

@@ -1,0 +1,76 @@
+//! Cancelling a message in flight, and its progress. Nodes of earlier versions have neither.
+
+use super::caller::Local;
+use super::{Caller, Error, ErrorKind};
+use crate::api::{Cancelled, FaultKind, Running, Seq, Settled, Verb};
+use crate::name::QueueName;
+use std::time::Duration;
+
+impl Caller {
+    /// As [`Caller::cancel`], but a message in flight is marked, and never delivered again.
+    #[doc(hidden)]
+    pub async fn cancel_running(&self, name: &QueueName, seq: Seq) -> Result<Cancelled, Error> {
+        match self.cancel(name, seq).await {
+            Err(error) if error.kind == ErrorKind::Fault(FaultKind::MessageInFlight) => {
+                self.broker().check_cancels_running().await?;
+                self.cancel_or_mark(name, seq).await
+            }
+            other => other,
+        }
+    }
+
+    /// What is known of a message beside its lease.
+    #[doc(hidden)]
+    pub async fn running(&self, name: &QueueName, seq: Seq) -> Result<Running, Error> {
+        if !self.has_current_leader(name).await {
+            return Ok(Running::default());
+        }
+        self.show_running(name, seq).await
+    }
+
+    /// Extends leases, keeps progress, or both. Also gives the indexes of the receipts that are cancelled.
+    #[doc(hidden)]
+    pub async fn renew(
+        &self,
+        name: &QueueName,
+        receipts: &[String],
+        lease: Option<Duration>,
+        progress: &[Option<String>],
+    ) -> Result<(Vec<Settled>, Vec<usize>), Error> {
+        let mut results = match lease {
+            Some(lease) => self.settle(name, Verb::Extend(lease), receipts.to_vec(), None).await?,
+            None => vec![Settled::Done; receipts.len()],
+        };
+        let mut cancelled = Vec::new();
+        if (!progress.is_empty() || results.contains(&Settled::Gone))
+            && self.has_current_leader(name).await
+        {
+            let later = self.note_progress(name, receipts.to_vec(), progress.to_vec()).await?;
+            for (nth, (result, (now, is_cancelled))) in results.iter_mut().zip(later).enumerate() {
+                if *result == Settled::Done {
+                    *result = now;
+                }
+                cancelled.extend(is_cancelled.then_some(nth));
+            }
+        }
+        Ok((results, cancelled))
+    }
+}
+
+impl Local<'_> {
+    pub(super) async fn cancel_or_mark(&self, seq: Seq) -> Result<Cancelled, Error> {
+        Ok(self.broker.cancel_message(self.name, seq, true).await?)
+    }
+
+    pub(super) async fn show_running(&self, seq: Seq) -> Result<Running, Error> {
+        Ok(self.broker.running(self.name, vec![seq]).await?.pop().unwrap_or_default())
+    }
+
+    pub(super) async fn note_progress(
+        &self,
+        receipts: Vec<String>,
+        progress: Vec<Option<String>>,
+    ) -> Result<Vec<(Settled, bool)>, Error> {
+        Ok(self.broker.note_progress(self.name, receipts, progress).await?)
+    }
+}
