@@ -181,7 +181,7 @@ pub fn decode(
                     pairs.push((name.to_owned(), value.to_owned()));
                 }
             }
-            Field::Unclassified => content.attributes = Attributes::Unclassified,
+            Field::Unclassified => content.attributes = content.attributes.unclassified(),
             Field::Tenant(tenant) => content.tenant = Some(tenant.into()),
             // For those who measure time by it, or look for a copy.
             Field::Published(_) | Field::MovedFrom(..) => {}

@@ -126,6 +126,10 @@ fn a_redrive_keeps_the_tenant_where_tenants_take_no_turns() {
     let sources = [
         ("ordered", r#"{"ordering_key":["fairness_key"]}"#),
         ("unfair", r#"{"tenant_fairness":false}"#),
+        (
+            "failing",
+            r#"{"ordering_key":["fairness_key"],"on_enqueue":"function on_enqueue() error() end"}"#,
+        ),
     ];
     let line =
         |to: &str, key: &str| format!("POST /queue/{to}/messages\nPlimsoll-Fairness-Key: {key}");
@@ -134,9 +138,9 @@ fn a_redrive_keeps_the_tenant_where_tenants_take_no_turns() {
         by(url, &admin, &format!("PUT /queue/{queue}"), settings).has(201);
         for token in [&a, &b] {
             by(url, token, &line(queue, queue), "x").has(201);
-            assert!(
-                !settle(url, token, (queue, "reject"), json!({})).to_string().contains("tenant")
-            );
+            let got = settle(url, token, (queue, "reject"), json!({}));
+            assert!(!got.to_string().contains("tenant") && got["attributes"].is_null(), "{got}");
+            assert_eq!(got["unclassified"] == true, queue == "failing");
         }
     }
     run(&format!("backup save {{}} --url {url} --token {admin}"), &dir.path("file")).exits(0);
