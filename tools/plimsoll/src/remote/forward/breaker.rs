@@ -3,8 +3,6 @@
 //! A failure counts against a message only if a later call succeeds, and the message then fails in the same way again. Until that
 //! call the message is postponed in the broker, where no lease can run out. If a whole *round* of messages fails, the key is held.
 //! Neither uses an attempt.
-//!
-//! An older broker cannot postpone. There the message is kept *aside*, still leased: given back, it would be the next one again.
 
 use super::verdict::{Outcome, Verdict};
 use std::collections::HashMap;
@@ -14,9 +12,9 @@ use tokio::time::Instant;
 /// The shortest hold. It only saves the attempt.
 pub(super) const MOMENT: Duration = Duration::from_millis(1);
 /// So many failures in a row end the narrowest round.
-const ROUND: usize = 4;
-/// Up to so many messages whose content is refused hold up no new one. More are taken for an outage.
-const LEFT_OVER_MAX: usize = 64;
+const ROUND: u32 = 4;
+/// Up to so many failures in a row hold nothing, if they are probably their messages' own.
+const OWN_MAX: u32 = 1_024;
 /// A target that comes back often fails again. So many such relapses do not count against a message.
 const RELAPSES: u32 = 3;
 /// Other workers may finish suspects, so they would pile up.
@@ -26,14 +24,6 @@ const PER_DOUBLING: u32 = 8;
 /// If more messages in a row are refused, the limit is taken to be for all.
 const REFUSED_MAX: u32 = 256;
 const HOUR: Duration = Duration::from_secs(3_600);
-
-pub(super) trait Leased {
-    fn id(&self) -> u64;
-    /// It has used an attempt, so its failure is no sign of an outage.
-    fn is_retried(&self) -> bool;
-    /// Lets another message come in its place. False if too many are aside.
-    fn make_way(&mut self) -> bool;
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -46,11 +36,10 @@ pub(super) enum Step {
     Postpone(Duration),
 }
 
-pub(super) type Steps<T> = Vec<(T, Step)>;
-
 /// The waits between rounds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
+    spacing: Duration,
     first: Duration,
     pub(super) longest: Duration,
 }
@@ -59,17 +48,37 @@ impl Timing {
     /// `spacing` is the mean time between deliveries under the slowest throttle. Probes must leave most of them to other messages.
     pub(super) fn new(spacing: Duration, longest: Option<Duration>) -> Self {
         let first = (spacing * 2).max(Duration::from_secs(1));
-        Self { first, longest: longest.unwrap_or((first * 30).min(HOUR)) }
+        Self { spacing, first, longest: longest.unwrap_or((first * 30).min(HOUR)) }
     }
 
     fn wait(self, round: u32) -> Duration {
         (self.first * (1 << round.min(12))).min(self.longest)
     }
+
+    /// What a place in a row adds to a message's back-off. So the calls of an outage grow only with the logarithm of the row, and
+    /// leave room for new messages. `spent` is the time that its calls have taken.
+    fn for_place(self, place: u32, spent: Duration) -> Duration {
+        let turn = self.wait(0).max(self.spacing * 2);
+        (turn * ROUND * place.saturating_sub(ROUND - 1)).max(spent * (place + 1))
+    }
+}
+
+/// The calls of all keys.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Overall {
+    /// When the last successful one began.
+    pub(super) succeeded: Option<Instant>,
+    /// Those that have failed since then, except for rate limits.
+    pub(super) failures: u32,
 }
 
 /// A call that has ended.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Ended {
+    pub(super) id: u64,
+    /// Its message has used an attempt.
+    pub(super) is_retried: bool,
+    pub(super) error: Option<String>,
     pub(super) begun: Instant,
     pub(super) status: Option<u16>,
     pub(super) outcome: Outcome,
@@ -84,9 +93,14 @@ pub(super) struct Ended {
 struct Suspect {
     last: Ended,
     at: Instant,
-    failures: u32,
+    /// How often it was given back.
+    waits: u32,
+    /// How many messages had failed in a row before it.
+    place: u32,
+    /// Before then it is called only after another's success.
+    due: Instant,
     stage: Stage,
-    /// It has failed while nothing succeeded for a while.
+    /// It has failed while a whole round did.
     saw_outage: bool,
     /// How often it has failed again after another's success.
     relapses: u32,
@@ -98,7 +112,7 @@ impl Suspect {
     }
 
     fn is_proven(&self) -> bool {
-        let may_be_target = self.saw_outage
+        let may_be_target = (self.saw_outage || self.waits > 2)
             && self.last.outcome != Outcome::Failed(Verdict::Rejected)
             && self.last.outcome != Outcome::Limited(Verdict::Held);
         self.stage == Stage::Alone && (!may_be_target || self.relapses >= RELAPSES)
@@ -146,55 +160,44 @@ impl Limit {
 }
 
 #[derive(Debug)]
-pub(super) struct Breaker<T> {
+pub(super) struct Breaker {
     timing: Timing,
-    can_postpone: bool,
-    /// When the last successful call began, unless a round has failed since.
+    /// When the last successful call began.
     succeeded: Option<Instant>,
-    /// When that of any key began.
-    pub(super) succeeded_anywhere: Option<Instant>,
+    /// The target may have begun to fail for all by then, so earlier successes prove nothing.
+    doubted: Instant,
     limit: Limit,
     /// Until then no message that yields after a rate limit is tried again.
     repeat_at: Instant,
-    running: usize,
+    running: u32,
+    /// The messages that have failed since the last success.
+    row: u32,
     /// The rounds that have failed in a row.
     round: u32,
-    /// The failures in a row of this round.
-    streak: usize,
-    /// So many were all that the queue had. Each round goes beyond them, to reach a new message.
-    known: usize,
-    /// The round ends with the running calls, unless one succeeds.
-    is_ending: bool,
+    /// The failures of this round.
+    streak: u32,
     /// A whole round has failed since the last success.
     is_down: bool,
     held_until: Instant,
     idle_since: Instant,
-    /// Since when each waits for a success of another.
-    aside: Vec<(T, Instant)>,
-    /// Until when each waits for a rate limit of its own.
-    resting: Vec<(T, Instant)>,
     suspects: HashMap<u64, Suspect>,
 }
 
-impl<T: Leased> Breaker<T> {
-    pub(super) fn new(timing: Timing, can_postpone: bool, now: Instant) -> Self {
+impl Breaker {
+    pub(super) fn new(timing: Timing, now: Instant) -> Self {
         Self {
             timing,
-            can_postpone,
-            succeeded_anywhere: None,
+            succeeded: None,
+            doubted: now,
             limit: Limit::default(),
             repeat_at: now,
-            succeeded: None,
             running: 0,
+            row: 0,
             round: 0,
             streak: 0,
-            known: 0,
-            is_ending: false,
             is_down: false,
             held_until: now,
             idle_since: now,
-            aside: Vec::new(),
-            resting: Vec::new(),
             suspects: HashMap::new(),
         }
     }
@@ -202,49 +205,61 @@ impl<T: Leased> Breaker<T> {
     /// A delivery has come. `take_turn` fails with the wait that the rate headers ask for.
     pub(super) fn arrive(
         &mut self,
-        mut job: T,
+        id: u64,
+        overall: Overall,
         now: Instant,
         take_turn: impl FnOnce() -> Result<(), Duration>,
-    ) -> Steps<T> {
+    ) -> Step {
         if now < self.held_until {
-            return vec![(job, Step::Wait(self.held_until - now))];
+            return Step::Wait(self.held_until - now);
         }
-        if self.can_postpone {
-            if let Some(wait) = self.come_back(job.id(), now) {
-                return vec![(job, Step::Postpone(wait))];
-            }
-        } else if self.yields(&job) && self.aside.len() < self.width() && job.make_way() {
-            self.aside.push((job, now));
-            self.idle_since = now;
-            return Vec::new();
+        let wait = match self.suspects.get(&id) {
+            Some(suspect) if suspect.is_limited() => self.after_limit(id, now),
+            _ => self.after_failure(id, overall, now),
+        };
+        if let Some(wait) = wait {
+            return Step::Postpone(wait);
         }
         // It waits in the broker. Here it would go out in a burst that no throttle has counted.
         if let Err(wait) = take_turn() {
-            self.aside.push((job, now));
             return self.hold(wait, now);
         }
         self.running += 1;
-        vec![(job, Step::Call)]
+        Step::Call
     }
 
     /// Judges a suspect by the calls since its last. Returns how long others still go first.
-    fn come_back(&mut self, id: u64, now: Instant) -> Option<Duration> {
+    fn after_failure(&mut self, id: u64, overall: Overall, now: Instant) -> Option<Duration> {
+        let suspect = self.suspects.get_mut(&id)?;
+        // Another key says nothing about this key's account, but it does about a message's content.
+        let is_content = suspect.last.outcome == Outcome::Failed(Verdict::Rejected);
+        let success = if is_content { overall.succeeded } else { self.succeeded };
+        let is_alone = success >= Some(suspect.at.max(self.doubted));
+        suspect.stage = if is_alone { Stage::Alone } else { Stage::Unproven };
+        // Other workers may have taken the first of the row.
+        let is_probe = self.running == 0 && now >= self.idle_since + self.timing.longest;
+        if success >= Some(suspect.at) || now >= suspect.due || is_probe {
+            return None;
+        }
+        suspect.waits = suspect.waits.saturating_add(1);
+        let (waits, left) = (suspect.waits, suspect.due - now);
+        Some(self.next_look(waits).min(left))
+    }
+
+    /// A suspect comes back before it is due, to learn of a success. That must leave half of a throttle to new messages.
+    fn next_look(&self, waits: u32) -> Duration {
+        self.timing.wait(waits - 1).max(self.timing.spacing * 2 * self.row)
+    }
+
+    /// As [`Self::after_failure`], for a rate limit.
+    fn after_limit(&mut self, id: u64, now: Instant) -> Option<Duration> {
         let suspect = self.suspects.get_mut(&id)?;
         let (at, turn) = (suspect.at, self.timing.wait(0));
-        let success = match suspect.last.outcome {
-            Outcome::Limited(_) => self.limit.passed,
-            Outcome::Failed(Verdict::Rejected) => self.succeeded_anywhere,
-            _ => self.succeeded,
-        };
-        if success >= Some(at) {
+        if self.limit.passed >= Some(at) {
             suspect.stage = Stage::Alone;
         }
         if suspect.stage != Stage::Yields {
             return None;
-        }
-        if !suspect.is_limited() {
-            suspect.stage = Stage::Unproven;
-            return Some(turn);
         }
         // New messages probe first, and then the one that has waited longest.
         let ahead = self.suspects.values().filter(|of| of.is_limited() && of.at < at).take(8);
@@ -252,34 +267,9 @@ impl<T: Leased> Breaker<T> {
         (now < until && !self.limit.is_for_all()).then(|| until - now)
     }
 
-    /// A rate limit that may be for all. `own_wait` is the message's back-off.
-    fn refuse(&mut self, job: T, mut suspect: Suspect, own_wait: Duration) -> Steps<T> {
-        let (call, now, is_repeat) = (suspect.last, suspect.at, suspect.failures > 1);
-        let guess = self.timing.wait(self.limit.refused / PER_DOUBLING).max(own_wait);
-        let pause = if call.is_guess { call.pause.max(guess) } else { call.pause };
-        self.limit.refuse(!is_repeat, now >= self.held_until);
-        // One short pause is ordinary, and not worth a change of order.
-        if is_repeat || self.limit.pauses > 1 || pause >= Duration::from_secs(5) {
-            suspect.stage = Stage::Yields;
-        }
-        let yields =
-            suspect.stage == Stage::Yields && self.can_postpone && !self.limit.is_for_all();
-        self.suspects.insert(job.id(), suspect);
-        // The same message again says nothing new about the others.
-        if is_repeat && call.is_guess && yields {
-            self.repeat_at = self.repeat_at.max(now + pause);
-            return vec![(job, Step::Postpone(pause))];
-        }
-        // Each refused message takes a delivery to make way.
-        let to_pass = (self.timing.first * (self.limit.refused / 2 + 1)).min(self.timing.longest);
-        self.repeat_at = self.repeat_at.max(now + pause + to_pass);
-        if yields && now + pause < self.held_until + pause / 8 {
-            // The broker has this hold already. Given back, the message would take a place in the next probe.
-            self.held_until = self.held_until.max(now + pause);
-            return vec![(job, Step::Postpone(pause + to_pass))];
-        }
-        self.aside.push((job, now));
-        self.hold(pause, now)
+    /// That of the message's last call.
+    pub(super) fn error(&self, id: u64) -> Option<&String> {
+        self.suspects.get(&id)?.last.error.as_ref()
     }
 
     /// Whether such a failure is the message's own.
@@ -291,174 +281,124 @@ impl<T: Leased> Breaker<T> {
         })
     }
 
-    pub(super) fn finish(&mut self, mut job: T, call: Ended, now: Instant) -> Steps<T> {
+    pub(super) fn finish(&mut self, call: Ended, overall: Overall, now: Instant) -> Step {
         (self.running, self.idle_since) = (self.running - 1, now);
-        let (id, is_own) = (job.id(), self.is_own(job.id(), call.status));
+        let Ended { id, begun, outcome, pause, .. } = call;
+        let is_own = self.is_own(id, call.status);
         let old = self.suspects.remove(&id);
-        let failures = old.as_ref().map_or(1, |of| of.failures.saturating_add(1));
-        let saw_outage =
-            self.is_down || failures > 2 || old.as_ref().is_some_and(|of| of.saw_outage);
-        let was_refused = old.as_ref().is_some_and(Suspect::is_limited);
-        let is_relapse = old.as_ref().is_some_and(|of| of.stage == Stage::Alone);
-        let relapses = old.map_or(0, |of| of.relapses.saturating_add(is_relapse.into()));
+        let old = old.as_ref();
         if self.suspects.len() >= SUSPECTS_MAX {
             self.suspects.clear();
         }
-        let suspect =
-            |stage| Suspect { last: call, at: now, failures, stage, saw_outage, relapses };
-        let own_wait = self.timing.wait(failures - 1);
-        let mut steps = Vec::new();
-        match call.outcome {
+        let waits = old.map_or(1, |of| of.waits.saturating_add(1));
+        let own_wait = self.timing.wait(waits - 1);
+        // It waits at least so long, or slow failures would take turns for ever.
+        let spent = (now - begun) * waits.min(16);
+        let is_relapse = old.is_some_and(|of| of.stage == Stage::Alone);
+        let mut suspect = Suspect {
+            last: call,
+            at: now,
+            waits,
+            place: old.map_or(0, |of| of.place),
+            due: now + own_wait,
+            stage: Stage::Unproven,
+            saw_outage: self.is_down || old.is_some_and(|of| of.saw_outage),
+            relapses: old.map_or(0, |of| of.relapses.saturating_add(is_relapse.into())),
+        };
+        let step = match outcome {
             Outcome::Sure(verdict) => {
                 if verdict == Verdict::Done {
-                    self.limit.succeed(call.begun, was_refused);
-                    steps = self.succeed(call.begun, now);
+                    self.limit.succeed(begun, old.is_some_and(Suspect::is_limited));
+                    self.succeed(begun, now);
                 }
-                steps.push((job, Step::Settle(verdict)));
+                return Step::Settle(verdict);
             }
             Outcome::Failed(verdict) | Outcome::Limited(verdict)
                 if is_own && verdict != Verdict::Held =>
             {
-                steps.push((job, Step::Settle(verdict)));
+                return Step::Settle(verdict);
             }
-            Outcome::Limited(_) if is_own && self.can_postpone => {
-                self.suspects.insert(id, suspect(Stage::Alone));
-                steps.push((job, Step::Postpone(call.pause.max(own_wait))));
+            Outcome::Unreachable if now < self.held_until => {
+                return Step::Wait(self.held_until - now);
             }
-            Outcome::Limited(_) if is_own && job.make_way() => {
-                self.suspects.insert(id, suspect(Stage::Alone));
-                self.resting.push((job, now + call.pause.max(own_wait)));
+            Outcome::Unreachable => return self.end_round(now),
+            Outcome::Limited(_) if is_own => {
+                suspect.stage = Stage::Alone;
+                Step::Postpone(pause.max(own_wait).max(spent))
             }
-            Outcome::Limited(_) => steps = self.refuse(job, suspect(Stage::Unproven), own_wait),
-            _ if now < self.held_until => steps.push((job, Step::Wait(self.held_until - now))),
-            Outcome::Unreachable => {
-                self.aside.push((job, now));
-                steps = self.end_round(now);
-            }
-            Outcome::Failed(verdict) if self.can_postpone => {
-                let few = if verdict == Verdict::Rejected { LEFT_OVER_MAX } else { ROUND - 1 };
-                self.suspects.insert(id, suspect(Stage::Unproven));
-                // A few that fail again and again must not hold the queue.
-                self.streak += usize::from(
-                    !job.is_retried()
-                        && !is_relapse
-                        && (failures == 1 || self.suspects.len() > few),
-                );
-                self.is_ending |= self.streak >= self.width();
-                // Or two slow failures would take turns for ever.
-                let for_others = (now - call.begun) * failures.min(16);
-                steps.push((job, Step::Postpone(own_wait + for_others)));
-            }
+            Outcome::Limited(_) => self.refuse(&mut suspect, own_wait),
             Outcome::Failed(_) => {
-                self.suspects.insert(id, suspect(Stage::Unproven));
-                self.streak += usize::from(!job.is_retried());
-                self.is_ending |= self.streak >= self.width() || !job.make_way();
-                self.aside.push((job, now));
+                if old.is_none_or(|of| is_relapse || of.is_limited()) {
+                    let known = u32::try_from(self.suspects.len()).unwrap_or(u32::MAX);
+                    suspect.place = self.row.min(known);
+                    self.row = suspect.place + 1;
+                }
+                if old.is_none() {
+                    self.count(&suspect.last, overall, now);
+                    suspect.saw_outage = self.is_down;
+                }
+                suspect.due += self.timing.for_place(suspect.place, spent);
+                Step::Postpone(self.next_look(waits).min(suspect.due - now))
             }
+        };
+        self.suspects.insert(id, suspect);
+        step
+    }
+
+    /// Counts a message's first failure. The same message again says nothing new about the others.
+    fn count(&mut self, call: &Ended, overall: Overall, now: Instant) {
+        if self.row >= ROUND && !call.is_retried {
+            self.doubted = now;
         }
-        if self.is_ending && self.running == 0 {
-            steps.extend(self.end_round(now));
+        let seems_own = (call.is_retried || call.outcome == Outcome::Failed(Verdict::Rejected))
+            && self.row.max(overall.failures) <= OWN_MAX;
+        self.streak += u32::from(!seems_own && now >= self.held_until);
+        // Failures are often quicker than successes, so each running call makes up for one.
+        if self.streak >= (ROUND << self.round.min(4)) + self.running {
+            self.end_round(now);
         }
-        steps
     }
 
-    /// A call for another key has succeeded. That says nothing about this key's account, but it does about a message's content.
-    pub(super) fn succeed_elsewhere(&mut self, begun: Instant) -> Steps<T> {
-        self.retry(begun, |outcome| outcome == Outcome::Failed(Verdict::Rejected))
-    }
-
-    /// When [`Self::tick`] has something to do.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.resting.iter().map(|(_, until)| *until).chain(self.idle_until()).min()
-    }
-
-    pub(super) fn tick(&mut self, now: Instant) -> Steps<T> {
-        let rested = self.resting.extract_if(.., |(_, until)| *until <= now);
-        let mut steps: Steps<T> =
-            rested.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect();
-        if self.idle_until().is_some_and(|until| until <= now) {
-            // There is no other message to let go first.
-            for (job, _) in &self.aside {
-                self.suspects.entry(job.id()).and_modify(|of| of.stage = Stage::Unproven);
-            }
-            self.known = self.streak;
-            let is_outage = !self.are_few();
-            steps.extend(if is_outage { self.end_round(now) } else { self.hold(MOMENT, now) });
+    /// A rate limit that may be for all. `own_wait` is the message's back-off.
+    fn refuse(&mut self, suspect: &mut Suspect, own_wait: Duration) -> Step {
+        let (call, now, is_repeat) = (&suspect.last, suspect.at, suspect.waits > 1);
+        let guess = self.timing.wait(self.limit.refused / PER_DOUBLING).max(own_wait);
+        let pause = if call.is_guess { call.pause.max(guess) } else { call.pause };
+        self.limit.refuse(!is_repeat, now >= self.held_until);
+        // One short pause is ordinary, and not worth a change of order.
+        if is_repeat || self.limit.pauses > 1 || pause >= Duration::from_secs(5) {
+            suspect.stage = Stage::Yields;
         }
-        steps
-    }
-
-    pub(super) fn keeps_any(&self) -> bool {
-        !self.aside.is_empty() || !self.resting.is_empty()
+        let yields = suspect.stage == Stage::Yields && !self.limit.is_for_all();
+        if is_repeat && call.is_guess && yields {
+            self.repeat_at = self.repeat_at.max(now + pause);
+            return Step::Postpone(pause);
+        }
+        // Each refused message takes a delivery to make way.
+        let to_pass = (self.timing.first * (self.limit.refused / 2 + 1)).min(self.timing.longest);
+        self.repeat_at = self.repeat_at.max(now + pause + to_pass);
+        if yields && now + pause < self.held_until + pause / 8 {
+            // The broker has this hold already. Given back, the message would take a place in the next probe.
+            self.held_until = self.held_until.max(now + pause);
+            return Step::Postpone(pause + to_pass);
+        }
+        self.hold(pause, now)
     }
 
     pub(super) fn may_be_forgotten(&self, now: Instant) -> bool {
         let is_calm = self.round == 0 && self.suspects.is_empty();
-        self.running == 0
-            && !self.keeps_any()
-            && (is_calm || now > self.held_until.max(self.idle_since) + HOUR)
+        self.running == 0 && (is_calm || now > self.held_until.max(self.idle_since) + HOUR)
     }
 
-    pub(super) fn give_up_all(&mut self) -> Steps<T> {
-        let all = self.aside.drain(..).chain(self.resting.drain(..));
-        all.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect()
-    }
-
-    /// 4, 8, 16, 32, 64, and then 8, 4, 32, 4, 8, 4, 16, …: most rounds are cheap, and yet one gets past a long row of bad messages.
-    fn width(&self) -> usize {
-        self.known
-            + (ROUND << if self.round < 5 { self.round } else { self.round.trailing_ones().min(6) })
-    }
-
-    fn yields(&self, job: &T) -> bool {
-        self.suspects.get(&job.id()).is_some_and(|of| of.stage == Stage::Yields)
-    }
-
-    /// The bad messages at the end of a burst cannot be told from an outage, so they wait for the next message.
-    fn are_few(&self) -> bool {
-        let is_refused = |(job, _): &(T, Instant)| {
-            self.suspects
-                .get(&job.id())
-                .is_some_and(|of| of.last.outcome == Outcome::Failed(Verdict::Rejected))
-        };
-        self.streak < ROUND || (self.streak <= LEFT_OVER_MAX && self.aside.iter().all(is_refused))
-    }
-
-    /// A few failed messages spend the whole wait aside, because a hold would delay new ones.
-    fn idle_until(&self) -> Option<Instant> {
-        let yields = self.aside.first().is_some_and(|(job, _)| self.yields(job));
-        let round = if self.are_few() && !yields { self.round } else { 0 };
-        (self.running == 0 && !self.aside.is_empty())
-            .then(|| self.idle_since + self.timing.wait(round))
-    }
-
-    fn succeed(&mut self, begun: Instant, now: Instant) -> Steps<T> {
+    fn succeed(&mut self, begun: Instant, now: Instant) {
         self.succeeded = self.succeeded.max(Some(begun));
         if now >= self.held_until {
-            (self.round, self.streak, self.known, self.is_down) = (0, 0, 0, false);
+            (self.round, self.streak, self.row, self.is_down) = (0, 0, 0, false);
         }
-        let steps = self.retry(begun, |_| true);
-        self.is_ending = !self.aside.iter_mut().all(|(job, _)| job.make_way());
-        steps
     }
 
-    /// Retries those that were aside before a success had `begun`. One that began earlier may be the last before an outage.
-    fn retry(&mut self, begun: Instant, counts: impl Fn(Outcome) -> bool) -> Steps<T> {
-        let alone = self.aside.extract_if(.., |(job, since)| {
-            let suspect = self.suspects.get_mut(&job.id());
-            let is_alone =
-                *since <= begun && suspect.as_ref().is_none_or(|of| counts(of.last.outcome));
-            if let Some(suspect) = suspect.filter(|_| is_alone) {
-                suspect.stage = Stage::Alone;
-            }
-            is_alone
-        });
-        alone.map(|(job, _)| (job, Step::Settle(Verdict::Held))).collect()
-    }
-
-    fn end_round(&mut self, now: Instant) -> Steps<T> {
-        // The target may have begun to fail for all, so earlier successes prove nothing.
-        (self.is_down, self.succeeded) = (true, None);
+    fn end_round(&mut self, now: Instant) -> Step {
+        (self.is_down, self.doubted) = (true, now);
         for suspect in self.suspects.values_mut() {
             suspect.saw_outage = true;
             if suspect.stage == Stage::Alone {
@@ -468,10 +408,10 @@ impl<T: Leased> Breaker<T> {
         self.hold(self.timing.wait(self.round), now)
     }
 
-    fn hold(&mut self, wait: Duration, now: Instant) -> Steps<T> {
+    fn hold(&mut self, wait: Duration, now: Instant) -> Step {
         self.round = self.round.saturating_add((now >= self.held_until).into());
-        (self.streak, self.is_ending) = (0, false);
+        self.streak = 0;
         self.held_until = self.held_until.max(now + wait);
-        self.aside.drain(..).map(|(job, _)| (job, Step::Wait(wait))).collect()
+        Step::Wait(wait)
     }
 }

@@ -1,8 +1,8 @@
 //! Makes the calls, and settles their deliveries as the breaker of each key says.
 
 use super::Forward;
-use super::breaker::{Breaker, Ended, MOMENT, Step, Steps, Timing};
-use super::job::{Job, Report};
+use super::breaker::{Breaker, Ended, MOMENT, Overall, Step, Timing};
+use super::job::{Aside, Job, Report};
 use super::request::Template;
 use super::vendors;
 use super::verdict::{self, Outcome, Verdict};
@@ -12,10 +12,10 @@ use hyper::body::Bytes;
 use plimsoll_client::{
     Advice, Delivery, Error, Key, Nack, Pacer, QueueSettings, QueueView, Stored, Target,
 };
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ type Values = Vec<Option<String>>;
 #[derive(Debug)]
 struct Lane {
     pacer: Pacer,
-    breaker: Breaker<Job>,
+    breaker: Breaker,
     /// Why it waits.
     error: Option<String>,
 }
@@ -46,6 +46,8 @@ struct Lane {
 pub(super) enum Event {
     Called(Box<(Job, Instant, Result<Response<Bytes>, Error>)>),
     Settled(Report),
+    /// With the time that the broker took.
+    Postponed(Option<Report>, Duration),
 }
 
 #[derive(Debug)]
@@ -56,17 +58,13 @@ pub(super) struct Caller<'a> {
     template: Template,
     settings: QueueSettings,
     timing: Timing,
-    can_postpone: bool,
-    /// When the last successful call of any key began.
-    succeeded: Option<Instant>,
+    pub(super) overall: Overall,
     key: Vec<Key>,
     lanes: HashMap<Values, Lane>,
     lanes_max: usize,
-    /// The lanes that have messages aside.
-    keeping: HashSet<Values>,
-    room: Arc<Semaphore>,
-    /// The calls that have failed since the last success, except for rate limits.
-    pub(super) failures: u32,
+    aside: Arc<Aside>,
+    /// No message is postponed to before then. They go ahead of new ones, and would take all the time of a slow broker.
+    next_return: Instant,
     is_unreachable: bool,
     has_advised: bool,
 }
@@ -77,7 +75,6 @@ impl<'a> Caller<'a> {
         target: Target,
         template: Template,
         view: QueueView,
-        can_postpone: bool,
     ) -> Self {
         let room = ASIDE_MAX.min(view.settings.max_in_flight as usize / 2);
         let throttles = view.throttles.iter().map(|of| &of.throttle).chain(&options.throttle);
@@ -89,16 +86,13 @@ impl<'a> Caller<'a> {
             target: Arc::new(target),
             template,
             timing: Timing::new(Duration::from_millis(spacing), options.probe_interval),
-            // Without room there is nothing to lose, and the queue may get a leader that can.
-            can_postpone: can_postpone || room == 0,
-            succeeded: None,
+            overall: Overall::default(),
             key: throttles.flat_map(|of| of.key.clone()).collect(),
             lanes: HashMap::new(),
             lanes_max: LANES_MAX,
-            keeping: HashSet::new(),
-            room: Arc::new(Semaphore::new(room)),
+            aside: Arc::new(Aside { places: Semaphore::new(room), stop: SetOnce::new() }),
+            next_return: Instant::now(),
             settings: view.settings,
-            failures: 0,
             is_unreachable: false,
             has_advised: false,
         }
@@ -106,7 +100,7 @@ impl<'a> Caller<'a> {
 
     pub(super) fn arrive(&mut self, delivery: Delivery) {
         let (key, now) = (self.values(&delivery), Instant::now());
-        let mut job = Job::new(delivery, Arc::clone(&self.room));
+        let mut job = Job::new(delivery);
         if let Err(why) = self.template.headers(&job.delivery, job.delivery.attempts) {
             job.error = Some(why);
             return self.start(job, Step::Settle(Verdict::Rejected));
@@ -115,14 +109,18 @@ impl<'a> Caller<'a> {
             self.lanes.retain(|_, lane| !lane.breaker.may_be_forgotten(now));
             self.lanes_max = LANES_MAX.max(self.lanes.len() * 2);
         }
-        let succeeded = self.succeeded;
-        self.in_lane(key, |Lane { pacer, breaker, error }| {
-            breaker.succeeded_anywhere = succeeded;
-            breaker.arrive(job, Instant::now(), || {
-                let turn = pacer.try_ready().inspect_err(|paced| *error = Some(paced.to_string()));
-                turn.map_err(|paced| paced.wait)
-            })
+        let (id, overall) = (job.delivery.id, self.overall);
+        let Lane { pacer, breaker, error } = self.lane(key, now);
+        let step = breaker.arrive(id, overall, now, || {
+            let turn = pacer.try_ready().inspect_err(|paced| *error = Some(paced.to_string()));
+            turn.map_err(|paced| paced.wait)
         });
+        if let Step::Postpone(time) = step {
+            job.error = breaker.error(id).cloned();
+            return self.postpone(job, time, false);
+        }
+        job.error = error.as_ref().filter(|_| step != Step::Call).cloned();
+        self.start(job, step);
     }
 
     /// Takes what a task has returned.
@@ -130,6 +128,13 @@ impl<'a> Caller<'a> {
         let (mut job, begun, response) = match event {
             Event::Called(called) => *called,
             Event::Settled(report) => return Some(report),
+            Event::Postponed(report, took) => {
+                // Its delivery takes about as long again, and as much is left to others.
+                let at_once = u32::try_from(self.options.concurrency).unwrap_or(1);
+                let share = took.min(Duration::from_secs(1)) * 4 / at_once;
+                self.next_return = self.next_return.max(Instant::now()) + share;
+                return report;
+            }
         };
         let outcome = match &response {
             Ok(response) => verdict::of(response, &self.options.message_error),
@@ -141,13 +146,17 @@ impl<'a> Caller<'a> {
         };
         let (is_done, is_limited) =
             (outcome == Outcome::Sure(Verdict::Done), matches!(outcome, Outcome::Limited(_)));
-        self.failures =
-            if is_done { 0 } else { self.failures.saturating_add((!is_limited).into()) };
+        if is_done {
+            self.overall =
+                Overall { succeeded: self.overall.succeeded.max(Some(begun)), failures: 0 };
+        } else if !is_limited {
+            self.overall.failures = self.overall.failures.saturating_add(1);
+        }
         self.is_unreachable = outcome == Outcome::Unreachable;
         let status = response.as_ref().ok().map(|of| of.status().as_u16());
         job.status = status;
         if let (Outcome::Failed(Verdict::Rejected), Some(status), 3..) =
-            (outcome, status, self.failures)
+            (outcome, status, self.overall.failures)
             && !std::mem::replace(&mut self.has_advised, true)
         {
             crate::output::note(format_args!(
@@ -158,47 +167,33 @@ impl<'a> Caller<'a> {
         job.error = (!is_done).then(|| response.as_ref().map_or_else(ToString::to_string, quote));
         let headers = response.map(|of| of.into_parts().0.headers).unwrap_or_default();
         let is_guess = is_limited && !names_time(&headers);
-        self.in_lane(self.values(&job.delivery), |lane| {
-            let mut pacer = lane.pacer.clone();
-            if is_limited && lane.breaker.is_own(job.delivery.id, status) {
-                // This pause is not for the others.
-                pacer.observe(400, &HeaderMap::new());
-                pacer = Pacer::new(1, Duration::ZERO);
-            } else if is_guess {
-                // The breaker decides who waits.
-                pacer.observe(400, &headers);
-                pacer = Pacer::new(1, Duration::ZERO);
-            }
-            let pause = observe(&pacer, outcome, &headers);
-            lane.error = job.error.clone().or(lane.error.take());
-            lane.breaker.finish(
-                job,
-                Ended { begun, status, outcome, pause, is_guess },
-                Instant::now(),
-            )
-        });
-        if is_done {
-            self.succeeded = self.succeeded.max(Some(begun));
-            self.in_keeping(|breaker| breaker.succeed_elsewhere(begun));
+        let (id, overall, now) = (job.delivery.id, self.overall, Instant::now());
+        let lane = self.lane(self.values(&job.delivery), now);
+        let mut pacer = lane.pacer.clone();
+        if is_limited && lane.breaker.is_own(id, status) {
+            // This pause is not for the others.
+            pacer.observe(400, &HeaderMap::new());
+            pacer = Pacer::new(1, Duration::ZERO);
+        } else if is_guess {
+            // The breaker decides who waits.
+            pacer.observe(400, &headers);
+            pacer = Pacer::new(1, Duration::ZERO);
         }
+        let pause = observe(&pacer, outcome, &headers);
+        lane.error = job.error.clone().or(lane.error.take());
+        let (is_retried, error) = (job.delivery.attempts > 1, job.error.clone());
+        let call = Ended { id, is_retried, error, begun, status, outcome, pause, is_guess };
+        let step = lane.breaker.finish(call, overall, now);
+        self.start(job, step);
         None
-    }
-
-    /// When [`Self::tick`] has something to do.
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.keeping.iter().filter_map(|key| self.lanes.get(key)?.breaker.due()).min()
-    }
-
-    pub(super) fn tick(&mut self) {
-        self.in_keeping(|breaker| breaker.tick(Instant::now()));
     }
 
     /// Gives back these deliveries and those that are aside, without using their attempts.
     pub(super) fn give_back(&mut self, unread: Vec<Delivery>) {
         for delivery in unread {
-            self.start(Job::new(delivery, Arc::clone(&self.room)), Step::Settle(Verdict::Held));
+            self.start(Job::new(delivery), Step::Settle(Verdict::Held));
         }
-        self.in_keeping(Breaker::give_up_all);
+        let _ = self.aside.stop.set(());
     }
 
     /// The calls that are left of the tightest budget of any key.
@@ -215,36 +210,31 @@ impl<'a> Caller<'a> {
         self.key.iter().map(value).collect()
     }
 
-    fn in_keeping(&mut self, decide: impl Fn(&mut Breaker<Job>) -> Steps<Job>) {
-        for key in std::mem::take(&mut self.keeping) {
-            self.in_lane(key, |lane| decide(&mut lane.breaker));
-        }
+    fn lane(&mut self, key: Values, now: Instant) -> &mut Lane {
+        self.lanes.entry(key).or_insert_with(|| Lane {
+            pacer: Pacer::new(1, Duration::ZERO),
+            breaker: Breaker::new(self.timing, now),
+            error: None,
+        })
     }
 
-    fn in_lane(&mut self, key: Values, decide: impl FnOnce(&mut Lane) -> Steps<Job>) {
-        let lane = self.lanes.entry(key.clone()).or_insert_with(|| Lane {
-            pacer: Pacer::new(1, Duration::ZERO),
-            breaker: Breaker::new(self.timing, self.can_postpone, Instant::now()),
-            error: None,
+    fn for_keys(&self) -> Duration {
+        let keys = u32::try_from(self.lanes.len().saturating_sub(1)).unwrap_or(u32::MAX);
+        PER_KEY * keys.min(self.overall.failures)
+    }
+
+    fn postpone(&mut self, job: Job, time: Duration, was_called: bool) {
+        let time = time.max(self.for_keys()).max(self.next_return - Instant::now());
+        let aside = Arc::clone(&self.aside);
+        self.tasks.spawn(async move {
+            let (report, took) = job.postpone(time, &aside).await;
+            // A line for each further wait would flood the output.
+            Event::Postponed((was_called || !report.is_settled()).then_some(report), took)
         });
-        let mut steps = decide(lane);
-        for (job, _) in
-            steps.iter_mut().filter(|(_, step)| matches!(step, Step::Wait(_) | Step::Postpone(_)))
-        {
-            job.error = job.error.take().or_else(|| lane.error.clone());
-        }
-        if lane.breaker.keeps_any() {
-            self.keeping.insert(key);
-        }
-        for (job, step) in steps {
-            self.start(job, step);
-        }
     }
 
     fn start(&mut self, job: Job, step: Step) {
         let attempt = job.delivery.attempts;
-        let keys = u32::try_from(self.lanes.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        let for_keys = PER_KEY * keys.min(self.failures);
         match step {
             Step::Call => {
                 // Checked when it arrived.
@@ -263,16 +253,12 @@ impl<'a> Caller<'a> {
                 self.tasks
                     .spawn(async move { Event::Settled(job.settle(verdict, back_off).await) });
             }
-            Step::Postpone(time) => {
-                let time = time.max(for_keys);
-                self.tasks
-                    .spawn(async move { Event::Settled(job.wait(time, Nack::hold_alone).await) });
-            }
+            Step::Postpone(time) => self.postpone(job, time, true),
             Step::Wait(mut time) => {
                 let holds_queue =
                     self.is_unreachable && job.status.is_none() && time <= self.timing.longest;
                 if !holds_queue && time > MOMENT {
-                    time = time.max(for_keys);
+                    time = time.max(self.for_keys());
                 }
                 let hold = if holds_queue { Nack::hold_queue } else { Nack::hold };
                 self.tasks.spawn(async move { Event::Settled(job.wait(time, hold).await) });

@@ -1,25 +1,28 @@
 //! One delivery: how it is settled, and its line of output.
 
-use super::breaker::{Leased, MOMENT};
+use super::breaker::MOMENT;
 use super::verdict::Verdict;
 use crate::output;
 use crate::remote::queue::printable;
 use plimsoll_client::{Delivery, Error, Nack, Settled};
 use serde::Serialize;
 use serde_json::json;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::sync::{Semaphore, SetOnce};
+use tokio::time::{Instant, timeout};
+
+/// For messages that wait in flight, because a broker before 0.3.0 cannot postpone. Given back, each would be the next one again.
+#[derive(Debug)]
+pub(super) struct Aside {
+    pub(super) places: Semaphore,
+    pub(super) stop: SetOnce<()>,
+}
 
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) delivery: Delivery,
     pub(super) status: Option<u16>,
     pub(super) error: Option<String>,
-    /// The places for messages that are aside.
-    room: Arc<Semaphore>,
-    aside: Option<(OwnedSemaphorePermit, Instant)>,
 }
 
 /// What became of a delivery.
@@ -36,29 +39,9 @@ pub(super) struct Report {
     unsettled: Option<Error>,
 }
 
-impl Leased for Job {
-    fn id(&self) -> u64 {
-        self.delivery.id
-    }
-
-    fn is_retried(&self) -> bool {
-        self.delivery.attempts > 1
-    }
-
-    fn make_way(&mut self) -> bool {
-        if self.aside.is_none()
-            && let Ok(place) = Arc::clone(&self.room).try_acquire_owned()
-        {
-            self.aside = Some((place, Instant::now()));
-            self.delivery.release_credit();
-        }
-        self.aside.is_some()
-    }
-}
-
 impl Job {
-    pub(super) const fn new(delivery: Delivery, room: Arc<Semaphore>) -> Self {
-        Self { delivery, status: None, error: None, room, aside: None }
+    pub(super) const fn new(delivery: Delivery) -> Self {
+        Self { delivery, status: None, error: None }
     }
 
     /// `back_off` replaces the queue's delay after a failure.
@@ -75,7 +58,24 @@ impl Job {
         report.after(settled)
     }
 
-    /// Holds it alone, its key or the whole queue. `explain` shows the error.
+    /// Lets others pass it for so long. Also returns how long the broker took.
+    pub(super) async fn postpone(mut self, time: Duration, aside: &Aside) -> (Report, Duration) {
+        let begun = Instant::now();
+        let postponed = self.delivery.postpone(time, self.error.clone().unwrap_or_default()).await;
+        if postponed.as_ref().err().and_then(Error::status) != Some(400) {
+            return (self.end(Verdict::Held, time).0.after(postponed), begun.elapsed());
+        }
+        let Ok(_place) = aside.places.try_acquire() else {
+            return (self.wait(time, Nack::hold).await, begun.elapsed());
+        };
+        self.delivery.release_credit();
+        let _ = timeout(time, aside.stop.wait()).await;
+        let woken = Instant::now();
+        let (report, delivery) = self.end(Verdict::Held, woken - begun);
+        (report.after(delivery.nack().hold(MOMENT).await), woken.elapsed())
+    }
+
+    /// Holds its key or the whole queue. `explain` shows the error.
     pub(super) async fn wait(self, time: Duration, hold: fn(Nack, Duration) -> Nack) -> Report {
         let (report, delivery) = self.end(Verdict::Held, time);
         let nack = delivery.nack().error(report.error.as_deref().unwrap_or_default());
@@ -83,9 +83,8 @@ impl Job {
     }
 
     fn end(self, result: Verdict, hold: Duration) -> (Report, Delivery) {
-        let Self { delivery, status, error, aside, .. } = self;
-        let held = hold + aside.map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        let hold_ms = u64::try_from(held.as_nanos().div_ceil(1_000_000))
+        let Self { delivery, status, error } = self;
+        let hold_ms = u64::try_from(hold.as_nanos().div_ceil(1_000_000))
             .ok()
             .filter(|_| result == Verdict::Held);
         let (id, attempt) = (delivery.id.to_string(), delivery.attempts);
@@ -94,6 +93,10 @@ impl Job {
 }
 
 impl Report {
+    pub(super) const fn is_settled(&self) -> bool {
+        self.unsettled.is_none()
+    }
+
     fn after(self, settled: Result<Settled, Error>) -> Self {
         Self { unsettled: settled.err(), ..self }
     }

@@ -26,7 +26,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::task::JoinError;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 
 /// How often it looks whether the broker is lost.
 const LOOK: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ const ON_THE_WAY: Duration = Duration::from_millis(500);
 ///
 /// A response of 2xx acknowledges the message. While the API limits the rate or fails for all messages, they wait and use no
 /// attempts. A message that fails while others succeed is retried with back-off, or is dead at once if the API refuses its
-/// content. Calls go through the proxy of https_proxy or http_proxy, except as no_proxy says. Prints a line for each delivery,
+/// content. Calls go through the proxy of https_proxy or http_proxy, except as no_proxy says. Prints a line for each call,
 /// and runs until SIGINT or SIGTERM, also if the broker restarts.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -108,9 +108,7 @@ impl Forward {
         let log = output::Log::start(as_json)?;
         let queue = client.queue(&self.queue);
         let view = queue.show().await?;
-        let can_postpone =
-            queue.known_fields("Nack").await.is_some_and(|of| of.get("alone").is_some());
-        let mut caller = Caller::new(self, target, template, view, can_postpone);
+        let mut caller = Caller::new(self, target, template, view);
         let mut metrics = Metrics::bind(self.metrics_listen).await?;
         // The credit is the bound on calls at once. Nothing is fetched ahead, because a throttle counts deliveries.
         let subscribe = queue.subscribe().credit(self.concurrency).consumer("forward");
@@ -129,11 +127,9 @@ impl Forward {
         };
         let mut ended: Result<(), Failure> = Ok(());
         while ended.is_ok() {
-            let due = caller.due();
             tokio::select! {
                 biased;
                 () = signal.notified() => break,
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => caller.tick(),
                 Some(event) = caller.tasks.join_next() => ended = handle(&mut caller, &mut metrics, event),
                 next = messages.next() => match next {
                     Some(Ok(delivery)) => caller.arrive(delivery),
@@ -141,7 +137,7 @@ impl Forward {
                     None => break,
                 },
                 stream = metrics.accept() => {
-                    let text = metrics.text(&self.queue, caller.remaining(), caller.failures);
+                    let text = metrics.text(&self.queue, caller.remaining(), caller.overall.failures);
                     metrics.answer(stream, text);
                 }
                 _ = looks.tick() => {
@@ -162,7 +158,6 @@ impl Forward {
         // A call that is cut off would be made again.
         while let Some(event) = caller.tasks.join_next().await {
             ended = ended.and(handle(&mut caller, &mut metrics, event));
-            caller.give_back(Vec::new());
         }
         ended
     }

@@ -1,4 +1,4 @@
-//! What APIs say with a code in a JSON body, and not with the status. Pure.
+//! What APIs say with a code in the body, and not with the status. Pure.
 
 use serde_json::Value;
 
@@ -31,6 +31,11 @@ pub(super) fn is_limit(body: &Value) -> bool {
     let is_listed = LIMITS.iter().any(|(at, codes)| code(at).is_some_and(|of| codes.contains(&of)));
     // With data, a GraphQL request has run at least in part.
     (is_of_meta || is_listed) && body["data"].is_null()
+}
+
+/// The older APIs of AWS, such as that of SES, answer in XML.
+pub(super) fn is_limit_in_xml(body: &[u8]) -> bool {
+    memchr::memmem::find(body, b"<Code>Throttling</Code>").is_some()
 }
 
 pub(super) fn is_github(headers: &http::HeaderMap) -> bool {

@@ -51,6 +51,9 @@ pub(super) fn of(response: &Response<impl AsRef<[u8]>>, own: &[RangeInclusive<u1
             Outcome::Limited(Verdict::Held)
         }
         _ if vendors::is_limit(&body) => Outcome::Limited(Verdict::Held),
+        400 if vendors::is_limit_in_xml(response.body().as_ref()) => {
+            Outcome::Limited(Verdict::Held)
+        }
         200..300 if vendors::refuses_token(&body) => Outcome::Failed(Verdict::Failed),
         200..300 => Outcome::Sure(Verdict::Done),
         408 | 500.. if is_own => Outcome::Sure(Verdict::Failed),

@@ -1,7 +1,7 @@
 //! A target that fails for all messages, or for some.
 
 use super::{Forwarding, broker, counts, fill};
-use crate::support::scripted::{response, verbatim, verbatim_at};
+use crate::support::scripted::{answer, response, verbatim, verbatim_at};
 use crate::support::served::Running;
 use crate::support::{Dir, run, until};
 use serde_json::json;
@@ -62,10 +62,12 @@ fn ten_minutes_of_any_outage_use_no_attempt() {
 
 /// Answers with the status that the payload names.
 fn echo() -> String {
-    verbatim(|_, body| {
-        let status = String::from_utf8_lossy(body).parse().unwrap();
-        response(status, if status == 429 { "Retry-After: 0.01\r\n" } else { "" }, "")
-    })
+    verbatim(|_, body| named_in(body))
+}
+
+fn named_in(body: &[u8]) -> String {
+    let status = String::from_utf8_lossy(body).parse().unwrap();
+    response(status, if status == 429 { "Retry-After: 0.01\r\n" } else { "" }, "")
 }
 
 #[test]
@@ -77,13 +79,18 @@ fn messages_that_always_fail_hold_up_no_other() {
     let mut forward = Forwarding::start(&broker, &options, &dir);
     let mut ends = BTreeMap::new();
     // If the good ones come late, the failures look like an outage, and it takes further successes to judge them.
-    until("all but the limited one have ended", || {
-        fill(&broker, "jobs", 1, &["200"]);
-        let told = forward.next_end();
-        let id: u64 = told["id"].as_str().unwrap().parse().unwrap();
-        ends.insert(id, told["result"].as_str().unwrap().to_owned());
+    let have_ended = (0..1_000).any(|_| {
+        let told = forward.next();
+        if told["result"] == "done" {
+            fill(&broker, "jobs", 1, &["200"]);
+        }
+        if told["result"] != "held" {
+            let id: u64 = told["id"].as_str().unwrap().parse().unwrap();
+            ends.insert(id, told["result"].as_str().unwrap().to_owned());
+        }
         ends.range(..=9).count() == 8
     });
+    assert!(have_ended, "{ends:?}");
     let results = Vec::from_iter(ends.into_values().take(8)).join(" ");
     assert_eq!(results, "rejected failed failed failed failed done done done");
     forward.interrupt();
@@ -105,6 +112,49 @@ fn a_row_of_bad_messages_is_passed_and_a_stop_uses_no_attempt() {
     fill(&broker, "jobs", 1, &["200"]);
     let mut forward = Forwarding::start(&broker, &options, &dir);
     while forward.next()["result"] != "done" {}
+}
+
+#[test]
+fn a_long_row_of_bad_messages_is_passed_in_about_one_call_each() {
+    for (status, count) in [("422", 100), ("404", 20)] {
+        let (dir, mut messages) = (Dir::new(), vec![json!({ "payload": status }); count]);
+        messages.push(json!({ "payload": "200" }));
+        let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages);
+        let mut forward = Forwarding::start(&broker, &format!("{} --concurrency 1", echo()), &dir);
+        let mut lines = std::iter::repeat_with(|| forward.next()).take(count * 3).inspect(|of| {
+            assert!(status == "404" || !of["status"].is_null(), "the queue is held: {of}");
+        });
+        assert!(lines.any(|of| of["result"] == "done"), "{status}");
+    }
+}
+
+#[test]
+fn failures_that_take_longer_than_their_back_off_let_others_pass() {
+    let dir = Dir::new();
+    let broker = broker(&dir, "", &["429", "400", "500", "200"].map(|of| json!({ "payload": of })));
+    let api = verbatim(|_, body| {
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        named_in(body)
+    });
+    let options = format!("{api} --concurrency 1 --probe-interval 100ms");
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    assert!((0..100).any(|_| forward.next()["result"] == "done"));
+}
+
+#[test]
+fn an_outage_holds_the_queue_although_a_call_is_still_running() {
+    let dir = Dir::new();
+    let broker = broker(&dir, "", &vec![json!({ "payload": "x" }); 200]);
+    let api = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = format!("http://{} --concurrency 2 --timeout 1h", api.local_addr().unwrap());
+    let mut forward = Forwarding::start(&broker, &options, &dir);
+    let _unanswered = api.accept().unwrap();
+    std::thread::spawn(move || {
+        for stream in api.incoming().flatten() {
+            let _ = answer(stream, &mut |_, _| response(503, "", ""));
+        }
+    });
+    assert!((0..150).any(|_| forward.next()["status"].is_null()));
 }
 
 #[test]
@@ -146,6 +196,7 @@ fn each_vendors_way_to_limit_holds_the_message() {
         (403, "", r#"{"error":{"errors":[{"reason":"userRateLimitExceeded"}]}}"#, 1),
         (403, "", r#"[{"errorCode":"REQUEST_LIMIT_EXCEEDED"}]"#, 1),
         (400, "", r#"{"__type":"com.amazon#ThrottlingException"}"#, 1),
+        (400, "", "<ErrorResponse><Error><Code>Throttling</Code></Error></ErrorResponse>", 1),
         (400, "", r#"{"error":{"type":"OAuthException","code":4}}"#, 1),
         (200, "", r#"{"ok":false,"error":"token_revoked"}"#, 0),
     ];
@@ -273,7 +324,22 @@ fn a_bad_message_is_passed_in_a_cluster_with_an_earlier_node() {
         assert_eq!(forward.finish().exits(0).stderr, "");
     };
     wait(nodes.url(1), "held");
-    (2..=3).for_each(|node| nodes.start(node));
+    nodes.start(2);
+    for node in [1, 2] {
+        let queue = format!("through-{node}");
+        nodes.ask(1, &format!("PUT /queue/{queue}"), r#"{"max_attempts":1}"#).has(201);
+        for payload in ["429", "500", "422", "200"] {
+            nodes.ask(1, &format!("POST /queue/{queue}/messages"), payload).has(201);
+        }
+        let options = format!("{queue} {} --concurrency 1", echo());
+        let mut forward = Forwarding::at(nodes.url(node), &options, &dir, &[]);
+        assert!((0..20).any(|_| forward.next()["result"] == "done"), "{queue}");
+        forward.interrupt();
+        forward.finish().exits(0);
+        let limited = nodes.ask(1, &format!("GET /queue/{queue}/messages/1"), "").json();
+        assert_eq!(limited["attempts"], 0, "{limited}");
+    }
+    nodes.start(3);
     nodes.whole();
     nodes.stop(1);
     let (leader, other) = nodes.owner_and_other("jobs");

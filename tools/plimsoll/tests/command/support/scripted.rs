@@ -45,7 +45,7 @@ pub(crate) fn verbatim_at(
     url
 }
 
-fn answer(
+pub(crate) fn answer(
     mut stream: TcpStream,
     script: &mut impl FnMut(&str, &[u8]) -> String,
 ) -> std::io::Result<()> {
