@@ -75,6 +75,22 @@ class Case(unittest.TestCase):
         self.mount(self.broker.directory / "data", "64m")
         self.restart()
 
+    def fill_disk(self, broker=None):
+        """Fills a small disk. Gives the file, and a check that also takes whatever was freed since."""
+        broker = broker or self.broker
+        self.assertTrue((broker.directory / "data").is_mount())
+        filler = self.enterContext(open(broker.directory / "data" / "filler", "wb", buffering=0))
+
+        def is_full():
+            free = os.fstatvfs(filler.fileno())
+            # The broker may take the last blocks first.
+            with contextlib.suppress(OSError):
+                filler.write(bytes(free.f_bavail * free.f_frsize))
+            return broker.ask("GET", "node")["level"] == "reserve"
+
+        until(is_full)
+        return filler, is_full
+
     def connect(self, vhost="/", password="guest", port=None, **options):
         credentials = pika.PlainCredentials("guest", password)
         parameters = pika.ConnectionParameters("127.0.0.1", port or self.next_port(), vhost, credentials, **options)

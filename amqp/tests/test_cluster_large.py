@@ -4,8 +4,9 @@ import os
 
 import test_frameworks
 import test_large
-from case import LONG, Cluster
+from case import LONG, Cluster, take
 from celery import chord
+from testkit import until
 
 
 class Largest(test_large.Ways):
@@ -20,6 +21,50 @@ class LargestOnThree(Largest, Cluster):
         for nth, node in enumerate(self.nodes * 2):
             self.broker.ask("PUT", f"queue/q{nth}", max_payload_bytes=1 << 20)
             node.send(f"POST /api/v1/queue/q{nth}/messages", bytes(1 << 20)).expect_success()
+
+
+class FullDisks(test_large.Large, Cluster):
+    def prepare(self, data):
+        data.mkdir()
+        self.mount(data, "256m")
+
+    def hold(self, count):
+        """Publishes so many messages and takes them. Gives the channel."""
+        self.broker.ask("PUT", "queue/q")
+        channel = self.channel()
+        for _ in range(count):
+            channel.basic_publish("", "q", self.body)
+            take(channel, "q")
+        return channel
+
+    def test_a_dead_message_that_cannot_be_copied_does_not_keep_a_purged_backlog(self):
+        self.body = os.urandom(4 << 20)
+        channel = self.hold(1)
+        channel.basic_reject(1, requeue=False)
+        for _ in range(25):
+            channel.basic_publish("", "q", self.body)
+        for node in self.nodes:
+            self.fill_disk(node)
+        self.broker.ask("POST", "queue/q/purge")
+        self.assertRecovers(1)
+
+    def test_dead_messages_in_all_volumes_are_copied(self):
+        channel = self.hold(100)
+        for tag in range(1, 100, 10):
+            channel.basic_reject(tag, requeue=False)
+        for node in self.nodes:
+            self.fill_disk(node)
+        channel.basic_ack(0, multiple=True)
+        self.assertRecovers(10)
+
+    def assertRecovers(self, dead):
+        until(lambda: all(node.ask("GET", "node")["level"] in ("ok", "soft") for node in self.nodes), LONG)
+        self.kill(self.leader("q"))
+        until(lambda: self.broker.send("POST /api/v1/queue/q/redrive", b'{"all":true}').status == 200, LONG)
+        channel = self.channel()
+        for _ in range(dead):
+            self.assertBody(take(channel, "q")[2])
+        until(lambda: self.broker.send("POST /api/v1/queue/q/messages", b"new").status == 201, LONG)
 
 
 class Celery(test_frameworks.Workers):

@@ -115,19 +115,28 @@ pub fn parse_queue(name: &str) -> Option<(QueueId, Band)> {
     (queue(id, band) == name).then_some((id, band))
 }
 
-/// The log of the parts of a band's large messages.
-pub(crate) fn parts(queue: QueueId, band: Band) -> String {
-    format!("{PARTS}{queue}/{}", band.get())
+/// What the names of a queue's logs of parts begin with.
+pub(crate) fn parts_of(queue: QueueId) -> String {
+    format!("{PARTS}{queue}/")
 }
 
-/// Whose log this is, if it has parts.
-pub(crate) fn parse_parts(name: &str) -> Option<(QueueId, Band)> {
-    parse_queue(&format!("{QUEUES}{}", name.strip_prefix(PARTS)?))
+/// A volume of the parts of a band's large messages.
+pub(crate) fn parts(queue: QueueId, band: Band, volume: u32) -> String {
+    let first = format!("{}{}", parts_of(queue), band.get());
+    if volume == 0 { first } else { format!("{first}-{volume}") }
+}
+
+/// Whose log this is, and which volume, if it has parts.
+pub(crate) fn parse_parts(name: &str) -> Option<(QueueId, Band, u32)> {
+    let rest = name.strip_prefix(PARTS)?;
+    let (lane, volume) = rest.split_once('-').unwrap_or((rest, "0"));
+    let ((queue, band), volume) = (parse_queue(&format!("{QUEUES}{lane}"))?, volume.parse().ok()?);
+    (parts(queue, band, volume) == name).then_some((queue, band, volume))
 }
 
 /// The queue that a log is deleted with.
 pub(crate) fn queue_of(name: &str) -> Option<QueueId> {
-    parse_queue(name).or_else(|| parse_parts(name)).map(|(queue, _)| queue)
+    parse_queue(name).map(|of| of.0).or_else(|| parse_parts(name).map(|of| of.0))
 }
 
 /// The shard of its data directory that a queue belongs to, of so many.

@@ -69,6 +69,32 @@ async fn one_that_waits_keeps_no_files_of_others_and_none_outlasts_its_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn volumes_go_from_between_others_and_the_rest_with_their_queue() {
+    let mut scene = scene(json!({})).await;
+    // Each of them fills a volume of such a disk.
+    scene.fs.set_capacity(Some(64 << 20));
+    scene.crash().await;
+    let all = Vec::from_iter((0..5).map(|nth| large(200_000 + nth)));
+    scene.publish_all(all.clone()).await;
+    let volumes = |scene: &Scene| {
+        let names = files(scene).into_iter().map(|file| file.parent().unwrap().to_owned());
+        names.collect::<std::collections::BTreeSet<_>>().len()
+    };
+    for id in [2, 4] {
+        scene.broker.cancel(&scene.queue, Seq(id)).await.unwrap();
+        scene.crash().await;
+    }
+    scene.until(STEP, async || volumes(&scene) == 3).await;
+    scene.crash().await;
+    for sent in all.iter().step_by(2) {
+        assert!(scene.take(1).await[0].message.content == *sent);
+    }
+    scene.publish_all(all).await;
+    scene.broker.delete(&scene.queue, None).await.unwrap();
+    testkit::asynchronous::until("its files to go", async || files(&scene).is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_small_one_passes_it_and_a_full_queue_writes_no_parts() {
     let scene = scene(json!({ "max_messages": 3 })).await;
     scene.publish("first").await;

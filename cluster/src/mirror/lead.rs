@@ -166,13 +166,14 @@ impl Lead {
         state.logs.iter().flat_map(|logs| logs.all.keys()).map(ToString::to_string).collect()
     }
 
-    /// Whether the shard has this log, or is making it.
+    /// Those that begin like this.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_log(&self, name: &str) -> bool {
-        let Some(mirror) = self.0.mirror.upgrade() else { return false };
-        let is_held = mirror.state().logs.iter().any(|logs| logs.all.contains_key(name));
-        is_held || LogName::new(name).is_ok_and(|name| self.staged().ends.contains_key(&name))
+    pub fn logs_with(&self, prefix: &str) -> Vec<String> {
+        let Some(mirror) = self.0.mirror.upgrade() else { return Vec::new() };
+        let state = mirror.state();
+        let all = state.logs.iter().flat_map(|logs| logs.all.range(Arc::<str>::from(prefix)..));
+        all.map(|(name, _)| name.to_string()).take_while(|name| name.starts_with(prefix)).collect()
     }
 
     /// Opens a log, or makes it. Never blocks.

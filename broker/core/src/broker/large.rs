@@ -4,7 +4,7 @@ use super::{Broker, BrokerOptions};
 use crate::api::{Fault, LARGE_PAYLOAD_MAX, NewMessage, PAYLOAD_CEILING, PAYLOAD_MAX};
 use crate::message::long_envelope;
 use crate::name::QueueName;
-use crate::owner::{check_room, check_size};
+use crate::owner::{LargeMessages, VolumeSize, check_room, check_size};
 use crate::task::{Boxed, boxed, on_other_thread};
 use plimsoll::{Level, LimitReason, Limited, Node, WriteClass};
 use std::time::Duration;
@@ -20,15 +20,17 @@ pub(super) const fn inline_max(payload_max: usize) -> usize {
     if payload_max <= PAYLOAD_CEILING { payload_max } else { PAYLOAD_MAX }
 }
 
-/// The same, but no more than the files of these disks hold.
-pub(super) fn inline_max_on(nodes: &[Node], options: &BrokerOptions) -> usize {
+/// What the smallest of these disks and its files allow.
+pub(super) fn limits(nodes: &[Node], options: &BrokerOptions, memory: usize) -> LargeMessages {
     let disks = nodes.iter().flat_map(|node| node.pressure().disks).filter(|disk| disk.total > 0);
+    let disk = disks.map(|disk| disk.total).min();
     // By the storage format, the largest file has a 64th of its disk, rounded down to a power of two.
-    let files = disks.map(|disk| 1_u64 << (disk.total / 64).max(64 << 10).ilog2());
-    let file = files.fold(options.node.segment_size, u64::min);
+    let file = disk.map_or(u64::MAX, |total| 1 << (total / 64).max(64 << 10).ilog2());
+    let file = file.min(options.node.segment_size);
     let room = file.saturating_sub(FILE_HEADER).min(options.node.record_max);
     let room = usize::try_from(room.saturating_sub(HEADERS_ROOM)).unwrap_or(usize::MAX);
-    inline_max(options.payload_max).min(room)
+    let volume = VolumeSize::new(disk.unwrap_or(0), file);
+    LargeMessages::new(inline_max(options.payload_max).min(room), volume, memory)
 }
 
 impl Broker {
@@ -77,7 +79,7 @@ impl Broker {
             );
             cluster.check_format(FORMAT, &what).await?;
         }
-        self.inner.owners.large.allow();
+        self.inner.registry.set_older_nodes(false);
         Ok(())
     }
 

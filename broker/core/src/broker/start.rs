@@ -460,8 +460,8 @@ pub(super) async fn start(
     let (configured, admin) = ((&options.node.limits, &options.rates), keeper.catalogue.admin());
     let settings = Arc::new(Settings::new(configured, admin, limiter, nodes.clone(), time.clone()));
     let (feed, waits) = (Arc::new(Feed::default()), Arc::new(Histogram::for_waits()));
-    let inline_max = super::large::inline_max_on(&nodes, &options);
-    let large = Arc::new(owner::LargeMessages::new(inline_max, memory, cluster.is_some()));
+    let large = Arc::new(super::large::limits(&nodes, &options, memory));
+    registry.set_older_nodes(cluster.is_some());
     let (mut loading, mut owners) = (Vec::new(), Vec::new());
     for (dir, node) in nodes.iter().enumerate() {
         let dir = u16::try_from(dir).map_err(data)?;

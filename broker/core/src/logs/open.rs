@@ -62,19 +62,6 @@ impl Store {
         }
     }
 
-    /// The same for a log of messages, but a missing one is not made.
-    pub(crate) fn open_existing(&self, name: &str) -> Result<Option<super::Log>, NotWhole> {
-        match self {
-            Self::Local(node) => match open(node, name, false, false) {
-                Err(NotWhole::Open(OpenError::Missing(_))) => Ok(None),
-                opened => Ok(Some(super::Log::Local(opened?))),
-            },
-            Self::Replicated(lead, _) => {
-                lead.has_log(name).then(|| self.open(name, false)).transpose()
-            }
-        }
-    }
-
     /// Deletes a log, if it is there. Blocks.
     pub(crate) fn delete(&self, name: &str) -> Result<(), String> {
         let name = LogName::new(name).map_err(|error| error.to_string())?;

@@ -16,6 +16,8 @@ const SHARED_FILES: u64 = 4;
 const LAST_BYTES: u64 = 16 << 10;
 /// Every leader in a cluster decides by its own reserve, and all replicas pay.
 const LEADERS: u64 = 3;
+/// A replica at level reserve keeps copies of large messages in memory and in its Raft log. It takes them up to so many unwritten bytes.
+const UNWRITTEN_MAX: u64 = 48 << 20;
 
 /// What a shard would write on a full disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -58,15 +60,24 @@ pub(crate) struct Shares {
     pub(super) is_full: bool,
     copies: u64,
     new_work: u64,
+    /// Bytes of its Raft entries that are not in their logs yet.
+    #[serde(default)]
+    pub(crate) unwritten: u64,
 }
 
 impl Shares {
+    /// The bytes of large messages that may be copied.
+    pub(super) fn for_parts(self) -> u64 {
+        self.copies.min(UNWRITTEN_MAX.saturating_sub(self.unwritten))
+    }
+
     pub(crate) fn least(self, other: Self) -> Self {
         Self {
             is_low: self.is_low || other.is_low,
             is_full: self.is_full || other.is_full,
             copies: self.copies.min(other.copies),
             new_work: self.new_work.min(other.new_work),
+            unwritten: self.unwritten.max(other.unwritten),
         }
     }
 
@@ -275,7 +286,13 @@ impl Balance {
     pub(crate) fn shares(&self) -> Shares {
         let [copies, new_work] =
             [Class::Copy, Class::NewWork].map(|class| self.buys(self.share(class, 0)));
-        Shares { is_low: self.is_low(0), is_full: self.is_disk_full(), copies, new_work }
+        Shares {
+            is_low: self.is_low(0),
+            is_full: self.is_disk_full(),
+            copies,
+            new_work,
+            unwritten: 0,
+        }
     }
 
     /// Whether a write may begin.

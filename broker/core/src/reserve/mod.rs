@@ -42,6 +42,8 @@ struct State {
     catalogue_before: Option<u64>,
     /// The least that other nodes have told, less what was taken since.
     peers: Option<Shares>,
+    /// The same of all nodes, for copies of large messages.
+    for_parts: u64,
     /// The size that it should have, and when that was last needed.
     target: (u64, Duration),
     /// What the engine was asked for. Until then it keeps every reserved file that is freed.
@@ -76,8 +78,20 @@ impl Account {
         lock(&self.state).peers.is_some_and(|of| of.is_low)
     }
 
-    pub(crate) fn set_peers(&self, shares: Option<Shares>) {
-        lock(&self.state).peers = shares;
+    pub(crate) fn set_peers(&self, own: Shares, peers: Option<Shares>) {
+        let mut state = lock(&self.state);
+        (state.peers, state.for_parts) = (peers, peers.map_or(own, |of| of.least(own)).for_parts());
+    }
+
+    /// Whether every node can pay for copies of `all` bytes of large messages. If so, the `first` are counted.
+    pub(crate) fn admit_parts(&self, first: u64, all: u64, room: u64) -> bool {
+        let mut state = lock(&self.state);
+        let is_paid = self.balance_of(&state).allows(Class::Copy, all, room)
+            && (!self.is_replicated || all <= state.for_parts);
+        if is_paid {
+            state.for_parts = state.for_parts.saturating_sub(first);
+        }
+        is_paid
     }
 
     /// Refuses a write that the reserve of a full follower cannot pay for. If this disk is full too, its own balance decides.

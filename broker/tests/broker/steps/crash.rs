@@ -29,6 +29,9 @@ pub(crate) trait Rule {
     /// Of a main file. A directory keeps the size that it was made with.
     const SEGMENT_SIZE: u64 = 64 << 10;
 
+    /// Of the disk.
+    const CAPACITY: Option<u64> = None;
+
     /// What the broker is started with, after [`Rule::prepare`].
     fn set(&self, _: &mut BrokerOptions) {}
 
@@ -74,6 +77,7 @@ fn seed() -> u64 {
 
 async fn prepare<R: Rule>(rule: &R) -> Before {
     let fs = common::disk(seed());
+    fs.set_capacity(R::CAPACITY);
     let clock = Arc::new(Clock::default());
     let sized = |options: &mut BrokerOptions| options.node.segment_size = R::SEGMENT_SIZE;
     let life = Life::start(&fs.process(), &clock, Book::default(), sized).await.unwrap();

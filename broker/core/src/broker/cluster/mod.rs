@@ -199,13 +199,10 @@ impl Cluster {
             cluster.reaches_format(2).await;
             outcomes.iter().for_each(|of| of.begin_replicating());
         });
-        let (cluster, large) = (Arc::clone(self), Arc::clone(&inner.owners.large));
-        let registry = Arc::clone(&inner.registry);
-        registry.is_mixed.store(true, std::sync::atomic::Ordering::Relaxed);
+        let (cluster, registry) = (Arc::clone(self), Arc::clone(&inner.registry));
         self.need(inner, async move {
             cluster.reaches_format(super::large::FORMAT).await;
-            large.allow();
-            registry.is_mixed.store(false, std::sync::atomic::Ordering::Relaxed);
+            registry.set_older_nodes(false);
         });
         self.need(inner, tallies::run(Arc::clone(self), Arc::clone(inner)));
         if let Some(account) = self.account.get() {

@@ -3,19 +3,28 @@
 
 use super::Cluster;
 use super::calls::Reserve;
+use crate::logs::SHARDS;
 use crate::reserve::{Account, Claim, Shares};
 use crate::rpc::{Lane, Method, Peer, Responder};
 use futures_util::future::join_all;
+use plimsoll_cluster::id::ShardId;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const EVERY: Duration = Duration::from_secs(1);
 
+fn own_shares(cluster: &Cluster, account: &Account) -> Shares {
+    let unwritten = |shard: u8| cluster.mirrors.progress(ShardId(shard.into())).unwritten_bytes;
+    let mut shares = account.balance().shares();
+    shares.unwritten = (0..SHARDS).map(unwritten).sum();
+    shares
+}
+
 pub(super) fn serve(cluster: &Cluster, responder: Responder) {
     let all = cluster.account.get().map(|account| account.claims()).unwrap_or_default();
     let own = Vec::from_iter(all.into_iter().filter(|(shard, _)| cluster.serves(*shard)));
-    let shares = cluster.account.get().map(|account| account.balance().shares());
+    let shares = cluster.account.get().map(|account| own_shares(cluster, account));
     responder.finish(Reserve::reply(&(own, shares)), None);
 }
 
@@ -30,6 +39,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, account: Arc<Account>) {
     loop {
         let replies = join_all(cluster.peers().into_iter().map(|peer| ask(&cluster, peer))).await;
         account.set_peers(
+            own_shares(&cluster, &account),
             replies.iter().flatten().filter_map(|(_, shares)| *shares).reduce(Shares::least),
         );
         let claims = replies.into_iter().flatten().flat_map(|(claims, _)| claims);

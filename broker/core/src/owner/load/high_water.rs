@@ -172,15 +172,37 @@ impl HighWaterMarks {
         ends::missing(name, *self.own.get(name)?, Some(held(log)))
     }
 
-    /// The same of a band's log of parts.
+    /// The volumes of a queue that are known to have been there, each with its band and number.
+    fn volumes(&self, queue: QueueId) -> impl Iterator<Item = (&String, Band, u32)> {
+        self.own.range(logs::parts_of(queue)..).map_while(move |(name, _)| {
+            let (of, band, number) = logs::parse_parts(name)?;
+            (of == queue).then_some((name, band, number))
+        })
+    }
+
+    /// Forgets those that were deleted, and gives their names.
+    fn take_deleted(&mut self, runtime: &Runtime) -> Vec<String> {
+        let deleted = self.volumes(runtime.meta.id).filter_map(|(name, band, number)| {
+            runtime.lanes.get(&band)?.open()?.parts.is_deleted(number).then(|| name.clone())
+        });
+        let deleted = Vec::from_iter(deleted);
+        for name in &deleted {
+            self.own.remove(name);
+        }
+        deleted
+    }
+
+    /// What is wrong with a band's volumes. A full disk may have taken no note of a deletion.
     pub(super) fn missing_parts(
         &self,
         queue: QueueId,
         band: Band,
         parts: &PartsLog,
     ) -> Option<String> {
-        let name = logs::parts(queue, band);
-        let why = ends::missing(&name, *self.own.get(&name)?, parts.log().as_ref().map(held))?;
+        let mut noted = self.volumes(queue).filter(|of| of.1 == band && !parts.is_deleted(of.2));
+        let why = noted.find_map(|(name, _, number)| {
+            ends::missing(name, *self.own.get(name)?, parts.volume(number).map(|of| held(&of.log)))
+        })?;
         Some(format!("{why}: bring its files back, or delete the queue"))
     }
 
@@ -386,7 +408,11 @@ impl Loader {
         let gone = std::mem::take(&mut self.high_water.gone);
         let mut ends: Ends = gone.into_iter().map(|name| (name, None)).collect_tree();
         for queue in std::mem::take(&mut self.high_water.touched) {
-            for log in shard.queues.get(&queue).into_iter().flat_map(Runtime::parts_logs) {
+            let with_parts = shard.state.with_parts.get(&queue).and_then(|id| shard.queues.get(id));
+            if let Some(runtime) = with_parts {
+                ends.extend(self.high_water.take_deleted(runtime).into_iter().map(|of| (of, None)));
+            }
+            for log in with_parts.into_iter().flat_map(Runtime::parts_logs) {
                 let name = log.name().as_str();
                 if let Some(end) = due(self.high_water.own.get(name).copied(), &log, all) {
                     ends.insert(name.to_owned(), Some(end));
@@ -503,18 +529,19 @@ impl Loader {
         if bands.is_empty() {
             return;
         }
-        let (store, number) = (shard.store.clone(), shard.layout.shard);
+        let (files, number) = (self.high_water.files.clone(), shard.layout.shard);
+        let noted = Vec::from_iter(self.high_water.volumes(queue).map(|of| of.0.clone()));
         self.high_water.own.retain(|name, _| logs::queue_of(name) != Some(queue));
         let work = shard.block(move || {
-            let parts = bands.iter().map(|band| logs::parts(queue, *band));
-            let names =
-                Vec::from_iter(parts.chain(bands.iter().map(|band| logs::queue(queue, *band))));
-            forget(&store, number, names.iter().cloned());
-            for name in names {
-                if let Err(error) = store.delete(&name) {
+            let delete = |names: Vec<String>| {
+                forget(&files.store, number, names.iter().cloned());
+                for error in names.iter().filter_map(|name| files.store.delete(name).err()) {
                     tracing::warn!(%queue, %error, "the log of a deleted queue cannot be removed");
                 }
-            }
+            };
+            delete(bands.iter().map(|band| logs::queue(queue, *band)).chain(noted).collect());
+            // Only now: whoever makes a volume after this sees that its band's log is gone.
+            delete(files.volumes(queue).unwrap_or_default());
         });
         shard.spawn(async move {
             let _ = work.await;

@@ -1,16 +1,21 @@
 //! Opening a queue's logs: at its first publish, or again after one has failed.
 
 use super::recover::{
-    LoadError, confirm_log, find_waiting, keys_since, last_head, open_band, published_keys,
+    Files, LoadError, confirm_log, find_waiting, keys_since, last_head, published_keys,
     restore_waiting, shrunk,
 };
 use super::{Done, Loader, Sink};
 use crate::api::{Band, Fault, QueueId};
 use crate::dedup::Tagged;
 use crate::logs::ends::Extent;
+use crate::logs::{self, Log};
 use crate::message::MessageHead;
-use crate::owner::shard::{Lane, LaneLog, LaneState, Mode, Shard, confirmed_bytes, no_space};
+use crate::owner::shard::{
+    Lane, LaneLog, LaneState, Mode, PartsLog, Shard, confirmed_bytes, no_space,
+};
 use crate::state::Waiting;
+use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a log that could not be opened is not tried again.
@@ -42,6 +47,39 @@ pub(crate) enum Opened {
     Shrunk(Fault),
     /// The queue was deleted meanwhile.
     Deleted,
+}
+
+impl Files {
+    /// The names of the volumes of all of a queue's bands. Blocks.
+    pub(super) fn volumes(&self, queue: QueueId) -> Result<Vec<String>, LoadError> {
+        let prefix = logs::parts_of(queue);
+        if let Some(lead) = self.store.lead() {
+            return Ok(lead.logs_with(&prefix));
+        }
+        // The engine lists only all logs at once.
+        let found = match self.fs.list(&self.dir.join("logs").join(&prefix)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            found => found.map_err(|error| LoadError::Said(format!("{prefix}: {error}")))?,
+        };
+        let names = found.iter().map(|of| format!("{prefix}{}", of.name.display()));
+        Ok(names.filter(|name| logs::parse_parts(name).is_some()).collect())
+    }
+
+    /// Opens a queue's log, and the volumes of its parts. Blocks.
+    pub(super) fn open_band(
+        &self,
+        queue: QueueId,
+        band: Band,
+    ) -> Result<(Log, Arc<PartsLog>), LoadError> {
+        let (own, parts) =
+            (self.store.open(&logs::queue(queue, band), false)?, PartsLog::default());
+        for name in self.volumes(queue)? {
+            if let Some((.., number)) = logs::parse_parts(&name).filter(|of| of.1 == band) {
+                parts.add(number, self.store.open(&name, false)?);
+            }
+        }
+        Ok((own, parts.into()))
+    }
 }
 
 impl Loader {
@@ -76,7 +114,7 @@ impl Loader {
         band: Band,
         pause: Option<Duration>,
     ) {
-        let (store, time) = (shard.store.clone(), shard.time.clone());
+        let (files, time) = (self.high_water.files.clone(), shard.time.clone());
         let range = shard.state.queue(queue).and_then(|state| state.band(band));
         let (cursor, known) =
             range.map_or_else(Default::default, |range| (range.cursor(), range.end()));
@@ -89,7 +127,7 @@ impl Loader {
         let unmoved = lane.map(|lane| lane.unmoved.clone()).unwrap_or_default();
         let events = shard.journal.log().clone();
         let work = shard.block(move || {
-            let log = LaneLog::new(band, open_band(&store, queue, band)?, unmoved, events);
+            let log = LaneLog::new(band, files.open_band(queue, band)?, unmoved, events);
             let waiting = find_waiting(&log, band, cursor, &time)?;
             let noted = notes.note(&log.own);
             let mut keys = Vec::new();

@@ -12,8 +12,8 @@ use crate::logs::{Log, NotWhole, Store};
 use crate::message::{self, Life, Reference};
 use crate::owner::command::Ends;
 use crate::owner::shard::{
-    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, PartsLog, Runtime, SharedUnmoved,
-    Unmoved, confirmed_bytes, message_of, unwrap_relocated,
+    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Unmoved,
+    confirmed_bytes, message_of, unwrap_relocated,
 };
 use crate::state::{self, Frame, Queue, Replay, Waiting};
 use crate::tree::CollectTree;
@@ -169,7 +169,7 @@ pub(crate) fn load(
         for band in there().filter(|_| !runtime.is_refused()).collect::<Vec<_>>() {
             let from = state.queue(id).map_or(Offset(0), |queue| queue.cursor(band));
             let taken_to = state.queue(id).map_or(Offset(0), |queue| queue.taken_to(band));
-            let own = open_band(store, id, band);
+            let own = high_water.files.open_band(id, band);
             let young = SharedUnmoved::new(young.finish(
                 id,
                 band,
@@ -250,15 +250,6 @@ pub(crate) fn load(
         snapshot_at,
     };
     Ok(LoadedShard { contents, high_water })
-}
-
-/// Opens a queue's log, and that of its parts. Blocks.
-pub(super) fn open_band(
-    store: &Store,
-    id: QueueId,
-    band: Band,
-) -> Result<(Log, Arc<PartsLog>), LoadError> {
-    Ok((store.open(&crate::logs::queue(id, band), false)?, PartsLog::open(store, id, band)?))
 }
 
 /// Finds what waits in a band for its time, and until when in boot time. Blocks.
@@ -557,7 +548,7 @@ pub(super) fn confirm_log(
     last: Option<message::MessageHead>,
     side: &Log,
 ) -> Seq {
-    state.with_parts.extend(log.parts.log().map(|_| id));
+    state.with_parts.extend(log.parts.last().map(|_| id));
     let next = last.map_or(Seq(1), |head| Seq(head.seq.0 + 1));
     let Some(mut queue) = state.queue_mut(id) else { return next };
     queue.confirmed(band, log.durable(), last.map_or(0, |head| head.total), next);

@@ -6,8 +6,7 @@
 use super::admit::delay;
 use super::job::Job;
 use super::{Done, Publishes, Sink};
-use crate::api::{Band, Fault};
-use crate::logs;
+use crate::api::Fault;
 use crate::message::Reference;
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{PartsWriter, Shard, check_room, check_size};
@@ -44,8 +43,7 @@ pub(super) fn first_unwritten(
         answers[of.index].is_none() && log.is_some_and(|log| of.writer.is_of(&log.parts))
     });
     picks.iter().copied().find(|(index, _)| {
-        shard.shared.large.needs_parts(&messages[*index])
-            && written.iter().all(|of| of.index != *index)
+        shard.shared.needs_parts(&messages[*index]) && written.iter().all(|of| of.index != *index)
     })
 }
 
@@ -68,7 +66,7 @@ impl Publishes {
         } else if let Err(fault) = check_room(&shared.node, len, job.class != WriteClass::Publish) {
             return job.refuse(&fault);
         }
-        let Some(writer) = shard.parts_writer(job.queue, band) else {
+        let Some(writer) = shard.parts_writer(job.queue, band, Some(len)) else {
             return job.refuse(&Fault::Unavailable("a log of the queue is not open".into()));
         };
         self.large.is_writing = true;
@@ -77,7 +75,7 @@ impl Publishes {
                 Ok(parts) => job.written.push(Written { index, parts, writer }),
                 Err(fault) => job.stop = Some(fault),
             }
-            Done::Parts(band, Box::new(job))
+            Done::Parts(Box::new(job))
         });
     }
 
@@ -85,15 +83,8 @@ impl Publishes {
         &mut self,
         shard: &mut Shard<impl Sink>,
         deliveries: &mut Deliveries,
-        band: Band,
         job: Job,
     ) {
-        // Their log may have been made after the queue's deletion.
-        if !shard.queues.contains_key(&job.queue) {
-            let (store, name) = (shard.store.clone(), logs::parts(job.queue, band));
-            let work = shard.block(move || store.delete(&name));
-            shard.spawn(async move { drop(work.await) });
-        }
         self.large.is_writing = false;
         self.publish(shard, deliveries, job);
         while !self.large.is_writing

@@ -9,10 +9,11 @@ use super::truncate::{quiet, worth_skipping};
 use super::{Done, Reclaimer, Sink};
 use crate::api::{Band, QueueId, Seq, Turn};
 use crate::event::{DeliveryId, Place};
-use crate::logs::{self, Log};
+use crate::logs;
 use crate::message::Reference;
+use crate::owner::load::forget;
 use crate::owner::shard::{
-    LaneId, LaneLog, Mode, Runtime, Shard, Sources, append_copy, check_room, message_of,
+    LaneId, LaneLog, Mode, Runtime, Shard, Sources, Volume, append_copy, check_room, message_of,
     wrap_relocated,
 };
 use crate::state::{Kept, Queue};
@@ -31,16 +32,19 @@ const SCAN_BYTES: usize = 128 << 20;
 /// A message is relocated only after it has been the oldest for so long.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
+type VolumeId = (LaneId, u32);
+
 #[derive(Debug, Default)]
 pub(super) struct Parts {
-    lanes: BTreeMap<LaneId, Progress>,
-    round: VecDeque<LaneId>,
+    volumes: BTreeMap<VolumeId, Progress>,
+    round: VecDeque<VolumeId>,
     round_at: Duration,
 }
 
 impl Parts {
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
-        self.lanes.retain(|(of, _), _| *of != queue);
+        self.volumes.retain(|((of, _), _), _| *of != queue);
+        self.round.retain(|((of, _), _)| *of != queue);
     }
 }
 
@@ -58,13 +62,14 @@ struct Progress {
     logged: Option<Offset>,
 }
 
-/// What was done for a band.
+/// What was done for a volume.
 #[derive(Debug)]
-pub(crate) struct Step(LaneId, Result<Outcome, String>);
+pub(crate) struct Step(VolumeId, Result<Outcome, String>);
 
 #[derive(Debug)]
 enum Outcome {
     Freed(Offset),
+    Deleted,
     Scanned,
     Relocated(Box<Relocated>),
 }
@@ -82,7 +87,10 @@ impl Reclaimer {
         if self.parts.round.is_empty() && now >= self.parts.round_at {
             self.parts.round_at = now + EVERY;
             for runtime in shard.state.with_parts.iter().filter_map(|id| shard.queues.get(id)) {
-                self.parts.round.extend(runtime.lanes.keys().map(|band| (runtime.meta.id, *band)));
+                for (band, lane) in runtime.open_logs() {
+                    let volumes = lane.parts.volumes().into_iter();
+                    self.parts.round.extend(volumes.map(|of| ((runtime.meta.id, band), of.number)));
+                }
             }
         }
         self.continue_round(shard);
@@ -92,20 +100,27 @@ impl Reclaimer {
         while !self.side.busy
             && shard.mode == Mode::Running
             && shard.stopping.is_none()
-            && let Some(lane) = self.parts.round.pop_front()
+            && let Some(id) = self.parts.round.pop_front()
         {
-            self.side.busy =
-                begin(shard, lane, self.parts.lanes.entry(lane).or_default()).is_some();
+            self.side.busy = begin(shard, id, self.parts.volumes.entry(id).or_default()).is_some();
         }
     }
 
-    pub(super) fn parts_done(&mut self, shard: &mut Shard<impl Sink>, Step(lane, result): Step) {
+    pub(super) fn parts_done(&mut self, shard: &mut Shard<impl Sink>, Step(id, result): Step) {
         self.side.busy = false;
-        let Some(progress) = self.parts.lanes.get_mut(&lane) else { return };
+        let Some(progress) = self.parts.volumes.get_mut(&id) else { return };
+        let ((queue, band), _) = id;
+        let parts = shard.lane(queue, band).and_then(|of| Some(Arc::clone(&of.open()?.parts)));
         match result {
             Ok(Outcome::Freed(to)) => progress.freed_to = to,
-            Ok(Outcome::Scanned) => {}
-            Ok(Outcome::Relocated(done)) => {
+            Ok(Outcome::Deleted) => {
+                self.parts.volumes.remove(&id);
+                self.parts.round.retain(|of| *of != id);
+            }
+            // A log that was opened again since then knows nothing of the copy.
+            Ok(Outcome::Relocated(done))
+                if parts.as_ref().is_some_and(|of| Arc::ptr_eq(of, &done.log.parts)) =>
+            {
                 let Relocated { log, copied, moved: (from, to) } = *done;
                 progress.goes_on = true;
                 self.copied_to_side_log(shard, copied);
@@ -113,66 +128,81 @@ impl Reclaimer {
                 let moved = messages.remove(&from);
                 messages.extend(moved.map(|message| (to, message)));
             }
+            Ok(Outcome::Scanned | Outcome::Relocated(_)) => {}
             Err(error) => {
-                tracing::warn!(queue = %lane.0, error, "the files of large messages cannot be freed");
+                tracing::warn!(%queue, error, "the files of large messages cannot be freed");
                 progress.paused_until = shard.time.elapsed() + AGAIN;
             }
         }
-        shard.dirty.insert(lane.0);
+        shard.dirty.insert(queue);
         self.continue_round(shard);
     }
 }
 
 fn spawn(
     shard: &mut Shard<impl Sink>,
-    lane: LaneId,
+    id: VolumeId,
     work: impl Future<Output = Option<Result<Outcome, String>>> + Send + 'static,
 ) {
     shard.spawn(async move {
         let result = work.await.unwrap_or_else(|| Err("no thread".to_owned()));
-        Done::Parts(Box::new(Step(lane, result)))
+        Done::Parts(Box::new(Step(id, result)))
     });
 }
 
-/// Begins what is due for a band. None if nothing is.
+/// Where the files of a volume begin, and their sizes. All of a sealed one can go, so an empty one stands for the next volume.
+fn files_of(lane: &LaneLog, volume: &Volume) -> Vec<(Offset, u64)> {
+    let next = lane.parts.is_sealed(volume.number).then(|| (volume.places().end, 0));
+    let own = files(&volume.log).into_iter().map(|(base, bytes)| (volume.place(base), bytes));
+    own.chain(next).collect()
+}
+
+/// Begins what is due for a volume. None if nothing is.
 fn begin(
     shard: &mut Shard<impl Sink>,
-    (queue, band): LaneId,
+    id @ ((queue, band), number): VolumeId,
     progress: &mut Progress,
 ) -> Option<()> {
     // A log that has failed may hold records that it does not show.
     let lane = shard.lane(queue, band)?.open().filter(|of| of.own.is_healthy())?.clone();
-    let (log, state, now) = (lane.parts.log()?, shard.state.queue(queue)?, shard.time.elapsed());
-    let (mut usage, end) = (lane.parts.usage(), log.durable());
+    let (volume, last) = (lane.parts.volume(number)?, lane.parts.last()?);
+    let (state, now, mut usage) =
+        (shard.state.queue(queue)?, shard.time.elapsed(), lane.parts.usage());
     let is_over = |offset| match planted!("parts_freed_on_delivery") {
         true => state.was_taken(Place { band, offset }),
         false => state.is_finished(Place { band, offset }),
     };
-    while let Some(first) = usage.messages.first_entry().filter(|of| is_over(of.get().0)) {
-        first.remove();
-    }
-    let (known_to, settled_to) = (usage.known_to, usage.settled_to(end));
-    let floor = usage.messages.keys().next().map_or(known_to, |first| known_to.min(*first));
+    let first = loop {
+        match usage.messages.range(volume.places()).next() {
+            Some((&at, &(offset, _))) if is_over(offset) => usage.messages.remove(&at),
+            first => break first.map(|of| *of.0),
+        };
+    };
+    let (known_to, settled_to) = (usage.known_to, usage.settled_to(last.end()));
     drop(usage);
+    let floor = known_to.min(first.unwrap_or(volume.places().end));
     if floor != progress.floor.0 {
         progress.floor = (floor, now);
     }
-    let waited = now.saturating_sub(progress.floor.1);
-    let to = match floor == end && waited >= quiet(shard)
-        || log.saved_by_truncating(floor) > worth_skipping(shard)
+    let (waited, (of_floor, offset)) =
+        (now.saturating_sub(progress.floor.1), Volume::locate(floor));
+    let to = match floor == volume.end() && waited >= quiet(shard)
+        || of_floor == number && volume.log.saved_by_truncating(offset) > worth_skipping(shard)
     {
         true => floor,
-        false => files(&log).iter().map(|of| of.0).rfind(|base| *base <= floor).unwrap_or_default(),
+        false => files_of(&lane, &volume)
+            .iter()
+            .map(|of| of.0)
+            .rfind(|base| *base <= floor)
+            .unwrap_or_default(),
     };
-    let frees = to > log.head().max(progress.freed_to);
+    let frees = to > volume.place(volume.log.head()).max(progress.freed_to);
     // A backup reads finished messages too, and from where they were.
     let pin = shard.shared.registry.pin(queue).filter(|pin| pin.floor(band).0 < u64::MAX);
     match (&pin, progress.due.take().filter(|_| frees)) {
         (Some(pin), _) if frees => pin.note_kept_space(),
         (None, Some((due, at))) if shard.journal.durable() >= at => {
-            let to = to.min(due);
-            let work = shard.block(move || log.truncate_before(to).map(|()| Outcome::Freed(to)));
-            spawn(shard, (queue, band), work);
+            free(shard, id, lane, volume, to.min(due));
             return Some(());
         }
         (None, due) if frees => {
@@ -185,18 +215,38 @@ fn begin(
         return None;
     }
     let is_stuck = std::mem::take(&mut progress.goes_on) || waited >= STUCK_AFTER;
-    if is_stuck && floor < known_to && pin.is_none() && !shard.state.has_newer() {
+    if is_stuck
+        && first.is_some_and(|at| at < known_to)
+        && pin.is_none()
+        && !shard.state.has_newer()
+    {
         progress.floor.1 = now;
-        if unblock(shard, (queue, band), &lane, &log, progress).is_some() {
+        if unblock(shard, id, &lane, &volume, progress).is_some() {
             return Some(());
         }
     }
-    (known_to < settled_to).then(|| begin_scan(shard, (queue, band), lane, settled_to))?
+    (number == last.number && known_to < settled_to)
+        .then(|| begin_scan(shard, id, lane, settled_to))?
+}
+
+/// Frees the files before a place, and deletes the volume if that lies beyond it.
+fn free(shard: &mut Shard<impl Sink>, id: VolumeId, lane: LaneLog, volume: Volume, to: Offset) {
+    let (store, number) = (shard.store.clone(), shard.layout.shard);
+    let work = shard.block(move || {
+        // Before a deletion too: this needs no room in a directory, and its files are used again.
+        let freed = volume.log.truncate_before(Volume::locate(to.min(volume.end())).1);
+        if to < volume.places().end {
+            return freed.map(|()| Outcome::Freed(to));
+        }
+        forget(&store, number, [volume.log.name().to_string()]);
+        lane.parts.delete(&store, &volume).map(|()| Outcome::Deleted)
+    });
+    spawn(shard, id, work);
 }
 
 fn begin_scan(
     shard: &mut Shard<impl Sink>,
-    (queue, band): LaneId,
+    id @ ((queue, band), _): VolumeId,
     lane: LaneLog,
     settled_to: Offset,
 ) -> Option<()> {
@@ -211,7 +261,7 @@ fn begin_scan(
         let scanned = scan(&sources, &lane, range, &relocated, settled_to);
         scanned.map(|()| Outcome::Scanned).map_err(|error| error.to_string())
     });
-    spawn(shard, (queue, band), work);
+    spawn(shard, id, work);
     Some(())
 }
 
@@ -258,11 +308,11 @@ fn scan(
     Ok(())
 }
 
-/// The messages that are worth relocating, by their first parts.
-fn in_the_way(state: &Queue, band: Band, lane: &LaneLog, log: &Log, times: u64) -> Vec<Kept> {
+/// The messages that begin in the oldest file that is needed, if they are worth relocating.
+fn in_the_way(state: &Queue, band: Band, lane: &LaneLog, volume: &Volume, times: u64) -> Vec<Kept> {
     let (usage, taken_to) = (lane.parts.usage(), state.taken_to(band));
     let (mut kept, mut end) = (Vec::new(), usage.known_to);
-    for (&at, &(offset, bytes)) in &usage.messages {
+    for (&at, &(offset, bytes)) in usage.messages.range(volume.places()) {
         let place = Place { band, offset };
         // The backlog begins here.
         if offset >= taken_to || state.is_in_order(band) && !state.was_taken(place) {
@@ -272,34 +322,51 @@ fn in_the_way(state: &Queue, band: Band, lane: &LaneLog, log: &Log, times: u64) 
             kept.push(Kept { id: DeliveryId { seq: Seq(0), place, attempt: 0 }, at, bytes });
         }
     }
-    kept.truncate(worth(&files(log), end, kept.iter().copied(), times));
+    let files = files_of(lane, volume);
+    kept.truncate(worth(&files, end, kept.iter().copied(), times));
+    let second = kept.first().and_then(|first| files.iter().find(|file| file.0 > first.at));
+    kept.retain(|one| second.is_some_and(|file| one.at < file.0));
     kept
+}
+
+/// How a copy of `first` can be written, if at all. No file goes before `all` bytes are copied.
+fn class_of_copy(
+    shard: &Shard<impl Sink>,
+    to: &Volume,
+    first: u64,
+    all: u64,
+) -> Option<WriteClass> {
+    if check_room(&shard.shared.node, first, true).is_ok() && !to.log.has_full_follower() {
+        return Some(WriteClass::Replicate);
+    }
+    shard.shared.account.admit_parts(first, all, to.log.room()).then_some(WriteClass::Recovery)
 }
 
 /// Begins to move the oldest message out of the way, if that is worth it.
 fn unblock(
     shard: &mut Shard<impl Sink>,
-    (queue, band): LaneId,
+    id @ ((queue, band), _): VolumeId,
     lane: &LaneLog,
-    log: &Log,
+    volume: &Volume,
     progress: &mut Progress,
 ) -> Option<()> {
     let (state, pressure) = (shard.state.queue(queue)?, shard.shared.node.pressure());
-    let first = *in_the_way(state, band, lane, log, times(pressure.level)).first()?;
+    let all = in_the_way(state, band, lane, volume, times(pressure.level));
+    let (first, all) = (*all.first()?, all.iter().map(|one| u64::from(one.bytes)).sum());
     let place = first.id.place;
-    if check_room(&shard.shared.node, first.bytes.into(), true).is_err() || log.has_full_follower()
-    {
+    let Some(class) = class_of_copy(shard, &lane.parts.last()?, first.bytes.into(), all) else {
         if progress.logged.replace(first.at) != Some(first.at) {
             let (queue, bytes) = (&shard.queues.get(&queue)?.meta.name, first.bytes);
-            tracing::warn!(%queue, bytes, "the oldest large message keeps the files of finished ones, and a disk has no room to copy it");
+            tracing::warn!(%queue, bytes, "a large message keeps a few files of finished ones until all disks have room to copy it");
         }
         return None;
-    } else if pressure.memory.level >= Level::Hard {
+    };
+    if pressure.memory.level >= Level::Hard {
         return None;
     } else if state.was_taken(place) {
         let kept =
             state.kept(band).chain(state.kept_relocated()).find(|of| of.id.place == place)?;
-        return relocate(shard, queue, lane.clone(), kept.id);
+        return relocate(shard, id, lane.clone(), kept, class);
     }
     // It needs an entry first, and must not pass earlier messages of its key by that.
     let is_ordered = shard.queues.get(&queue).is_some_and(Runtime::is_ordered);
@@ -311,12 +378,13 @@ fn unblock(
     Some(())
 }
 
-/// Copies a message's parts to the end of their log, and its record, which then names those, to the side log.
+/// Copies a message's parts to the last volume, and its record, which then names those, to the side log.
 fn relocate(
     shard: &mut Shard<impl Sink>,
-    queue: QueueId,
+    from @ ((queue, band), _): VolumeId,
     log: LaneLog,
-    id: DeliveryId,
+    Kept { id, bytes, .. }: Kept,
+    class: WriteClass,
 ) -> Option<()> {
     let (place, shared, store) = (id.place, Arc::clone(&shard.shared), shard.store.clone());
     let (sources, completer) = (shard.sources(queue)?, shard.completer());
@@ -331,11 +399,13 @@ fn relocate(
         let parts = **loaded.parts.as_ref()?;
         Some((record, parts, completer.complete(&sources, loaded).ok()??.message.content))
     });
-    let (writer, side) = (shard.parts_writer(queue, place.band)?, logs::side(shard.layout.shard));
+    // A full disk has no room for the directory of another volume.
+    let bytes = (class != WriteClass::Recovery).then_some(bytes.into());
+    let (writer, side) = (shard.parts_writer(queue, band, bytes)?, logs::side(shard.layout.shard));
     let work = async move {
         let unread = || format!("message {} cannot be read now", id.seq);
         let (record, old, content) = read.await.flatten().ok_or_else(unread)?;
-        let new = writer.write(&content, old.content_hash, WriteClass::Replicate).await;
+        let new = writer.write(&content, old.content_hash, class).await;
         let new = new.map_err(|fault| fault.to_string())?;
         let record = Record { payload: new.encode(&content.payload), ..record };
         let copied = on_other_thread(move || {
@@ -348,6 +418,6 @@ fn relocate(
         let (copied, moved) = (copied.await?, (old.first, new.first));
         Ok(Outcome::Relocated(Box::new(Relocated { log, copied, moved })))
     };
-    spawn(shard, (queue, place.band), async move { Some(work.await) });
+    spawn(shard, from, async move { Some(work.await) });
     Some(())
 }

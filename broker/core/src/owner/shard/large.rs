@@ -1,12 +1,12 @@
 //! Which messages are large, and how much of the disk and of memory they may take.
 
 use super::logs::no_space;
+use super::{Shared, VolumeSize};
 use crate::api::{Fault, NewMessage, PAYLOAD_CEILING};
 use crate::message::long_envelope;
 use crate::share::{Pool, Taken, Tenant};
 use plimsoll::Node;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// No message of up to this size is large.
 pub(crate) const NEVER_LARGE: usize = 4 << 10;
@@ -19,8 +19,7 @@ const DISK_SHARES: u64 = 8;
 pub(crate) struct LargeMessages {
     /// The largest payload that is stored in its message's record.
     inline_max: usize,
-    /// The same, but the most that earlier versions store as long as a cluster may have one.
-    inline_max_now: AtomicUsize,
+    pub(super) volume: VolumeSize,
     pub(crate) for_deliveries: Memory,
     /// For showing and moving them.
     pub(crate) for_others: Memory,
@@ -48,27 +47,25 @@ impl Memory {
 }
 
 impl LargeMessages {
-    pub(crate) fn new(inline_max: usize, memory: usize, is_cluster: bool) -> Self {
-        let inline_max = inline_max.max(NEVER_LARGE);
+    pub(crate) fn new(inline_max: usize, volume: VolumeSize, memory: usize) -> Self {
         Self {
-            inline_max,
-            inline_max_now: if is_cluster { PAYLOAD_CEILING } else { inline_max }.into(),
+            inline_max: inline_max.max(NEVER_LARGE),
+            volume,
             for_deliveries: Memory::new(memory / 8),
             for_others: Memory::new(memory / 16),
         }
     }
 
-    /// All nodes of the cluster read parts.
-    pub(crate) fn allow(&self) {
-        self.inline_max_now.store(self.inline_max, Relaxed);
-    }
-
     pub(crate) const fn inline_max(&self) -> usize {
         self.inline_max
     }
+}
 
+impl Shared {
+    /// While a cluster may have a node of an earlier version, a record takes all that this version stores.
     pub(crate) fn needs_parts(&self, message: &NewMessage) -> bool {
-        message.payload.len() > self.inline_max_now.load(Relaxed)
+        let len = message.payload.len();
+        len > self.large.inline_max && (len > PAYLOAD_CEILING || !self.registry.has_older_nodes())
             || long_envelope(message).is_some()
     }
 }

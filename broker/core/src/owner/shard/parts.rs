@@ -1,12 +1,13 @@
 //! A band's log of parts. A large message is there once its record is in the band's own log, and that follows its last durable part.
 
 use super::logs::append_fault;
-use super::{Shard, Sink};
+use super::{Shard, Sink, Volume};
 use crate::api::{Band, Fault, NewMessage, QueueId};
 use crate::boot::Time;
 use crate::event::Entry;
 use crate::logs::{self, Log, NotWhole, Store, Ticket};
 use crate::message::{Reference, long_envelope};
+use crate::reserve::{Account, Class};
 use crate::state::HAS_PARTS;
 use crate::task::{lock, on_other_thread};
 use plimsoll::error::{AppendError, OpenError, ReadError, Stopped};
@@ -27,10 +28,10 @@ const UNDER_WAY: usize = 3;
 const REFUSALS_MAX: u32 = 80;
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// It lasts until its band's log is opened again. The log itself is made for the first large message.
-#[derive(Debug)]
+/// It lasts until its band's log is opened again. Its first volume is made for the first large message.
+#[derive(Debug, Default)]
 pub(crate) struct PartsLog {
-    log: Mutex<Option<Log>>,
+    volumes: Mutex<BTreeMap<u32, Volume>>,
     usage: Mutex<Usage>,
     /// The parts of a message follow one another.
     writing: tokio::sync::Mutex<()>,
@@ -57,14 +58,38 @@ impl Usage {
 }
 
 impl PartsLog {
-    /// Blocks.
-    pub(crate) fn open(store: &Store, queue: QueueId, band: Band) -> Result<Arc<Self>, NotWhole> {
-        let log = store.open_existing(&logs::parts(queue, band))?.into();
-        Ok(Arc::new(Self { log, usage: Mutex::default(), writing: tokio::sync::Mutex::default() }))
+    pub(crate) fn add(&self, number: u32, log: Log) -> Volume {
+        let volume = Volume { number, log };
+        lock(&self.volumes).insert(number, volume.clone());
+        volume
     }
 
-    pub(crate) fn log(&self) -> Option<Log> {
-        lock(&self.log).clone()
+    pub(crate) fn volume(&self, number: u32) -> Option<Volume> {
+        lock(&self.volumes).get(&number).cloned()
+    }
+
+    pub(crate) fn volumes(&self) -> Vec<Volume> {
+        lock(&self.volumes).values().cloned().collect()
+    }
+
+    pub(crate) fn last(&self) -> Option<Volume> {
+        lock(&self.volumes).values().next_back().cloned()
+    }
+
+    /// Whether a later volume has parts. Only then may this one be deleted, or its name could be used again.
+    pub(crate) fn is_sealed(&self, number: u32) -> bool {
+        lock(&self.volumes).range(number + 1..).any(|(_, of)| of.log.durable() > Offset::ZERO)
+    }
+
+    pub(crate) fn is_deleted(&self, number: u32) -> bool {
+        self.volume(number).is_none() && self.is_sealed(number)
+    }
+
+    /// Deletes a sealed volume. Blocks.
+    pub(crate) fn delete(&self, store: &Store, volume: &Volume) -> Result<(), String> {
+        lock(&self.volumes).remove(&volume.number);
+        let deleted = store.delete(volume.log.name().as_str());
+        deleted.inspect_err(|_| drop(self.add(volume.number, volume.log.clone())))
     }
 
     pub(crate) fn usage(&self) -> MutexGuard<'_, Usage> {
@@ -73,12 +98,14 @@ impl PartsLog {
 
     /// The bytes of all parts of a message. None if one is damaged, missing or freed. Blocks.
     pub(crate) fn read(&self, of: &Reference) -> Result<Option<Vec<u8>>, ReadError> {
-        let Some(log) = self.log() else { return Ok(None) };
+        let (number, first) = Volume::locate(of.first);
+        let Some(Volume { log, .. }) = self.volume(number) else { return Ok(None) };
         let mut bytes = Vec::with_capacity(of.bytes());
-        let read = log.read_from(of.first).and_then(|mut reader| {
+        let read = log.read_from(first).and_then(|mut reader| {
             let mut take = |_, _, part: NewRecord<'_>| {
                 let is_own = part.headers == of.id.to_le_bytes();
-                bytes.extend_from_slice(if is_own { part.payload } else { &[] });
+                let len = if is_own { part.payload.len().min(of.bytes() - bytes.len()) } else { 0 };
+                bytes.extend_from_slice(&part.payload[..len]);
                 is_own && bytes.len() < of.bytes()
             };
             while reader.next_with(&mut take)? == Some(true) {}
@@ -89,6 +116,7 @@ impl PartsLog {
             Err(ReadError::Gone { .. } | ReadError::Damaged(_) | ReadError::Beyond { .. }) => {
                 Ok(None)
             }
+            Err(_) if self.is_deleted(number) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -99,21 +127,37 @@ impl PartsLog {
 pub(crate) struct PartsWriter {
     parts: Arc<PartsLog>,
     store: Store,
+    account: Arc<Account>,
+    /// The band's own log.
+    own: Log,
+    volume: u32,
     name: String,
     time: Time,
     _keeps: Arc<Offset>,
 }
 
 impl<D: Sink> Shard<D> {
-    /// None while the band's log is not open.
-    pub(crate) fn parts_writer(&mut self, queue: QueueId, band: Band) -> Option<PartsWriter> {
+    /// One for about so many bytes; without that, no volume is begun. None while the band's log is not open.
+    pub(crate) fn parts_writer(
+        &mut self,
+        queue: QueueId,
+        band: Band,
+        bytes: Option<u64>,
+    ) -> Option<PartsWriter> {
         let lane = self.queues.get(&queue)?.lanes.get(&band)?.open()?;
-        let (parts, name) = (Arc::clone(&lane.parts), logs::parts(queue, band));
+        let (parts, own, last) = (Arc::clone(&lane.parts), lane.own.clone(), lane.parts.last());
+        let keeps = Arc::new(last.as_ref().map_or(Offset::ZERO, Volume::end));
+        // One that has failed is opened again first.
+        let is_full = |of: &Volume| {
+            of.log.is_healthy()
+                && bytes.is_some_and(|more| of.is_full(more, self.shared.large.volume))
+        };
+        let volume = last.map_or(0, |of| of.number + u32::from(is_full(&of)));
+        let name = logs::parts(queue, band, volume);
         // Here, so that a cluster never makes the log of a deleted queue again. It does not block.
-        if self.store.lead().is_some() && parts.log().is_none() {
-            *lock(&parts.log) = self.store.open(&name, false).ok();
+        if self.store.lead().is_some() && parts.volume(volume).is_none() {
+            parts.add(volume, self.store.open(&name, false).ok()?);
         }
-        let keeps = Arc::new(parts.log().map_or(Offset::ZERO, |log| log.durable()));
         let mut usage = parts.usage();
         // All messages since the last scan are small.
         if usage.known_to == *keeps {
@@ -125,7 +169,8 @@ impl<D: Sink> Shard<D> {
             self.journal.push(&Entry::Newer { kind: HAS_PARTS, queue, rest: Vec::new() }, None);
         }
         let (store, time) = (self.store.clone(), self.time.clone());
-        Some(PartsWriter { parts, store, name, time, _keeps: keeps })
+        let account = Arc::clone(&self.shared.account);
+        Some(PartsWriter { parts, store, account, own, volume, name, time, _keeps: keeps })
     }
 }
 
@@ -139,16 +184,24 @@ impl PartsWriter {
         Arc::ptr_eq(&self.parts, parts)
     }
 
-    /// Makes the log, or opens it again after a failure.
-    async fn log(&self) -> Result<Log, Fault> {
+    /// Makes the volume, or opens it again after a failure.
+    async fn volume(&self) -> Result<Volume, Fault> {
         let has_failed =
             |log: &Log| matches!(log.stopped(), Some(Stopped::Failed(_) | Stopped::ReadOnly(_)));
-        if let Some(log) = self.parts.log().filter(|log| !has_failed(log)) {
-            return Ok(log);
+        if let Some(volume) = self.parts.volume(self.volume).filter(|of| !has_failed(&of.log)) {
+            return Ok(volume);
         }
-        let (store, name) = (self.store.clone(), self.name.clone());
-        match on_other_thread(move || store.open(&name, false)).await {
-            Ok(log) => Ok(lock(&self.parts.log).insert(log).clone()),
+        let (store, name, own) = (self.store.clone(), self.name.clone(), self.own.clone());
+        let open = move || {
+            let log = store.open(&name, false);
+            // The queue's deletion may have missed it. If this fails, the next start deletes it.
+            if matches!(own.stopped(), Some(Stopped::Deleted)) {
+                let _ = store.delete(&name);
+            }
+            log
+        };
+        match on_other_thread(open).await {
+            Ok(log) => Ok(self.parts.add(self.volume, log)),
             Err(NotWhole::Open(OpenError::Disk(why))) => Err(append_fault(AppendError::Disk(why))),
             Err(why) => Err(not_stored(why)),
         }
@@ -162,7 +215,8 @@ impl PartsWriter {
         class: WriteClass,
     ) -> Result<Reference, Fault> {
         let _alone = self.parts.writing.lock().await;
-        let log = self.log().await?;
+        let volume = self.volume().await?;
+        let log = &volume.log;
         let (first, envelope) = (log.tail(), long_envelope(message).unwrap_or_default().as_bytes());
         let id = (self.time.wall_ms() << 20).wrapping_add(first.0);
         let headers = &id.to_le_bytes();
@@ -175,14 +229,19 @@ impl PartsWriter {
             {
                 oldest.await.map_err(|why| not_stored(why.reason))?;
             }
-            tickets.push_back(append(&log, next, some, class).await?);
+            // Other shards spend the reserve too.
+            if class == WriteClass::Recovery {
+                let bytes = some.iter().map(|of| of.payload.len() as u64).sum();
+                self.account.balance().admit(Class::Copy, bytes, log.room())?;
+            }
+            tickets.push_back(append(log, next, some, class).await?);
             next = next.plus(some.len() as u64);
         }
         for ticket in tickets {
             ticket.await.map_err(|why| not_stored(why.reason))?;
         }
         let (envelope_len, payload_len) = (envelope.len(), message.payload.len());
-        Ok(Reference { first, id, content_hash, envelope_len, payload_len })
+        Ok(Reference { first: volume.place(first), id, content_hash, envelope_len, payload_len })
     }
 }
 
@@ -196,8 +255,9 @@ async fn append(
     let bytes = parts.iter().map(|of| (of.headers.len() + of.payload.len()) as u64).sum();
     let mut refusals = 0;
     loop {
-        // A full follower would pay for them from its reserve.
-        let class = if log.has_full_follower() { WriteClass::Publish } else { class };
+        // A full follower would pay for them from its reserve. Only a relocation has asked for that.
+        let is_unpaid = class != WriteClass::Recovery && log.has_full_follower();
+        let class = if is_unpaid { WriteClass::Publish } else { class };
         let permit = match log.admit(class, bytes) {
             Decision::Admit(permit) => permit,
             Decision::Delay { wait, permit } => {

@@ -37,14 +37,12 @@ fn a_gap_that_a_repair_declared_is_left_to_delivery() {
     fs::write(&files[1], vec![0x55; 64 << 10]).unwrap();
     plimsoll::repair::repair(&OsFileSystem, &SystemClock, &data, None).unwrap();
 
-    let (node, log) = open(&data);
+    let (_node, log) = open(&data);
     let is_gone = |at: &Offset| matches!(log.read_from(*at), Err(ReadError::Gone { .. }));
     let place = Place { band: Band::DEFAULT, offset: (0..50).map(Offset).find(is_gone).unwrap() };
     let mut swept = Swept::default();
     let log = crate::logs::Log::Local(log);
-    let store = crate::logs::Store::Local(node.clone());
-    let parts = crate::owner::shard::PartsLog::open(&store, QueueId(1), place.band).unwrap();
-    let log = LaneLog::new(place.band, (log.clone(), parts), Default::default(), log);
+    let log = LaneLog::new(place.band, (log.clone(), Arc::default()), Default::default(), log);
     look_from(&log, place, &Time::in_boot(Arc::new(SystemClock), 1), &mut swept).unwrap();
     assert!(swept.over.is_empty());
     assert_eq!(swept.alive, [(place, NEVER)]);
