@@ -5,6 +5,7 @@ use super::search::{finished, no_hits};
 use crate::api::{
     Fault, FoundMessage, FoundState, Hit, Hits, MessageState, MessageView, Query, Seq, Waits,
 };
+use crate::message::Reference;
 use crate::name::QueueName;
 use crate::outcome::{Missing, unread};
 use crate::owner::{Command, Deed, Wish};
@@ -58,7 +59,7 @@ impl Broker {
     ) -> Result<Option<Hit>, Fault> {
         // Outcomes are in memory, so asking only for them reads no file.
         if wish.state != Some(FoundState::Finished) {
-            match self.message(name, seq).await {
+            match self.message_up_to(name, seq, Some(Reference::ENCODED_MAX)).await {
                 Ok(view) => {
                     return Ok(Some(wish.hit(
                         standing(&view),

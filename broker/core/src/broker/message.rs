@@ -23,7 +23,10 @@ impl Broker {
         most: Option<usize>,
     ) -> Result<Vec<StoredMessage>, Fault> {
         bounds::max(max)?;
-        self.look(name, |queue, answer| Command::Peek(queue, (max, most), answer)).await
+        let mut all =
+            self.look(name, |queue, answer| Command::Peek(queue, (max, most), answer)).await?;
+        all.iter_mut().for_each(|of| of.content.attributes.hide_tenant());
+        Ok(all)
     }
 
     /// [`Broker::message`] with at most so many bytes of a large payload.
@@ -34,7 +37,10 @@ impl Broker {
         most: Option<usize>,
     ) -> Result<MessageView, Fault> {
         match self.find_message(name, seq, most).await? {
-            (view, false) => Ok(view),
+            (mut view, false) => {
+                view.message.content.attributes.hide_tenant();
+                Ok(view)
+            }
             (_, true) => Err(Fault::NoMessage { queue: name.clone(), seq }),
         }
     }

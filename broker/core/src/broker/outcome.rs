@@ -118,7 +118,7 @@ impl Broker {
             }
             return Ok(known);
         }
-        let in_queue = match self.find_message(name, seq).await {
+        let in_queue = match self.find_message(name, seq, Some(0)).await {
             Ok((view, is_over)) => match ended(queue, &view, is_over) {
                 Some(outcome) => Some(outcome),
                 None => {

@@ -3,6 +3,7 @@
 use super::{MessageHead, encode_headers};
 use crate::api::{
     ENVELOPE_HEADER, ENVELOPE_MAX, LARGE_ENVELOPE_MAX, LARGE_PAYLOAD_MAX, NewMessage,
+    WHOLE_BYTES_HEADER,
 };
 use bytes::Bytes;
 use plimsoll::Offset;
@@ -66,6 +67,14 @@ impl Reference {
     /// The bytes of the message that its record lacks.
     pub(crate) fn missing_bytes(&self) -> usize {
         self.bytes() - self.payload_len.min(PREVIEW)
+    }
+
+    /// Leaves out all but so many bytes of the payload. A header then has the whole length.
+    pub(crate) fn shorten(&mut self, message: &mut NewMessage, most: usize) {
+        if self.payload_len > most {
+            message.headers.push((WHOLE_BYTES_HEADER.to_owned(), self.payload_len.to_string()));
+            self.payload_len = most;
+        }
     }
 
     /// Completes a decoded message with the bytes of all its parts.

@@ -3,8 +3,8 @@
 use super::caller::Local;
 use super::{Error, RateBudget, rights};
 use crate::api::{
-    Cancelled, DeadFilter, DeadMessages, DeadPage, Fault, MessageView, Moved, Purged, Seq,
-    StoredMessage, bounds,
+    Cancelled, DeadFilter, DeadMessages, DeadPage, Fault, MessageView, Moved, PAYLOAD_MAX, Purged,
+    Seq, StoredMessage, bounds,
 };
 use crate::broker::Standing;
 use crate::name::QueueName;
@@ -58,8 +58,13 @@ impl Local<'_> {
         Ok(Charged { result, budget: payer.as_ref().map(|payer| payer.budget()) })
     }
 
+    /// A page shows only the start of a payload, so no more is read or sent to another node.
+    fn shown_bytes(&self) -> Option<usize> {
+        self.caller.is_dashboard.then_some(PAYLOAD_MAX)
+    }
+
     pub(super) async fn peek(&self, max: usize) -> Page<Vec<StoredMessage>> {
-        self.page(self.broker.peek(self.name, max)).await
+        self.page(self.broker.peek_up_to(self.name, max, self.shown_bytes())).await
     }
 
     pub(super) async fn dead(
@@ -83,7 +88,7 @@ impl Local<'_> {
     }
 
     pub(super) async fn message(&self, seq: Seq) -> Result<MessageView, Error> {
-        Ok(self.broker.message(self.name, seq).await?)
+        Ok(self.broker.message_up_to(self.name, seq, self.shown_bytes()).await?)
     }
 
     pub(super) async fn outcome(&self, seq: Seq, wait: Duration) -> Result<Standing, Error> {

@@ -64,8 +64,10 @@ impl Caller {
     /// The stack trace of a message's last failure. That of a dead letter is kept by the queue in which it died.
     pub async fn trace(&self, name: &QueueName, seq: Seq) -> Result<Trace, Error> {
         let own = self.own_trace(name, seq).await?;
+        // Like a page, this needs no large payload.
+        let page = self.clone().in_dashboard();
         if own.trace.is_none()
-            && let Ok(view) = self.message(name, seq).await
+            && let Ok(view) = page.message(name, seq).await
             && let Some(letter) = view.message.content.dead_letter
             && let Ok(there) = self.own_trace(&letter.name, letter.seq).await
             // Another queue may have that name by now.

@@ -14,7 +14,7 @@ pub(crate) fn peek(
     shard: &mut Shard<impl Sink>,
     deliveries: &Deliveries,
     queue: QueueId,
-    max: usize,
+    (max, most): (usize, Option<usize>),
     answer: ReplyTo<Vec<StoredMessage>>,
 ) {
     let (Some(state), Some(sources)) = (shard.state.queue(queue), shard.sources(queue)) else {
@@ -55,7 +55,7 @@ pub(crate) fn peek(
                 bytes += loaded.bytes();
                 let unread =
                     |why| Fault::Unavailable(format!("a message cannot be read: {why}").into());
-                let whole = completer.complete(&sources, loaded).map_err(unread)?;
+                let whole = completer.complete_up_to(&sources, loaded, most).map_err(unread)?;
                 messages.extend(whole.map(|of| of.message));
             }
             if let Some(error) = error.filter(|_| messages.is_empty()) {

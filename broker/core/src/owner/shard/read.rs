@@ -125,6 +125,20 @@ impl Sources {
 pub(crate) struct Completer(Arc<Shared>);
 
 impl Completer {
+    /// Reads at most so many bytes of a large payload, which need none of that memory, or else all.
+    pub(crate) fn complete_up_to(
+        &self,
+        sources: &Sources,
+        mut loaded: Loaded,
+        most: Option<usize>,
+    ) -> Result<Option<Loaded>, String> {
+        let (Some(parts), Some(most)) = (&mut loaded.parts, most) else {
+            return self.complete(sources, loaded);
+        };
+        parts.shorten(&mut loaded.message.content, most);
+        sources.complete(loaded, None).map_err(|error| error.to_string())
+    }
+
     /// As [`Sources::complete`].
     pub(crate) fn complete(
         &self,
