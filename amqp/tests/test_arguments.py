@@ -1,6 +1,5 @@
 """Lengths, priorities and the single active consumer, in stored queues and in memory."""
 
-import os
 import signal
 import socket
 import threading
@@ -35,6 +34,15 @@ class Arguments(Case):
         for kind, flags in KINDS.items():
             self.channel().queue_declare(prefix + kind, arguments=arguments, **flags)
             yield prefix + kind
+
+    def test_a_paused_queue_keeps_its_length(self):
+        channel = self.channel()
+        channel.queue_declare("q", durable=True, arguments={"x-max-length": 2})
+        self.command("queue", "pause", "q")
+        self.fill(channel, "q", 5)
+        self.assertEqual(self.queue("q")["messages"]["ready"], 2)
+        self.command("queue", "resume", "q")
+        self.assertEqual(drain(channel, "q"), numbers(3, 5))
 
     def test_a_length_counts_ready_messages(self):
         channel = self.channel()
@@ -149,14 +157,7 @@ class FullDisk(Case):
         rank(second, "jobs", [10])
         pump(first, lambda: len(held) == 2)
         rank(second, "jobs", [0, 9, 10])
-        filler = self.enterContext(open(self.broker.directory / "data" / "filler", "wb", buffering=0))
-
-        def is_full():
-            free = os.fstatvfs(filler.fileno())
-            filler.write(bytes(free.f_bavail * free.f_frsize))
-            return self.broker.ask("GET", "node")["level"] == "reserve"
-
-        until(is_full)
+        filler, is_full = self.fill_disk()
         got = consume(second, "jobs")
         first.connection._impl._transport._sock.shutdown(socket.SHUT_RDWR)
         pump(second, lambda: is_full() and got == [b"10", b"9", b"0"])

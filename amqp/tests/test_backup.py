@@ -15,7 +15,7 @@ class Backup(Case):
         self.setUp()
         return file.read_bytes(), json.loads(self.command("backup", "restore", str(file), "--json"))
 
-    def test_a_restored_queue_drops_nothing_until_it_is_resumed(self):
+    def test_a_restored_queue_keeps_its_excess_until_it_is_resumed(self):
         channel = self.channel()
         channel.queue_declare("q", durable=True, arguments={"x-max-length": 2})
         self.fill(channel, "q", 1)
@@ -24,8 +24,9 @@ class Backup(Case):
         _, told = self.save_and_restore()
         self.restart()
         channel = self.channel()
+        self.assertEqual(self.queue("q")["messages"]["ready"], 3)
         channel.basic_publish("", "q", b"new")
-        self.assertEqual(self.queue("q")["messages"]["ready"], 4)
+        self.assertEqual(self.queue("q")["messages"]["ready"], 3)
         self.assertEqual(told["excess"], {"q": {"max_ready": 1}})
         self.command("queue", "resume", "q")
         until(lambda: self.queue("q")["messages"]["ready"] == 2)

@@ -111,6 +111,21 @@ class Ways(Large):
         self.assertNeverFits(self.announce("webhook/q", 32 * MIB + 1, signed(b"")), "33554432")
 
 
+class Starts(Large):
+    def test_pages_and_a_status_read_only_the_start_of_a_payload(self):
+        self.channel("q").basic_publish("", "q", ("a" + "\U0001f600" * MIB).encode())
+        page = self.broker.send("GET /ui/queue?name=q").body
+        self.assertEqual((page.count(b"The payload has 4"), b"whole-bytes" in page, b"base64" in page), (1, False, False))
+        for path in ("ui/queue?name=q", "ui/message?name=q&id=1", "api/v1/queue/q/messages/1/result", "api/v1/queue/q/messages/1/trace"):
+            before = self.bytes_read()
+            self.broker.send(f"GET /{path}").expect_success()
+            self.assertLess(self.bytes_read() - before, 3 * MIB, path)
+
+    def bytes_read(self):
+        with open(f"/proc/{self.broker.program.process.pid}/io") as counts:
+            return int(counts.readline().split()[1])
+
+
 class Lowered(Large):
     def flags(self):
         return [*super().flags(), "--set=broker.payload_max=64KiB"]
@@ -124,16 +139,19 @@ class Lowered(Large):
 
 class Redrive(Large):
     def test_one_that_can_never_fit_holds_up_no_other_and_gets_no_hint(self):
-        self.broker.ask("PUT", "queue/q")
         channel = self.channel()
-        for body in (self.body, b"small"):
-            channel.basic_publish("", "q", body)
-            channel.basic_reject(take(channel, "q")[0].delivery_tag, requeue=False)
-        until(lambda: self.queue("q")["messages"]["dead"] == 2)
-        self.broker.send("PUT /api/v1/queue/q", b'{"max_bytes":1000}', "If-Match: *\r\n").expect_success()
-        for status in (200, 413):
-            self.assertEqual(self.broker.send("POST /api/v1/queue/q/redrive", b'{"all":true}').status, status)
-        self.assertEqual(take(channel, "q")[2], b"small")
+        for limit in ("max_bytes", "max_ready_bytes"):
+            self.broker.ask("PUT", f"queue/{limit}")
+            for body in (self.body, b"small"):
+                channel.basic_publish("", limit, body)
+                channel.basic_reject(take(channel, limit)[0].delivery_tag, requeue=False)
+            until(lambda name=limit: self.queue(name)["messages"]["dead"] == 2)
+            self.broker.ask("PATCH", f"queue/{limit}", **{limit: 1_000})
+            self.broker.ask("POST", f"queue/{limit}/redrive", all=True)
+            for route, body in [("redrive", b'{"all":true}'), ("messages", bytes(1_001))]:
+                response = self.broker.send(f"POST /api/v1/queue/{limit}/{route}", body)
+                self.assertEqual((response.status, json.loads(response.body)["details"]["setting"]), (413, limit))
+            self.assertEqual(take(channel, limit)[2], b"small")
 
 
 class Room(Large):
@@ -223,3 +241,17 @@ class Room(Large):
         until(lambda: self.queue("q")["totals"]["published"] == 3)
         raw.sendall(method(1, pika.spec.Basic.Ack(1)))
         until(lambda: self.queue("q")["totals"]["acked"] == 1)
+
+    def test_a_get_waits_for_the_memory_of_an_unread_delivery(self):
+        channel, unread = self.channel("unread", "q"), []
+        channel.basic_publish("", "q", bytes(MIB))
+        # The first one moves to the memory for responses, which has no room for the second.
+        for _ in range(2):
+            channel.basic_publish("", "unread", bytes(16 * MIB))
+            unread.append(self.enterContext(self.raw(OPEN + method(1, pika.spec.Basic.Get(queue="unread")))))
+            read_until(unread[-1], bytes(1_000))
+        waiting = self.enterContext(self.raw(OPEN + method(1, pika.spec.Basic.Get(queue="q"))))
+        # The first delivery has waited in vain, and was undone.
+        until(lambda: self.queue("q")["totals"]["delivered"] >= 2)
+        unread[-1].close()
+        read_until(waiting, bytes(1_000))

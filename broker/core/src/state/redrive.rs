@@ -17,6 +17,17 @@ impl Queue {
         &self,
         queue: QueueId,
         ids: Option<&BTreeSet<Seq>>,
+        fits: impl FnMut(u32) -> bool,
+    ) -> (Vec<Event>, u64) {
+        self.plan_redrive_within(queue, ids, u64::MAX, fits)
+    }
+
+    /// The same, but those above the size `largest` come last. They can never fit, and must hold up no other.
+    pub(crate) fn plan_redrive_within(
+        &self,
+        queue: QueueId,
+        ids: Option<&BTreeSet<Seq>>,
+        largest: u64,
         mut fits: impl FnMut(u32) -> bool,
     ) -> (Vec<Event>, u64) {
         let at = |seq: &Seq| {
@@ -27,9 +38,8 @@ impl Queue {
             Some(ids) => ids.iter().filter_map(at).collect(),
             None => self.dead(None).map(|dead| dead.place).collect(),
         };
-        // One that can never fit holds up no other.
         let bytes = |place: &Place| self.tracked.get(place).map_or(0, |of| u64::from(of.bytes));
-        places.sort_by_key(|place| (1..bytes(place)).contains(&self.settings.max_bytes));
+        places.sort_by_key(|place| bytes(place) > largest);
         let items = places.into_iter().filter(|place| !self.is_in_transfer(*place));
         let items = items
             .take_while(|place| self.tracked.get(place).is_some_and(|tracked| fits(tracked.bytes)));

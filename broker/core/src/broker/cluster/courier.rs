@@ -74,6 +74,8 @@ pub(super) enum Failure {
     NotDone(String),
     /// From format 3 on.
     UniqueKeyTaken,
+    /// The same, since only then can a queue have that limit.
+    LargerThanReady(crate::name::QueueName, u64, u64),
 }
 
 impl From<Fault> for Failure {
@@ -82,6 +84,7 @@ impl From<Fault> for Failure {
             Fault::LargerThanQueue { queue, len, max } => {
                 Self::TooLarge { queue: queue.as_str().to_owned(), len, max }
             }
+            Fault::LargerThanReady { queue, len, max } => Self::LargerThanReady(queue, len, max),
             Fault::Unknown(why) => Self::Unknown(why.to_string()),
             other => Self::NotDone(other.to_string()),
         }
@@ -93,6 +96,7 @@ impl From<Failure> for Fault {
         match failure {
             Failure::TooLarge { queue, len, max } => crate::name::QueueName::new(&queue)
                 .map_or_else(Self::from, |queue| Self::LargerThanQueue { queue, len, max }),
+            Failure::LargerThanReady(queue, len, max) => Self::LargerThanReady { queue, len, max },
             Failure::Unknown(why) => Self::Unknown(why.into()),
             Failure::UniqueKeyTaken => Self::UniqueKeyTaken,
             Failure::NotDone(why) => Self::Unavailable(why.into()),

@@ -168,7 +168,12 @@ impl Back {
             for fault in given.refused {
                 self.stays(1, &reason(&fault, &self.prefix));
                 // One that is too large, or a repeat, says nothing of the others.
-                if !matches!(fault, Fault::LargerThanQueue { .. } | Fault::UniqueKeyTaken) {
+                if !matches!(
+                    fault,
+                    Fault::LargerThanQueue { .. }
+                        | Fault::LargerThanReady { .. }
+                        | Fault::UniqueKeyTaken
+                ) {
                     self.refuse.insert(name.clone(), fault);
                 }
             }

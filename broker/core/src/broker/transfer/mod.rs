@@ -325,7 +325,9 @@ impl Mover {
         if let Some(Err(fault)) = answers.iter().find(|one| matches!(one, Err(Fault::Unknown(_)))) {
             return Err(fault.clone());
         }
-        let large = |answer: &Stored| matches!(answer, Err(Fault::LargerThanQueue { .. }));
+        let large = |answer: &Stored| {
+            matches!(answer, Err(Fault::LargerThanQueue { .. } | Fault::LargerThanReady { .. }))
+        };
         let mut refused = answers.iter().filter(|answer| !large(answer));
         let refused = refused.find_map(|answer| answer.as_ref().err().cloned());
         let stay = items.iter().zip(&answers).filter(|(_, answer)| large(answer));

@@ -88,7 +88,8 @@ pub(crate) fn redrive(
     };
     let capacity = publishes.capacity(shard, queue);
     let (mut more, mut full) = (Amount::default(), None);
-    let (mut events, redriven) = state.plan_redrive(queue, ids.as_ref(), |bytes| {
+    let (ids, largest) = (ids.as_ref(), capacity.map_or(u64::MAX, |of| of.largest()));
+    let (mut events, redriven) = state.plan_redrive_within(queue, ids, largest, |bytes| {
         let one = Amount { messages: 1, bytes: u64::from(bytes) };
         full = capacity.and_then(|capacity| capacity.has_no_free(more.plus(one)));
         more = more.plus(one);

@@ -154,13 +154,19 @@ impl Capacity<'_> {
             && (max_bytes == 0 || then.bytes <= max_bytes)
     }
 
+    /// The size of the largest message that can ever fit.
+    pub(crate) fn largest(&self) -> u64 {
+        let limits = [self.settings.max_bytes, self.extra.max_ready_bytes];
+        limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX)
+    }
+
     /// The strict limit that `more` would exceed, if nothing were dropped.
     pub(crate) fn has_no_free(&self, more: Amount) -> Option<Stop> {
         let QueueSettings { max_messages, max_bytes, .. } = *self.settings;
         let there = self.stored.plus(self.freeing).plus(self.staged);
         let then = there.plus(more);
-        if more.messages == 1 && (1..more.bytes).contains(&max_bytes) {
-            return Some(Stop::TooLarge { len: more.bytes, max: max_bytes });
+        if more.messages == 1 && more.bytes > self.largest() {
+            return Some(Stop::TooLarge { len: more.bytes, max: self.largest() });
         }
         if max_messages > 0 && then.messages > max_messages {
             let there = there.messages;

@@ -146,13 +146,23 @@ impl Publishes {
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
             let stuck = runtime.drops() && !may_exceed && first.is_some_and(stays);
             let (over, ready) = (capacity.over(coming), capacity.counts.ready);
-            let drops_ready = runtime.drops_ready() && !is_paused(shard, queue);
-            let is_too_long = drops_ready && !capacity.over_ready(Amount::default()).is_nothing();
+            let drops_ready = runtime.drops_ready();
+            let too_many = if drops_ready {
+                capacity.over_ready(Amount::default())
+            } else {
+                Amount::default()
+            };
+            let spared = match drops_ready && is_paused(shard, queue) {
+                true if owes => publishing.spared,
+                true => too_many,
+                false => Amount::default(),
+            };
+            let is_too_long = !too_many.less(spared).is_nothing();
             let left = publishing.excess.at_most(capacity.over(Amount::default()));
             let excess = if may_exceed { over } else { left }.at_most(capacity.held);
             let over = over.less(excess);
             if let Some(publishing) = self.queues.get_mut(&queue) {
-                (publishing.stuck, publishing.excess) = (stuck, excess);
+                (publishing.stuck, publishing.excess, publishing.spared) = (stuck, excess, spared);
             }
             if stuck {
                 return true;
@@ -197,13 +207,14 @@ impl Publishes {
         queue: QueueId,
     ) -> bool {
         let Some(capacity) = self.capacity(shard, queue) else { return false };
-        let over = capacity.over_ready(Amount::default());
+        let spared = self.queues.get(&queue).map(|of| of.spared).unwrap_or_default();
+        let over = capacity.over_ready(Amount::default()).less(spared);
         if over.is_nothing() {
             return capacity.over(Amount::default()).is_nothing()
                 && self.queues.get(&queue).is_some_and(Publishing::owes);
         }
         shard.watched.insert(queue);
-        if deliveries.is_about_to_deliver(shard, queue) {
+        if !is_paused(shard, queue) && deliveries.is_about_to_deliver(shard, queue) {
             return false;
         }
         let oldest = oldest(shard, deliveries, queue, over);
@@ -249,8 +260,7 @@ impl Publishes {
     }
 }
 
-/// The limits on ready messages drop nothing then: after a restore, those that consumers held are ready too.
-pub(super) fn is_paused(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
+fn is_paused(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
     matches!(shard.state.queue(queue), Some(state) if state.paused())
 }
 

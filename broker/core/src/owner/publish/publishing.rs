@@ -29,6 +29,9 @@ pub(super) struct Publishing {
     pub(super) stuck: bool,
     /// So much above the limits is not dropped, because acks are about to make room for it.
     pub(super) excess: Amount,
+    /// So much above the limits on ready messages stays while the queue is paused: all that no publish has added. After a restore, the
+    /// messages that consumers held are ready too.
+    pub(super) spared: Amount,
     /// Until then it counts as a queue with large publishes, which gain nothing by the shard's log.
     pub(super) bulk_until: std::time::Duration,
     /// The limit that refused a publish, until there is room again.
@@ -100,6 +103,6 @@ impl Publishing {
     /// Keeps only the publishes that wait.
     pub(super) fn reset(&mut self) {
         let old = std::mem::take(self);
-        (self.waiting, self.owed) = (old.waiting, old.owed);
+        (self.waiting, self.owed, self.spared) = (old.waiting, old.owed, old.spared);
     }
 }
