@@ -11,7 +11,7 @@ use crate::http::wire::{
 };
 use crate::name::QueueName;
 use crate::service::{Purge, QueueReport};
-use http::header::{ACCEPT, ETAG, USER_AGENT};
+use http::header::ETAG;
 use http::{HeaderName, Version};
 use serde_json::{Map, Value};
 
@@ -51,10 +51,11 @@ fn declared(name: &QueueName, (settings, declared): (QueueConfig, Declared)) -> 
     Answer::json(status, &give).with(ETAG, &etag(give.revision))
 }
 
-/// The command and the Rust client of 0.2.0 name no version, so only what they leave out tells them from others.
-fn is_earlier_client(call: &Call<'_>) -> bool {
-    let has = |name| call.parts.headers.contains_key(name);
-    call.parts.version == Version::HTTP_2 && !has(USER_AGENT) && !has(ACCEPT)
+/// The command and the Rust client of 0.2.0 name no version, so only what they leave out tells them from others. Any further header
+/// counts against it: a proxy may turn another client's request into HTTP/2, and wrong settings are worse than a refused file.
+pub(super) fn is_earlier_client(call: &Call<'_>) -> bool {
+    let is_its_own = |name: &HeaderName| matches!(name.as_str(), "authorization" | "intended-path");
+    call.parts.version == Version::HTTP_2 && call.parts.headers.keys().all(is_its_own)
 }
 
 /// That command exports all settings that it is shown, but applies only a file whose settings it knows. Lengths are shown where its
