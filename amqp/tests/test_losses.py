@@ -172,9 +172,11 @@ class Order(Case):
             tag = take(worker, "jobs")[0].delivery_tag
             second.basic_publish("", "done", bytes(3_000))
             worker.basic_ack(tag)
+        # An ack under way would pay for the next publish, and so would any delivery to this connection.
+        until(lambda: self.queue("jobs")["totals"]["acked"] == 20)
         worker.connection.channel().basic_publish("", "done", bytes(3_000))
         pump(worker, self.is_blocked)
-        self.assertEqual(len(drain(worker, "done")), 20)
+        self.assertEqual(len(drain(self.channel(), "done")), 20)
 
     def test_acks_that_pass_a_second_channel_do_not_strand_its_publishes_at_level_hard(self):
         self.use_small_disk()
@@ -194,14 +196,7 @@ class Order(Case):
         channel = self.channel("jobs", "done", "other")
         for queue in ("jobs", "other"):
             self.fill(channel, queue, 20)
-        filler = self.enterContext(open(self.broker.directory / "data" / "filler", "wb", buffering=0))
-
-        def is_full():
-            free = os.fstatvfs(filler.fileno())
-            filler.write(bytes(free.f_bavail * free.f_frsize))
-            return self.broker.ask("GET", "node")["level"] == "reserve"
-
-        until(is_full)
+        filler, is_full = self.fill_disk()
         pump(self.forward("jobs", "done"), lambda: is_full() and self.is_blocked())
         self.addCleanup(self.broker.program.close)
         self.assertIn("publish refused", str(self.broker.ask("GET", "amqp/connections")))

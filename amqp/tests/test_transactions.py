@@ -1,6 +1,5 @@
 """Transactions, also when a queue, the memory or the disk is full."""
 
-import os
 from concurrent.futures import ThreadPoolExecutor
 
 from case import Case, drain, pump, take
@@ -79,14 +78,7 @@ class Transactions(Case):
         worker = begin(self)
         move(worker, "jobs", "done")
         worker.tx_commit()
-        filler = self.enterContext(open(self.broker.directory / "data" / "filler", "wb", buffering=0))
-
-        def is_full():
-            free = os.fstatvfs(filler.fileno())
-            filler.write(bytes(free.f_bavail * free.f_frsize))
-            return self.broker.ask("GET", "node")["level"] == "reserve"
-
-        until(is_full)
+        filler, is_full = self.fill_disk()
         worker.basic_ack(take(worker, "jobs")[0].delivery_tag)
         worker.tx_commit()
         move(worker, "jobs", "done")
