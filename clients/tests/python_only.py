@@ -15,6 +15,7 @@ from unittest import mock
 from case import Case
 from plimsoll_client import AsyncClient, Client, Message, PlimsollError
 from plimsoll_client._leases import Arrivals
+from plimsoll_client._linger import Linger
 from plimsoll_client._process import now_ms
 from plimsoll_client._retry import Retry
 from plimsoll_client._transport import LANES, Request
@@ -242,3 +243,21 @@ class Python(Case):
         self.assertEqual([asyncio.run(queue.publish("a")).id for _ in range(2)], ["1", "2"])
         with self.assertRaises(PlimsollError):
             asyncio.run(queue.result("1", 0))
+
+    def test_acks_wait_for_each_other_only_while_that_holds_up_no_message(self):
+        async def waits(ms, unsettled, arrival_ms=None):
+            clock.return_value = ms
+            ack = asyncio.ensure_future(linger.wait(unsettled))
+            await asyncio.sleep(0)
+            has_waited = not ack.done()
+            if arrival_ms:
+                clock.return_value = arrival_ms
+                linger.note_arrival(unsettled)
+            await ack
+            return has_waited
+
+        linger, lone, busy = Linger(8), (100, 1), (101, 4)
+        trickle, ordered = [(ms, 1, ms + 6) for ms in (102, 109, 116)], [(ms, 1) for ms in (123, 130, 137)]
+        with mock.patch("plimsoll_client._linger.now_ms") as clock:
+            found = [asyncio.run(waits(*step)) for step in (lone, busy, *trickle, *ordered)]
+        self.assertEqual(found, [False, False, True, True, True, True, True, False])

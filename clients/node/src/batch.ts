@@ -55,9 +55,14 @@ export class Batcher {
   }
 
   add(text: string, size: number): Promise<unknown> {
-    const result = new Promise((finish) => this.#items.push({ text, size, addedMs: now(), finish }))
+    const result = new Promise((resolve) => {
+      const finish = (outcome: unknown) => {
+        this.#pending.delete(result)
+        resolve(outcome)
+      }
+      this.#items.push({ text, size, addedMs: now(), finish })
+    })
     this.#pending.add(result)
-    void result.then(() => this.#pending.delete(result))
     return result
   }
 

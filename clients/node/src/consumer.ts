@@ -7,6 +7,7 @@ import { Feed } from './feed.js'
 import { Fifo } from './fifo.js'
 import { CANCELLED, freshContexts, GIVE_BACK, handle, type Route, type Settlement, withBackoff } from './handler.js'
 import { Lease, Leases } from './leases.js'
+import { Linger } from './linger.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { type Operations, RESULT_ERROR } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
@@ -44,6 +45,7 @@ export class Consumer {
   readonly feed: Feed
   readonly #plan: Plan
   readonly #leases: Leases
+  readonly #linger: Linger
   readonly #slots: Turns
   readonly #session?: Fields
   readonly #beginning = new Fifo<() => void>()
@@ -58,6 +60,7 @@ export class Consumer {
   constructor(plan: Plan, arrivals: Arrivals) {
     this.#plan = plan
     this.#leases = new Leases(plan.queue)
+    this.#linger = new Linger(plan.concurrency)
     this.#slots = new Turns(plan.concurrency)
     if (plan.throttles.length > 0) this.#session = { session: randomUUID(), throttles: plan.throttles }
     const fields = { ...plan.receiveFields, ...this.#session }
@@ -129,6 +132,7 @@ export class Consumer {
     const lease = new Lease(delivery, sinceMs, this.#plan.queue.transport.log)
     this.#leases.add(lease)
     this.#unsettled.add(lease)
+    this.#linger.noteArrival(this.feed.unsettled)
     if (this.feed.poll.stopped.aborted) lease.stopping.abort()
     try {
       const settlement = await this.#slots.run(
@@ -197,6 +201,8 @@ export class Consumer {
 
   async #settle(delivery: Delivery, settlement: Settlement): Promise<void> {
     const [{ queue }, { id, receipt, attempts }] = [this.#plan, delivery]
+    const lingering = settlement.verb === 'ack' && !settlement.result && this.#linger.wait(this.feed.unsettled)
+    if (lingering) await lingering
     if (this.feed.ending) await this.feed.ending
     if (this.#backoffMs) settlement = withBackoff(settlement, this.#backoffMs, attempts)
     const { verb, fields, result } = settlement.unfitResult ? this.#withoutResult(id, settlement.unfitResult) : settlement

@@ -75,7 +75,8 @@ const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 export function readMessage(lease: Lease, queue: string): Message {
   const { delivery } = lease
   // A job may pass its headers on to the next one.
-  const { [COUNTS_HEADER]: counts, ...headers } = delivery.headers
+  const [counts, headers] = [delivery.headers[COUNTS_HEADER], { ...delivery.headers }]
+  if (counts) delete headers[COUNTS_HEADER]
   let lost: AbortSignal | undefined
   const payload = 'payload' in delivery ? Buffer.from(delivery.payload) : Buffer.from(delivery.payload_base64, 'base64')
   return {

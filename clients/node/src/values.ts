@@ -2,18 +2,33 @@
 
 export type Fields = Record<string, unknown>
 
+const snakeNames = new Map<string, string>()
+
 /** Gives options the broker's names. It takes only whole numbers, so times are rounded up. */
 export function requestFields(options: object): Fields {
   const fields: Fields = {}
-  for (const [name, value] of Object.entries(options)) {
+  for (const name of Object.keys(options)) {
+    const value = (options as Fields)[name]
     if (value === undefined) continue
     const plain = value instanceof Map ? Object.fromEntries(value) : name === 'webhook' && value ? requestFields(value) : value
-    if (typeof plain === 'object') toJson(plain, name)
-    else checkValue(plain, name)
-    fields[name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)] =
-      typeof plain === 'number' && name.endsWith('Ms') ? Math.ceil(plain) : plain
+    if (typeof plain !== 'object') checkValue(plain, name)
+    else if (!isFlat(plain)) toJson(plain, name)
+    fields[snakeCase(name)] = typeof plain === 'number' && name.endsWith('Ms') ? Math.ceil(plain) : plain
   }
   return fields
+}
+
+/** Remembered, because each publish needs the same few. */
+function snakeCase(name: string): string {
+  const snake = snakeNames.get(name) ?? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+  if (snakeNames.size < 100) snakeNames.set(name, snake)
+  return snake
+}
+
+/** Most data and all headers are, and need no further check. */
+function isFlat(value: unknown): boolean {
+  if (!value || Object.getPrototypeOf(value) !== Object.prototype) return false
+  return Object.values(value).every((item) => typeof item === 'string' || typeof item === 'boolean' || Number.isFinite(item))
 }
 
 /** The broker's fields with names in camel case. Values that are keyed by the user's own names stay as they are. */
@@ -25,6 +40,7 @@ export function camelCase<Result>(fields: object): Result {
 /** A Date becomes ISO 8601 text, and a property that is undefined is left out. */
 export function toJson(value: unknown, name = 'the value'): string {
   if (value === undefined) throw new TypeError(`${name} must not be undefined`)
+  if (isFlat(value)) return JSON.stringify(value)
   return JSON.stringify(value, function (this: Fields, key: string, converted: unknown) {
     const [original, place] = [this[key], key ? `${JSON.stringify(key)} in ${name}` : name]
     if (original instanceof Date && converted === null) throw new TypeError(`${place} is an invalid Date`)

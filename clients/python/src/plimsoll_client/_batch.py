@@ -115,14 +115,17 @@ class Batcher:
 
     async def _take_turns(self, submission: Submission, place: Place) -> None:
         while not submission.is_over:
-            with self._turns.joined(place):
-                if not submission.is_over:
+            try:
+                if not self._turns.join(place) and not submission.is_over:
                     await self._turns.wait(place, lambda: submission.is_over)
                 if not submission.is_over:
                     place.is_busy = True
                     await self._send_next()
                     place.is_busy = False
-            await flush_warnings()
+            finally:
+                self._turns.leave(place)
+            if not submission.is_over:
+                await flush_warnings()
 
     def _release(self, place: Place) -> None:
         # The sender keeps its turn until it has judged all items. Otherwise the next caller would send them again.

@@ -14,6 +14,7 @@ from ._feed import Feed
 from ._handler import ACK, CANCELLED, GIVE_BACK, Route, Settlement, with_backoff
 from ._io import io_loop, resolve, spawn
 from ._leases import Arrivals, Lease, Leases
+from ._linger import Linger
 from ._message import Event, Message, read_message
 from ._operations import RESULT_ERROR, Operations
 from ._process import now_ms
@@ -58,6 +59,7 @@ class Consumer:
         self._session = {"session": uuid.uuid4().hex, "throttles": plan.throttles} if plan.throttles else {}
         self.feed = Feed(plan.queue, plan.concurrency, {**plan.receive_fields, **self._session}, self._accept)
         self._leases = Leases(plan.queue, on_failure)
+        self._linger = Linger(plan.concurrency)
         self._attempts: dict[Lease, Attempt] = {}
         self._timed_out: set[asyncio.Future[Any]] = set()
         self._stopped: asyncio.Future[None] = io_loop().create_future()
@@ -134,6 +136,7 @@ class Consumer:
         message = read_message(delivery, self._plan.queue.name, lost)
         lease = Lease(message, lost, delivery["receipt"], delivery["lease_ms"], self._arrivals.since_ms)
         self._leases.add(lease)
+        self._linger.note_arrival(self.feed.unsettled)
         task = asyncio.create_task(self._handle(lease))
         self._handling.add(task)
         task.add_done_callback(self._handling.discard)
@@ -210,6 +213,8 @@ class Consumer:
         if settlement.broken_pool and self._has_broken_pool:
             self._on_failure(settlement.broken_pool)
         self._has_broken_pool = bool(settlement.broken_pool)
+        if settlement is ACK:
+            await self._linger.wait(self.feed.unsettled)
         if self.feed.ending:
             await asyncio.wait([self.feed.ending])
         if self._backoff_ms:

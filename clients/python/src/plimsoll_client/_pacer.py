@@ -97,7 +97,8 @@ class Line:
         with ExitStack() as stack:
             with self.lock:
                 if self._is_in_time(own, len(self._turns.places)):
-                    stack.enter_context(self._turns.joined(own))
+                    stack.callback(self._turns.leave, own)
+                    self._turns.join(own)
             await self._turns.wait(own)
             while not own.refusal:
                 with self.lock:

@@ -97,7 +97,16 @@ class Transport:
         """Sends the request once, when its lane has room."""
         if not request.lane:
             return await self._try_addresses(request, retry, poll)
-        asked_ms, lane, place = now_ms(), self._lanes[request.lane], Place()
+        lane, place = self._lanes[request.lane], Place()
+        try:
+            if not lane.join(place):
+                await self._wait_for_room(lane, place, retry)
+            return await self._try_addresses(request, retry, poll)
+        finally:
+            lane.leave(place)
+
+    async def _wait_for_room(self, lane: Turns, place: Place, retry: Retry) -> None:
+        asked_ms = now_ms()
 
         def excused_ms() -> float:
             """The wait for a connection counts against the timeout only while the broker is silent."""
@@ -106,13 +115,11 @@ class Transport:
         def is_late(extra_ms: float = 0) -> bool:
             return bool(self._silent_since_ms) and now_ms() - asked_ms > BRIEF_MS and retry.left_ms(now_ms()) + extra_ms < 0
 
-        with lane.joined(place):
-            has_turn = await lane.wait(place, lambda: is_late(excused_ms()))
-            retry.postpone(excused_ms())
-            if not has_turn or is_late():
-                urls = " or ".join(pool.url.geturl() for pool in self._pools)
-                raise PlimsollError("CONNECTION_FAILED", f"no response from {urls} to earlier requests")
-            return await self._try_addresses(request, retry, poll)
+        has_turn = await lane.wait(place, lambda: is_late(excused_ms()))
+        retry.postpone(excused_ms())
+        if not has_turn or is_late():
+            urls = " or ".join(pool.url.geturl() for pool in self._pools)
+            raise PlimsollError("CONNECTION_FAILED", f"no response from {urls} to earlier requests")
 
     async def _try_addresses(self, request: Request, retry: Retry, poll: Poll | None) -> Reply:
         if Transport.fake:

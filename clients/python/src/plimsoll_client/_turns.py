@@ -3,8 +3,7 @@
 There is no lock, which a signal handler could find taken, or an exception leave taken: each change of the list is atomic.
 """
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 from ._process import now_ms
 from ._waits import Waker
@@ -22,20 +21,20 @@ class Turns:
         self.places: list[Place] = []
         self._limit = limit
 
-    @contextmanager
-    def joined(self, place: Place) -> Iterator[None]:
-        caller = place.caller
-        try:
-            if caller:
-                caller.places += 1
-            if not (caller and caller.is_alone):
-                place.is_queued = True
-                self.places.append(place)
-            yield
-        finally:
-            self._remove(place)
-            if caller:
-                caller.places -= 1
+    def join(self, place: Place) -> bool:
+        """Returns whether it has its turn at once. Call it inside the `try` whose `finally` leaves."""
+        if caller := place.caller:
+            caller.places += 1
+            if caller.is_alone:
+                return True
+        place.is_queued = True
+        self.places.append(place)
+        return len(self.places) <= self._limit
+
+    def leave(self, place: Place) -> None:
+        self._remove(place)
+        if place.caller:
+            place.caller.places -= 1
 
     async def wait(self, place: Place, gives_up: Callable[[], bool] = lambda: False) -> bool:
         """Returns True at its turn, or when it is dismissed, and False if it gives up before."""
