@@ -29,9 +29,10 @@ class Application(Case):
         return self.program(self.module, "[]")
 
     def command(self):
+        flags = "--processes=1", f"--queue={self.queue}"
         if LANGUAGE == "node":
-            return self.program(DRIVER.parent / "node_modules/.bin/plimsoll-worker", self.module, "--processes=1")
-        return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, "--processes=1")
+            return self.program(DRIVER.parent / "node_modules/.bin/plimsoll-worker", self.module, *flags)
+        return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, *flags)
 
     def add_job(self, name, priority=4, **arguments):
         line = {"payload": json.dumps(arguments), "headers": {"job": name}, "priority": priority}
@@ -87,6 +88,13 @@ class Groups(Application):
         self.assertEqual(self.texts(worker, 8), [*"abcdef", "inner", "last"])
         self.assertHas(self.outcome(parent), how="acked", attempts=1)
         self.assertHas(self.ask("GET")["totals"], published=9)
+
+    def test_a_retry_is_known_although_its_time_of_publishing_differs(self):
+        self.add_job("parent", attempts=[[["last", "a"], [None, "b"]]])
+        [parent] = self.ask("POST", "/receive", lease_ms=600_000)["messages"]
+        self.proxy(receive=[(200, {}, json.dumps({"messages": [{**parent, "published_ms": ms}]}).encode()) for ms in (1, 2)])
+        self.command().event()
+        self.assertHas(self.ask("GET")["totals"], published=4)
 
     def test_a_repeat_sends_only_what_is_missing(self):
         relay, tree = self.relay(), ["last", *"a" * 1_001]

@@ -15,10 +15,11 @@ export const handled = common('handled', new AsyncLocalStorage<{ message: Messag
 export function nameOfCall(...kind: string[]): string | undefined {
   const attempt = handled.getStore()
   if (!attempt) return undefined
-  const [{ id, queue, publishedMs }, calls, key] = [attempt.message, (attempt.calls ??= {}), JSON.stringify(kind)]
+  const [{ id, queue, payload }, calls, key] = [attempt.message, (attempt.calls ??= {}), JSON.stringify(kind)]
   calls[key] = (calls[key] ?? 0) + 1
-  // A queue that is made anew gives out the same ids again.
-  return `job-${id}-${digest([queue, publishedMs, ...kind, calls[key]])}`
+  // A queue that is made anew gives out the same ids again. The time of publishing is no help: it can differ between deliveries.
+  const content = createHash('sha256').update(payload).digest('hex')
+  return `job-${id}-${digest([queue, content, ...kind, calls[key]])}`
 }
 
 /** The idempotency keys follow from the content, so an attempt that has other items loses none. */

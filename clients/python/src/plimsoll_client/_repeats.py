@@ -19,8 +19,9 @@ def name_of_call(*kind: str) -> str | None:
         return None
     # Each of these steps is atomic, for a job with threads.
     nth = next(vars(message.lease_lost).setdefault("_calls", {}).setdefault(kind, itertools.count(1)))
-    # A queue that is made anew gives out the same ids again.
-    return f"job-{message.id}-{_digest([message.queue, message.published_ms, *kind, nth])}"
+    # A queue that is made anew gives out the same ids again. The time of publishing is no help: it can differ between deliveries.
+    content = hashlib.sha256(message.payload).hexdigest()
+    return f"job-{message.id}-{_digest([message.queue, content, *kind, nth])}"
 
 
 def with_keys(lines: Sequence[Line], call: str) -> list[Line]:
