@@ -276,6 +276,17 @@ async fn a_debounce_runs_the_last_change_after_the_one_in_flight_however_that_en
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_kept_tenant_is_no_attribute_for_callers() {
+    let scene = Scene::with(json!({ "tenant_fairness": false }), |_| ()).await;
+    send(&scene, vec![NewMessage { tenant: Some("acme".into()), ..of("a1") }]).await;
+    let peeked = scene.broker.peek(&scene.queue, 1).await.unwrap().remove(0);
+    let found = scene.broker.message(&scene.queue, Seq(1)).await.unwrap().message;
+    for message in [peeked, found, scene.take(1).await.remove(0).message] {
+        assert_eq!(message.content.attributes, plimsoll_broker::api::Attributes::NONE);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_tenant_has_its_own_keys() {
     let from = |tenant: &str, text: &str| {
         let mut message =

@@ -11,8 +11,7 @@ const TENANT: &str = super::TENANT_HEADER;
 pub enum Attributes {
     /// Names and values, sorted by name. The list is empty if no script ran.
     Computed(Vec<(String, String)>),
-    /// The script failed. The message counts in the shared bucket of every throttle that has an attribute in its key. Ask
-    /// [`is_unclassified`](Self::is_unclassified), which also covers a tenant's message in a queue where tenants take no turns.
+    /// The script failed. The message counts in the shared bucket of every throttle that has an attribute in its key.
     Unclassified,
 }
 
@@ -57,6 +56,11 @@ impl Attributes {
             *self = Self::Unclassified;
         }
         Some(tenant)
+    }
+
+    /// For callers, who match the variants and expect only what a script has set.
+    pub(crate) fn hide_tenant(&mut self) {
+        self.take_tenant();
     }
 
     /// Those of the same tenant after a failure of the script.

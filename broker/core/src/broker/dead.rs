@@ -42,7 +42,10 @@ impl Broker {
         max: usize,
     ) -> Result<DeadMessages, Fault> {
         bounds::max(max)?;
-        self.look(name, |queue, answer| Command::PeekDead(queue, after, max, answer)).await
+        let mut page =
+            self.look(name, |queue, answer| Command::PeekDead(queue, after, max, answer)).await?;
+        page.messages.iter_mut().for_each(|of| of.content.attributes.hide_tenant());
+        Ok(page)
     }
 
     /// Makes dead messages ready again, and gives dead letters back: [`Broker::redrive_to`] without another queue.

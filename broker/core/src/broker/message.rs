@@ -12,7 +12,9 @@ impl Broker {
     /// # Errors
     /// No such queue, [`Fault::NoMessage`], or of storage.
     pub async fn message(&self, name: &QueueName, seq: Seq) -> Result<MessageView, Fault> {
-        self.message_up_to(name, seq, None).await
+        let mut view = self.message_up_to(name, seq, None).await?;
+        view.message.content.attributes.hide_tenant();
+        Ok(view)
     }
 
     /// [`Broker::peek`] with at most so many bytes of each large payload.
@@ -37,10 +39,7 @@ impl Broker {
         most: Option<usize>,
     ) -> Result<MessageView, Fault> {
         match self.find_message(name, seq, most).await? {
-            (mut view, false) => {
-                view.message.content.attributes.hide_tenant();
-                Ok(view)
-            }
+            (view, false) => Ok(view),
             (_, true) => Err(Fault::NoMessage { queue: name.clone(), seq }),
         }
     }

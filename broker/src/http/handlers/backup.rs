@@ -37,7 +37,7 @@ pub(super) async fn save(call: &Call<'_>, fields: &Fields) -> Given {
         {
             if is_earlier && let Some(refusal) = refusal_of_large(&bytes) {
                 drop(backup);
-                return sequel.send(refusal.into()).await;
+                return sequel.send(refusal).await;
             }
             sequel.send(bytes.into()).await;
         }

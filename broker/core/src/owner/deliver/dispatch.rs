@@ -176,6 +176,7 @@ impl Deliveries {
         let has_last_attempt =
             delivered.iter().any(|of| runtime.meta.settings.is_exhausted(of.attempts));
         shard.note_excerpts(queue, delivered.iter().map(|of| &of.message));
+        delivered.iter_mut().for_each(|of| of.message.content.attributes.hide_tenant());
         let count = items.len() as u64;
         shard.count(queue, |totals| totals.delivered += count);
         let ids: Vec<DeliveryId> = items.iter().map(|item| item.id).collect();

@@ -183,7 +183,8 @@ impl HighWaterMarks {
     /// Forgets those that were deleted, and gives their names.
     fn take_deleted(&mut self, runtime: &Runtime) -> Vec<String> {
         let deleted = self.volumes(runtime.meta.id).filter_map(|(name, band, number)| {
-            runtime.lanes.get(&band)?.open()?.parts.is_deleted(number).then(|| name.clone())
+            let lane = runtime.lanes.get(&band)?.open()?;
+            lane.parts.is_deleted(number).then(|| name.clone())
         });
         let deleted = Vec::from_iter(deleted);
         for name in &deleted {
