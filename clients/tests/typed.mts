@@ -2,7 +2,7 @@
 
 import { Client, Hold, PlimsollError, Reject } from 'plimsoll-client'
 import type { ClientOptions, DeadLetter, Handler, KeyPart, Limit, Message, Published, PublishOptions } from 'plimsoll-client'
-import type { Queue, QueueSettings, Throttle, Worker, WorkerOptions } from 'plimsoll-client'
+import type { Enqueued, Job, Queue, QueueSettings, Throttle, Worker, WorkerOptions } from 'plimsoll-client'
 import { FakeBroker } from 'plimsoll-client/testing'
 
 export async function released(key: KeyPart, limit: Limit, deadLetter: DeadLetter): Promise<unknown[]> {
@@ -61,4 +61,10 @@ export async function groupsKeepTheirTypes(): Promise<string> {
   part.call('text')
   await (await part.enqueueAll([1]))[0].cancel({ running: true })
   return (await part.enqueueAll([1, last.call().after([])], { then: last.call() })).result()
+}
+
+export function releasedMocksCompile(): Job<number, number>[] {
+  const enqueued: Enqueued<number> = { id: '1', duplicate: false, result: async () => 1, cancel: async () => true }
+  const real = new Client().jobQueue('a').job('same', (x: number) => x)
+  return [real, { name: 'mock', enqueue: async () => enqueued, enqueueAll: async () => [enqueued] }]
 }

@@ -36,6 +36,12 @@ export interface Enqueued<Result> extends Published {
   /** As `Queue.result`. */
   result(options?: { timeoutMs?: number }): Promise<Result>
   /** As `Queue.cancel`. */
+  cancel(): Promise<boolean>
+}
+
+/** What the client returns. Programs implement `Enqueued` in their mocks, so that gets no new members. */
+export interface EnqueuedJob<Result> extends Enqueued<Result> {
+  /** As `Queue.cancel`. */
   cancel(options?: { running?: boolean }): Promise<boolean>
   /** As `Queue.messageStatus`. */
   status(): Promise<MessageStatus>
@@ -57,12 +63,20 @@ export interface Job<Data, Result> {
   readonly name: string
   /** Resolves when the job is on the broker's disk. */
   enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
+  /** Enqueues one job for each item, as `Queue.publishAll` does. */
+  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
+}
+
+/** What `JobQueue.job` returns. Programs implement `Job` in their mocks, so that gets no new members. */
+export interface DefinedJob<Data, Result> extends Job<Data, Result> {
+  /** Resolves when the job is on the broker's disk. */
+  enqueue(data: Data, options?: PublishOptions): Promise<EnqueuedJob<Result>>
   /** The job with this data, as the last step or a member of a group. */
   call(data: Data, options?: PublishOptions): Call<Result>
   /** Enqueues a group, and resolves to its last step. Inside a job, a full queue puts that job off. */
-  enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<Enqueued<Last>>
+  enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<EnqueuedJob<Last>>
   /** Enqueues one job for each item, as `Queue.publishAll` does. */
-  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
+  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<EnqueuedJob<Result>[]>
 }
 
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as from `JSON.parse`
@@ -108,7 +122,7 @@ export class JobQueue extends Queue {
     name: string,
     work: (data: Data, message: Delivered) => Result,
     { timeoutMs, unique, partialGroups, parse, parseResult, ...unknown }: JobOptions<Data, Result> = {},
-  ): Job<Data, Awaited<Result>> {
+  ): DefinedJob<Data, Awaited<Result>> {
     refuseUnknown(unknown)
     checkRoute(work, timeoutMs)
     if ([parse, parseResult].some((one) => one && typeof one !== 'function')) throw new TypeError('parse and parseResult must be functions')
@@ -130,7 +144,7 @@ export class JobQueue extends Queue {
       name,
       enqueue: (data, options) => this.enqueue(name, data, options),
       call: (data, options = {}) => this.#call(name, data, options),
-      enqueueAll: this.#enqueueAll.bind(this, name) as Job<Data, Awaited<Result>>['enqueueAll'],
+      enqueueAll: this.#enqueueAll.bind(this, name) as DefinedJob<Data, Awaited<Result>>['enqueueAll'],
     }
   }
 
@@ -139,7 +153,7 @@ export class JobQueue extends Queue {
     name: string,
     data?: unknown,
     { unique, ...options }: PublishOptions & { unique?: boolean } = {},
-  ): Promise<Enqueued<Result>> {
+  ): Promise<EnqueuedJob<Result>> {
     return this.#enqueued(name, await this.#operations.publish(this.#write(name, data, options, unique)))
   }
 
@@ -186,7 +200,7 @@ export class JobQueue extends Queue {
     return { ...writeJsonLine(data ?? null, { ...options, headers }), isUnique }
   }
 
-  #enqueued<Result>(name: string, { id, duplicate }: Published): Enqueued<Result> {
+  #enqueued<Result>(name: string, { id, duplicate }: Published): EnqueuedJob<Result> {
     const parse = this.#routes.get(name)?.parseResult
     return {
       id,
