@@ -120,6 +120,26 @@ async fn one_that_the_disk_can_never_take_is_refused_with_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_volume_is_not_taken_for_a_deleted_one() {
+    let mut scene = scene(json!({})).await;
+    scene.fs.set_capacity(Some(64 << 20));
+    scene.crash().await;
+    scene.publish_all(vec![large(200_000); 3]).await;
+    scene.broker.stop().await;
+    let first = files(&scene).into_iter().min().unwrap();
+    let volume = first.parent().unwrap();
+    for file in scene.fs.files().iter().filter(|of| of.starts_with(volume)) {
+        scene.fs.remove_file(file).unwrap();
+    }
+    scene.fs.remove_dir(volume).unwrap();
+    scene.fs.sync_dir(volume.parent().unwrap()).unwrap();
+    for _ in 0..2 {
+        scene.crash().await;
+        assert!(matches!(scene.broker.peek(&scene.queue, 1).await, Err(Fault::NotServed(_))));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_parts_are_noticed() {
     let mut scene = scene(json!({})).await;
     scene.publish_all(vec![large(100_000), large(200_000)]).await;

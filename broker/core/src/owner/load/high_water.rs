@@ -193,14 +193,17 @@ impl HighWaterMarks {
         deleted
     }
 
-    /// What is wrong with a band's volumes. A full disk may have taken no note of a deletion.
+    /// What is wrong with a band's volumes. A full disk may have taken no note of a deletion, so a sealed one is missing only if it is needed.
     pub(super) fn missing_parts(
         &self,
         queue: QueueId,
         band: Band,
         parts: &PartsLog,
+        needed: impl FnOnce() -> BTreeSet<u32>,
     ) -> Option<String> {
-        let mut noted = self.volumes(queue).filter(|of| of.1 == band && !parts.is_deleted(of.2));
+        let needed = std::cell::LazyCell::new(needed);
+        let is_expected = |number| !parts.is_deleted(number) || needed.contains(&number);
+        let mut noted = self.volumes(queue).filter(|of| of.1 == band && is_expected(of.2));
         let why = noted.find_map(|(name, _, number)| {
             ends::missing(name, *self.own.get(name)?, parts.volume(number).map(|of| held(&of.log)))
         })?;

@@ -12,8 +12,8 @@ use crate::logs::{Log, NotWhole, Store};
 use crate::message::{self, Life, Reference};
 use crate::owner::command::Ends;
 use crate::owner::shard::{
-    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Unmoved,
-    confirmed_bytes, message_of, unwrap_relocated,
+    Contents, DEDUP_BYTES, Lane, LaneLog, LaneState, Layout, Runtime, SharedUnmoved, Sources,
+    Unmoved, confirmed_bytes, message_of, unwrap_relocated,
 };
 use crate::state::{self, Frame, Queue, Replay, Waiting};
 use crate::tree::CollectTree;
@@ -213,7 +213,16 @@ pub(crate) fn load(
                 .or_else(|| {
                     high_water.files.beheaded(&state, id, band, &log.own, high_water.of(id, band))
                 })
-                .or_else(|| high_water.missing_parts(id, band, &log.parts))
+                .or_else(|| {
+                    let needed = || {
+                        Some(Sources::new(&runtime, &side_log).needed_volumes(
+                            state.queue(id)?,
+                            band,
+                            &log,
+                        ))
+                    };
+                    high_water.missing_parts(id, band, &log.parts, || needed().unwrap_or_default())
+                })
             {
                 runtime.refuse(why, there());
                 break;

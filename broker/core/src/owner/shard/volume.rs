@@ -1,8 +1,14 @@
 //! A band's parts are in a series of logs, its *volumes*. A log is freed only from its start, and a full disk has no room to copy a
 //! large message out of the way. So such a message keeps its own volume, and no other.
 
+use super::{LaneLog, Sources};
+use crate::api::Band;
+use crate::event::Place;
 use crate::logs::Log;
+use crate::message::Reference;
+use crate::state::Queue;
 use plimsoll::Offset;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The place of a part has its offset in so many low bits, and its volume above them.
@@ -60,5 +66,25 @@ impl VolumeSize {
     /// From the bytes of a disk and of its largest files.
     pub(crate) fn new(disk: u64, file: u64) -> Self {
         Self { file, files: (disk / DISK_SHARES / file).max(FILES_MIN) }
+    }
+}
+
+impl Sources {
+    /// The volumes that a band's unfinished messages name, as far as their records can be read. Blocks.
+    pub(crate) fn needed_volumes(
+        &self,
+        state: &Queue,
+        band: Band,
+        lane: &LaneLog,
+    ) -> BTreeSet<u32> {
+        let mut reader = lane.own.read_from(state.floor(band).max(lane.own.head())).ok();
+        let own = std::iter::from_fn(|| reader.as_mut()?.next().ok()?).filter(|record| {
+            let place = Place { band, offset: record.offset };
+            !state.is_finished(place) && state.relocated_at(place).is_none()
+        });
+        let copies = state.kept_relocated().filter(|of| of.id.place.band == band);
+        let copies = copies.filter_map(|of| self.read_relocated(of.id.place, of.at).ok()?);
+        let parts = own.chain(copies).filter_map(|of| Reference::of(&of.headers, &of.payload));
+        parts.map(|of| Volume::locate(of.first).0).collect()
     }
 }
