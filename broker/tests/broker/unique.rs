@@ -287,6 +287,19 @@ async fn a_kept_tenant_is_no_attribute_for_callers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_other_message_gives_way_to_a_replacement() {
+    for mode in ["replace", "debounce"] {
+        let scene =
+            unique(json!({ "when_duplicate": mode, "max_messages": 3, "overflow": "drop_oldest" }))
+                .await;
+        for text in ["a1", "b1", "c1", "c2", "d1", "d2"] {
+            send(&scene, vec![of(text)]).await;
+        }
+        assert_eq!(texts(&scene.take(9).await), "b1 c2 d2");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_tenant_has_its_own_keys() {
     let from = |tenant: &str, text: &str| {
         let mut message =

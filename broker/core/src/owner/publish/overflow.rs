@@ -137,16 +137,18 @@ impl Publishes {
             if !runtime.drops() && !publishing.has_landed() && !owes {
                 return true;
             }
+            let (drops, drops_ready) = (runtime.drops(), runtime.drops_ready());
             let first = publishing.landed.front().filter(|_| !owes);
+            let has_coming = first.is_some();
+            self.replace_for_landed(shard, deliveries, queue);
             let coming = first.map_or(Amount::default(), Chunk::amount);
             let Some(capacity) = self.capacity(shard, queue) else { return true };
             // What was delivered since it was let in cannot give way: to drop all else, and it too, would help nobody. It is
             // confirmed when something comes back or is finished.
             let stays = |chunk: &Chunk| !capacity.can_hold(chunk.stays()) && !chunk.is_left();
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
-            let stuck = runtime.drops() && !may_exceed && first.is_some_and(stays);
+            let stuck = drops && !may_exceed && first.is_some_and(stays);
             let (over, ready) = (capacity.over(coming), capacity.counts.ready);
-            let drops_ready = runtime.drops_ready();
             let too_many = if drops_ready {
                 capacity.over_ready(Amount::default())
             } else {
@@ -168,6 +170,10 @@ impl Publishes {
                 return true;
             }
             if !over.is_nothing() && ready > 0 {
+                // After a crash, those over the limit may be replaced ones.
+                if !has_coming && matches!(self.knows_unique(shard, queue), Ok(false)) {
+                    return false;
+                }
                 let oldest = oldest(shard, deliveries, queue, over);
                 if oldest.is_empty() {
                     // Where they cannot be read, what is known of the others is delivered, and publishers wait.

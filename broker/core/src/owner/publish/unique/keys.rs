@@ -142,6 +142,13 @@ impl Keys {
         old
     }
 
+    /// The message that a claim is to replace, if it still waits.
+    pub(super) fn replaced_by(&self, key: Key, now: Now<'_>) -> Option<Holder> {
+        let old =
+            self.claimed.get(&key)?.filter(|of| now.state.phase(of.place()) != Phase::Over)?;
+        now.state.leaving(old.seq, old.place(), old.bytes).map(|_| old)
+    }
+
     /// Ends a claim. Gives the message that was to be replaced.
     pub(super) fn release(&mut self, key: Key) -> Option<Holder> {
         self.claimed.remove(&key).flatten()

@@ -176,6 +176,23 @@ impl Publishes {
         Some(())
     }
 
+    /// Deletes what the next durable chunk replaces, so that no other message gives way to it.
+    pub(super) fn replace_for_landed(
+        &self,
+        shard: &mut Shard<impl Sink>,
+        deliveries: &mut Deliveries,
+        queue: QueueId,
+    ) -> Option<()> {
+        let publishing = self.queues.get(&queue)?;
+        let (unique, chunk) = (publishing.unique.as_ref()?, publishing.landed.front()?);
+        let picks = chunk.parts.iter().flat_map(|part| &part.picks);
+        let keys = picks.filter_map(|pick| key_in(shard, queue, &chunk.job.messages[pick.index]));
+        let now = now_of(shard, queue)?;
+        let older = Vec::from_iter(keys.filter_map(|key| unique.keys.replaced_by(key, now)));
+        withdraw(shard, deliveries, queue, &older);
+        Some(())
+    }
+
     fn end_claim(
         &mut self,
         shard: &mut Shard<impl Sink>,
