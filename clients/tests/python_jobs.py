@@ -4,12 +4,13 @@ import asyncio
 import contextvars
 import enum
 import threading
+from collections import OrderedDict
 from concurrent.futures import BrokenExecutor, ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field, make_dataclass
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, NamedTuple, NewType, TypedDict
+from typing import Annotated, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID
 
 import freezegun
@@ -22,6 +23,14 @@ from testkit import DEADLINE_SECONDS
 
 tenant = contextvars.ContextVar("tenant", default="none")
 Size = enum.IntEnum("Size", "SMALL LARGE")
+T = TypeVar("T")
+Charge, Refund = (make_dataclass(name, [("kind", Literal[name], name)]) for name in ("Charge", "Refund"))
+
+
+@dataclass(eq=False)
+class Box(Generic[T]):
+    items: list[T]
+    state: str = field(init=False, default="new")
 
 
 @dataclass
@@ -132,6 +141,8 @@ class Jobs(Case):
         cases |= {"UUID | None": id, date | None: None, str | UUID: str(id), datetime | date: now.date(), Row: {"id": id}}
         cases |= {dict[Size, list[UUID]]: {Size.SMALL: [id]}, dict[int, str]: {1: "a"}, tuple[int, UUID]: (1, id)}
         cases |= {NewType("Id", UUID): id, Annotated[UUID, "a"]: id}
+        cases |= {Charge | Refund: Refund(), Box[UUID]: Box([id]), Literal[Size.LARGE]: Size.LARGE, list[str | bytes]: ["abcd", b"a"]}
+        cases |= {OrderedDict[str, date]: OrderedDict(a=now.date()), dict[bytes, bytes]: {b"a": "abcd"}, dict[tuple, int]: {(1, 2): 3}}
         sent = [self.typed(hint).enqueue(value) for hint, value in cases.items()]
         from_node = self.jobs.publish_json({"value": "1970-01-01T00:00:00.000Z"}, headers={"job": str(datetime)})
         self.work()
@@ -139,6 +150,28 @@ class Jobs(Case):
         self.assertEqual(self.jobs.result(from_node.id), repr(datetime.fromtimestamp(0, timezone.utc)))
         for hint, value in ((list[UUID], ["a"]), (set[str], "ab"), (object, id)):
             self.assertRaises(TypeError, self.typed(hint).enqueue, value)
+
+    def test_an_argument_that_would_change_is_refused_unless_it_is_plain_json(self):
+        paid = Box([])
+        paid.state = "paid"
+        for hint, value in {Charge: Refund(), Box: paid, Box[dict]: Box([{1: Decimal(2)}]), float | timedelta: timedelta(1)}.items():
+            self.assertRaisesRegex(TypeError, "would arrive", self.typed(hint).enqueue, value)
+        sent = self.typed(set[Decimal]).enqueue(["1.5"])
+        self.work()
+        self.assertEqual(sent.result(0), repr({Decimal("1.5")}))
+
+    def test_a_model_keeps_its_class_and_unset_fields_and_its_sets_have_one_order(self):
+        from pydantic import AwareDatetime, Field, RootModel, create_model
+
+        tags, made = (RootModel[dict[str, set[int]]], Field(alias="Tags")), (int, Field(default_factory=iter(range(9)).__next__))
+        patch = create_model("Patch", kind=(Literal["a"], "a"), name=(str | None, None), tags=tags, made=made)
+        job, now = self.typed(patch), datetime.now(timezone.utc)
+        job.enqueue(patch(Tags={"a": [8, 0]}))
+        self.assertEqual(self.jobs.peek()[0].json(), {"value": {"kind": "a", "Tags": {"a": [0, 8]}, "made": 0}})
+        self.assertRaises(TypeError, job.enqueue, create_model("More", __base__=patch)(Tags={}))
+        sent = self.typed(AwareDatetime).enqueue(now)
+        self.work()
+        self.assertEqual(sent.result(0), repr(now))
 
     @long
     def test_a_model_of_pydantic_arrives_whole_or_is_refused(self):

@@ -1,14 +1,13 @@
 """Carries a job's arguments as plain JSON, and gives them the types of its annotations again. A payload never names a type."""
 
 import base64
-import dataclasses
 import inspect
 import json
 import sys
 import types
 import typing
-from collections import abc
-from collections.abc import Callable, Mapping
+from collections import Counter, OrderedDict, abc, defaultdict
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -18,6 +17,7 @@ from pathlib import Path, PurePath
 from typing import Any, get_args, get_origin
 from uuid import UUID
 
+from ._plain import is_same, plain
 from ._values import to_json
 
 Reader = Callable[[Any], Any]
@@ -32,21 +32,24 @@ SCALARS: dict[type, Reader] = {
     timedelta: lambda seconds: timedelta(seconds=seconds),
     Decimal: lambda value: Decimal(str(value)),
     UUID: UUID,
-    bytes: lambda text: base64.b64decode(text, validate=True),
+    bytes: lambda value: value if isinstance(value, str) else base64.b64decode(value["base64"], validate=True),
 }
+# At run time these are not subclasses of what they stand for.
+PYDANTIC_DATES = {"PastDate": date, "FutureDate": date, **{f"{one}Datetime": datetime for one in ("Aware", "Naive", "Past", "Future")}}
 LISTS = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 COLLECTIONS: dict[object, type] = {**dict.fromkeys(LISTS, list), set: set, abc.Set: set, frozenset: frozenset, tuple: tuple}
-MAPPINGS = (dict, abc.Mapping, abc.MutableMapping)
+MAPPINGS = (dict, abc.Mapping, abc.MutableMapping, defaultdict, OrderedDict, Counter)
 
 
 class Fields:
     """The annotated parameters of a function, or the fields of a class."""
 
     def __init__(self, owner: Any) -> None:
-        self._owner = owner
+        self._owner = get_origin(owner) or owner
+        self._variables = dict(zip(getattr(self._owner, "__parameters__", ()), get_args(owner), strict=False))
 
     @cached_property
-    def _readers(self) -> dict[str, Reader | None]:
+    def _hints(self) -> dict[str, Any]:
         """Made at the first use, when later classes of the module exist. The name "**" stands for all others."""
         owner = self._owner
         if isinstance(owner, type):
@@ -54,15 +57,25 @@ class Fields:
         else:
             parameters = inspect.signature(owner).parameters.values()
             hints = {"**" if one.kind == one.VAR_KEYWORD else one.name: (one.annotation, owner) for one in parameters}
-        readers = {name: _reader(_resolved(*pair)) for name, pair in hints.items()}
+        return {name: _filled(_resolved(*pair), self._variables) for name, pair in hints.items()}
+
+    @cached_property
+    def _readers(self) -> dict[str, Reader | None]:
+        readers = {name: _reader(hint) for name, hint in self._hints.items()}
         return readers if any(readers.values()) else {}
 
     def write(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Raises TypeError for what the worker could not read."""
+        """Raises TypeError for what the worker could not read, or would read as something else."""
         if not self._readers:
             return values
-        written = {name: _plain(value) if self._reader_of(name) else value for name, value in values.items()}
-        self.read(written)
+        written = {name: plain(value) if self._reader_of(name) else value for name, value in values.items()}
+        for name, arrived in self.read(written).items():
+            if not is_same(values[name], arrived):
+                # What needs no annotation to travel may stand for the declared type, as text does for a UUID.
+                try:
+                    to_json(values[name])
+                except TypeError:
+                    raise TypeError(f"{name!r} would arrive as another class or value; its annotation must describe it exactly") from None
         return written
 
     def read(self, values: dict[str, Any]) -> dict[str, Any]:
@@ -76,6 +89,10 @@ class Fields:
                 raise TypeError(f"{name!r} does not fit its declared type") from error
         return typed
 
+    def has_other_tag(self, values: dict[str, Any]) -> bool:
+        tags = ((name, hint) for name, hint in self._hints.items() if name in values and get_origin(hint) is typing.Literal)
+        return any(values[name] not in plain(get_args(hint)) for name, hint in tags)
+
     def _reader_of(self, name: str) -> Reader | None:
         return self._readers.get(name, self._readers.get("**"))
 
@@ -87,6 +104,14 @@ def _resolved(hint: object, owner: Any) -> object:
         names = getattr(owner, "__globals__", None) or vars(sys.modules[owner.__module__])
         return typing.get_type_hints(types.SimpleNamespace(__annotations__={"it": hint}), {**USUAL_NAMES, **names}, {})["it"]
     return Any
+
+
+def _filled(hint: Any, variables: dict[Any, Any]) -> Any:
+    if isinstance(hint, typing.TypeVar):
+        return variables.get(hint, hint)
+    if variables and get_origin(hint) and (unfilled := getattr(hint, "__parameters__", ())):
+        return hint[tuple(variables.get(one, one) for one in unfilled)]
+    return hint
 
 
 def _read(reader: Reader | None, value: object) -> Any:
@@ -105,9 +130,13 @@ def _reader(hint: Any, aliases: tuple[object, ...] = ()) -> Reader | None:
     # A NewType, or an alias, which may contain itself.
     if meant := getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None):
         return None if hint in aliases else _reader(meant, (*aliases, hint))
+    if kind is typing.Literal:
+        written = plain(inner)
+        return (lambda value: inner[written.index(value)]) if any(isinstance(one, Enum | bytes) for one in inner) else None
     readers = [_reader(one, aliases) for one in inner]
     if kind in (typing.Union, types.UnionType):
-        return (lambda value: _read_union(inner, readers, value)) if any(readers) else None
+        classes = [Fields(one) if isinstance(get_origin(one) or one, type) else None for one in inner]
+        return (lambda value: _read_union(inner, readers, classes, value)) if any(readers) else None
     if not isinstance(kind, type):
         return None
     if kind is tuple and inner and inner[-1] is not ...:
@@ -115,16 +144,26 @@ def _reader(hint: Any, aliases: tuple[object, ...] = ()) -> Reader | None:
     first, second = (*readers, None, None)[:2]
     if make := COLLECTIONS.get(kind):
         return (lambda items: make(_read(first, item) for item in _listed(items))) if first or make is not list else None
-    if kind in MAPPINGS and inner:
-        key_kind = getattr(inner[0], "__supertype__", inner[0])
-        is_number = isinstance(key_kind, type) and issubclass(key_kind, int | float)
-        if first or second or is_number:
-            return lambda items: {_read(first, json.loads(key) if is_number else key): _read(second, item) for key, item in items.items()}
-    return SCALARS.get(kind) or _class_reader(kind)
+    if kind in MAPPINGS:
+        read_key, mapping = _key_reader(inner[0], first) if inner else None, kind if kind in (OrderedDict, Counter) else dict
+        if read_key or second or mapping is not dict:
+            return lambda items: mapping({_read(read_key, key): _read(second, item) for key, item in items.items()})
+    if kind.__module__ == "pydantic.types":
+        kind = PYDANTIC_DATES.get(kind.__name__, kind)
+    return SCALARS.get(kind) or _class_reader(kind, Fields(hint))
 
 
-def _class_reader(kind: Any) -> Reader | None:
-    fields = Fields(kind)
+def _key_reader(hint: Any, reader: Reader | None) -> Reader | None:
+    """A key that is not text travels as the text of its JSON."""
+    kind = get_origin(hint) or getattr(hint, "__supertype__", hint)
+    if kind is bytes:
+        return lambda key: _read(reader, json.loads(key)) if key.startswith('{"base64":') else key
+    if isinstance(kind, type) and issubclass(kind, int | float | tuple):
+        return lambda key: _read(reader, json.loads(key))
+    return reader
+
+
+def _class_reader(kind: Any, fields: Fields) -> Reader | None:
     if issubclass(kind, Enum | PurePath):
         return typing.cast(Reader, kind)
     if hasattr(kind, "model_validate_json"):
@@ -136,7 +175,7 @@ def _class_reader(kind: Any) -> Reader | None:
     return fields.read if hasattr(kind, "__required_keys__") else None
 
 
-def _read_union(hints: tuple[Any, ...], readers: list[Reader | None], value: object) -> object:
+def _read_union(hints: tuple[Any, ...], readers: list[Reader | None], classes: list[Fields | None], value: object) -> object:
     """A member that JSON has comes first, so that text stays text. Then the first that gives the same JSON again, or that fits."""
     for hint, reader in zip(hints, readers, strict=True):
         kind = get_origin(hint) or hint
@@ -144,38 +183,11 @@ def _read_union(hints: tuple[Any, ...], readers: list[Reader | None], value: obj
         if not reader and (kind in kinds or (kind is typing.Literal and value in get_args(hint))):
             return value
     fitting = []
-    for reader in filter(None, readers):
-        with suppress(Exception):
-            fitting.append(reader(value))
+    is_other = [bool(fields and isinstance(value, dict) and fields.has_other_tag(value)) for fields in classes]
+    for _, reader in sorted(zip(is_other, readers, strict=True), key=lambda pair: pair[0]):
+        if reader:
+            with suppress(Exception):
+                fitting.append(reader(value))
     if not fitting:
         raise TypeError("it is none of the union's types")
-    return next((one for one in fitting if _plain(one) == value), fitting[0])
-
-
-def _plain(value: Any) -> Any:
-    if isinstance(value, Enum):
-        return _plain(value.value)
-    if isinstance(value, date | time):
-        return value.isoformat()
-    if isinstance(value, timedelta):
-        return value.total_seconds()
-    if isinstance(value, Decimal | UUID | PurePath):
-        return str(value)
-    if isinstance(value, bytes):
-        return base64.b64encode(value).decode()
-    if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
-    if isinstance(value, abc.Set):
-        # A repeat must have the same payload in any process.
-        return sorted(map(_plain, value), key=to_json)
-    if isinstance(value, Mapping):
-        return {name if isinstance(name := _plain(key), str) else to_json(name): _plain(item) for key, item in value.items()}
-    if hasattr(value, "model_dump_json"):
-        written = json.loads(value.model_dump_json(by_alias=True, round_trip=True))
-        # Pydantic masks secrets, and leaves out excluded fields.
-        if dict(value.model_validate_json(to_json(written))) != dict(value):
-            raise TypeError(f"this {type(value).__name__} would change on its way through JSON")
-        return written
-    if dataclasses.is_dataclass(value):
-        return {field.name: _plain(getattr(value, field.name)) for field in dataclasses.fields(value) if field.init}
-    return value
+    return next((one for one in fitting if plain(one) == value), fitting[0])
