@@ -63,6 +63,20 @@ class Workers(NodeCase):
         self.assertFalse(is_running(job["pid"]))
         self.assertPasses(worker)
 
+    def test_a_kill_reaches_programs_outside_the_process_group(self):
+        self.enqueue("scatter")
+        worker = self.command("--processes", "1", "--grace", "0")
+        job = worker.event()
+        worker.process.terminate()
+        until(lambda: not any(map(is_running, job.values())))
+
+    def test_an_error_that_a_job_leaves_behind_does_not_fail_the_next(self):
+        self.ask("PATCH", max_attempts=1)
+        ids = self.enqueue("leave rejection", "next", "leave exception", "next")
+        self.command("--processes", "1")
+        self.until_queue("totals.acked", 4)
+        self.assertEqual([self.ask("GET", f"/messages/{id}/result")["result"][0] for id in ids[1::2]], [True, False])
+
     def test_a_blocked_child_and_its_programs_die_with_the_parent(self):
         self.enqueue("block")
         worker = self.command("--processes", "1")

@@ -86,11 +86,13 @@ class Command(WithCommand):
         until(lambda: all(map(is_gone, pids)))
 
     def test_a_timeout_kills_the_child_before_the_nack(self):
-        worker, job = self.command("--processes=1"), self.do(ASLEEP, "brief")
-        child, program = worker.event()
+        orphan = "int(subprocess.check_output(['bash', '-c', 'set -m; sleep 600 >&- & echo $!']))"
+        detached = "subprocess.Popen(['sleep', '600'], start_new_session=True).pid"
+        worker, job = self.command("--processes=1"), self.do(ASLEEP.replace(".pid", f".pid, {orphan}, {detached}"), "brief")
+        child, *programs = worker.event()
         self.assertFails(job, "timed out after 2000 ms")
         self.assertTrue(is_gone(child))
-        until(lambda: is_gone(program))
+        until(lambda: all(map(is_gone, programs)))
 
     @long
     def test_a_lost_lease_kills_the_child(self):

@@ -53,12 +53,44 @@ class InTransaction(django.test.TestCase):
             client.worker(jobs, concurrency=4).run(until_empty=True)
             self.assertEqual(jobs.result("1", 0), 1)
 
+    def test_a_job_enqueues_another_at_its_commit(self):
+        first = jobs.job(name="follow up")(lambda: on_commit(query).enqueue("select 3"))
+        with FakeBroker():
+            with self.captureOnCommitCallbacks(execute=True) as callbacks:
+                on_commit(first).enqueue()
+            while callbacks:
+                with self.captureOnCommitCallbacks(execute=True) as callbacks:
+                    client.worker(jobs).run(until_empty=True)
+            self.assertEqual(jobs.result("2", 0), 3)
+
 class Plain(unittest.TestCase):
     def test_a_job_does_not_get_the_broken_connection_of_another(self):
         jobs.job(lambda: (sql("select 1"), connection.connection.close())).enqueue()
         sent = query.enqueue("select 2")
         client.worker(jobs).run(until_empty=True)
         self.assertEqual(sent.result(0), 2)
+
+    def test_an_atomic_block_that_stays_open_fails_only_its_job(self):
+        @jobs.job
+        def careless():
+            transaction.atomic().__enter__(), sql("insert into orders values (77)"), transaction.atomic().__enter__()
+        first, second = careless.enqueue(), query.enqueue("select count(*) from orders where id = 77")
+        client.worker(jobs).run(until_empty=True)
+        self.assertEqual(second.result(0), 0)
+        self.assertRaises(PlimsollError, first.result, 0)
+        first.cancel()
+
+    def test_a_full_queue_does_not_start_a_job_again_after_its_commit(self):
+        small, seen = client.job_queue("small", max_queue_depth=2), []
+        note = small.job(name="note")(lambda text: seen.append(text) or text == "last" and worker.stop())
+        @small.job
+        def start():
+            with transaction.atomic():
+                seen.append("start")
+                on_commit(note).enqueue_all([{"text": "a"}] * 3, then=note.call("last"))
+        start.enqueue()
+        (worker := client.worker(small)).run()
+        self.assertEqual(seen, ["start", *"aaa", "last"])
 
     def test_tasks(self):
         tomorrow = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(1)

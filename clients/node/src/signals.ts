@@ -35,6 +35,18 @@ export const stopOnSignals = common('signals', (stop: () => void, log: Log): (()
   }
 })
 
+/** Keeps only the first listener, now and later. In the worker command, that of a module might exit in the middle of a job. */
+export function dropOtherListeners(): void {
+  for (const name of STOP_SIGNALS) {
+    const [own] = process.listeners(name)
+    const drop = () => {
+      for (const listener of process.listeners(name)) if (listener !== own) process.off(name, listener)
+    }
+    drop()
+    process.on('newListener', (event: unknown) => event === name && queueMicrotask(drop))
+  }
+}
+
 function releaseIfIdle(): void {
   if (workers.size === 0) for (const name of STOP_SIGNALS) process.off(name, onSignal)
 }
@@ -51,7 +63,7 @@ function passOnLater(log: Log, endMs: number): void {
 }
 
 function onSignal(name: NodeJS.Signals): void {
-  const isAlone = process.listenerCount(name) === 1 + bystanders()
+  const isAlone = process.listenerCount(name) <= 1 + bystanders()
   if (isAlone) withheld = name
   if (firstSignalMs === undefined) {
     firstSignalMs = now()

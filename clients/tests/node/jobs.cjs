@@ -2,13 +2,15 @@
 /* eslint-disable @typescript-eslint/no-require-imports */
 
 const { AsyncLocalStorage } = require('node:async_hooks')
-const { spawn } = require('node:child_process')
+const { execSync, spawn } = require('node:child_process')
 const { once } = require('node:events')
 const { existsSync, writeSync } = require('node:fs')
 const { Client, Reject } = require('plimsoll-client')
 
 if (process.send && !existsSync(process.env.NEEDED)) throw new Error('a file is missing')
 process.send?.('ready')
+const exitAtSignal = () => process.once('SIGTERM', () => process.exit(9))
+exitAtSignal()
 setInterval(() => {}, 60_000)
 
 const tenant = new AsyncLocalStorage()
@@ -26,9 +28,22 @@ jobs.job('crash', () => process.kill(process.pid, 'SIGKILL'))
 jobs.job('stray', () => new Promise(() => setImmediate(() => JSON.parse('{'))))
 jobs.job('reject', () => Promise.reject(new Reject('no')))
 jobs.job('polite', async (_, { stopping }) => {
+  exitAtSignal()
   emit({})
   await once(stopping, 'abort')
   return 'done'
+})
+jobs.job('scatter', () => {
+  const orphan = Number(execSync('set -m; sleep 600 >&- 2>&- & echo $!', { shell: 'bash' }))
+  emit({ orphan, detached: spawn('sleep', ['600'], { detached: true }).pid })
+  return new Promise(() => {})
+})
+jobs.job('leave rejection', () => void once(process, 'next').then(() => JSON.parse('{')))
+jobs.job('leave exception', () => void once(process, 'next').then(() => setImmediate(() => JSON.parse('{'))))
+jobs.job('next', async () => {
+  const hasMetIt = process.emit('next')
+  for (let turn = 0; turn < 2; turn++) await new Promise(setImmediate)
+  return hasMetIt
 })
 jobs.job('tenant', () => {
   emit({ tenant: tenant.getStore() })

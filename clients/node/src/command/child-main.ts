@@ -1,11 +1,13 @@
 // The program of a child process, which runs one job at a time for its parent.
 
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { Worker as Thread } from 'node:worker_threads'
+import { warn } from '../client.js'
 import { describe, traceOf } from '../failure.js'
 import { call, freshContexts } from '../handler.js'
 import { Lease } from '../leases.js'
 import { readMessage } from '../message.js'
-import { STOP_SIGNALS } from '../signals.js'
+import { dropOtherListeners, STOP_SIGNALS } from '../signals.js'
 import { after, clearTimeout, now } from '../time.js'
 import { load } from './application.js'
 import type { Order, Report } from './child.js'
@@ -24,11 +26,17 @@ const WATCH = `setInterval(() => {
 
 // A service manager signals all processes, but the parent decides when a job ends.
 function ignoreSignals(): void {
-  for (const name of STOP_SIGNALS) {
-    const others = process.listeners(name)
-    process.on(name, () => {})
-    for (const listener of others) process.off(name, listener)
-  }
+  for (const name of STOP_SIGNALS) process.prependListener(name, () => {})
+}
+
+const owner = new AsyncLocalStorage<{ hasEnded: boolean }>()
+
+/** What a job has left behind must not fail the next. After an exception, unlike a rejection, the process is not safe to go on. */
+function onUncaught(error: Error, origin: string): void {
+  const isOfEarlierJob = owner.getStore()?.hasEnded && process.listenerCount('uncaughtException') === 0
+  if (isOfEarlierJob && origin === 'unhandledRejection') {
+    process.once('uncaughtException', () => warn('a job that has ended left a promise behind, which was rejected', error))
+  } else report({ plimsoll: 'crash', error: describe(error), trace: traceOf(error), isOfEarlierJob })
 }
 
 function report(fields: Report): void {
@@ -55,9 +63,10 @@ ignoreSignals()
 new Thread(WATCH, { eval: true, execArgv: [], env: {} }).unref()
 // The watch also ends the programs that a job has started, so the process must last until then.
 setInterval(() => {}, 3_600_000)
-process.on('uncaughtExceptionMonitor', (error) => report({ plimsoll: 'crash', error: describe(error), trace: traceOf(error) }))
+process.on('uncaughtExceptionMonitor', onUncaught)
 const { plans, exit } = await load(readFlags(process.argv.slice(3), 1))
 ignoreSignals()
+dropOtherListeners()
 
 const inFreshContext = freshContexts()
 let lease: Lease | undefined
@@ -68,7 +77,9 @@ process.on('message', async (order: Order) => {
   if (!plan) throw new Error(`the modules no longer define a job for queue ${JSON.stringify(order.queue)}`)
   lease = new Lease(order.delivery, 0, plan.queue.transport.log)
   const [message, endProgress] = [readMessage(lease, order.queue), reportProgress(lease)]
-  const settlement = await inFreshContext(() => call(plan.route(message), message, plan.queue))
+  const job = { hasEnded: false }
+  const settlement = await inFreshContext(() => owner.run(job, () => call(plan.route(message), message, plan.queue)))
+  job.hasEnded = true
   endProgress()
   report({ plimsoll: 'done', settlement })
 })

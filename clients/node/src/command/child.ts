@@ -2,12 +2,13 @@
 
 import { type ChildProcess, fork, type ForkOptions } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { cut, safely } from '../failure.js'
-import type { Settlement } from '../handler.js'
+import { cut } from '../failure.js'
+import { GIVE_BACK, type Settlement } from '../handler.js'
 import type { Lease } from '../leases.js'
 import type { Delivery } from '../message.js'
 import { after, clearTimeout } from '../time.js'
 import { EXIT_MS } from './application.js'
+import { killAll } from './kill.js'
 
 const START_MS = 120_000
 
@@ -17,7 +18,7 @@ export type Report =
   | { plimsoll: 'ready' }
   | { plimsoll: 'progress'; text: string }
   | { plimsoll: 'done'; settlement: Settlement }
-  | { plimsoll: 'crash'; error: string; trace?: string }
+  | { plimsoll: 'crash'; error: string; trace?: string; isOfEarlierJob?: boolean }
 
 export class Child {
   state: 'starting' | 'idle' | 'busy' | 'leaving' | 'killed' | 'dead' = 'starting'
@@ -28,16 +29,16 @@ export class Child {
   #timer: NodeJS.Timeout
   #settle?: (settlement: Settlement) => void
   #lease?: Lease
-  #crash?: { error: string; trace?: string }
+  #crash?: { error: string; trace?: string; isOfEarlierJob?: boolean }
 
   constructor(place: ForkOptions, onIdle: () => void) {
     const program = fileURLToPath(new URL('child-main.js', import.meta.url))
-    // In a process group of its own, so that a kill also reaches the programs that its job has started.
+    // In a session of its own, so that a kill also reaches the programs that its job has started.
     const options: ForkOptions = { ...place, detached: process.platform !== 'win32', stdio: ['ignore', 'inherit', 'inherit', 'ipc'] }
     const child = (this.#process = fork(program, [String(process.pid), ...process.argv.slice(2)], options))
     this.#timer = after(START_MS, () => {
       this.#crash = { error: `it did not start within ${START_MS} ms` }
-      this.#killGroup()
+      this.#killAll()
     })
     child.on('message', (report: Report | null) => {
       if (report?.plimsoll === 'crash') this.#crash = report
@@ -49,7 +50,7 @@ export class Child {
       this.#lease = undefined
       onIdle()
     })
-    child.on('exit', () => this.#killGroup())
+    child.on('exit', () => this.#killAll())
     this.ended = new Promise<string>((resolve) => {
       child.on('error', (error) => child.pid ?? resolve(`could not start: ${error.message}`))
       // Unlike `exit`, this comes after the last report.
@@ -61,14 +62,14 @@ export class Child {
   run(queue: string, lease: Lease): Promise<Settlement> {
     this.state = 'busy'
     this.jobs++
-    this.#crash = undefined
+    if (!this.#crash?.isOfEarlierJob) this.#crash = undefined
     this.#lease = lease
     this.send({ plimsoll: 'run', queue, delivery: lease.delivery })
     return new Promise((resolve) => (this.#settle = resolve))
   }
 
   send(order: Order): void {
-    this.#process.send(order, (error) => error && this.#killGroup())
+    this.#process.send(order, (error) => error && this.#killAll())
   }
 
   /** An idle child may clean up first. */
@@ -81,13 +82,13 @@ export class Child {
   }
 
   kill(): void {
-    this.#killGroup()
+    this.#killAll()
     if (this.state !== 'dead') this.state = 'killed'
   }
 
-  #killGroup(): void {
+  #killAll(): void {
     const { pid } = this.#process
-    if (pid && this.state !== 'dead' && !safely(() => process.kill(-pid, 'SIGKILL'), false)) this.#process.kill('SIGKILL')
+    if (pid && this.state !== 'dead' && !killAll(pid)) this.#process.kill('SIGKILL')
   }
 
   #bury(how: string): string | undefined {
@@ -96,7 +97,7 @@ export class Child {
     const error = cut(this.#crash ? `${text}: ${this.#crash.error}` : text)
     this.state = 'dead'
     clearTimeout(this.#timer)
-    this.#settle?.({ verb: 'nack', fields: { error, trace: this.#crash?.trace } })
+    this.#settle?.(this.#crash?.isOfEarlierJob ? GIVE_BACK : { verb: 'nack', fields: { error, trace: this.#crash?.trace } })
     return wasAsked ? undefined : error.replace(/\p{Cc}/gu, ' ')
   }
 }

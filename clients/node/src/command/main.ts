@@ -3,7 +3,7 @@
 
 import { availableParallelism } from 'node:os'
 import { PlimsollError } from '../errors.js'
-import { STOP_SIGNALS, stopOnSignals } from '../signals.js'
+import { dropOtherListeners, STOP_SIGNALS, stopOnSignals } from '../signals.js'
 import { Worker } from '../worker.js'
 import { load, Mistake } from './application.js'
 import { Children } from './children.js'
@@ -24,7 +24,7 @@ async function work(flags: Flags): Promise<never> {
     children?.stop()
   }
   stopOnSignals(stop, log)
-  for (const name of STOP_SIGNALS) process.off(name, leave)
+  dropOtherListeners()
   let code = 0
   await children?.start(() => {
     log('no worker process can start, so the worker stops')

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from ._handler import ACK, GIVE_BACK, Settlement
 from ._io import io_loop, resolve, spawn
+from ._kill import kill_all
 from ._message import Message
 from ._process import now_ms
 from ._waits import warn
@@ -66,7 +67,7 @@ class Child(asyncio.Protocol):
         lifeline, self._lifeline = os.pipe()
         try:
             passed = theirs.fileno(), stopping, lifeline
-            # In a group of its own, so that the programs which a job starts are killed with it.
+            # In a session of its own, so that the programs which a job starts are killed with it.
             self._process = subprocess.Popen(
                 [*command.words, *map(str, passed)],
                 cwd=command.directory,
@@ -112,8 +113,7 @@ class Child(asyncio.Protocol):
         end_ms = now_ms() + (0 if self._verdict or (self.is_retired and not self.is_ready) else EXIT_MS)
         while self._process.poll() is None and now_ms() < end_ms:
             await asyncio.sleep(0.005)
-        with suppress(OSError):
-            os.killpg(self._process.pid, signal.SIGKILL)
+        kill_all(self._process.pid)
         while (code := self._process.poll()) is None:
             await asyncio.sleep(0.005)
         os.close(self._lifeline)

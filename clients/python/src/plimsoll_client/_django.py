@@ -25,9 +25,13 @@ def is_in_transaction() -> bool:
 def around_job(_message: Message, next: Next) -> object:
     _clean_up()
     try:
-        return next()
+        result = next()
     finally:
+        was_open = _roll_back()
         _clean_up()
+    if was_open:
+        raise RuntimeError("the job left an atomic block open, so its transaction was rolled back")
+    return result
 
 
 async def around_async_job(_message: Message, next: Next) -> object:
@@ -42,6 +46,17 @@ async def around_async_job(_message: Message, next: Next) -> object:
 
 def _db() -> Any:
     return sys.modules["django.db"]
+
+
+def _roll_back() -> bool:
+    """Returns whether an atomic block was open. Django never reopens a connection that is closed inside one."""
+    unfinished = [connection for connection in _db().connections.all() if connection.in_atomic_block]
+    for connection in unfinished:
+        for _ in range(len(connection.savepoint_ids) + 1):
+            if connection.in_atomic_block:
+                with suppress(_db().Error):
+                    import_module("django.db.transaction").atomic(connection.alias).__exit__(RuntimeError, None, None)
+    return bool(unfinished)
 
 
 def _clean_up(closes_all: bool = False) -> None:
