@@ -173,6 +173,8 @@ async fn a_late_retry_of_the_parent_starts_no_second_group() {
         "GroupEnded OtherGroup"
     );
     scene.pass(DAY * 11).await;
+    assert_eq!(send(&scene, both.clone()).await, "=2 =3");
+    scene.pass(DAY * 4).await;
     assert_eq!(send(&scene, both).await, "=2 new");
     work(&scene, Verb::Ack, 1).await;
     assert_eq!(send(&scene, [follower("a", 1)]).await, "new");
@@ -328,7 +330,23 @@ async fn a_snapshot_has_all_that_the_events_say_of_a_group() {
     assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1");
     assert_eq!(counts(&scene.take(9).await), [2, 1, 0]);
     assert_eq!(
-        send(&scene, [follower("ended", 1), member(2, 8_999), member(2, 999)]).await,
-        "=1 =0 new"
+        send(&scene, [follower("ended", 1), member(2, 8_999), member(2, 999), member(1, 0)]).await,
+        "=1 =0 new Invalid"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_that_is_full_of_parents_takes_one_member_at_a_time() {
+    let scene = with_groups(json!({ "max_messages": 1 })).await;
+    scene.publish("parent").await;
+    scene.take(1).await;
+    let child = |name| {
+        let group = json!({ "name": name, "size": 2, "check": 7, "parent": "1" });
+        with(message(name), "plimsoll-group", group)
+    };
+    assert_eq!(send(&scene, [child("a"), child("b")]).await, "new max_messages");
+    assert_eq!(send(&scene, members(2, 2)).await, "new max_messages");
+    assert_eq!(send(&scene, [child("renamed"), follower("f", 1)]).await, "Invalid max_messages");
+    work(&scene, Verb::Ack, 1).await;
+    assert_eq!(send(&scene, members(2, 2)).await, "=0 new");
 }

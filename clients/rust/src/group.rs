@@ -30,7 +30,7 @@ impl Group {
         Self { parent: Some(id.to_string()), ..self }
     }
 
-    /// Keeps the name taken until the group's deadline.
+    /// Keeps the name taken until a week after the group's deadline.
     #[must_use]
     pub fn keep(self) -> Self {
         Self { keep: true, ..self }
@@ -58,7 +58,7 @@ impl Message {
     }
 
     /// Makes it a member of a group of the same queue. If this index was stored before, or the group has ended, it is a duplicate with
-    /// the id 0.
+    /// the id 0. It is refused if the group is known to have ended without all its members.
     #[must_use]
     pub fn member(self, group: u64, index: usize) -> Self {
         self.header("plimsoll-member", format!("{group}:{index}"))

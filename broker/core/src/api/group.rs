@@ -1,6 +1,6 @@
 //! The headers that make a message the follower or a member of a group.
 
-use super::{Fault, KEY_MAX, NewMessage, Seq};
+use super::{DeadLetter, Fault, HEADERS_MAX, KEY_MAX, NewMessage, Seq};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
@@ -8,6 +8,10 @@ const FOLLOWER: &str = "plimsoll-group";
 const MEMBER: &str = "plimsoll-member";
 /// Only in what is delivered or shown.
 pub(crate) const COUNTS: &str = "plimsoll-group-counts";
+/// The counts with which a follower has left for a dead-letter queue.
+const FINAL_COUNTS: &str = "plimsoll-group-ended";
+/// The id and the queue that a named job had before it first came to a dead-letter queue.
+const FIRST_ID: &str = "plimsoll-first-id";
 
 pub(crate) const SIZE_MAX: usize = 100_000;
 /// The delay of a follower that has none.
@@ -24,6 +28,11 @@ pub(crate) enum Keep {
     Parent(Seq),
     /// Unix milliseconds.
     Until(u64),
+}
+
+impl Keep {
+    /// The parent has left for another queue, and may come back. That event has no time, so the next upkeep sets the end.
+    pub(crate) const MOVED: Self = Self::Until(u64::MAX);
 }
 
 /// What a follower says of its group.
@@ -75,9 +84,35 @@ pub(crate) fn is_role((name, _): &(String, String)) -> bool {
 
 /// Gives a message that was read again the headers of groups that its delivery has.
 pub(crate) fn copy_headers(from: &NewMessage, to: &mut NewMessage) {
-    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS;
+    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS || of.0 == FINAL_COUNTS;
     to.headers.retain(|of| !is_own(of));
     to.headers.extend(from.headers.iter().filter(|of| is_own(of)).cloned());
+}
+
+fn add_once(copy: &mut NewMessage, name: &str, value: String) {
+    if header(copy, name).is_none() && copy.headers_size() + name.len() + value.len() <= HEADERS_MAX
+    {
+        copy.headers.push((name.to_owned(), value));
+    }
+}
+
+/// Without its counts, a follower that comes back would pass for that of a group without failures.
+pub(crate) fn keep_counts(copy: &mut NewMessage, counts: String) {
+    copy.headers.retain(|of| !is_role(of) && of.0 != FINAL_COUNTS);
+    add_once(copy, FINAL_COUNTS, counts);
+}
+
+/// Those counts, once it has left the dead-letter queue.
+pub(crate) fn take_kept_counts(message: &mut NewMessage) -> Option<String> {
+    let at = message.headers.iter().position(|of| of.0 == FINAL_COUNTS)?;
+    message.dead_letter.is_none().then(|| message.headers.remove(at).1)
+}
+
+/// The clients name a job's groups after its id.
+pub(crate) fn keep_first_id(copy: &mut NewMessage, letter: &DeadLetter) {
+    if header(copy, "job").is_some() && header(copy, super::ENVELOPE_HEADER).is_none() {
+        add_once(copy, FIRST_ID, format!("{}:{}", letter.seq, letter.name.as_str()));
+    }
 }
 
 impl Definition {
@@ -88,7 +123,8 @@ impl Definition {
             return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
         }
         let keep = match (parent, keep) {
-            (_, Some(true)) => Keep::Until(deadline_ms),
+            // A publisher that is still at it must learn that the deadline has passed.
+            (_, Some(true)) => Keep::Until(deadline_ms.saturating_add(DEADLINE_MS)),
             (Some(id), _) => Keep::Parent(id.parse().map_err(|_| "parent is no message's id")?),
             (None, _) => Keep::No,
         };

@@ -210,6 +210,9 @@ fn movable(queue: QueueId, loaded: Loaded, departure: Departure, now: &Stamp) ->
     let item = loaded.item();
     let (seq, mut copy) = (loaded.message.seq, loaded.message.content);
     let letter = copy.dead_letter.take();
+    if let Some(letter) = &letter {
+        crate::api::group::keep_first_id(&mut copy, letter);
+    }
     let died_in = if departure.is_dead { None } else { Some(letter?.name) };
     // It starts anew: its key was for its first publisher, and its times are over.
     (copy.key, copy.ttl_ms, copy.delay_ms) = (None, None, 0);

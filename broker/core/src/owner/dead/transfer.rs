@@ -125,7 +125,7 @@ impl DeadLetters {
                     attempts: dead.attempts,
                     error: shard.state.error(&dead).map(Into::into),
                 };
-                (id, wanted(state, dead.seq, dead.place), letter)
+                (id, wanted(state, dead.seq, dead.place), letter, state.final_counts(dead.seq))
             })
             .collect();
         let completer = shard.completer();
@@ -219,10 +219,10 @@ fn transferred(shard: &mut Shard<impl Sink>, event: Event, answer: ReplyTo<()>) 
 fn copies(
     sources: &Sources,
     completer: &Completer,
-    dead: Vec<(DeliveryId, Wanted, DeadLetter)>,
+    dead: Vec<(DeliveryId, Wanted, DeadLetter, Option<String>)>,
 ) -> Result<(Vec<(DeliveryId, NewMessage)>, Vec<Wanted>), String> {
     let (mut taken, mut lost, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (id, at, letter) in dead {
+    for (id, at, letter, counts) in dead {
         if !sources.has(&at) {
             return Err("a log of the queue is not open".to_owned());
         }
@@ -250,6 +250,9 @@ fn copies(
         // It has waited for its time.
         copy.delay_ms = 0;
         copy.dead_letter = Some(Box::new(letter));
+        if let Some(counts) = counts {
+            crate::api::group::keep_counts(&mut copy, counts);
+        }
         taken.push((id, copy));
     }
     Ok((taken, lost))

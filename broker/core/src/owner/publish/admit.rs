@@ -304,8 +304,10 @@ impl Publishes {
         };
         let messages = picks.iter().map(|(index, _)| &job.messages[*index]);
         let (fit, stop) = capacity.fit(messages.map(|one| (one.band().turn(), one.size())));
+        let passes =
+            fit == 0 && groups::may_pass(shard, job.queue, &capacity, &job.messages[picks[0].0]);
         // The next turn meets the limit at once, and refuses the rest.
-        picks.truncate(fit);
+        picks.truncate(if passes { 1 } else { fit });
         stop
     }
 

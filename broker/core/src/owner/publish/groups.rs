@@ -2,10 +2,11 @@
 //!
 //! If a crash comes before they have joined, the read of the queue's unique keys finds them.
 
+use super::capacity::Capacity;
 use super::job::{Job, Part};
 use super::{Publishes, Sink, Stop, full_fault};
 use crate::api::group::{DEADLINE_MS, Role, is_role, tenant_of};
-use crate::api::{ENVELOPE_HEADER, Fault, NewMessage, QueueId, Seq};
+use crate::api::{ENVELOPE_HEADER, Fault, NewMessage, Overflow, QueueId, QueueSettings, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
@@ -94,6 +95,27 @@ impl Gathered {
 
 pub(super) fn are_on(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
     shard.queues.get(&queue).is_some_and(|of| of.meta.extra.groups)
+}
+
+/// Waiting followers and postponed parents can fill a queue, and only members let them leave. So each group may have one beyond the limit.
+#[cold]
+pub(super) fn may_pass(
+    shard: &Shard<impl Sink>,
+    queue: QueueId,
+    capacity: &Capacity<'_>,
+    message: &NewMessage,
+) -> bool {
+    let is_clogged = are_on(shard, queue)
+        && capacity.settings.overflow != Overflow::DropOldest
+        && capacity.counts.delayed >= capacity.counts.ready;
+    if !is_clogged {
+        return false;
+    }
+    let settings = QueueSettings { max_messages: 0, max_delayed: 0, ..capacity.settings.clone() };
+    let (fit, _) =
+        Capacity { settings: &settings, ..*capacity }.fits(message.band().turn(), [message.size()]);
+    let role = Role::of(message, 0).unwrap_or_default();
+    fit > 0 && shard.state.queue(queue).is_some_and(|of| of.is_awaited(&role))
 }
 
 pub(super) fn joiner(

@@ -1,7 +1,7 @@
 //! Whether a follower or a member is new.
 
-use super::{Groups, Mark};
-use crate::api::group::{Definition, Name, Role};
+use super::{Group, Groups, Mark};
+use crate::api::group::{Definition, Keep, Name, Role};
 use crate::api::{Fault, Seq};
 use crate::state::Queue;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +53,21 @@ fn invalid(why: String) -> Verdict {
 }
 
 impl Groups {
+    /// The open groups that have the same parent.
+    fn siblings(&self, keep: Keep) -> impl Iterator<Item = &Group> {
+        let all = matches!(keep, Keep::Parent(_)).then(|| self.all.values());
+        all.into_iter().flatten().filter(move |one| one.is_open && one.of.keep == keep)
+    }
+
+    /// A parent whose names change would store its first members again in each try.
+    fn has_begun(&self, new: &Definition) -> bool {
+        new.check != 0
+            && self.siblings(new.keep).any(|old| {
+                (old.of.tenant, old.of.size, old.of.check) == (new.tenant, new.size, new.check)
+                    && (1..new.size).contains(&old.count(Mark::Absent))
+            })
+    }
+
     fn is_ending(&self, role: &Role) -> bool {
         let (id, name) = (role.member.map(|of| of.0), role.follower.map(|of| of.name));
         self.ending.iter().any(|of| Some(of.0) == id || Some(of.1) == name)
@@ -83,7 +98,12 @@ impl Queue {
             let old = self.group(id).filter(|of| of.keeps_name(self, wall_ms))?.of;
             Some((id, (old.size, old.check) == (new.size, new.check)))
         });
+        let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
         match (named, as_member) {
+            (None, None) if role.follower.is_some_and(has_begun) => {
+                let why = "its parent has stored some of these members in a group of another name; each try must have the same name and last step";
+                invalid(why.to_owned())
+            }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
             (Some((id, false)), _) => Verdict::Refuse(Fault::OtherGroup(id)),
             // As a repeat, it would leave its index open.
@@ -94,9 +114,35 @@ impl Queue {
         }
     }
 
+    /// Whether a group or a parent can get no further without this message.
+    pub(crate) fn is_awaited(&self, role: &Role) -> bool {
+        let groups = self.groups.as_ref();
+        match (role.member, role.follower.map(|of| of.keep)) {
+            (Some((id, _)), _) => {
+                self.group(id).is_some_and(|of| of.count(Mark::Stored) == 0)
+                    && groups.is_some_and(|of| !of.claims.has_members_of(id))
+            }
+            (None, Some(keep @ Keep::Parent(seq))) => {
+                self.find(seq).is_some()
+                    && !self.is_waiting_follower(seq)
+                    && groups.is_none_or(|of| {
+                        of.siblings(keep).next().is_none()
+                            && of.claims.followers.values().all(|one| one.keep != keep)
+                    })
+            }
+            _ => false,
+        }
+    }
+
     fn member_verdict(&self, id: Seq, index: usize, tenant: u64) -> Verdict {
         let group = match self.group(id).filter(|of| of.is_open) {
             Some(group) if group.of.tenant == tenant => group,
+            None if self
+                .group(id)
+                .is_some_and(|one| one.of.tenant == tenant && one.lacks_members()) =>
+            {
+                return invalid(format!("group {id} has ended before all its members were stored"));
+            }
             None if id == UNKNOWN || id < self.next_seq() => {
                 return Verdict::Refuse(Fault::GroupEnded(id));
             }

@@ -1,7 +1,7 @@
 //! How many groups a shard takes, and how much it remembers of those that have ended.
 
 use super::{Follower, Group, Groups};
-use crate::api::group::{Definition, Keep};
+use crate::api::group::{DEADLINE_MS, Definition, Keep};
 use crate::api::{QueueId, Seq};
 use crate::share::{self, Sharer, Tenancy};
 use crate::state::{Queue, Shard};
@@ -74,6 +74,9 @@ impl Queue {
     /// Forgets the names that are no longer kept.
     pub(crate) fn forget_names(&mut self, wall_ms: u64) {
         self.with_groups(|groups, queue| {
+            for group in groups.all.values_mut().filter(|one| one.of.keep == Keep::MOVED) {
+                group.of.keep = Keep::Until(wall_ms.saturating_add(DEADLINE_MS));
+            }
             let is_over =
                 |of: &Group| of.follower == Follower::Gone && !of.keeps_name(queue, wall_ms);
             let over = groups.all.iter().filter(|of| is_over(of.1)).map(|of| *of.0);

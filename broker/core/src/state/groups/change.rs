@@ -153,7 +153,9 @@ impl Change {
 fn marks(id: Seq, group: &Group, stored_as: Mark) -> impl Iterator<Item = Change> {
     let code = move |of: &Mark| (if *of == Mark::Stored { stored_as } else { *of }) as u8;
     let pack = move |four: &[Mark]| four.iter().rfold(0, |byte, of| byte << 2 | code(of));
-    let items = group.marks.chunks(ITEM_MARKS).enumerate();
+    let is_cut_short = group.follower == Follower::Gone && group.lacks_members();
+    let all: &[Mark] = if is_cut_short { &[Mark::Absent] } else { &group.marks };
+    let items = all.chunks(ITEM_MARKS).enumerate();
     items.map(move |(nth, some)| {
         Change::Marks(id, nth * ITEM_MARKS, some.chunks(4).map(pack).collect())
     })
@@ -199,6 +201,10 @@ impl Groups {
                 }
             }
             Change::Marks(id, from, ref packed) => {
+                if let Some(gone) = self.all.get_mut(&id).filter(|of| of.follower == Follower::Gone)
+                {
+                    gone.counts[Mark::Absent as usize] = 1;
+                }
                 let all = [Mark::Absent, Mark::Stored, Mark::Acked, Mark::Failed];
                 let codes = packed.iter().flat_map(|byte| [0, 2, 4, 6].map(|at| byte >> at & 3));
                 (from..)

@@ -76,6 +76,11 @@ impl Group {
         self.count(Mark::Absent) + self.count(Mark::Stored)
     }
 
+    /// Still known when its marks are gone.
+    const fn lacks_members(&self) -> bool {
+        self.count(Mark::Absent) > 0
+    }
+
     fn keeps_name(&self, queue: &Queue, wall_ms: u64) -> bool {
         match self.of.keep {
             _ if self.is_open => true,
@@ -216,7 +221,19 @@ impl Groups {
         self.fail_where(|place| queue.phase(place) == Phase::Over);
     }
 
+    fn keep_for_moved(&mut self, items: &[DeliveryId]) {
+        let moved = BTreeSet::from_iter(items.iter().map(|of| of.seq));
+        for group in self.all.values_mut() {
+            if matches!(group.of.keep, Keep::Parent(seq) if moved.contains(&seq)) {
+                group.of.keep = Keep::MOVED;
+            }
+        }
+    }
+
     fn count(&mut self, queue: &Queue, event: &Event) {
+        if let Event::Moved { items, .. } = event {
+            self.keep_for_moved(items);
+        }
         let (mark, if_finished) = match event {
             Event::Ended { end: End::Acked, .. } => (Mark::Acked, Follower::Gone),
             Event::Redriven { .. } => (Mark::Stored, Follower::Gone),

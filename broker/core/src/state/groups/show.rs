@@ -1,11 +1,11 @@
 //! What consumers and operators are told of a group.
 
-use super::{Follower, Mark};
-use crate::api::group::{COUNTS, Role, is_role};
+use super::{Follower, Group, Mark};
+use crate::api::group::{COUNTS, Role, is_role, take_kept_counts};
 use crate::api::{Seq, StoredMessage, Waits};
 use crate::event::Place;
 use crate::state::Queue;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// How many groups `explain` names.
 const NAMED: usize = 3;
@@ -18,12 +18,21 @@ fn thousands(count: usize) -> String {
     }
 }
 
+fn counts_of(group: &Group) -> Value {
+    let [acked, failed] = [Mark::Acked, Mark::Failed].map(|of| group.count(of));
+    json!({ "acked": acked, "failed": failed, "open": group.undone() })
+}
+
 impl Queue {
+    /// What a dead follower takes along to a dead-letter queue.
+    pub(crate) fn final_counts(&self, id: Seq) -> Option<String> {
+        self.group(id).map(|of| counts_of(of).to_string())
+    }
+
     /// Gives a follower its counts. A delivery loses the other headers of groups, so that it can be published again as it is.
     pub(crate) fn show_group(&self, message: &mut StoredMessage, place: Place, is_delivery: bool) {
         let counts = if let Some(group) = self.group(message.seq) {
-            let [acked, failed] = [Mark::Acked, Mark::Failed].map(|of| group.count(of));
-            let mut counts = json!({ "acked": acked, "failed": failed, "open": group.undone() });
+            let mut counts = counts_of(group);
             if !is_delivery {
                 counts["next"] =
                     group.marks.iter().take_while(|of| **of != Mark::Absent).count().into();
@@ -36,16 +45,18 @@ impl Queue {
                 .filter(|_| self.is_as_published(place))
                 .map(|of| json!({ "acked": 0, "failed": 0, "open": of.size }))
         };
+        let kept = take_kept_counts(&mut message.content);
+        let counts = counts.map(|of| of.to_string()).or(kept);
         let headers = &mut message.content.headers;
         headers.retain(|of| of.0 != COUNTS && !(is_delivery && is_role(of)));
-        headers.extend(counts.map(|of| (COUNTS.to_owned(), of.to_string())));
+        headers.extend(counts.map(|of| (COUNTS.to_owned(), of)));
     }
 
     pub(crate) fn is_follower(&self, id: Seq) -> bool {
         self.group(id).is_some()
     }
 
-    fn is_waiting_follower(&self, id: Seq) -> bool {
+    pub(super) fn is_waiting_follower(&self, id: Seq) -> bool {
         let follower = self.group(id).filter(|of| of.undone() > 0).map(|of| of.follower);
         matches!(follower, Some(Follower::At(place, _)) if self.awaits_members(place))
     }

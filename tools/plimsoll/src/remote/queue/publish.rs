@@ -149,6 +149,9 @@ impl Publish {
 
     pub(super) async fn run(&self, client: &Client, as_json: bool) -> Result<(), Failure> {
         let queue = client.queue(&self.queue);
+        if let Some(id) = self.member_of {
+            require_group(&queue, id).await?;
+        }
         let given = self.payload.as_deref().filter(|payload| *payload != "-");
         if self.lines || self.ndjson {
             return match given {
@@ -228,6 +231,19 @@ impl Publish {
                 Some(Err(failure)) => return Err(with_stored(failure, stored)),
             }
         }
+    }
+}
+
+/// Members of a wrong id would pass for repeats. A token that may only publish cannot look.
+async fn require_group(queue: &Queue, id: u64) -> Result<(), Failure> {
+    match queue.message(id).await {
+        Ok(found) if found.message.header("plimsoll-group").is_none() => {
+            Err(Failure::usage(format!("--member-of: message {id} is not the follower of a group")))
+        }
+        Err(error) if error.code() == Some("MESSAGE_NOT_FOUND") => {
+            Err(Failure::from(error).within(format!("group {id} has ended, or never was one: ")))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -50,7 +50,7 @@ fn a_group_goes_on_after_a_takeover_and_after_a_restore() {
             got[2]["headers"]["plimsoll-group-counts"],
             r#"{"acked":3,"failed":1,"open":0}"#
         );
-        assert!(command(url, &members, b"a\nb").text().starts_with("0 messages are stored"));
+        assert_ne!(feed(&format!("queue {members} --url {url}"), &file, b"").code, 0);
     }
 }
 
