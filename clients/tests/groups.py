@@ -37,6 +37,8 @@ async def run_step(text):
 
 
 def call(tree):
+    if tree == "shared":
+        return shared
     return call(tree[0]).after(map(call, tree[1:])) if isinstance(tree, list) else special.get(tree, step).call(text=tree)
 
 
@@ -48,12 +50,15 @@ def enqueue(tree, **options):
 async def run_parent(attempts):
     """Has a list of trees for each attempt."""
     for tree in attempts[current_message().attempts - 1]:
+        if tree == "reject":
+            raise Reject
         await done(enqueue(tree))
     if current_message().attempts < len(attempts):
         raise RetryLater(0)
 
 
 step = define(jobs, "step", run_step)
+shared = step.call(text="shared")
 special = {
     "partial": define(jobs, "partial", run_step, partial_groups=True),
     "elsewhere": define(others, "step", run_step),

@@ -82,6 +82,43 @@ class Groups(Application):
         self.assertCountEqual(self.texts(worker, 8), [*"aabbcd", "last", "last"])
         self.assertHas(self.ask("GET")["totals"], published=9)
 
+    @also_on_fake
+    def test_a_retry_may_skip_and_reorder_its_calls(self):
+        x, y, z, b, c = ["x", "a"], ["y", "a"], ["z", "d"], [None, "b"], [None, "c"]
+        parent, worker = self.add_job("parent", 0, attempts=[[x, z, b, c], [z, y, c]]), self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=2)
+        self.assertCountEqual(self.texts(worker, 8), "aabcdxyz")
+        self.assertHas(self.ask("GET")["totals"], published=9)
+
+    def test_a_call_ends_many_groups_and_an_error_names_its_item(self):
+        self.ask("PATCH", max_payload_bytes=32_768)
+        _, second, third = self.enqueue(["shared", "a"], ["shared", "b"], ["last", "a", "b", "c" * 33_000])
+        self.assertHas(second["value"], duplicate=False)
+        self.assertRegex(third["message"], r"item 2 of group \d+: the payload")
+
+    def test_a_tree_may_have_more_last_steps_than_its_queue_holds(self):
+        self.ask("PATCH", max_messages=4, max_attempts=1)
+        self.add_job("parent", attempts=[[["last", ["x", "a"], ["y", "b"]]]])
+        self.assertCountEqual(self.texts(self.worker(), 5), [*"axby", "last"])
+
+    def test_a_job_fails_if_its_group_has_ended_without_all_members(self):
+        self.ask("PATCH", max_attempts=1, max_queue_depth=1)
+        parent, _ = self.add_job("parent", attempts=[[["last", "a"]]]), self.worker()
+        self.until_queue("totals.published", 2)
+        self.ask("DELETE", f"/messages/{int(parent) + 1}")
+        self.assertIn("before all its members were stored", self.outcome(parent)["error"])
+
+    def test_what_comes_back_from_a_dead_letter_queue_knows_its_group(self):
+        self.broker.send("PUT /api/v1/queue/letters", {})
+        self.ask("PATCH", dead_letter_queue="letters")
+        self.add_job("parent", attempts=[[["last", "a", "reject"], "reject"]])
+        self.worker()
+        for _ in range(2):
+            until(lambda: self.broker.send("GET /api/v1/queue/letters").json()["messages"]["ready"] >= 3)
+            self.until_queue("messages.dead", 0)
+            self.assertHas(self.ask("GET")["totals"], acked=1)
+            self.broker.send("POST /api/v1/queue/letters/redrive", {})
+
     def test_a_group_that_is_larger_than_its_queue_needs_one_process_and_one_attempt(self):
         self.ask("PATCH", max_queue_depth=5, max_attempts=1)
         parent, worker = self.add_job("parent", attempts=[[["last", *"abc", ["inner", *"def"]]]]), self.command()

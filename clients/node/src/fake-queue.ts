@@ -119,6 +119,10 @@ export class FakeQueue {
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
     }
     const outer = this.isUnfinished(id) ? this.#open.get(id)?.group : undefined
+    const ended = outer ? undefined : this.#all.get(id)?.group
+    if (ended && ended.members.size < ended.size) {
+      return new Refusal(400, 'INVALID_REQUEST', `group ${id} has ended before all its members were stored`).fields
+    }
     if (id && !outer) return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', `group ${id} has ended`, { group: 'ended' }).fields
     if (outer?.members.has(index)) return { status: 200, id: '0', duplicate: true }
     return this.#store({ delay_ms: declared ? DEADLINE_MS : 0, ...line, headers }, (stored) => {
@@ -130,7 +134,7 @@ export class FakeQueue {
   }
 
   #keepsName({ id }: Stored, { keep, deadlineMs, parent = '' }: Group): boolean {
-    return (keep && this.#nowMs < deadlineMs) || this.isUnfinished(id) || this.#open.has(parent)
+    return (keep && this.#nowMs < deadlineMs + DEADLINE_MS) || this.isUnfinished(id) || this.#open.has(parent)
   }
 
   #store(line: Body, onStored: (stored: Stored) => void): object {

@@ -6,7 +6,7 @@ import { copied, PlimsollError, Postponed } from './errors.js'
 import { COUNTS_HEADER, type Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
-import { handled, nameOfCall } from './repeats.js'
+import { handled, namer } from './repeats.js'
 import { isTemporary } from './retry.js'
 
 const MEMBERS_MAX = 100_000
@@ -54,13 +54,13 @@ export class Call<Result = unknown> {
 /** Resolves to the last step. `job` is the one whose `enqueueAll` was called. */
 export async function fanOut(queue: Operations, job: string, call: Call, group?: string): Promise<Published> {
   const [step, parent] = [stepOf(call), handled.getStore()?.message]
-  const { count, check } = survey(step, queue.name)
-  const name = group ?? nameOfCall('group', queue.name, job) ?? randomUUID()
+  const { count, check } = survey(step, queue.name, group !== undefined)
+  const name = group ?? namer(queue.name)?.([job, content(step.line)]) ?? randomUUID()
   // The name must outlast the group, as long as the job that makes it may be retried.
   const kept = parent && (parent.queue === queue.name ? { parent: parent.id } : { keep: true })
   try {
     await queue.requireGroups()
-    const [last] = await publish(queue, [marked(step, { name, check, ...kept })])
+    const last = await queue.publishEach([marked(step, { name, check, ...kept })])[0]
     await sendMembers(queue, step, last)
     return last
   } catch (error) {
@@ -68,13 +68,13 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     if (parent && error.status === 429 && isTemporary(error)) {
       throw new Postponed(pauseMs(Date.now() - parent.publishedMs, count, error.retryAfterMs))
     }
-    const advice = error.details.group === 'other_size' ? '; each try must have the same items in the same order' : ''
+    const advice = error.details.group === 'other_size' ? '; each try must have the same last step, and the same items in the same order' : ''
     throw Object.assign(copied(error, error.message + advice), { key: name })
   }
 }
 
 /** Refuses what cannot be in a group, before anything is stored. `check` is a digest of the members. */
-function survey(last: Step, name: string): { count: number; check: number } {
+function survey(last: Step, name: string, isNamed: boolean): { count: number; check: number } {
   const [steps, hash] = [[last], createHash('sha256')]
   for (const [at, { queue, line, members = [] }] of steps.entries()) {
     if (queue !== name) {
@@ -82,25 +82,43 @@ function survey(last: Step, name: string): { count: number; check: number } {
     }
     if (line.isUnique) throw new TypeError('a unique job cannot be in a group')
     for (const member of members) steps.push(member)
-    const { headers, payload, payload_base64 } = JSON.parse(line.text)
-    if (at > 0) hash.update(`${headers.job} ${members.length} ${payload ?? payload_base64}\n`)
+    // A default name covers the last step. By the members alone, the broker sees a job whose last step changes between tries.
+    if (at > 0 || isNamed) hash.update(`${members.length} ${content(line)}\n`)
   }
   return { count: steps.length, check: hash.digest().readUInt32BE() }
 }
 
-/** Depth first, because a shard has room for only so many open groups. */
-async function sendMembers(queue: Operations, { members = [] }: Step, { id, duplicate }: Published): Promise<void> {
+function content(line: Line): string {
+  const { headers, payload, payload_base64 } = JSON.parse(line.text)
+  return `${headers.job} ${payload ?? payload_base64}`
+}
+
+/** Depth first, one last step at a time: those that wait take the room that their members need. */
+async function sendMembers(queue: Operations, { members = [] }: Step, last: Published): Promise<void> {
+  const { id, duplicate } = last
+  const isLong = members.length > ITEMS_MAX || members.some((one) => one.members)
   // This only saves sending duplicates, and a publisher's token may not read messages.
-  const stored = duplicate && members.length > ITEMS_MAX ? await countStored(queue, id).catch(() => 0) : 0
-  // A member that is a last step may lack members of its own.
-  const missing = [...members.entries()].filter(([index, member]) => index >= stored || member.members)
-  for (let begin = 0; begin < missing.length; begin += ITEMS_MAX) {
-    const batch = missing.slice(begin, begin + ITEMS_MAX)
-    const lines = batch.map(([index, member]) => marked(member, { name: `member ${id}:${index}` }, `${id}:${index}`))
-    for (const [at, published] of (await publish(queue, lines)).entries()) {
-      if (batch[at][1].members && published.id !== NO_ID) await sendMembers(queue, batch[at][1], published)
+  let begin = duplicate && isLong ? await countStored(queue, id).catch(() => 0) : 0
+  // The latest stored one may lack members of its own.
+  if (members[begin - 1]?.members) begin--
+  while (begin < members.length) {
+    const next = members.slice(begin, begin + ITEMS_MAX)
+    const inner = next.findIndex((one) => one.members)
+    const batch = inner < 0 ? next : next.slice(0, inner || 1)
+    const lines = batch.map((one, at) => marked(one, { name: `member ${id}:${begin + at}` }, `${id}:${begin + at}`))
+    for (const [at, result] of (await Promise.allSettled(queue.publishEach(lines))).entries()) {
+      if (result.status === 'rejected') throwUnlessStored(result.reason, last, begin + at)
+      else if (batch[at].members && result.value.id !== NO_ID) await sendMembers(queue, batch[at], result.value)
     }
+    begin += batch.length
   }
+}
+
+function throwUnlessStored(error: unknown, { id, duplicate }: Published, index: number): void {
+  if (!(error instanceof PlimsollError)) throw error
+  // A group that has ended can have this member only from an earlier try.
+  if (error.details.group === 'ended' && (duplicate || error.outcomeUnknown)) return
+  throw copied(error, `item ${index} of group ${id}: ${error.message.replace(/^line 1: /, '')}`)
 }
 
 async function countStored(queue: Operations, id: string): Promise<number> {
@@ -111,20 +129,15 @@ async function countStored(queue: Operations, id: string): Promise<number> {
 /** `group` counts only for a last step. */
 function marked({ line, members }: Step, group: object, member?: string): Line {
   const marks = { 'plimsoll-group': members && JSON.stringify({ ...group, size: members.length }), 'plimsoll-member': member }
+  // The same call may be the last step of many groups, so its own key will not do.
+  const key = member ? undefined : randomUUID()
   const afterHooks = (changed: Line) => {
-    const { headers, idempotency_key, ...fields } = JSON.parse(changed.text)
-    return { ...changed, text: JSON.stringify({ ...fields, headers: { ...headers, ...marks }, ...(!member && { idempotency_key }) }) }
+    const fields = JSON.parse(changed.text)
+    const text = JSON.stringify({ ...fields, headers: { ...fields.headers, ...marks }, idempotency_key: key })
+    return { ...changed, text, key: key ?? changed.key }
   }
   // A job that waited for room would keep its place from the members that make it.
   return { ...line, afterHooks, isDelayed: line.isDelayed || Boolean(members), finalCode: handled.getStore() && 'QUEUE_FULL' }
-}
-
-async function publish(queue: Operations, lines: Line[]): Promise<Published[]> {
-  return (await Promise.allSettled(queue.publishEach(lines))).map((result) => {
-    if (result.status === 'fulfilled') return result.value
-    if (result.reason instanceof PlimsollError && result.reason.details.group === 'ended') return { id: NO_ID, duplicate: true }
-    throw result.reason
-  })
 }
 
 /** Each try makes all items again, so a job comes less often when it has many, or has been at it for long. */

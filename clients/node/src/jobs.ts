@@ -19,7 +19,7 @@ import {
   writeJsonLine,
 } from './options.js'
 import { type MessageStatus, Queue } from './queue.js'
-import { nameOfCall, withKeys } from './repeats.js'
+import { namer, withKeys } from './repeats.js'
 import type { Throttle } from './throttle.js'
 import { type Fields, requestFields, toJson } from './values.js'
 import { importing, makePlan, type WorkerOptions } from './worker.js'
@@ -165,8 +165,8 @@ export class JobQueue extends Queue {
   async #enqueueAll(name: string, items: Iterable<unknown>, { then, group, ...options }: Partial<GroupOptions> = {}): Promise<unknown> {
     refuseSharedKey(options)
     if (then === undefined && group === undefined) {
-      const call = nameOfCall('keys', this.name, name)
-      const afterHooks = call ? withKeys(call) : undefined
+      const nameOf = namer(this.name)
+      const afterHooks = nameOf && withKeys(nameOf)
       const published = await this.#operations.publishAll([...items].map((data) => ({ ...this.#write(name, data, options), afterHooks })))
       return published.map((one) => this.#enqueued(name, one))
     }

@@ -4,6 +4,7 @@ import { safely } from './failure.js'
 import type { Lease } from './leases.js'
 
 export const COUNTS_HEADER = 'plimsoll-group-counts'
+const FIRST_ID_HEADER = 'plimsoll-first-id'
 
 /** Where and why a message died before it came to a dead-letter queue. */
 export interface DeadLetter {
@@ -46,6 +47,8 @@ export interface Message {
   cancelled?: boolean
   /** Null except for the last step of a group. */
   group?: GroupCounts | null
+  /** `id:queue`, for a job that has come back from a dead-letter queue. */
+  firstId?: string | null
   /** Shows how far the handler is, and never blocks. What is not JSON of at most 256 bytes is logged and dropped. */
   progress?(value: unknown): void
   /** Decodes the payload as UTF-8. */
@@ -77,6 +80,8 @@ export function readMessage(lease: Lease, queue: string): Message {
   // A job may pass its headers on to the next one.
   const [counts, headers] = [delivery.headers[COUNTS_HEADER], { ...delivery.headers }]
   if (counts) delete headers[COUNTS_HEADER]
+  const firstId = headers[FIRST_ID_HEADER] ?? null
+  if (firstId) delete headers[FIRST_ID_HEADER]
   let lost: AbortSignal | undefined
   const payload = 'payload' in delivery ? Buffer.from(delivery.payload) : Buffer.from(delivery.payload_base64, 'base64')
   return {
@@ -94,6 +99,7 @@ export function readMessage(lease: Lease, queue: string): Message {
     deadLetter: delivery.dead_letter ?? null,
     // An older broker lets a publisher write anything there.
     group: counts ? safely(() => readCounts(JSON.parse(counts)), null) : null,
+    firstId,
     // Most handlers never look, and a signal is costly to make.
     get leaseLost() {
       return lost ?? lease.lost.signal

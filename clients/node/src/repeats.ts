@@ -11,26 +11,28 @@ export const TRACE_HEADERS = ['traceparent', 'tracestate', 'baggage']
 /** The attempt that the caller is a part of. */
 export const handled = common('handled', new AsyncLocalStorage<{ message: Message; calls?: Record<string, number> }>())
 
-/** Counts the calls of this kind in the running attempt. Undefined outside of a job. */
-export function nameOfCall(...kind: string[]): string | undefined {
+type Namer = (content: unknown) => string
+
+/** A name follows from the content, so an attempt may skip or reorder its calls. Equal things are numbered. Undefined outside of a job. */
+export function namer(target: string): Namer | undefined {
   const attempt = handled.getStore()
   if (!attempt) return undefined
-  const [{ id, queue, payload }, calls, key] = [attempt.message, (attempt.calls ??= {}), JSON.stringify(kind)]
-  calls[key] = (calls[key] ?? 0) + 1
+  const [{ id, queue, payload, firstId }, counts] = [attempt.message, (attempt.calls ??= {})]
   // A queue that is made anew gives out the same ids again. The time of publishing is no help: it can differ between deliveries.
-  const content = createHash('sha256').update(payload).digest('hex')
-  return `job-${id}-${digest([queue, content, ...kind, calls[key]])}`
+  const source = [firstId ?? `${id}:${queue}`, createHash('sha256').update(payload).digest('hex'), target]
+  return (content) => {
+    const name = digest([...source, content])
+    counts[name] = (counts[name] ?? 0) + 1
+    return `${name}-${counts[name]}`
+  }
 }
 
-/** The idempotency keys follow from the content, so an attempt that has other items loses none. */
-export function withKeys(call: string): (line: Line) => Line {
-  const seen = new Map<string, number>()
+/** Gives a line its name as the idempotency key. */
+export function withKeys(nameOf: Namer): (line: Line) => Line {
   return (line) => {
     const fields = JSON.parse(line.text)
     const headers = Object.entries(fields.headers).filter(([name]) => !TRACE_HEADERS.includes(name))
-    const content = digest({ ...fields, headers, idempotency_key: call })
-    seen.set(content, (seen.get(content) ?? 0) + 1)
-    const key = `${content}-${seen.get(content)}`
+    const key = nameOf({ ...fields, headers, idempotency_key: null })
     return { ...line, text: JSON.stringify({ ...fields, idempotency_key: key }), key }
   }
 }

@@ -18,6 +18,7 @@ async function runStep({ text }, message) {
 }
 
 function call(tree) {
+  if (tree === 'shared') return shared
   if (Array.isArray(tree)) return call(tree[0]).after(tree.slice(1).map(call))
   return (special[tree] ?? step).call({ text: tree })
 }
@@ -28,10 +29,11 @@ function enqueue([last, ...members], options) {
 }
 
 const step = jobs.job('step', runStep)
+const shared = step.call({ text: 'shared' })
 const special = { partial: jobs.job('partial', runStep, { partialGroups: true }), elsewhere: others.job('step', runStep) }
 for (const queue of [jobs, others]) {
   queue.job('parent', async ({ attempts }, message) => {
-    for (const tree of attempts[message.attempts - 1]) await enqueue(tree)
+    for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree))
     if (message.attempts < attempts.length) throw new RetryLater(0)
   })
 }

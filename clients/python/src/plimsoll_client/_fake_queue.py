@@ -110,6 +110,8 @@ class FakeQueue:
             return {"status": 200, "id": last.id, "duplicate": True}
         outer = self._all[id].group if id in self._all and self._all[id].is_unfinished() else None
         if id and not outer:
+            if id in self._all and (ended := self._all[id].group) and len(ended.members) < ended.declared["size"]:
+                return Refusal(400, "INVALID_REQUEST", f"group {id} has ended before all its members were stored").fields
             return Refusal(409, "IDEMPOTENCY_KEY_REUSED", f"group {id} has ended", group="ended").fields
         if outer and index in outer.members:
             return {"status": 200, "id": "0", "duplicate": True}
@@ -123,7 +125,7 @@ class FakeQueue:
         return result
 
     def _keeps_name(self, last: Stored, group: Group) -> bool:
-        is_kept = "keep" in group.declared and self._now_ms < group.deadline_ms
+        is_kept = "keep" in group.declared and self._now_ms < group.deadline_ms + DEADLINE_MS
         return is_kept or last.is_unfinished() or group.declared.get("parent") in self._open
 
     def _store(self, line: Fields) -> Fields:

@@ -9,11 +9,11 @@ from contextlib import suppress
 from typing import Any
 
 from ._batch import ITEMS_MAX
-from ._errors import PlimsollError, Postponed
+from ._errors import PlimsollError, Postponed, Reject
 from ._message import COUNTS_HEADER, Message, handled
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import name_of_call
+from ._repeats import Names
 from ._retry import is_temporary
 from ._values import encode_request, to_json
 
@@ -41,7 +41,7 @@ class Call:
 class FanOut:
     """One call of `enqueue_all` with a last step. It is made where the caller runs."""
 
-    def __init__(self, queue: Operations, job: str, last: Call, name: str | None) -> None:
+    def __init__(self, queue: Operations, job: str, last: Call, name: str | None, after_commit: bool) -> None:
         calls, digest = [last], hashlib.sha256()
         self._members: dict[int, range] = {}
         """By the place of each last step in `lines`: those of its members."""
@@ -53,51 +53,71 @@ class FanOut:
             if call._members is not None:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
-            if at:
-                fields = json.loads(call._line.data)
-                payload = fields.get("payload") or fields["payload_base64"]
-                digest.update(f"{fields['headers']['job']} {len(call._members or ())} {payload}\n".encode())
+            # A default name covers the last step. By the members alone, the broker sees a job whose last step changes between tries.
+            if at or name is not None:
+                digest.update(f"{len(call._members or ())} {_content(call._line)}\n".encode())
         self.lines = [call._line for call in calls]
         self._queue, self._parent, self._check = queue, handled.get(None), int(digest.hexdigest()[:8], 16)
-        self._name = name if name is not None else name_of_call("group", queue.name, job) or os.urandom(16).hex()
+        self._name, self._content, self._after_commit = name, [job, _content(last._line)], after_commit
+        self._names = Names(self._parent, queue.name) if self._parent else None
+        # The same call may be the last step of many groups, so its own key will not do.
+        self._key = os.urandom(16).hex()
 
     async def send(self, lines: Sequence[Line]) -> Published:
         """Takes `lines` as the hooks have left them, and returns the last step."""
+        name = self._name if self._name is not None else self._names.of(self._content) if self._names else self._key
         try:
             await self._queue.require_groups()
-            group = {"name": self._name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
+            group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
             [last] = await self._publish([self._marked(lines[0], group, None)])
+            if isinstance(last, PlimsollError):
+                raise last
             await self._send_members(lines, last)
             return last
         except PlimsollError as error:
+            if self._parent and self._after_commit:
+                # Another attempt would repeat the transaction, or find it done and leave the group as it is.
+                raise Reject(f"its transaction is committed, but group {name!r} is not stored in full: {error}") from error
             if self._parent and error.status == 429 and is_temporary(error):
                 age_ms = time.time() * 1_000 - self._parent.published_ms
                 raise Postponed(pause_ms(age_ms, len(lines), error.retry_after_ms or 0)) from error
             if error.details.get("group") == "other_size":
-                error.message += "; each try must have the same items in the same order"
-            error.key = self._name
+                error.message += "; each try must have the same last step, and the same items in the same order"
+            error.key = name
             raise
 
     async def _send_members(self, lines: Sequence[Line], last: Published) -> None:
-        # Depth first, because a shard has room for only so many open groups.
+        # Depth first, one last step at a time: those that wait take the room that their members need.
         pending = await self._missing(0, last)
         while pending:
-            id, first, places = pending.pop()
+            outer, first, places = pending.pop()
             marked = []
             for at in places:
-                member = f"{id}:{at - first}"
+                member = f"{outer.id}:{at - first}"
                 group = {"name": f"member {member}", "size": len(self._members[at])} if at in self._members else None
                 marked.append(self._marked(lines[at], group, member))
-            for at, published in reversed(list(zip(places, await self._publish(marked), strict=True))):
-                if self._members.get(at) and published.id != NO_ID:
+            for at, published in zip(places, await self._publish(marked), strict=True):
+                if isinstance(published, PlimsollError):
+                    # A group that has ended can have this member only from an earlier try.
+                    if published.details.get("group") != "ended" or not (outer.duplicate or published.outcome_unknown):
+                        published.message = f"item {at - first} of group {outer.id}: {published.message.removeprefix('line 1: ')}"
+                        raise published
+                elif self._members.get(at) and published.id != NO_ID:
                     pending += await self._missing(at, published)
 
-    async def _missing(self, at: int, last: Published) -> list[tuple[str, int, list[int]]]:
-        """The members to send, in batches from the last to the first. A member that is a last step may lack members of its own."""
+    async def _missing(self, at: int, last: Published) -> list[tuple[Published, int, list[int]]]:
+        """The members to send, in batches from the last to the first. The latest stored one may lack members of its own."""
         members = self._members[at]
-        stored = await self._count_stored(last.id) if last.duplicate and len(members) > ITEMS_MAX else 0
-        places = [one for one in members if one >= members.start + stored or one in self._members]
-        return [(last.id, members.start, places[begin : begin + ITEMS_MAX]) for begin in reversed(range(0, len(places), ITEMS_MAX))]
+        is_long = len(members) > ITEMS_MAX or any(one in self._members for one in members)
+        stored = await self._count_stored(last.id) if last.duplicate and is_long else 0
+        if stored and members[stored - 1] in self._members:
+            stored -= 1
+        batches: list[list[int]] = []
+        for one in members[stored:]:
+            if not batches or len(batches[-1]) == ITEMS_MAX or one in self._members or one - 1 in self._members:
+                batches.append([])
+            batches[-1].append(one)
+        return [(last, members.start, places) for places in reversed(batches)]
 
     async def _count_stored(self, id: str) -> int:
         # This only saves sending duplicates, and a publisher's token may not read messages.
@@ -106,21 +126,32 @@ class FanOut:
         return 0
 
     def _marked(self, line: Line, group: dict[str, Any] | None, member: str | None) -> Line:
-        fields = json.loads(line.data)
+        fields = {**json.loads(line.data), "idempotency_key": self._key}
         if group:
             fields["headers"]["plimsoll-group"] = to_json(group)
         if member:
             fields["headers"]["plimsoll-member"] = member
             del fields["idempotency_key"]
-        return Line(encode_request(fields), line.key, line.is_delayed or bool(group))
+        return Line(encode_request(fields), self._key, line.is_delayed or bool(group))
 
-    async def _publish(self, lines: Sequence[Line]) -> list[Published]:
+    async def _publish(self, lines: Sequence[Line]) -> list[Published | PlimsollError]:
         # A job that waited for room would keep its place from the members that make it.
         results = await self._queue.publish_each(lines, final_code="QUEUE_FULL" if self._parent else None)
-        for result in results:
-            if isinstance(result, PlimsollError) and result.details.get("group") != "ended":
-                raise result
-        return [result if isinstance(result, Published) else Published(NO_ID, True) for result in results]
+        refused = [at for at, one in enumerate(results) if isinstance(one, PlimsollError) and one.code == "QUEUE_FULL"]
+        if refused and self._parent and self._after_commit:
+            # This job cannot start again. Delayed messages have a limit of their own, at which it waits.
+            for at, result in zip(refused, await self._queue.publish_each([_delayed(lines[at]) for at in refused]), strict=True):
+                results[at] = result
+        return results
+
+
+def _delayed(line: Line) -> Line:
+    return line if line.is_delayed else Line(encode_request({**json.loads(line.data), "delay_ms": 1}), line.key, True)
+
+
+def _content(line: Line) -> str:
+    fields = json.loads(line.data)
+    return f"{fields['headers']['job']} {fields.get('payload') or fields['payload_base64']}"
 
 
 def _kept_for(parent: Message | None, queue: str) -> dict[str, object]:

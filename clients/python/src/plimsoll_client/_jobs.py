@@ -14,10 +14,10 @@ from ._errors import Reject
 from ._groups import Call, FanOut
 from ._handler import Route, check_handler
 from ._io import write_warning
-from ._message import Message
+from ._message import Message, handled
 from ._operations import BaseClient, Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
-from ._repeats import name_of_call, with_keys
+from ._repeats import Names
 from ._throttle import Throttle
 from ._values import Duration, to_json
 from ._worker import handler_timeout, make_plan
@@ -162,14 +162,14 @@ class BaseJob:
     def _call(self, positional: Sequence[object], named: Mapping[str, object]) -> Call:
         return Call(self._queue.name, self._line(positional, named))
 
-    def _bulk(self, calls: Calls, then: Call | None, group: str | None) -> tuple[Send, list[Line]]:
+    def _bulk(self, calls: Calls, then: Call | None, group: str | None, after_commit: bool = False) -> tuple[Send, list[Line]]:
         """What `enqueue_all` publishes, and how. That gives the last step if there is one, or else a list."""
         refuse_shared_key(self._options)
         if then is not None:
             if not isinstance(then, Call):
                 raise TypeError("then needs what job.call() returns")
             last = then.after(one if isinstance(one, Call) else self._call((), one) for one in calls)
-            fan_out = FanOut(self._queue, self.name, last, group)
+            fan_out = FanOut(self._queue, self.name, last, group, after_commit)
             return fan_out.send, fan_out.lines
         if group is not None:
             raise TypeError("a group needs a last step as then")
@@ -178,5 +178,5 @@ class BaseJob:
             if isinstance(one, Call):
                 raise TypeError("only a group can have calls as items, and it needs a last step as then")
             lines.append(self._line((), one))
-        name = name_of_call("keys", self._queue.name, self.name)
-        return lambda changed: self._queue.send_all(with_keys(changed, name) if name else changed), lines
+        names = Names(parent, self._queue.name) if (parent := handled.get(None)) else None
+        return lambda changed: self._queue.send_all(names.with_keys(changed) if names else changed), lines

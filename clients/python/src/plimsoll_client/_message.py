@@ -85,6 +85,8 @@ class Message:
     queue: str = field(default="", compare=False)
     group: GroupCounts | None = None
     """Only for the last step of a group."""
+    first_id: str | None = None
+    """`id:queue`, for a job that has come back from a dead-letter queue."""
 
     @property
     def cancelled(self) -> bool:
@@ -144,6 +146,7 @@ def read_message(delivery: dict[str, Any], queue: str, lease_lost: Event) -> Mes
         dead_letter=delivery.get("dead_letter"),
         queue=queue,
         group=_take_counts(delivery["headers"]),
+        first_id=delivery["headers"].pop("plimsoll-first-id", None),
         lease_lost=lease_lost,
     )
 

@@ -26,7 +26,7 @@ class OnCommit(Generic[P]):
         self._defer(self._job._queue.publish, self._job._line(positional, named))
 
     def enqueue_all(self, calls: Calls, *, then: Call | None = None, group: str | None = None) -> None:
-        self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group))
+        self._defer(self._job._queue.send_blocking, *self._job._bulk(calls, then, group, after_commit=True))
 
     def _defer(self, publish: Callable[..., object], *written: object) -> None:
         context = contextvars.copy_context()
