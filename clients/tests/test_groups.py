@@ -117,7 +117,7 @@ class Groups(Application):
             until(lambda: self.broker.send("GET /api/v1/queue/letters").json()["messages"]["ready"] >= 3)
             self.until_queue("messages.dead", 0)
             self.assertHas(self.ask("GET")["totals"], acked=1)
-            self.broker.send("POST /api/v1/queue/letters/redrive", {})
+            self.broker.ask("POST", "queue/letters/redrive", all=True)
 
     def test_a_group_that_is_larger_than_its_queue_needs_one_process_and_one_attempt(self):
         self.ask("PATCH", max_queue_depth=5, max_attempts=1)
