@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use testkit::asynchronous::until;
 
-async fn change(scene: &Scene, settings: Value) -> bool {
+pub(crate) async fn change(scene: &Scene, settings: Value) -> bool {
     let (served, caller) = serve(&scene.broker);
     let is_changed = caller.change(&scene.queue, settings, None).await.is_ok();
     served.leave_broker();

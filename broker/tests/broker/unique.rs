@@ -300,6 +300,36 @@ async fn no_other_message_gives_way_to_a_replacement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn nor_does_one_give_way_after_a_crash_during_a_replacement() {
+    use plimsoll_broker::{api::QueueId, logs, message};
+    for limit in ["max_ready", "max_messages"] {
+        let mut scene =
+            unique(json!({ "when_duplicate": "replace", "overflow": "drop_oldest" })).await;
+        assert!(super::groups::change(&scene, json!({ limit: 3_000 })).await);
+        scene.publish("a1").await;
+        // The last one replaces the one before it, which is not deleted yet.
+        let (node, log) = scene.open(&logs::queue(QueueId(2), Band::DEFAULT)).await;
+        let mut total = of("a1").size();
+        let all = Vec::from_iter((2..=3_001).map(|seq| {
+            let (one, mut headers) = (of(if seq < 3_000 { "7" } else { "b1" }), Vec::new());
+            total += one.size();
+            let head = message::MessageHead { seq: Seq(seq), band: Band::DEFAULT, total };
+            message::encode_headers(&head, &one, &mut headers);
+            (headers, one.payload)
+        }));
+        for some in all.chunks(100) {
+            let records =
+                some.iter().map(|(headers, payload)| plimsoll::NewRecord { headers, payload });
+            log.publish(plimsoll::WriteClass::Publish, &Vec::from_iter(records)).unwrap();
+        }
+        node.close().unwrap();
+        scene.crash().await;
+        assert_eq!(texts(&scene.take(1).await), "a1", "{limit}");
+        assert_eq!(stored(&scene).await, 3_000);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_tenant_has_its_own_keys() {
     let from = |tenant: &str, text: &str| {
         let mut message =

@@ -144,12 +144,15 @@ impl Publishes {
         // No event gets anywhere while the shard is loaded again: those who wait go on waiting.
         while shard.mode == Mode::Running && self.make_room(shard, deliveries, queue) {
             let runtime = shard.queues.get(&queue);
-            let trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
+            let mut trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
             let mut has_groups = false;
             if runtime.is_some_and(Runtime::has_keys) {
                 has_groups = runtime.is_some_and(|of| of.meta.extra.groups);
                 // Where keys cannot be read, what there is goes out.
-                has_groups &= matches!(self.knows_unique(shard, queue), Ok(true));
+                let known = self.knows_unique(shard, queue);
+                has_groups &= matches!(known, Ok(true));
+                // After a crash, those over the limit may be replaced ones.
+                trims &= !matches!(known, Ok(false));
                 self.drop_superseded(shard, deliveries, queue);
             }
             deliveries.serve(shard, queue);

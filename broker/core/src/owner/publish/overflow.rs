@@ -170,9 +170,9 @@ impl Publishes {
                 return true;
             }
             if !over.is_nothing() && ready > 0 {
-                // After a crash, those over the limit may be replaced ones.
+                // After a crash, those over the limit may be replaced ones. Deliveries wait for the keys too.
                 if !has_coming && matches!(self.knows_unique(shard, queue), Ok(false)) {
-                    return false;
+                    return true;
                 }
                 let oldest = oldest(shard, deliveries, queue, over);
                 if oldest.is_empty() {
