@@ -66,5 +66,6 @@ export async function groupsKeepTheirTypes(): Promise<string> {
 export function releasedMocksCompile(): Job<number, number>[] {
   const enqueued: Enqueued<number> = { id: '1', duplicate: false, result: async () => 1, cancel: async () => true }
   const real = new Client().jobQueue('a').job('same', (x: number) => x)
-  return [real, { name: 'mock', enqueue: async () => enqueued, enqueueAll: async () => [enqueued] }]
+  const spied: ReturnType<typeof real.enqueue> = Promise.resolve(enqueued)
+  return [real, { name: 'mock', enqueue: () => spied, enqueueAll: async () => [enqueued] }]
 }

@@ -67,16 +67,21 @@ export interface Job<Data, Result> {
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
 }
 
-/** What `JobQueue.job` returns. Programs implement `Job` in their mocks, so that gets no new members. */
+/**
+ * What `JobQueue.job` returns. Programs implement `Job` in their mocks, so that gets no new members. A spy takes its type from the last
+ * overload, which therefore has the smaller types, here and in `JobQueue`.
+ */
 export interface DefinedJob<Data, Result> extends Job<Data, Result> {
   /** Resolves when the job is on the broker's disk. */
   enqueue(data: Data, options?: PublishOptions): Promise<EnqueuedJob<Result>>
+  enqueue(data: Data, options?: PublishOptions): Promise<Enqueued<Result>>
   /** The job with this data, as the last step or a member of a group. */
   call(data: Data, options?: PublishOptions): Call<Result>
   /** Enqueues a group, and resolves to its last step. Inside a job, a full queue puts that job off. */
   enqueueAll<Last>(items: Iterable<Data | Call>, options: GroupOptions<Last>): Promise<EnqueuedJob<Last>>
   /** Enqueues one job for each item, as `Queue.publishAll` does. */
   enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<EnqueuedJob<Result>[]>
+  enqueueAll(items: Iterable<Data>, options?: PublishOptions): Promise<Enqueued<Result>[]>
 }
 
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- as from `JSON.parse`
@@ -121,6 +126,16 @@ export class JobQueue extends Queue {
   job<Data = void, Result = unknown>(
     name: string,
     work: (data: Data, message: Delivered) => Result,
+    options?: JobOptions<Data, Result>,
+  ): DefinedJob<Data, Awaited<Result>>
+  job<Data = void, Result = unknown>(
+    name: string,
+    work: (data: Data, message: Delivered) => Result,
+    options?: JobOptions<Data, Result>,
+  ): Job<Data, Awaited<Result>>
+  job<Data = void, Result = unknown>(
+    name: string,
+    work: (data: Data, message: Delivered) => Result,
     { timeoutMs, unique, partialGroups, parse, parseResult, ...unknown }: JobOptions<Data, Result> = {},
   ): DefinedJob<Data, Awaited<Result>> {
     refuseUnknown(unknown)
@@ -149,6 +164,8 @@ export class JobQueue extends Queue {
   }
 
   /** Publishes a job whose code this program need not have. */
+  enqueue<Result = unknown>(name: string, data?: unknown, options?: PublishOptions & { unique?: boolean }): Promise<EnqueuedJob<Result>>
+  enqueue<Result = unknown>(name: string, data?: unknown, options?: PublishOptions & { unique?: boolean }): Promise<Enqueued<Result>>
   async enqueue<Result = unknown>(
     name: string,
     data?: unknown,
