@@ -88,11 +88,11 @@ class Connection:
         received = self._receive()
         while b"\r\n\r\n" not in received:
             received += self._receive()
-        head, _, content = received.partition(b"\r\n\r\n")
-        length = _body_length(head)
+        head, _, first = received.partition(b"\r\n\r\n")
+        content, length = bytearray(first), _body_length(head)
         while len(content) < length:
             content += self._receive()
-        return Response(int(head[9:12]), head, content)
+        return Response(int(head[9:12]), head, bytes(content))
 
     def _receive(self) -> bytes:
         if received := self._socket.recv(1 << 16):
