@@ -1,10 +1,13 @@
 //! The broker's speed beside that of its peers, all durable, in one run. See `README.md`.
 #![allow(clippy::disallowed_methods, reason = "not the engine: measures it from outside")]
 
+mod calls;
 mod judge;
 mod leaders;
 mod ledger;
 mod options;
+mod pace;
+mod picture;
 mod prove;
 mod results;
 mod rows;
@@ -25,27 +28,40 @@ mod quiet;
 #[path = "../../compare/src/stats.rs"]
 mod stats;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Parser;
 use options::Options;
+use results::Results;
 use std::io::Write;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
+
+async fn measure_or_load(options: &Options) -> Result<Vec<Results>> {
+    if options.load.is_empty() {
+        return Ok(vec![run::all(options).await?]);
+    }
+    options.load.iter().map(|path| Results::load(path)).collect()
+}
 
 /// A signal drops the run, which stops its servers and removes their directories.
 async fn until_signal(options: &Options) -> Result<u8> {
     let mut hangup = signal(SignalKind::hangup())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let results = tokio::select! {
+    let runs = tokio::select! {
         biased;
         _ = hangup.recv() => return Ok(129),
         _ = interrupt.recv() => return Ok(130),
         _ = terminate.recv() => return Ok(143),
-        results = run::all(options) => results?,
+        runs = measure_or_load(options) => runs?,
     };
-    std::io::stdout().write_all(table::markdown(&results).as_bytes())?;
-    Ok(u8::from(!results.failures.is_empty()))
+    let tables: Vec<_> = runs.iter().map(table::markdown).collect();
+    std::io::stdout().write_all(tables.join("\n").as_bytes())?;
+    if let Some(path) = &options.plot {
+        std::fs::write(path, picture::svg(&runs))
+            .with_context(|| format!("--plot {}", path.display()))?;
+    }
+    Ok(u8::from(runs.iter().any(|run| !run.failures.is_empty())))
 }
 
 #[tokio::main]

@@ -2,7 +2,7 @@
 
 use crate::rows::{Clients, ROWS, Row};
 use crate::systems::Access;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,9 +20,9 @@ pub(crate) struct Options {
     /// How many processes each system runs as: 1, or 3 with a replica of every queue on each.
     #[arg(long, value_name = "N", default_value = "1", value_parser = nodes)]
     pub(crate) nodes: usize,
-    /// Only these rows.
-    #[arg(long, value_delimiter = ',', value_name = "ROW", value_parser = ROWS.map(|row| row.id))]
-    only: Vec<String>,
+    /// Only these rows, each perhaps with one way to use clients, as in drain:each. `main` and `latency` are sets of rows.
+    #[arg(long, value_delimiter = ',', value_name = "ROW[:CLIENTS]", value_parser = choice)]
+    only: Vec<Choice>,
     /// Only these systems: plimsoll (all builds), a build's label, valkey, redis, postgres, rabbitmq, rabbitmq-classic, nats.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     pub(crate) systems: Vec<String>,
@@ -32,7 +32,7 @@ pub(crate) struct Options {
     /// How often each system has its turn. [default: 3, with --quick 1]
     #[arg(long, value_name = "N")]
     rounds: Option<NonZeroUsize>,
-    /// How long publishers publish in a turn. [default: 0.5, with --quick 0.2]
+    /// How long publishers publish in a turn. [default: 5, with --quick 0.2]
     #[arg(long, value_parser = seconds)]
     seconds: Option<Duration>,
     /// One short round, to see that everything works.
@@ -44,6 +44,50 @@ pub(crate) struct Options {
     /// Leaves out the proof that each server syncs, which needs strace.
     #[arg(long)]
     pub(crate) no_proof: bool,
+    /// A peer with less than half the fastest peer's rate in a row's first round sits out the other rounds.
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Keeps a row's queues, with their backlog, for all its rounds.
+    #[arg(long)]
+    pub(crate) keep_queues: bool,
+    /// Also counts system calls, which slows them a little. Needs root, and tracefs at /sys/kernel/tracing.
+    #[arg(long)]
+    pub(crate) syscalls: bool,
+    /// Writes the results to this file as JSON, after each row.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) save: Option<PathBuf>,
+    /// Takes saved results instead of measuring; repeat it to draw several runs in one picture.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["save", "only", "clients", "systems"])]
+    pub(crate) load: Vec<PathBuf>,
+    /// Draws the last build beside the best peer of each row, as SVG.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) plot: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug)]
+struct Choice {
+    name: String,
+    clients: Option<Clients>,
+}
+
+impl Choice {
+    fn has(&self, row: &Row, clients: Clients) -> bool {
+        row.is_in(&self.name) && self.clients.is_none_or(|only| only == clients)
+    }
+}
+
+fn choice(text: &str) -> Result<Choice, String> {
+    let (name, clients) = match text.split_once(':') {
+        Some((name, clients)) => (name, Some(Clients::from_str(clients, false)?)),
+        None => (text, None),
+    };
+    if !ROWS.iter().any(|row| row.is_in(name)) {
+        return Err(format!(
+            "expected one of main, latency, {}",
+            ROWS.map(|row| row.id).join(", ")
+        ));
+    }
+    Ok(Choice { name: name.to_owned(), clients })
 }
 
 /// A build of Plimsoll's server.
@@ -75,15 +119,17 @@ impl Options {
     }
 
     pub(crate) fn length(&self) -> Duration {
-        self.seconds.unwrap_or(Duration::from_millis(if self.quick { 200 } else { 500 }))
+        self.seconds.unwrap_or(Duration::from_millis(if self.quick { 200 } else { 5_000 }))
     }
 
     /// The chosen rows, each with the chosen ways to use clients. Rows with a thousand queues have a shared client only.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (Row, Clients)> {
         ROWS.into_iter()
-            .filter(|row| self.only.is_empty() || self.only.iter().any(|id| id == row.id))
             .flat_map(|row| [(row, Clients::Shared), (row, Clients::Each)])
             .filter(|(row, clients)| *clients == Clients::Shared || row.queues <= row.publishers)
+            .filter(|(row, clients)| {
+                self.only.is_empty() || self.only.iter().any(|only| only.has(row, *clients))
+            })
             .filter(|(_, clients)| self.clients.is_none_or(|only| only == *clients))
     }
 }
@@ -98,7 +144,8 @@ mod tests {
 
     #[test]
     fn each_row_is_there_twice_unless_chosen() {
-        assert_eq!(parse("").unwrap().parts().count(), 22);
+        assert_eq!(parse("").unwrap().parts().count(), 28);
+        assert_eq!(parse("--only main,latency:each,drain").unwrap().parts().count(), 17);
         assert_eq!(parse("--only drain,batches --clients each").unwrap().parts().count(), 2);
     }
 
@@ -118,7 +165,14 @@ mod tests {
 
     #[test]
     fn wrong_values_are_refused() {
-        for line in ["--rounds 0", "--seconds 0", "--seconds NaN", "--only x", "--plimsoll a="] {
+        for line in [
+            "--rounds 0",
+            "--seconds 0",
+            "--seconds NaN",
+            "--only x",
+            "--only drain:x",
+            "--plimsoll a=",
+        ] {
             assert!(parse(line).is_err(), "{line}");
         }
     }

@@ -5,6 +5,7 @@ use crate::ledger::Ledger;
 use crate::server::Server;
 use crate::systems::System;
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
 use std::process::Command;
@@ -15,6 +16,7 @@ use std::time::Instant;
 pub(crate) const PUBLISHES: usize = 100;
 
 /// The syncs of each node during [`PUBLISHES`] publishes.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Syncs(Vec<usize>);
 
 impl Syncs {

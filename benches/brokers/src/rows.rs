@@ -1,5 +1,7 @@
 //! What is measured, and what is asked of Plimsoll.
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 /// The most messages that a consumer holds without having acknowledged them.
 pub(crate) const PREFETCH: usize = 32;
 /// The most processor time of the server for publish, deliver and ack, over that of Valkey.
@@ -7,8 +9,20 @@ pub(crate) const PROCESSOR_TARGET: f64 = 1.5;
 /// The least ratio to the fastest peer in a cluster, in the rows that have one there.
 const TARGET_OF_CLUSTER: f64 = 1.5;
 const ROWS_OF_CLUSTER: [&str; 4] = ["publish-1", "publish-16", "publish-64", "publish-64-queues"];
+const MAIN_ROWS: [&str; 7] = [
+    "publish-1",
+    "publish-64",
+    "publish-64-queues",
+    "flow-16",
+    "flow-64-queues",
+    "batches",
+    "drain",
+];
+/// Messages a second to all unread queues together, and their bytes: enough for Plimsoll to move some in each turn.
+pub(crate) const UNREAD_RATE: usize = 1_000;
+pub(crate) const UNREAD_SIZE: usize = 16 << 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Clients {
     /// One client for all publishers and consumers.
     Shared,
@@ -33,11 +47,14 @@ pub(crate) enum Kind {
     Flow,
     /// Consumers begin when the publishers are done, and only they are measured.
     Drain,
+    /// As `Flow`, but at a fixed rate, without waiting for confirms.
+    Latency,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row {
     pub(crate) id: &'static str,
+    pub(crate) title: &'static str,
     pub(crate) kind: Kind,
     pub(crate) publishers: usize,
     pub(crate) consumers: usize,
@@ -46,11 +63,38 @@ pub(crate) struct Row {
     pub(crate) batch: usize,
     /// The bytes of a message.
     pub(crate) size: usize,
+    /// Messages a second, for [`Kind::Latency`].
+    pub(crate) rate: usize,
+    /// Further queues, each with a publisher, in which a backlog grows.
+    pub(crate) unread: usize,
     /// With a shared client, and with a client each.
     target: [f64; 2],
 }
 
+impl Serialize for Row {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.id)
+    }
+}
+
+impl<'de> Deserialize<'de> for Row {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let id = String::deserialize(from)?;
+        let row = ROWS.into_iter().find(|row| row.id == id);
+        row.ok_or_else(|| de::Error::custom(format!("there is no row {id}")))
+    }
+}
+
 impl Row {
+    /// Whether this is its name, or that of a set with it.
+    pub(crate) fn is_in(&self, name: &str) -> bool {
+        match name {
+            "main" => MAIN_ROWS.contains(&self.id),
+            "latency" => self.kind == Kind::Latency,
+            id => self.id == id,
+        }
+    }
+
     /// The least ratio to the fastest peer.
     pub(crate) fn target(&self, clients: Clients, nodes: usize) -> Option<f64> {
         match (nodes, clients) {
@@ -63,30 +107,51 @@ impl Row {
 
 const ONE: Row = Row {
     id: "publish-1",
+    title: "1 publisher",
     kind: Kind::Publish,
     publishers: 1,
     consumers: 0,
     queues: 1,
     batch: 1,
     size: 1 << 10,
+    rate: 0,
+    unread: 0,
     target: [1.0, 1.0],
 };
-const FLOW: Row = Row { id: "flow-16", kind: Kind::Flow, publishers: 16, consumers: 16, ..ONE };
-const QUEUES: Row = Row { publishers: 64, queues: 64, target: [1.2, 0.8], ..ONE };
+const FLOW: Row = Row { kind: Kind::Flow, publishers: 16, consumers: 16, ..ONE };
+const QUEUES: Row = Row { publishers: 64, queues: 64, target: [1.4, 1.0], ..ONE };
+const FLOWS: Row = Row { kind: Kind::Flow, consumers: 64, target: [1.4, 0.9], ..QUEUES };
 const THOUSAND: Row = Row { queues: 1_000, target: [0.56, 0.56], ..QUEUES };
-const BATCHES: Row = Row { id: "batches", publishers: 4, batch: 100, target: [2.0, 1.3], ..ONE };
+const BATCHES: Row = Row { publishers: 4, batch: 100, target: [3.3, 1.5], ..ONE };
+const DRAIN: Row = Row { kind: Kind::Drain, consumers: 16, target: [1.2, 1.2], ..BATCHES };
+const PACED: Row = Row { kind: Kind::Latency, rate: 2_000, ..FLOWS };
 
-pub(crate) const ROWS: [Row; 12] = [
+pub(crate) const ROWS: [Row; 15] = [
     ONE,
-    Row { id: "publish-16", publishers: 16, target: [1.2, 1.0], ..ONE },
-    Row { id: "publish-64", publishers: 64, target: [2.0, 1.0], ..ONE },
-    Row { id: "publish-64-queues", ..QUEUES },
-    Row { id: "publish-1000-queues", ..THOUSAND },
-    Row { target: [1.3, 1.0], ..FLOW },
-    Row { id: "flow-64-queues", kind: Kind::Flow, consumers: 64, ..QUEUES },
-    Row { id: "flow-1000-queues", kind: Kind::Flow, consumers: 1_000, ..THOUSAND },
-    BATCHES,
-    Row { id: "drain", kind: Kind::Drain, consumers: 16, target: [1.2, 1.0], ..BATCHES },
-    Row { id: "publish-16-large", publishers: 16, size: 64 << 10, ..ONE },
-    Row { id: "flow-16-large", size: 64 << 10, ..FLOW },
+    Row { id: "publish-16", title: "16 publishers", publishers: 16, target: [1.2, 1.0], ..ONE },
+    Row { id: "publish-64", title: "64 publishers", publishers: 64, target: [2.2, 1.0], ..ONE },
+    Row { id: "publish-64-queues", title: "64 publishers, 64 queues", ..QUEUES },
+    Row { id: "publish-1000-queues", title: "64 publishers, 1,000 queues", ..THOUSAND },
+    Row { id: "flow-16", title: "16 publishers, 16 consumers", target: [1.4, 1.1], ..FLOW },
+    Row { id: "flow-64-queues", title: "64 and 64, 64 queues", ..FLOWS },
+    Row {
+        id: "flow-1000-queues",
+        title: "64 and 1,000, 1,000 queues",
+        kind: Kind::Flow,
+        consumers: 1_000,
+        ..THOUSAND
+    },
+    Row { id: "batches", title: "batches of 100", ..BATCHES },
+    Row { id: "drain", title: "draining a backlog", ..DRAIN },
+    Row {
+        id: "publish-16-large",
+        title: "16 publishers, 64 KiB",
+        publishers: 16,
+        size: 64 << 10,
+        ..ONE
+    },
+    Row { id: "flow-16-large", title: "16 and 16, 64 KiB", size: 64 << 10, ..FLOW },
+    Row { id: "latency-1000", title: "1,000 a second", kind: Kind::Latency, rate: 1_000, ..FLOW },
+    Row { id: "latency-5000", title: "5,000 a second, 64 queues", rate: 5_000, ..PACED },
+    Row { id: "latency-backlog", title: "2,000 a second, beside a backlog", unread: 16, ..PACED },
 ];

@@ -1,15 +1,16 @@
 //! Starts the systems and gives them turns: A B C, B C A, …
 
-use crate::leaders::{self, Leaders};
+use crate::calls::Calls;
 use crate::options::Options;
-use crate::results::{About, Part, Results, Series, Turn};
-use crate::rows::{Clients, Row};
+use crate::results::{About, Part, Results, Series, Turn, Upkeep};
+use crate::rows::{Clients, Kind, Row};
 use crate::server::{self, Server};
 use crate::systems::{self, Client, Found};
 use crate::turn::Load;
-use crate::{machine, process, prove, quiet, usage};
+use crate::{judge, leaders, machine, process, prove, quiet, usage};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::try_join_all;
+use nix::unistd::Pid;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,19 +21,20 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// How long a server's count of messages may lag.
 const COUNTED: Duration = Duration::from_secs(10);
 /// The longest wait for the servers to finish what a turn has left them.
-const CALM: Duration = Duration::from_secs(2);
+const REST: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(20);
 
 async fn within<T>(limit: Duration, step: impl Future<Output = Result<T>>) -> Result<T> {
     timeout(limit, step).await.with_context(|| format!("not done after {limit:?}"))?
 }
 
-struct Running {
+pub(crate) struct Running {
     found: Found,
     /// Declares, counts and deletes; takes no part in the load.
     admin: Arc<dyn Client>,
-    server: Server,
-    /// How many messages the queues of the present row must hold.
+    pub(crate) server: Server,
+    queues: Vec<String>,
+    /// How many messages they must hold.
     stored: usize,
 }
 
@@ -49,30 +51,49 @@ impl Running {
         let (server, admin) = Server::start(&*found.system, dir, nodes, false).await?;
         let about =
             About { name: found.name.clone(), version: found.system.version(&server)?, syncs };
-        Ok((Self { found, admin, server, stored: 0 }, about))
+        Ok((Self { found, admin, server, queues: Vec::new(), stored: 0 }, about))
     }
 
-    async fn declare(&mut self, queues: &[String]) -> Result<()> {
+    async fn declare(&mut self, prefix: &str, count: usize) -> Result<()> {
         self.stored = 0;
-        for queue in queues {
-            self.admin.declare(queue).await?;
+        for queue in (0..count).map(|at| format!("{prefix}_{at}")) {
+            self.admin.declare(&queue).await?;
+            self.queues.push(queue);
         }
         Ok(())
     }
 
-    async fn delete(&self, queues: &[String]) -> Result<()> {
-        for queue in queues {
-            self.admin.delete(queue).await?;
+    async fn delete(&mut self) -> Result<()> {
+        for queue in std::mem::take(&mut self.queues) {
+            self.admin.delete(&queue).await?;
         }
         Ok(())
+    }
+
+    pub(crate) fn upkeep(&self) -> Option<Upkeep> {
+        self.found.system.upkeep(&self.server)
+    }
+
+    pub(crate) fn upkeep_since(&self, before: Option<Upkeep>) -> Option<Upkeep> {
+        Some(self.upkeep()?.since(before?))
+    }
+
+    /// Lets it finish what it has deferred. Returns the seconds of that work, and whether it has ended.
+    pub(crate) async fn settle(&self) -> Result<(f64, bool)> {
+        let begun = Instant::now();
+        self.admin.tidy(&self.queues).await?;
+        process::sync_file_system(self.server.dir());
+        let asked = begun.elapsed();
+        let (busy, rests) = usage::rest(&self.server.processes(), REST).await;
+        Ok(((asked + busy).as_secs_f64(), rests))
     }
 
     /// Holds the server's own count against what it has confirmed and nobody has acknowledged.
-    async fn check(&self, queues: &[String]) -> Result<()> {
+    async fn check(&self) -> Result<()> {
         let (begun, stored) = (Instant::now(), self.stored);
         loop {
             let mut count = 0;
-            for queue in queues {
+            for queue in &self.queues {
                 count += self.admin.count(queue).await?;
             }
             if count == stored as u64 {
@@ -83,43 +104,42 @@ impl Running {
         }
     }
 
+    /// `others` are the processes of the other servers.
     async fn turn(
         &mut self,
         row: Row,
         clients: Clients,
-        queues: &[String],
-        leaders: Leaders,
-        length: Duration,
+        others: &[Pid],
+        options: &Options,
     ) -> Result<Turn> {
+        let (system, users) = (&self.found.system, row.publishers + row.consumers + row.unread);
         let (count, users) = match clients {
-            Clients::Shared => (1, row.publishers + row.consumers),
-            Clients::Each => (row.publishers + row.consumers, 1),
+            Clients::Shared => (1, users),
+            Clients::Each => (users, 1),
         };
-        let (system, leaders) = (&self.found.system, Arc::new(leaders));
+        let leaders = Arc::new(leaders::wait(&**system, &self.server, &self.queues).await?);
         let clients = (0..count).map(|_| leaders::connect(system, &self.server, &leaders, users));
         let clients = try_join_all(clients).await?;
-        let (turn, left) =
-            Load::new(row, &clients, queues).await?.measure(&self.server, length).await?;
+        let load = Load::new(row, &clients, &self.queues).await?;
+        // Declaring and deleting queues leave work too, which belongs to no turn.
+        usage::rest(&[others, &self.server.processes()].concat(), REST).await;
+        process::sync_file_system(self.server.dir());
+        let (begun, before) = (Instant::now(), usage::processor(others));
+        let (turn, left) = load.measure(self, options).await?;
+        let others = usage::processor(others).since(&before) / begun.elapsed().as_micros() as f64;
         try_join_all(clients.iter().map(|client| client.close())).await?;
         self.stored += left;
-        self.check(queues).await?;
-        self.admin.tidy(queues).await?;
-        Ok(turn)
+        self.check().await?;
+        Ok(Turn { others, ..turn })
     }
 }
 
-/// Waits until all servers together use less than a tenth of a processor, so that none works in another's turn.
-async fn calm(running: &[Running], dir: &Path) {
-    let pids: Vec<_> = running.iter().flat_map(|one| one.server.processes()).collect();
-    let begun = Instant::now();
-    while begun.elapsed() < CALM {
-        let before = usage::processor(&pids);
-        sleep(LOOK).await;
-        if usage::processor(&pids).since(&before) < LOOK.as_micros() as f64 / 10.0 {
-            break;
-        }
+fn progress(row: Row, turn: &Turn) -> String {
+    match judge::P99(turn).filter(|_| row.kind == Kind::Latency) {
+        Some(_) if turn.behind => "behind".to_owned(),
+        Some(p99) => format!("p99 {p99:.0} µs"),
+        None => format!("{:.0}/s", turn.rate),
     }
-    process::sync_file_system(dir);
 }
 
 /// Measures a row. A system that fails has no figures in it, and tries again in the next.
@@ -127,52 +147,59 @@ async fn part(
     running: &mut [Running],
     row: Row,
     clients: Clients,
-    dir: &Path,
+    options: &Options,
     results: &mut Results,
 ) {
-    let queues: Vec<_> =
-        (0..row.queues).map(|at| format!("q{}_{at}", results.parts.len())).collect();
-    let (nodes, mut outcomes) = (results.nodes, Vec::new());
-    let patience = PATIENCE * nodes as u32;
-    for one in &mut *running {
-        outcomes.push(within(patience, one.declare(&queues)).await.map(|()| Vec::new()));
-    }
+    let new =
+        |found: &Found| Series { system: found.name.clone(), peer: found.peer, turns: Vec::new() };
+    let mut series: Vec<_> = running.iter().map(|one| new(&one.found)).collect();
+    let (name, patience) =
+        (format!("{}, {}", row.id, clients.name()), PATIENCE * options.nodes as u32);
     let (before, count) = (quiet::sample(), running.len());
     for round in 0..results.rounds {
-        eprint!("{}, {}, round {}:", row.id, clients.name(), round + 1);
+        eprint!("{name}, round {}:", round + 1);
+        let (begun, prefix) = (Instant::now(), format!("q{}_{round}", results.parts.len()));
         for at in (0..count).map(|place| (place + round) % count) {
-            let Ok(turns) = &mut outcomes[at] else { continue };
-            eprint!(" {}", running[at].found.name);
+            let is_pruned = options.prune && judge::is_outrun(&series[at], &series);
+            if is_pruned || series[at].turns.len() < round {
+                continue;
+            }
+            let others = (0..count).filter(|other| *other != at);
+            let others: Vec<_> =
+                others.flat_map(|other| running[other].server.processes()).collect();
+            let one = &mut running[at];
+            eprint!(" {}", one.found.name);
             let turn = async {
-                let Running { found, server, .. } = &running[at];
-                let leaders = leaders::wait(&*found.system, server, &queues).await?;
-                calm(running, dir).await;
-                running[at].turn(row, clients, &queues, leaders, results.length).await
+                if one.queues.is_empty() {
+                    one.declare(&prefix, row.queues + row.unread).await?;
+                }
+                let turn = one.turn(row, clients, &others, options).await?;
+                if !options.keep_queues {
+                    one.delete().await?;
+                }
+                Ok(turn)
             };
-            match within(patience + results.length * 50, turn).await {
+            match within(2 * patience + results.length * 50, turn).await {
                 Ok(turn) => {
-                    eprint!(" {:.0}/s", turn.rate);
-                    turns.push(turn);
+                    eprint!(" {}", progress(row, &turn));
+                    series[at].turns.push(turn);
                 }
                 Err(error) => {
                     eprint!(" FAILED ({error:#})");
-                    outcomes[at] = Err(error);
+                    results.failures.push(format!("{} in {name}: {error:#}", one.found.name));
+                    series[at].turns.clear();
                 }
             }
         }
-        eprintln!();
+        eprintln!(" ({:.1?})", begun.elapsed());
     }
-    let (noise, mut series) = (before.until(&quiet::sample()).note, Vec::new());
-    for (one, outcome) in running.iter().zip(outcomes) {
-        let (system, deleted) =
-            (one.found.name.clone(), within(patience, one.delete(&queues)).await);
-        let turns = outcome.and_then(|turns| deleted.map(|()| turns)).unwrap_or_else(|error| {
-            results.failures.push(format!("{system} in {}, {}: {error:#}", row.id, clients.name()));
-            Vec::new()
-        });
-        series.push(Series { system, peer: one.found.peer, turns });
+    let noise = before.until(&quiet::sample()).note;
+    for one in running {
+        if let Err(error) = within(patience, one.delete()).await {
+            results.failures.push(format!("{} after {name}: {error:#}", one.found.name));
+        }
     }
-    results.parts.push(Part { row, clients, nodes, series, noise });
+    results.parts.push(Part { row, clients, nodes: options.nodes, series, noise });
 }
 
 pub(crate) async fn all(options: &Options) -> Result<Results> {
@@ -187,11 +214,16 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
     if !options.no_proof {
         server::find("strace").context("cannot prove syncs (--no-proof goes on without)")?;
     }
+    if options.syscalls {
+        Calls::start(&[Pid::this()])
+            .context("--syscalls needs root, and `mount -t tracefs none /sys/kernel/tracing`")?;
+    }
     let mut results = Results {
         machine: machine::look(&dir),
         nodes: options.nodes,
         rounds: options.rounds(),
         length: options.length(),
+        keep_queues: options.keep_queues,
         systems: Vec::new(),
         parts: Vec::new(),
         missing,
@@ -215,7 +247,8 @@ pub(crate) async fn all(options: &Options) -> Result<Results> {
     }
     if !running.is_empty() {
         for (row, clients) in options.parts() {
-            part(&mut running, row, clients, &dir, &mut results).await;
+            part(&mut running, row, clients, options, &mut results).await;
+            results.save(options.save.as_deref())?;
         }
     }
     Ok(results)

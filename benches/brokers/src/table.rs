@@ -1,26 +1,54 @@
 //! The results as Markdown. Pure.
 
-use crate::judge::{Measure, RATE, fastest_peer, median, ratios};
+use crate::judge::{Measure, P99, RATE, fastest_peer, keeps_up, median, promptest_peer, ratios};
 use crate::prove::PUBLISHES;
-use crate::results::{Part, Results, Series};
+use crate::results::{Part, Results, Series, Turn};
 use crate::rows::{Kind, PROCESSOR_TARGET};
 use crate::stats::Rounds;
 
 type Line = Vec<String>;
 
 /// Heading, measure and decimal places.
-const COSTS: [(&str, Measure, usize); 8] = [
-    ("server", |turn| turn.server, 1),
-    ("client", |turn| turn.client, 1),
-    ("switches", |turn| turn.switches, 2),
-    ("bytes written", |turn| turn.written, 0),
-    ("confirm p50", |turn| turn.confirm[0], 0),
-    ("p99", |turn| turn.confirm[1], 0),
-    ("to consumer p50", |turn| turn.way[0], 0),
-    ("p99", |turn| turn.way[1], 0),
+type Column = (&'static str, Measure, usize);
+
+/// The share of a processor from which the servers that have no turn are said to disturb.
+const OTHERS: f64 = 0.05;
+const IN_LOAD: Measure = |turn| Some(turn.rate_in_load);
+
+const COSTS: [Column; 9] = [
+    ("server µs", |turn| Some(turn.server.processor), 1),
+    ("switches", |turn| Some(turn.server.switches), 2),
+    ("wake-ups", |turn| Some(turn.server.wakeups), 2),
+    ("syscalls", |turn| turn.server.calls, 2),
+    ("bytes written", |turn| Some(turn.server.written), 0),
+    ("client µs", |turn| Some(turn.client.processor), 1),
+    ("switches", |turn| Some(turn.client.switches), 2),
+    ("wake-ups", |turn| Some(turn.client.wakeups), 2),
+    ("syscalls", |turn| turn.client.calls, 2),
+];
+const WAITS: [Column; 4] = [
+    ("confirm p50", |turn| Some(turn.confirm?[0]), 0),
+    ("p99", |turn| Some(turn.confirm?[1]), 0),
+    ("to consumer p50", |turn| Some(turn.way?[0]), 0),
+    ("p99", P99, 0),
+];
+const LATENCIES: [Column; 5] = [
+    ("p50", |turn| Some(turn.way?[0]), 0),
+    ("p99", P99, 0),
+    ("p99.9", |turn| Some(turn.way?[2]), 0),
+    ("pacer late p50", |turn| Some(turn.late?[0]), 0),
+    ("p99", |turn| Some(turn.late?[1]), 0),
+];
+const DEFERRED: [Column; 6] = [
+    ("load, s", |turn| Some(turn.seconds), 2),
+    ("work after it, s", |turn| Some(turn.deferred), 2),
+    ("rate without that", IN_LOAD, 0),
+    ("to shard log", |turn| Some(turn.upkeep?.logged), 0),
+    ("moved", |turn| Some(turn.upkeep?.moved), 0),
+    ("snapshots", |turn| turn.upkeep?.snapshots, 0),
 ];
 
-fn number(value: Option<f64>, places: usize) -> String {
+pub(crate) fn number(value: Option<f64>, places: usize) -> String {
     let Some(value) = value else { return "-".to_owned() };
     let mut text = format!("{value:.places$}");
     let whole = text.find('.').unwrap_or(text.len());
@@ -58,7 +86,12 @@ fn table(title: &str, head: &[&str], lines: impl Iterator<Item = Line>) -> Strin
 }
 
 /// A table with the lines that `cells` gives for each part, behind the part's name.
-fn by_part(parts: &[Part], title: &str, head: &[&str], cells: fn(&Part) -> Vec<Line>) -> String {
+fn by_part(
+    parts: &[&Part],
+    title: &str,
+    head: &[&str],
+    cells: impl Fn(&Part) -> Vec<Line>,
+) -> String {
     let lines = parts.iter().flat_map(|part| {
         let name = [part.row.id, part.clients.name()].map(String::from);
         cells(part).into_iter().map(move |cells| [&name[..], &cells].concat())
@@ -81,7 +114,11 @@ fn to_fastest(part: &Part) -> Vec<Line> {
             (ratios(build, peer, RATE)?, part.row.target(part.clients, part.nodes));
         let verdict =
             target.map_or("-".to_owned(), |least| verdict(least, ratio.median() >= least));
-        Some(vec![build.system.clone(), peer.system.clone(), spread(&ratio), verdict])
+        // Another peer may be the fastest by this measure.
+        let in_load =
+            part.series.iter().filter(|of| of.peer).filter_map(|peer| ratios(build, peer, IN_LOAD));
+        let in_load = number(in_load.map(|rounds| rounds.median()).reduce(f64::min), 2);
+        Some(vec![build.system.clone(), peer.system.clone(), spread(&ratio), verdict, in_load])
     };
     builds(part).filter_map(line).collect()
 }
@@ -89,7 +126,7 @@ fn to_fastest(part: &Part) -> Vec<Line> {
 fn to_valkey(part: &Part) -> Vec<Line> {
     let line = |build| {
         let peer = part.series.iter().find(|of| ["valkey", "redis"].contains(&&*of.system))?;
-        let ratio = ratios(build, peer, |turn| turn.server)?;
+        let ratio = ratios(build, peer, |turn| Some(turn.server.processor))?;
         let verdict = verdict(PROCESSOR_TARGET, ratio.median() <= PROCESSOR_TARGET);
         Some(vec![build.system.clone(), spread(&ratio), verdict])
     };
@@ -104,12 +141,66 @@ fn to_first(part: &Part) -> Vec<Line> {
     builds(part).skip(1).filter_map(line).collect()
 }
 
-fn costs(part: &Part) -> Vec<Line> {
-    let line = |series| {
-        let cells = COSTS.map(|(_, measure, places)| number(median(series, measure), places));
-        [series.system.clone()].into_iter().chain(cells).collect()
+fn to_promptest(part: &Part) -> Vec<Line> {
+    let line = |build| {
+        let peer = promptest_peer(&part.series)?;
+        let ratio = ratios(build, peer, P99)?;
+        let verdict = verdict(1.0, keeps_up(build) && ratio.median() <= 1.0);
+        Some(vec![build.system.clone(), peer.system.clone(), spread(&ratio), verdict])
     };
-    part.series.iter().map(line).collect()
+    builds(part).filter_map(line).collect()
+}
+
+/// A table with a line for each system of each part. It has figures for those that are `shown`.
+fn by_system(
+    parts: &[&Part],
+    title: &str,
+    columns: &[Column],
+    shown: fn(&Series) -> bool,
+) -> String {
+    let line = |series: &Series| {
+        let cell = |&(_, measure, places): &Column| {
+            number(median(series, measure).filter(|_| shown(series)), places)
+        };
+        [series.system.clone()].into_iter().chain(columns.iter().map(cell)).collect()
+    };
+    let head: Vec<_> =
+        ["system"].into_iter().chain(columns.iter().map(|column| column.0)).collect();
+    by_part(parts, title, &head, |part| part.series.iter().map(line).collect())
+}
+
+/// What the medians do not tell.
+fn remarks(part: &Part, rounds: usize) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for Series { system, turns, .. } in &part.series {
+        let mut remark = |text: &str, applies: &dyn Fn(&Turn) -> bool| {
+            let count = turns.iter().filter(|turn| applies(turn)).count();
+            if count > 0 {
+                lines.push(vec![
+                    system.clone(),
+                    format!("{count} of {}", turns.len()),
+                    text.to_owned(),
+                ]);
+            }
+        };
+        remark("CANNOT KEEP THE RATE", &|turn| turn.behind);
+        remark("did not come to rest", &|turn| turn.restless);
+        remark("other servers worked meanwhile", &|turn| turn.others > OTHERS);
+        remark("too slow for further rounds", &|_| turns.len() < rounds);
+        if part.row.kind == Kind::Publish {
+            remark("left over a tenth of its messages unmoved", &|turn| {
+                let messages = turn.rate_in_load * turn.seconds;
+                turn.upkeep.is_some_and(|it| it.logged - it.moved > messages / 10.0)
+            });
+        }
+        if part.row.unread > 0 {
+            remark("moved nothing", &|turn| turn.upkeep.is_some_and(|it| it.moved == 0.0));
+            remark("wrote no snapshot", &|turn| {
+                turn.upkeep.is_some_and(|it| it.snapshots == Some(0.0))
+            });
+        }
+    }
+    lines
 }
 
 fn list(title: &str, items: &[String]) -> String {
@@ -117,10 +208,11 @@ fn list(title: &str, items: &[String]) -> String {
     if items.is_empty() { items } else { format!("\n### {title}\n\n{items}") }
 }
 
-fn setting(Results { machine, nodes, rounds, length, .. }: &Results) -> String {
+fn setting(Results { machine, nodes, rounds, length, keep_queues, .. }: &Results) -> String {
+    let queues = if *keep_queues { "the same" } else { "new" };
     format!(
         "{} × {}, {} GiB, Linux {}, {} ({}) on {}, load {:.2}.\n\
-         Nodes of each system: {nodes}. Rounds: {rounds}, with turns of {length:?}. Figures are medians, with quartiles in brackets.\n",
+         Nodes of each system: {nodes}. Rounds: {rounds}, with turns of {length:?} on {queues} queues. Figures are medians, with quartiles in brackets.\n",
         machine.processors,
         machine.processor,
         machine.memory_bytes >> 30,
@@ -146,7 +238,9 @@ pub(crate) fn markdown(results: &Results) -> String {
         Some(format!("{}, {}: {}", part.row.id, part.clients.name(), part.noise.as_ref()?))
     });
     let noise: Vec<_> = results.machine.note.clone().into_iter().chain(noise).collect();
-    let cost_head = [&["system"][..], &COSTS.map(|(head, ..)| head)].concat();
+    let all: &Vec<_> = &parts.iter().collect();
+    let (paced, parts): &(Vec<_>, Vec<_>) =
+        &parts.iter().partition(|part| part.row.kind == Kind::Latency);
     [
         setting(results),
         table(
@@ -159,7 +253,7 @@ pub(crate) fn markdown(results: &Results) -> String {
         by_part(
             parts,
             "Rate over the fastest peer's",
-            &["build", "peer", "ratio", "at least"],
+            &["build", "peer", "ratio", "at least", "load alone"],
             to_fastest,
         ),
         by_part(parts, "Rate over the first build's", &["build", "ratio"], to_first),
@@ -169,7 +263,19 @@ pub(crate) fn markdown(results: &Results) -> String {
             &["build", "ratio", "at most"],
             to_valkey,
         ),
-        by_part(parts, "Costs a message, and waits (times in µs)", &cost_head, costs),
+        by_system(paced, "From due time to delivery at a fixed rate, in µs", &LATENCIES, keeps_up),
+        by_part(
+            paced,
+            "p99 over the best peer's",
+            &["build", "peer", "ratio", "at most"],
+            to_promptest,
+        ),
+        by_part(all, "Remarks", &["system", "turns", "remark"], |part| {
+            remarks(part, results.rounds)
+        }),
+        by_system(all, "Costs of a message", &COSTS, |_| true),
+        by_system(all, "Deferred work of a turn", &DEFERRED, |_| true),
+        by_system(all, "Waits in µs", &WAITS, keeps_up),
         list("The machine was not quiet", &noise),
         list("Left out", &results.missing),
         list("Failed", &results.failures),
@@ -203,9 +309,12 @@ mod tests {
         let row = ROWS.into_iter().find(|row| row.id == "flow-16").unwrap();
         let series = vec![series("new", false, &[8.]), series("redis", true, &[10.])];
         let part = Part { row, clients: Clients::Shared, nodes: 1, series, noise: None };
-        assert_eq!(to_fastest(&part), [["new", "redis", "0.80 (0.80 to 0.80)", "1.3: MISSED"]]);
+        assert_eq!(
+            to_fastest(&part),
+            [["new", "redis", "0.80 (0.80 to 0.80)", "1.4: MISSED", "0.80"]]
+        );
         assert_eq!(to_valkey(&part), [["new", "1.25 (1.25 to 1.25)", "1.5: met"]]);
-        assert_eq!(to_fastest(&Part { clients: Clients::Each, ..part })[0][3], "1.0: MISSED");
+        assert_eq!(to_fastest(&Part { clients: Clients::Each, ..part })[0][3], "1.1: MISSED");
     }
 
     #[test]
@@ -216,6 +325,6 @@ mod tests {
             to_fastest(&part).remove(0).remove(3)
         });
         assert_eq!(verdicts[..4], ["1.5: MISSED"; 4]);
-        assert_eq!(verdicts[4..], ["-"; 8]);
+        assert_eq!(verdicts[4..], ["-"; 11]);
     }
 }

@@ -1,28 +1,53 @@
 //! One turn of one system: the same publishers and consumers, whatever the system is.
 
 use crate::ledger::{Ledger, micros};
-use crate::results::Turn;
-use crate::rows::{Kind, Row};
-use crate::server::Server;
+use crate::options::Options;
+use crate::pace;
+use crate::results::{Turn, Waits};
+use crate::rows::{Kind, Row, UNREAD_RATE, UNREAD_SIZE};
+use crate::run::Running;
 use crate::stats::percentile;
 use crate::systems::{Client, Consumer, Publisher};
-use crate::usage;
+use crate::usage::Meter;
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
 use nix::unistd::Pid;
 use std::convert::Infallible;
 use std::mem::take;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// If nothing is acknowledged for so long, the rest counts as lost.
 const STALLED: Duration = Duration::from_secs(20);
+/// A turn is as long as so many warm-ups.
+const WARM_UPS: u32 = 10;
+/// The most unconfirmed publishes of an open loop. Further ones wait, and that counts as their latency.
+const UNCONFIRMED: usize = 1_000;
+/// A system keeps a fixed rate if it reaches this share of it.
+const KEPT: f64 = 0.95;
+
+fn waits(micros: &mut [u32]) -> Waits {
+    (!micros.is_empty()).then(|| [0.5, 0.99, 0.999].map(|share| percentile(micros, share)))
+}
+
+/// Microseconds for each publish, from when it was due.
+#[derive(Default)]
+struct Sent {
+    confirms: Vec<u32>,
+    late: Vec<u32>,
+    /// An open loop was given up.
+    cut_short: bool,
+}
 
 struct Shared {
     ledger: Ledger,
+    /// Of the queues that nobody reads.
+    unread: Ledger,
+    unconfirmed: Semaphore,
     /// For each acknowledged message, the microseconds from its publish to its consumer.
     ways: Mutex<Vec<u32>>,
     /// All that was published so far is acknowledged.
@@ -73,6 +98,7 @@ pub(crate) struct Load {
     row: Row,
     shared: Arc<Shared>,
     publishers: Vec<Arc<dyn Publisher>>,
+    unread: Vec<Arc<dyn Publisher>>,
     consumers: Vec<Box<dyn Consumer>>,
     consuming: JoinSet<Result<Infallible>>,
 }
@@ -84,16 +110,26 @@ impl Load {
         clients: &[Arc<dyn Client>],
         queues: &[String],
     ) -> Result<Self> {
+        let (queues, unread) = queues.split_at(row.queues);
         let client = |at: usize| &clients[at % clients.len()];
         let queue = |at: usize| &queues[at % queues.len()];
         let publishers = (0..row.publishers.max(row.queues))
             .map(|at| client(at % row.publishers).publisher(queue(at)));
         let consumers =
             (0..row.consumers).map(|at| client(row.publishers + at).consumer(queue(at)));
-        let ledger = Ledger::new(fastrand::u64(..), row.size);
+        let unread = (row.publishers + row.consumers..)
+            .zip(unread)
+            .map(|(at, queue)| client(at).publisher(queue));
         Ok(Self {
             row,
-            shared: Arc::new(Shared { ledger, ways: Mutex::default(), caught_up: Notify::new() }),
+            shared: Arc::new(Shared {
+                ledger: Ledger::new(fastrand::u64(..), row.size),
+                unread: Ledger::new(fastrand::u64(..), UNREAD_SIZE),
+                unconfirmed: Semaphore::new(UNCONFIRMED),
+                ways: Mutex::default(),
+                caught_up: Notify::new(),
+            }),
+            unread: try_join_all(unread).await?,
             publishers: try_join_all(publishers).await?,
             consumers: try_join_all(consumers).await?,
             consuming: JoinSet::new(),
@@ -106,7 +142,45 @@ impl Load {
         }
     }
 
-    async fn publish_for(&self, length: Duration) -> Result<Vec<u32>> {
+    /// Gives up when the messages of a whole second are outstanding.
+    async fn open_loop(&self, length: Duration) -> Result<Sent> {
+        let (shared, read, unread) =
+            (self.shared.clone(), self.publishers.clone(), self.unread.clone());
+        let (rate, further) = (self.row.rate, if unread.is_empty() { 0 } else { UNREAD_RATE });
+        let (results, mut confirms) = tokio::sync::mpsc::unbounded_channel();
+        // Results are read at the end, so that they wake nobody meanwhile.
+        let pacer = tokio::task::spawn_blocking(move || {
+            let (mut count, mut cut_short) = (0, false);
+            let late = pace::run(rate + further, length, |due| {
+                let is_read = count * further % (rate + further) < rate;
+                count += 1;
+                let (ledger, to) =
+                    if is_read { (&shared.ledger, &read) } else { (&shared.unread, &unread) };
+                let (publisher, payloads) =
+                    (to[ledger.count() % to.len()].clone(), ledger.make(1, due));
+                cut_short = shared.ledger.count() - shared.acked() > rate || results.is_closed();
+                let (shared, results) = (shared.clone(), results.clone());
+                tokio::spawn(async move {
+                    let _permit = shared.unconfirmed.acquire().await;
+                    let result = publisher.publish(payloads).await;
+                    let _ =
+                        results.send(result.map(|()| is_read.then(|| micros(due, Instant::now()))));
+                });
+                if cut_short { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            Sent { confirms: Vec::new(), late, cut_short }
+        });
+        let mut sent = pacer.await?;
+        while let Some(confirm) = confirms.recv().await {
+            sent.confirms.extend(confirm?);
+        }
+        Ok(sent)
+    }
+
+    async fn publish_for(&self, length: Duration) -> Result<Sent> {
+        if self.row.kind == Kind::Latency {
+            return self.open_loop(length).await;
+        }
         let (end, mut tasks, mut confirms) = (Instant::now() + length, JoinSet::new(), Vec::new());
         for at in 0..self.row.publishers {
             let queues = self.publishers.iter().skip(at).step_by(self.row.publishers).cloned();
@@ -115,7 +189,7 @@ impl Load {
         while let Some(some) = tasks.join_next().await {
             confirms.extend(some??);
         }
-        Ok(confirms)
+        Ok(Sent { confirms, ..Sent::default() })
     }
 
     /// Waits until the consumers, if there are any, have acknowledged everything.
@@ -137,59 +211,78 @@ impl Load {
     }
 
     /// Makes the backlog, or warms up. Returns how many messages do not count.
-    async fn prepare(&mut self, length: Duration) -> Result<usize> {
+    async fn prepare(&mut self, of: &Running, length: Duration) -> Result<usize> {
         if self.row.kind == Kind::Drain {
             self.publish_for(length).await?;
             return Ok(0);
         }
         self.start_consumers();
-        self.publish_for(length / 5).await?;
-        self.catch_up().await?;
+        let has_backlog = self.row.kind == Kind::Publish || self.row.unread > 0;
+        // Plimsoll never moves the newest part of a backlog. So the turn must inherit such a part, as it leaves one.
+        for _ in 0..2 * WARM_UPS {
+            let before = of.upkeep();
+            self.publish_for(length / WARM_UPS).await?;
+            self.catch_up().await?;
+            let owes = of.upkeep_since(before).is_some_and(|it| it.logged > 0.0 && it.moved == 0.0);
+            if !(has_backlog && owes) {
+                break;
+            }
+        }
         Ok(self.shared.ledger.count())
     }
 
     /// Returns the figures, and how many messages the turn leaves in the queues.
     pub(crate) async fn measure(
         mut self,
-        server: &Server,
-        length: Duration,
+        of: &Running,
+        options: &Options,
     ) -> Result<(Turn, usize)> {
-        let early = self.prepare(length).await?;
+        let (kind, length) = (self.row.kind, options.length());
+        let early = self.prepare(of, length).await?;
+        // Consumers that poll would never let it rest.
+        if self.consuming.is_empty() {
+            of.settle().await?;
+        }
 
-        let (theirs, ours) = (server.processes(), [Pid::this()]);
-        let (switches, written) = (usage::switches(&theirs), usage::written(&theirs));
-        let (server_time, client_time) = (usage::processor(&theirs), usage::processor(&ours));
-        let begun = Instant::now();
-        let mut confirms = Vec::new();
-        match self.row.kind {
+        let (before, ours) = (of.upkeep(), [Pid::this()]);
+        let server = Meter::start(&of.server.processes(), options.syscalls)?;
+        let client = Meter::start(&ours, options.syscalls)?;
+        let (begun, mut sent) = (Instant::now(), Sent::default());
+        match kind {
             Kind::Drain => self.start_consumers(),
-            Kind::Publish | Kind::Flow => confirms = self.publish_for(length).await?,
+            _ => sent = self.publish_for(length).await?,
         }
         self.catch_up().await?;
-        let seconds = begun.elapsed().as_secs_f64();
-        let client_time = usage::processor(&ours).since(&client_time);
-        let theirs = server.processes();
-        let server_time = usage::processor(&theirs).since(&server_time);
-        let switches = usage::switches(&theirs).since(&switches);
-        let written = usage::written(&theirs).since(&written);
+        let (seconds, all) = (begun.elapsed().as_secs_f64(), self.shared.ledger.count());
+        let messages = all - early;
+        let client = client.cost(&ours, messages)?;
 
         if let Some(ended) = self.consuming.try_join_next() {
             let Err(error) = ended?;
             bail!(error);
         }
         self.consuming.shutdown().await;
-        let (all, mut ways) = (self.shared.ledger.count(), self.shared.ways.lock().unwrap());
-        let (messages, left) = ((all - early) as f64, all - ways.len());
-        let ways = if self.row.kind == Kind::Flow { &mut ways[early..] } else { &mut [] };
+        // Only what happened during the load can have delayed a message.
+        let during = (kind == Kind::Latency).then(|| of.upkeep_since(before));
+        let (deferred, rests) = of.settle().await?;
+        let server = server.cost(&of.server.processes(), messages)?;
+        let mut ways = self.shared.ways.lock().unwrap();
+        let rate_in_load = messages as f64 / seconds;
         let turn = Turn {
-            rate: messages / seconds,
-            server: server_time / messages,
-            client: client_time / messages,
-            switches: switches / messages,
-            written: written / messages,
-            confirm: [0.5, 0.99].map(|share| percentile(&mut confirms, share)),
-            way: [0.5, 0.99].map(|share| percentile(ways, share)),
+            rate: messages as f64 / (seconds + deferred),
+            rate_in_load,
+            seconds,
+            deferred,
+            restless: !rests,
+            others: 0.0,
+            server,
+            client,
+            upkeep: during.unwrap_or_else(|| of.upkeep_since(before)),
+            confirm: waits(&mut sent.confirms),
+            way: ways.get_mut(early..).filter(|_| kind != Kind::Drain).and_then(waits),
+            late: waits(&mut sent.late),
+            behind: sent.cut_short || rate_in_load < KEPT * self.row.rate as f64,
         };
-        Ok((turn, left))
+        Ok((turn, all - ways.len() + self.shared.unread.count()))
     }
 }

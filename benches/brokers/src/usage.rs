@@ -1,10 +1,20 @@
 //! What a process and all below it have used, as Linux counts it.
 
+use crate::calls::Calls;
+use crate::results::Cost;
+use anyhow::Result;
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
 use std::fs::{read_dir, read_to_string};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+const LOOK: Duration = Duration::from_millis(20);
+/// Processes are at rest after so many looks in a row without work.
+const IDLE_LOOKS: usize = 4;
+/// Timers and heartbeats take less: a share of a processor, and bytes in a look.
+const IDLE_SHARE: f64 = 0.2;
+const IDLE_BYTES: f64 = 65_536.0;
 
 fn ids(dir: &str) -> impl Iterator<Item = Pid> + use<> {
     let entries = read_dir(dir).into_iter().flatten().flatten();
@@ -58,7 +68,7 @@ pub(crate) fn processor(pids: &[Pid]) -> Counters {
 }
 
 /// Bytes sent to the storage layer: `write_bytes` of `proc_pid_io(5)`.
-pub(crate) fn written(pids: &[Pid]) -> Counters {
+fn written(pids: &[Pid]) -> Counters {
     let read = |&pid: &Pid| {
         let io = read_to_string(format!("/proc/{pid}/io")).ok()?;
         Some((pid, io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()?))
@@ -66,16 +76,77 @@ pub(crate) fn written(pids: &[Pid]) -> Counters {
     Counters(pids.iter().filter_map(read).collect())
 }
 
-fn switches_in(status: &str) -> u64 {
-    let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
-    counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum()
+pub(crate) fn threads(pids: &[Pid]) -> impl Iterator<Item = Pid> {
+    pids.iter().flat_map(|pid| ids(&format!("/proc/{pid}/task")))
 }
 
-/// Context switches of all threads, voluntary or not.
-pub(crate) fn switches(pids: &[Pid]) -> Counters {
-    let threads = pids.iter().flat_map(|pid| ids(&format!("/proc/{pid}/task")));
-    let read = |id| Some((id, switches_in(&read_to_string(format!("/proc/{id}/status")).ok()?)));
-    Counters(threads.filter_map(read).collect())
+fn statuses(pids: &[Pid]) -> impl Iterator<Item = (Pid, String)> {
+    threads(pids).filter_map(|id| Some((id, read_to_string(format!("/proc/{id}/status")).ok()?)))
+}
+
+fn count_in(status: &str, field: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix(field))?.trim().parse().ok()
+}
+
+/// Context switches of all threads: the voluntary ones, and the others.
+fn switches(pids: &[Pid]) -> [Counters; 2] {
+    let all: Vec<_> = statuses(pids).collect();
+    ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"].map(|field| {
+        Counters(
+            all.iter().filter_map(|(id, status)| Some((*id, count_in(status, field)?))).collect(),
+        )
+    })
+}
+
+/// The counters at the start of a measurement.
+pub(crate) struct Meter {
+    switches: [Counters; 2],
+    written: Counters,
+    calls: Option<Calls>,
+    processor: Counters,
+}
+
+impl Meter {
+    pub(crate) fn start(pids: &[Pid], with_calls: bool) -> Result<Self> {
+        Ok(Self {
+            switches: switches(pids),
+            written: written(pids),
+            calls: with_calls.then(|| Calls::start(pids)).transpose()?,
+            processor: processor(pids),
+        })
+    }
+
+    pub(crate) fn cost(&self, pids: &[Pid], messages: usize) -> Result<Cost> {
+        let messages = messages as f64;
+        let processor = processor(pids).since(&self.processor) / messages;
+        let calls = self.calls.as_ref().map(Calls::count).transpose()?;
+        let now = switches(pids);
+        let [wakeups, forced] = [0, 1].map(|at| now[at].since(&self.switches[at]) / messages);
+        Ok(Cost {
+            processor,
+            switches: wakeups + forced,
+            wakeups,
+            calls: calls.map(|calls| calls as f64 / messages),
+            written: written(pids).since(&self.written) / messages,
+        })
+    }
+}
+
+/// Waits until they neither compute, write nor wait for the disk. Returns how long they did, and whether they stopped in time.
+pub(crate) async fn rest(pids: &[Pid], limit: Duration) -> (Duration, bool) {
+    let look = || (Instant::now(), processor(pids), written(pids));
+    let (begun, mut before, mut busy, mut idle) = (Instant::now(), look(), Duration::ZERO, 0);
+    while idle < IDLE_LOOKS && begun.elapsed() < limit {
+        tokio::time::sleep(LOOK).await;
+        let now = look();
+        let passed = now.0 - before.0;
+        let works = now.1.since(&before.1) > passed.as_micros() as f64 * IDLE_SHARE
+            || now.2.since(&before.2) > IDLE_BYTES
+            || statuses(pids).any(|(_, status)| status.contains("State:\tD"));
+        (busy, idle) = if works { (busy + passed, 0) } else { (busy, idle + 1) };
+        before = now;
+    }
+    (busy, idle == IDLE_LOOKS)
 }
 
 #[cfg(test)]
@@ -87,7 +158,7 @@ mod tests {
         assert_eq!(parent_in("42 (a) b) S 7 42"), Some(Pid::from_raw(7)));
         assert_eq!(parent_in("42 (a) Z 7 42"), None);
         let status = "Pid:\t9\nvoluntary_ctxt_switches:\t3\nnonvoluntary_ctxt_switches:\t4\n";
-        assert_eq!(switches_in(status), 7);
+        assert_eq!(count_in(status, "voluntary_ctxt_switches:"), Some(3));
     }
 
     #[test]

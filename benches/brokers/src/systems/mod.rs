@@ -15,6 +15,7 @@ mod redis;
 pub(crate) use self::plimsoll::Access;
 use crate::leaders::Leaders;
 use crate::options::Build;
+use crate::results::Upkeep;
 use crate::rows::PREFETCH;
 use crate::server::{self, Server};
 use anyhow::{Context, Result, bail, ensure};
@@ -35,6 +36,10 @@ pub(crate) trait System: Send + Sync {
         None
     }
     fn version(&self, server: &Server) -> Result<String>;
+    /// What it has done in the background since its start, if it tells.
+    fn upkeep(&self, _server: &Server) -> Option<Upkeep> {
+        None
+    }
     /// A client for so many publishers and consumers. Its new queues get a replica for each port. Fails while the server is not ready.
     async fn connect(&self, ports: &[u16], users: usize) -> Result<Arc<dyn Client>>;
     /// Fails while one of the queues lacks a working replica on some node of the cluster.
@@ -52,7 +57,7 @@ pub(crate) trait Client: Send + Sync {
     async fn publisher(&self, queue: &str) -> Result<Arc<dyn Publisher>>;
     /// Nothing is delivered to it before its first [`Consumer::take`].
     async fn consumer(&self, queue: &str) -> Result<Box<dyn Consumer>>;
-    /// Upkeep between turns, which is not measured.
+    /// Deferred work that the server does only when asked. It counts as part of the turn.
     async fn tidy(&self, _queues: &[String]) -> Result<()> {
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use super::{Client, Consumer, Publisher, System, arrived, version_of};
 use crate::leaders::{Leader, Leaders};
+use crate::results::Upkeep;
 use crate::rows::PREFETCH;
 use crate::server::{Server, find};
 use anyhow::{Context, Result, ensure};
@@ -15,6 +16,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Only this run's server on loopback takes it. It has the length of a real one.
@@ -68,16 +70,24 @@ pub(super) fn at(program: PathBuf, access: Access) -> Result<Box<dyn System>> {
     Ok(Box::new(Plimsoll { program, access, secrets }))
 }
 
+/// The whole response. Each header ends with CRLF.
+fn get(port: u16, path: &str, headers: &str) -> Result<String> {
+    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes())?;
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+fn metric(page: &str, name: &str) -> Option<f64> {
+    page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
 /// Whether the node at this port leads a queue: it names no other one.
 fn leads(port: u16, queue: &str) -> Result<bool> {
-    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
-    stream.write_all(
-        format!(
-            "GET /api/v1/queue/{queue} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
-        )
-        .as_bytes(),
-    )?;
-    stream.read_to_string(&mut response)?;
+    let response = get(port, &format!("/api/v1/queue/{queue}"), "")?;
     Ok(response.starts_with("HTTP/1.1 200") && !response.contains("plimsoll-owner"))
 }
 
@@ -151,6 +161,23 @@ impl System for Plimsoll {
 
     fn version(&self, _: &Server) -> Result<String> {
         version_of(&self.program)
+    }
+
+    fn upkeep(&self, server: &Server) -> Option<Upkeep> {
+        let headers = match self.access {
+            Access::Tls => return None,
+            Access::Token => format!("Authorization: Bearer {TOKEN}\r\n"),
+            _ => String::new(),
+        };
+        let pages =
+            self.http_ports(server).iter().map(|&port| get(port, "/metrics", &headers).ok());
+        let pages: Vec<_> = pages.collect::<Option<_>>()?;
+        let sum = |name| pages.iter().map(|page| metric(page, name)).sum::<Option<f64>>();
+        Some(Upkeep {
+            logged: sum("plimsoll_shard_log_published_total")?,
+            moved: sum("plimsoll_shard_log_moved_total")?,
+            snapshots: sum("plimsoll_shard_snapshots_total"),
+        })
     }
 
     async fn connect(&self, ports: &[u16], _: usize) -> Result<Arc<dyn Client>> {
