@@ -42,7 +42,7 @@ pub(crate) fn promptest_peer(all: &[Series]) -> Option<&Series> {
 
 /// Whether it is a peer that made less than half the fastest peer's rate in the first round.
 pub(crate) fn is_outrun(series: &Series, all: &[Series]) -> bool {
-    let first = |of: &Series| of.turns.first().filter(|_| of.peer).map(|turn| turn.rate_in_load);
+    let first = |of: &Series| of.turns.first().filter(|_| of.peer).map(|turn| turn.rate);
     first(series).is_some_and(|rate| all.iter().filter_map(first).any(|other| other > 2.0 * rate))
 }
 

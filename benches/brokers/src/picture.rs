@@ -55,7 +55,12 @@ fn pair(part: &Part, x: usize, y: usize) -> String {
     });
     let most = ours.into_iter().chain(peer).filter_map(value).fold(1.0, f64::max);
     for (series, class, top) in [(ours, class, y - 17), (peer, "peer", y - 4)] {
-        let Some(series) = series else { continue };
+        let Some(series) = series else {
+            if class == "peer" && part.series.iter().any(|of| of.peer && !of.turns.is_empty()) {
+                svg += &text(x + 55, top + 10, "small", "no peer keeps the rate");
+            }
+            continue;
+        };
         let figure = match value(series) {
             Some(micros) if is_latency => format!("{:.1} ms", micros / 1e3),
             Some(rate) => number(Some(rate), 0),
