@@ -90,4 +90,9 @@ impl Broker {
         }
         sum
     }
+
+    /// Apart from [`BrokerStats`], where a new field would break its users' literals.
+    pub(crate) fn snapshots(&self) -> u64 {
+        self.inner.owners.all.iter().map(|owner| lock(&owner.tally).snapshots).sum()
+    }
 }

@@ -20,6 +20,7 @@ pub(crate) struct Tally {
     pub(crate) marks: u64,
     pub(crate) marks_dropped: u64,
     pub(crate) reloads: u64,
+    pub(crate) snapshots: u64,
     pub(crate) shared: u64,
     pub(crate) moved: u64,
     pub(crate) stubs: u64,

@@ -254,6 +254,7 @@ impl Reclaimer {
     }
 
     fn write_snapshot(&mut self, shard: &mut Shard<impl Sink>, parts: Parts) {
+        shard.stats.snapshots += 1;
         self.snapshot.running = true;
         (self.snapshot.last_bytes, self.snapshot.last_least) =
             (size(&parts), shard.funds.needs.now);
