@@ -104,7 +104,7 @@ fn check_headers(headers: &[u8]) {
     assert_eq!(unclassified, Ok(stored.content.attributes.is_unclassified()));
     message::put_attributes(&stored.content.attributes, &mut again);
     message::put_tenant(stored.content.tenant.as_deref(), &mut again);
-    assert_eq!(message::decode(&again, Bytes::new(), 7), Ok((found, stored)));
+    assert_eq!(message::decode(&again, Bytes::new(), stored.published_ms), Ok((found, stored)));
 }
 
 fn check_dedup(bytes: &[u8]) {

@@ -277,7 +277,7 @@ async fn wrong_uses_are_refused_one_by_one() {
     assert!(change(&scene, json!({ "groups": true })).await);
     assert_eq!(send(&scene, [message("x"), message("x")]).await, "new new");
     let key = json!({ "unique_key": [{ "header": "plimsoll-unique" }], "max_queue_depth": 99 });
-    assert!(change(&scene, key).await && !change(&scene, json!({ "groups": false })).await);
+    assert!(change(&scene, key).await);
     let both = with(follower("f", 1), "plimsoll-unique", "f");
     let wrong = [follower("", 1), follower("f", 100_001), member(99, 0), both, unique];
     assert_eq!(send(&scene, wrong).await, "Invalid ".repeat(4) + "=1");
@@ -344,9 +344,218 @@ async fn a_queue_that_is_full_of_parents_takes_one_member_at_a_time() {
         let group = json!({ "name": name, "size": 2, "check": 7, "parent": "1" });
         with(message(name), "plimsoll-group", group)
     };
-    assert_eq!(send(&scene, [child("a"), child("b")]).await, "new max_messages");
+    assert_eq!(send(&scene, [child("a"), self::child(1, "b", 2)]).await, "new max_messages");
     assert_eq!(send(&scene, members(2, 2)).await, "new max_messages");
     assert_eq!(send(&scene, [child("renamed"), follower("f", 1)]).await, "Invalid max_messages");
     work(&scene, Verb::Ack, 1).await;
     assert_eq!(send(&scene, members(2, 2)).await, "=0 new");
+    work(&scene, Verb::Ack, 1).await;
+    work(&scene, Verb::Ack, 1).await;
+    assert_eq!(send(&scene, [child("renamed")]).await, "Invalid");
+}
+
+fn child(parent: u64, name: &str, size: usize) -> NewMessage {
+    let group = json!({ "name": name, "size": size, "parent": parent.to_string() });
+    with(message(name), "plimsoll-group", group)
+}
+
+fn inner(outer: u64, size: usize) -> NewMessage {
+    with(follower(&format!("in{outer}"), size), "plimsoll-member", format!("{outer}:0"))
+}
+
+fn sized(bytes: usize, message: NewMessage) -> NewMessage {
+    NewMessage { payload: vec![b'x'; bytes].into(), ..message }
+}
+
+async fn next(scene: &Scene) -> Vec<Delivered> {
+    let has_one = async || !scene.broker.peek(&scene.queue, 1).await.unwrap().is_empty();
+    scene.until(Duration::from_millis(100), has_one).await;
+    scene.take(1).await
+}
+
+/// The parent alone fills the limit.
+async fn a_tree_gets_through(mut scene: Scene, limit: &str) {
+    send(&scene, [sized(1_000, message(""))]).await;
+    work(&scene, Verb::NackAfter(DAY), 1).await;
+    let one = format!("new {limit}");
+    assert_eq!(send(&scene, [child(1, "top", 1), child(1, "other", 1)]).await, one);
+    assert_eq!(send(&scene, [inner(2, 2)]).await, "new");
+    assert_eq!(send(&scene, members(3, 2)).await, one);
+    scene.crash().await;
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
+    scene.pass(DAY * 2).await;
+    assert_eq!(scene.take(9).await.len(), 1);
+    assert_eq!(send(&scene, [member(3, 1), message("plain")]).await, one);
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m1");
+    assert_eq!(counts(&work(&scene, Verb::Ack, 9).await), [2, 0, 0]);
+    assert_eq!(counts(&scene.take(9).await), [1, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_limit_of_a_queue_keeps_a_group_from_its_members() {
+    for overflow in ["drop_oldest", "reject"] {
+        for (limit, max) in [("max_messages", 1), ("max_bytes", 1_000)] {
+            let scene = with_groups(json!({ limit: max, "overflow": overflow })).await;
+            a_tree_gets_through(scene, limit).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nor_does_the_limit_of_a_prefix() {
+    let mut scene = with_groups(json!({})).await;
+    scene.extra.prefix_bytes.insert("jobs".to_owned(), 1_000);
+    scene.crash().await;
+    a_tree_gets_through(scene, "broker.prefix_bytes").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_exceed_a_limit_only_so_far_and_leave_room_for_members() {
+    let scene = with_groups(json!({ "max_bytes": 30_000 })).await;
+    let mut said = send(&scene, [follower("top", 1)]).await;
+    let mut id = 0;
+    while said == "new" && id < 200 {
+        id += 1;
+        said = send(&scene, [sized(29_000, inner(id, 1))]).await;
+    }
+    assert_eq!((id, &*said), (110, "max_bytes"));
+    assert_eq!(send(&scene, [sized(30_001, member(id, 0))]).await.get(..6), Some("Larger"));
+    assert_eq!(send(&scene, [sized(29_000, member(id, 0))]).await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_shard_takes_the_groups_that_its_groups_wait_for() {
+    let scene = with_groups(json!({})).await;
+    scene.publish_all((0..10).map(|nth| follower(&nth.to_string(), 100_000)).collect()).await;
+    send(&scene, [member(1, 0), message("parent")]).await;
+    scene.take(2).await;
+    let all = [child(12, "a", 1), child(11, "b", 100_000), inner(2, 100_000), inner(3, 1)];
+    assert_eq!(send(&scene, all).await, "group_members new new group_members");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelling_a_parent_cancels_the_groups_that_it_has_not_stored_in_full() {
+    for crashes in [false, true] {
+        let mut scene = with_groups(json!({})).await;
+        scene.publish("parent").await;
+        work(&scene, Verb::NackAfter(DAY), 1).await;
+        send(&scene, [child(1, "whole", 1), child(1, "half", 2), child(1, "tree", 1)]).await;
+        send(&scene, [inner(4, 2)]).await;
+        send(&scene, [member(2, 0), member(3, 1), member(5, 1)]).await;
+        scene.broker.cancel(&scene.queue, Seq(1)).await.unwrap();
+        if crashes {
+            scene.crash().await;
+        }
+        assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
+        assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "whole");
+        assert_eq!(scene.broker.show(&scene.queue).await.unwrap().summary.counts.stored(), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_an_expired_parent_has_not_stored_counts_as_failed() {
+    let mut scene = with_groups(json!({})).await;
+    send(&scene, [NewMessage { ttl_ms: Some(1_000), ..message("parent") }]).await;
+    work(&scene, Verb::NackAfter(DAY), 1).await;
+    send(&scene, [child(1, "f", 3)]).await;
+    send(&scene, [member(2, 0)]).await;
+    scene.pass(DAY * 2).await;
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
+    scene.crash().await;
+    assert_eq!(counts(&scene.take(9).await), [1, 2, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_has_its_counts_wherever_it_is_redriven() {
+    let scene = with_groups(json!({})).await;
+    let other = scene.beside("other", json!({ "dead_letter_queue": "dead" })).await;
+    let dead = scene.beside("dead", json!({})).await;
+    send(&scene, [follower("f", 1)]).await;
+    send(&scene, [member(1, 0)]).await;
+    work(&scene, Verb::Reject, 1).await;
+    work(&scene, Verb::Reject, 1).await;
+    scene.broker.redrive_to(&scene.queue, Some(vec![Seq(1)]), Some(name("other"))).await.unwrap();
+    assert_eq!(counts(&work(&other, Verb::Reject, 1).await), [0, 1, 0]);
+    let letter = next(&dead).await;
+    assert_eq!(letter[0].message.content.headers[0].0, "plimsoll-ended-counts");
+    dead.settle(Verb::Nack, &letter).await;
+    scene.broker.redrive_to(&dead.queue, None, Some(name("jobs"))).await.unwrap();
+    assert_eq!(counts(&scene.take(1).await), [0, 1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_group_is_forgotten_does_not_pass_for_complete() {
+    let scene = with_groups(json!({})).await;
+    for _ in 0..4 {
+        scene.publish_all((0..10).map(|nth| follower(&nth.to_string(), 100_000)).collect()).await;
+        scene.pass(DAY * 8).await;
+        work(&scene, Verb::Reject, 10).await;
+    }
+    scene.broker.redrive(&scene.queue, Some(vec![Seq(1)])).await.unwrap();
+    assert_eq!(counts(&scene.take(1).await), [0, 0, 100_000]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_groups_go_on_when_the_setting_is_turned_off() {
+    let mut scene = with_groups(json!({})).await;
+    send(&scene, [follower("f", 1)]).await;
+    assert!(change(&scene, json!({ "groups": false })).await);
+    let all = [follower("g", 1), follower("f", 1), inner(1, 1)];
+    assert_eq!(send(&scene, all).await, "GroupsOff =1 new");
+    scene.crash().await;
+    assert_eq!(send(&scene, [member(2, 0)]).await, "new");
+    let restored = Scene::with(json!({}), |_| ()).await;
+    restored.broker.delete(&scene.queue, None).await.unwrap();
+    let ((_source, from), (_target, to)) = (serve(&scene.broker), serve(&restored.broker));
+    restore(&to, &save(&from).await).await.unwrap();
+    restored.broker.pause(&scene.queue, false).await.unwrap();
+    for scene in [&scene, &restored] {
+        assert_eq!(texts(&work(scene, Verb::Ack, 9).await), "m0");
+        assert_eq!(texts(&work(scene, Verb::Ack, 9).await), "in1");
+        assert_eq!(counts(&work(scene, Verb::Ack, 9).await), [1, 0, 0]);
+    }
+    scene.crash().await;
+    assert_eq!(send(&scene, [member(1, 0)]).await, "GroupsOff");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_named_job_keeps_its_first_id_and_time_wherever_it_moves() {
+    for settings in [json!({}), json!({ "dead_letter_queue": "dead" })] {
+        let scene = with_groups(settings.clone()).await;
+        let dead = scene.beside("dead", json!({})).await;
+        send(&scene, [with(message("parent"), "job", "mail")]).await;
+        let at_ms = work(&scene, Verb::Reject, 1).await[0].message.published_ms;
+        if settings == json!({}) {
+            scene.broker.redrive_to(&scene.queue, None, Some(name("dead"))).await.unwrap();
+        }
+        dead.settle(Verb::Reject, &next(&dead).await).await;
+        scene.broker.redrive_to(&dead.queue, None, Some(name("jobs"))).await.unwrap();
+        let first = ("plimsoll-first-id".to_owned(), format!("1:jobs:{at_ms}"));
+        assert_eq!(scene.take(1).await[0].message.content.headers[1..], [first]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_delivery_of_a_job_has_the_same_time_of_publishing() {
+    for way in [ShardLog::Never, ShardLog::Always] {
+        let mut scene = Scene::with(json!({}), |of| of.shard_log = way).await;
+        let clock = scene.clock.clone();
+        let ticks = tokio::spawn(async move {
+            loop {
+                clock.advance(Duration::from_millis(1));
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        let mut first = Vec::new();
+        for _ in 0..30 {
+            scene.publish_all(vec![with(message("a"), "job", "mail"); 3]).await;
+            first.extend(scene.take(3).await);
+        }
+        ticks.abort();
+        scene.settle(Verb::Nack, &first).await;
+        scene.crash().await;
+        let times =
+            |all: &[Delivered]| Vec::from_iter(all.iter().map(|of| of.message.published_ms));
+        assert_eq!(times(&scene.take(90).await), times(&first));
+    }
 }

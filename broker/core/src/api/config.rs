@@ -24,7 +24,7 @@ pub struct ExtraSettings {
     pub max_ready_bytes: u64,
     /// Whether a message that `drop_oldest` drops is kept as dead, also without a `dead_letter_queue`. Left out if it is false.
     pub dead_letter_dropped: bool,
-    /// Whether it takes the followers and members of groups. It cannot be turned off again. Left out if it is false.
+    /// Whether it takes new groups. Open ones go on when it is turned off. Left out if it is false.
     pub groups: bool,
     #[cfg(test)]
     pub(crate) trial: u32,

@@ -1,17 +1,20 @@
 //! The headers that make a message the follower or a member of a group.
 
-use super::{DeadLetter, Fault, HEADERS_MAX, KEY_MAX, NewMessage, Seq};
+use super::{Fault, HEADERS_MAX, KEY_MAX, NewMessage, Seq, StoredMessage};
+use crate::name::QueueName;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
 const FOLLOWER: &str = "plimsoll-group";
 const MEMBER: &str = "plimsoll-member";
-/// Only in what is delivered or shown.
+/// In what is delivered or shown, and in a follower that has left its group's queue.
 pub(crate) const COUNTS: &str = "plimsoll-group-counts";
-/// The counts with which a follower has left for a dead-letter queue.
-const FINAL_COUNTS: &str = "plimsoll-group-ended";
-/// The id and the queue that a named job had before it first came to a dead-letter queue.
-const FIRST_ID: &str = "plimsoll-first-id";
+/// The same in a dead letter, whose consumer is no last step. Both names have one length, so either fits.
+const FINAL_COUNTS: &str = "plimsoll-ended-counts";
+/// The most that the counts are longer than the header that they replace.
+pub(crate) const COUNTS_ROOM: usize = 32;
+/// The id, the queue and the time with which a named job was first published.
+pub(crate) const FIRST_ID: &str = "plimsoll-first-id";
 
 pub(crate) const SIZE_MAX: usize = 100_000;
 /// The delay of a follower that has none.
@@ -84,7 +87,7 @@ pub(crate) fn is_role((name, _): &(String, String)) -> bool {
 
 /// Gives a message that was read again the headers of groups that its delivery has.
 pub(crate) fn copy_headers(from: &NewMessage, to: &mut NewMessage) {
-    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS || of.0 == FINAL_COUNTS;
+    let is_own = |of: &(String, String)| is_role(of) || of.0 == COUNTS;
     to.headers.retain(|of| !is_own(of));
     to.headers.extend(from.headers.iter().filter(|of| is_own(of)).cloned());
 }
@@ -96,22 +99,32 @@ fn add_once(copy: &mut NewMessage, name: &str, value: String) {
     }
 }
 
-/// Without its counts, a follower that comes back would pass for that of a group without failures.
-pub(crate) fn keep_counts(copy: &mut NewMessage, counts: String) {
-    copy.headers.retain(|of| !is_role(of) && of.0 != FINAL_COUNTS);
-    add_once(copy, FINAL_COUNTS, counts);
+/// The counts of a follower whose group is not known. Without any, it would pass for that of a group without failures.
+pub(crate) fn unknown_counts(message: &NewMessage) -> Option<String> {
+    let size = Role::of(message, 0).ok()?.follower?.size;
+    Some(format!(r#"{{"acked":0,"failed":0,"open":{size}}}"#))
 }
 
-/// Those counts, once it has left the dead-letter queue.
-pub(crate) fn take_kept_counts(message: &mut NewMessage) -> Option<String> {
-    let at = message.headers.iter().position(|of| of.0 == FINAL_COUNTS)?;
-    message.dead_letter.is_none().then(|| message.headers.remove(at).1)
+/// Gives a message that moves to another queue what it takes along.
+pub(crate) fn prepare_move(message: &mut StoredMessage, from: &QueueName, counts: Option<String>) {
+    let copy = &mut message.content;
+    let kept = copy.headers.extract_if(.., |of| of.0 == COUNTS || of.0 == FINAL_COUNTS).last();
+    if let Some(counts) = counts.or_else(|| unknown_counts(copy)).or(kept.map(|of| of.1)) {
+        copy.headers.retain(|of| !is_role(of));
+        add_once(copy, if copy.dead_letter.is_some() { FINAL_COUNTS } else { COUNTS }, counts);
+    }
+    keep_first_id(message, from);
 }
 
-/// The clients name a job's groups after its id.
-pub(crate) fn keep_first_id(copy: &mut NewMessage, letter: &DeadLetter) {
-    if header(copy, "job").is_some() && header(copy, super::ENVELOPE_HEADER).is_none() {
-        add_once(copy, FIRST_ID, format!("{}:{}", letter.seq, letter.name.as_str()));
+pub(crate) fn is_named_job(message: &NewMessage) -> bool {
+    header(message, "job").is_some()
+}
+
+/// The clients name what a job publishes after this. The time tells apart the jobs of a queue that was made anew.
+pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName) {
+    let StoredMessage { seq, published_ms, content } = message;
+    if is_named_job(content) && header(content, super::ENVELOPE_HEADER).is_none() {
+        add_once(content, FIRST_ID, format!("{seq}:{}:{published_ms}", queue.as_str()));
     }
 }
 

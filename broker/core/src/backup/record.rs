@@ -348,7 +348,11 @@ impl Message {
         for time in times.chain(dead.iter_mut().map(|dead| &mut dead.at_ms)) {
             *time = time.saturating_add(shift_ms);
         }
-        let published_ms = self.published_ms.saturating_add(shift_ms);
-        Ok((StoredMessage { seq: Seq(id), published_ms, content }, state))
+        let mut stored = StoredMessage { seq: Seq(id), published_ms: self.published_ms, content };
+        if shift_ms > 0 {
+            crate::api::group::keep_first_id(&mut stored, &self.queue);
+            stored.published_ms = stored.published_ms.saturating_add(shift_ms);
+        }
+        Ok((stored, state))
     }
 }

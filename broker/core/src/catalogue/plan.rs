@@ -85,9 +85,6 @@ impl Catalogue {
                 )));
             }
         }
-        if queue.extra.groups && !settings.extra.groups {
-            return Err(invalid("groups cannot be turned off".to_owned()));
-        }
         let revision = at.saturating_add(1);
         Ok((Declared::Changed(revision), Some(declare(queue.id, name, settings, revision, now_ms))))
     }

@@ -9,9 +9,11 @@ const KEY: &[u8; 8] = b"idemkey1";
 const CONTENT: &[u8; 8] = b"content1";
 const TENANT: &[u8; 8] = b"tenants1";
 
-/// The headers of W3C Trace Context and Baggage differ in each request and attempt.
+/// The headers of W3C Trace Context and Baggage differ in each request and attempt. A restore may add the last one.
 fn is_trace(name: &str) -> bool {
-    ["traceparent", "tracestate", "baggage"].iter().any(|of| name.eq_ignore_ascii_case(of))
+    ["traceparent", "tracestate", "baggage", crate::api::group::FIRST_ID]
+        .iter()
+        .any(|of| name.eq_ignore_ascii_case(of))
 }
 
 /// Makes them. Cheap to copy.

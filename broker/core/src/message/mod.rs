@@ -145,7 +145,7 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
     }
 }
 
-/// Reads what [`encode_headers`] wrote; `millis` is the record's wall-clock time. The record of a large message has only the
+/// Reads what [`encode_headers`] wrote; `millis` is the record's time, for a message without a stamp. The record of a large message has only the
 /// start of its payload.
 ///
 /// # Errors
@@ -153,7 +153,7 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
 pub fn decode(
     headers: &[u8],
     mut payload: Bytes,
-    millis: u64,
+    mut millis: u64,
 ) -> Result<(MessageHead, StoredMessage), BadMessage> {
     let (head, fields) = split(headers)?;
     // Some callers want only the headers.
@@ -183,8 +183,9 @@ pub fn decode(
             }
             Field::Unclassified => content.attributes = content.attributes.unclassified(),
             Field::Tenant(tenant) => content.tenant = Some(tenant.into()),
-            // For those who measure time by it, or look for a copy.
-            Field::Published(_) | Field::MovedFrom(..) => {}
+            Field::Published(at) => millis = at.wall_ms,
+            // For those who look for a copy.
+            Field::MovedFrom(..) => {}
         }
     }
     Ok((head, StoredMessage { seq: head.seq, published_ms: millis, content }))

@@ -51,7 +51,7 @@ pub struct QueueConfig {
     pub dead_letter_dropped: bool,
     /// The largest payload, 32 KiB to 32 MiB; 0 for the broker's default. Publishers also set [`payload_max`](crate::ClientBuilder::payload_max).
     pub max_payload_bytes: u64,
-    /// Whether it takes [groups](crate::Group). It cannot be turned off again.
+    /// Whether it takes new [groups](crate::Group). Open ones go on when it is turned off.
     pub groups: bool,
 }
 

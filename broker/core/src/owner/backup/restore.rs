@@ -48,6 +48,15 @@ pub(super) fn store(
         let why = "the queue is not being restored from this backup";
         return drop(answer.send(Err(Fault::Invalid(why.into()))));
     }
+    // They were open when the setting was turned off.
+    let runtime = shard.queues.get_mut(&queue);
+    if let Some(runtime) = runtime.filter(|of| !of.has_groups && !batch.groups.is_empty()) {
+        if shard.shared.registry.has_older_nodes() {
+            let why = "the queue has groups, so all nodes must be upgraded first";
+            return drop(answer.send(Err(Fault::Invalid(why.into()))));
+        }
+        runtime.has_groups = true;
+    }
     let schedules =
         batch.schedules.iter().map(|of| timetable::size(&of.name, &of.schedule.definition) as u64);
     let groups = batch.queue.iter().flat_map(|of| &of.groups).map(|of| of.len() as u64);

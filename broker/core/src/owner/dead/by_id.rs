@@ -160,8 +160,8 @@ pub(super) fn finish_seek(
             return publishes.follow_up(shard, deliveries, next);
         }
     };
-    if runtime.meta.extra.groups {
-        state.show_group(&mut loaded.message, loaded.place, false);
+    if runtime.has_groups {
+        state.show_group(&mut loaded.message, false);
     }
     let shown = stands.map(|stands| MessageView {
         error: shard.state.error_of(&stands).map(str::to_owned),

@@ -5,6 +5,7 @@ use super::Sink;
 use super::by_id::{Ranges, ranges, search};
 use crate::api::{Fault, QueueId, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place, Stamp};
+use crate::name::QueueName;
 use crate::owner::command::{Ends, Movable, Page, ReplyTo, Which};
 use crate::owner::deliver::Deliveries;
 use crate::owner::shard::{
@@ -22,12 +23,14 @@ const MOVED_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 16 << 20;
 
 /// A message to be looked at.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Candidate {
     /// 0 if only its record says it.
     seq: Seq,
     place: Option<Place>,
     look: Look,
+    /// Of its group, if it is a follower.
+    counts: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +47,7 @@ impl Candidate {
         let at = wanted(state, seq.unwrap_or(Seq(0)), place);
         let departure = state.departure(seq, place);
         let look = departure.map_or(Look::Never, |departure| Look::At(at, departure));
-        Self { seq: at.seq, place: Some(place), look }
+        Self { seq: at.seq, place: Some(place), look, counts: state.final_counts(at.seq) }
     }
 }
 
@@ -62,7 +65,9 @@ impl Which {
             }
             Self::These(seqs, dead) => {
                 let one = |seq: &Seq| match state.find(*seq) {
-                    None => Candidate { seq: *seq, place: None, look: Look::For(*seq) },
+                    None => {
+                        Candidate { seq: *seq, place: None, look: Look::For(*seq), counts: None }
+                    }
                     Some(place) => {
                         let one = Candidate::of(state, Some(*seq), place);
                         let stays = matches!(one.look, Look::At(_, of) if of.is_dead && !dead);
@@ -110,9 +115,9 @@ pub(super) fn look_for_movable(
     }
     let (candidates, more) = which.candidates(state);
     let (ranges, now) = (ranges(state), shard.time.stamp());
-    let completer = shard.completer();
+    let (completer, name) = (shard.completer(), runtime.meta.name.clone());
     let work = shard.block(move || {
-        let (found, done) = read(&sources, &completer, &ranges, &candidates, &now)?;
+        let (found, done) = read(&name, &sources, &completer, &ranges, &candidates, &now)?;
         let next = which.behind(&candidates, done);
         Ok(Page { found, next: next.filter(|_| more || done < candidates.len()) })
     });
@@ -161,6 +166,7 @@ pub(super) fn depart(
 
 /// Reads candidates until as many are found as move at once, and says how many it has looked at. Blocks.
 fn read(
+    name: &QueueName,
     sources: &Sources,
     completer: &Completer,
     ranges: &Ranges,
@@ -194,7 +200,9 @@ fn read(
             return Ok((found, at));
         }
         let Some(loaded) = completer.complete(sources, loaded)? else { continue };
-        if let Some(movable) = movable(sources.queue, loaded, departure, now) {
+        if let Some(movable) =
+            movable((sources.queue, name), loaded, one.counts.clone(), departure, now)
+        {
             bytes += size;
             found.push(movable);
         }
@@ -203,16 +211,20 @@ fn read(
 }
 
 /// A message as it moves; `None` of one that has not died anywhere, or whose time to live is over.
-fn movable(queue: QueueId, loaded: Loaded, departure: Departure, now: &Stamp) -> Option<Movable> {
+fn movable(
+    (queue, name): (QueueId, &QueueName),
+    mut loaded: Loaded,
+    counts: Option<String>,
+    departure: Departure,
+    now: &Stamp,
+) -> Option<Movable> {
     if departure.expires && loaded.is_over(now) {
         return None;
     }
     let item = loaded.item();
+    let letter = loaded.message.content.dead_letter.take();
+    crate::api::group::prepare_move(&mut loaded.message, name, counts);
     let (seq, mut copy) = (loaded.message.seq, loaded.message.content);
-    let letter = copy.dead_letter.take();
-    if let Some(letter) = &letter {
-        crate::api::group::keep_first_id(&mut copy, letter);
-    }
     let died_in = if departure.is_dead { None } else { Some(letter?.name) };
     // It starts anew: its key was for its first publisher, and its times are over.
     (copy.key, copy.ttl_ms, copy.delay_ms) = (None, None, 0);

@@ -238,11 +238,11 @@ fn copies(
         if !taken.is_empty() && bytes > MOVED_BYTES {
             break;
         }
-        let Some(loaded) = completer.complete(sources, loaded)? else {
+        let Some(mut loaded) = completer.complete(sources, loaded)? else {
             lost.push(at);
             continue;
         };
-        let mut copy = loaded.message.content;
+        let (copy, from) = (&mut loaded.message.content, letter.name.clone());
         // Its key was for its publisher, and counts in the queue that it was published to.
         copy.key = None;
         // What has expired here would there, too.
@@ -250,10 +250,8 @@ fn copies(
         // It has waited for its time.
         copy.delay_ms = 0;
         copy.dead_letter = Some(Box::new(letter));
-        if let Some(counts) = counts {
-            crate::api::group::keep_counts(&mut copy, counts);
-        }
-        taken.push((id, copy));
+        crate::api::group::prepare_move(&mut loaded.message, &from, counts);
+        taken.push((id, loaded.message.content));
     }
     Ok((taken, lost))
 }

@@ -164,11 +164,11 @@ impl Deliveries {
                 lease,
             });
         }
-        if runtime.meta.extra.groups
+        if runtime.has_groups
             && let Some(state) = shard.state.queue(queue)
         {
             for (one, item) in delivered.iter_mut().zip(&items) {
-                state.show_group(&mut one.message, item.id.place, true);
+                state.show_group(&mut one.message, true);
                 // Else a crash could bring a member back after its follower has run.
                 fast &= !state.is_follower(item.id.seq);
             }

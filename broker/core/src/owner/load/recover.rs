@@ -151,6 +151,7 @@ pub(crate) fn load(
     for (meta, newer) in listed {
         let id = meta.id;
         let mut runtime = Runtime::new(meta);
+        runtime.has_groups |= state.queue(id).is_some_and(state::Queue::has_groups);
         let mut next = state.queue(id).map_or(Seq(1), state::Queue::next_seq).max(Seq(1));
         // Each band that was ever published to has a log.
         let there = || Band::all().filter(|band| present.contains(&(id, *band)));

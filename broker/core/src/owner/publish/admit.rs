@@ -10,7 +10,7 @@ use super::unique::{drop_claimed_tenants, move_tenant_to_header};
 use super::upcoming::{Upcoming, look_ahead};
 use super::write_path::WritePath;
 use super::{Done, Publishes, Sink, groups};
-use crate::api::group::is_role;
+use crate::api::group::{is_named_job, is_role};
 use crate::api::{
     Band, ENVELOPE_HEADER, Exemptions, Fault, Full, NewMessage, PublishAnswer, QueueId, Seq,
 };
@@ -210,7 +210,7 @@ impl Publishes {
                     return go_on_when_durable(shard, job);
                 }
             };
-            if let Some(stop) = self.stop_by_prefix(shard, &job) {
+            if let Some(stop) = self.stop_by_prefix(shard, &job, &mut picks) {
                 shard.stats.queue_full += 1;
                 return job.refuse(&full_fault(shard, queue, stop));
             }
@@ -303,7 +303,15 @@ impl Publishes {
             return None;
         };
         let messages = picks.iter().map(|(index, _)| &job.messages[*index]);
-        let (fit, stop) = capacity.fit(messages.map(|one| (one.band().turn(), one.size())));
+        let (mut fit, mut stop) =
+            capacity.fit(messages.clone().map(|one| (one.band().turn(), one.size(), None)));
+        if stop.is_some()
+            && let Some(unique) = self.unique(job.queue)
+        {
+            (fit, stop) = capacity.fit(messages.map(|one| {
+                (one.band().turn(), one.size(), unique.replaced(shard, job.queue, one))
+            }));
+        }
         let passes =
             fit == 0 && groups::may_pass(shard, job.queue, &capacity, &job.messages[picks[0].0]);
         // The next turn meets the limit at once, and refuses the rest.
@@ -384,7 +392,8 @@ impl Publishes {
                 message::encode_headers(&head, message, &mut headers);
                 None
             };
-            if message.ttl_ms.is_some() || message.delay_ms > 0 {
+            // The log reads the clock again, and a job's groups are named after its time.
+            if message.ttl_ms.is_some() || message.delay_ms > 0 || is_named_job(message) {
                 message::put_stamp(&at, &mut headers);
             }
             message::put_moved_from(message, &mut headers);

@@ -3,14 +3,14 @@
 //! If a crash comes before they have joined, the read of the queue's unique keys finds them.
 
 use super::capacity::Capacity;
-use super::job::{Job, Part};
+use super::job::{Chunk, Job, Part};
 use super::{Publishes, Sink, Stop, full_fault};
-use crate::api::group::{DEADLINE_MS, Role, is_role, tenant_of};
-use crate::api::{ENVELOPE_HEADER, Fault, NewMessage, Overflow, QueueId, QueueSettings, Seq};
+use crate::api::group::{COUNTS, COUNTS_ROOM, DEADLINE_MS, Role, is_role, tenant_of};
+use crate::api::{ENVELOPE_HEADER, Fault, HEADERS_MAX, NewMessage, QueueId, QueueSettings, Seq};
 use crate::event::{DeliveredItem, DeliveryId, Event, Place};
 use crate::owner::deliver::Deliveries;
-use crate::owner::shard::{Loaded, Mode, Runtime, Shard, Wanted, wanted};
-use crate::state::groups::{Claims, Joiner, Room, Verdict};
+use crate::owner::shard::{Amount, Loaded, Mode, Runtime, Shard, Wanted, wanted};
+use crate::state::groups::{Awaited, Claims, Joiner, Room, Verdict};
 use crate::throttle::key_of;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,12 +33,17 @@ fn prepare_one(runtime: &Runtime, message: &mut NewMessage) -> Result<(), Fault>
     if message.dead_letter.is_some() || message.moved_from.is_some() || is_amqp {
         message.headers.retain(|of| !is_role(of));
         return Ok(());
-    } else if !runtime.meta.extra.groups {
+    } else if !runtime.has_groups {
         return Err(Fault::GroupsOff);
     }
     let (role, unique) = (Role::of(message, 0)?, &runtime.meta.settings.unique_key);
     if !unique.is_empty() && key_of(message, unique).is_some() {
         let why = "a message of a group cannot have a unique key: its group would wait for a dropped repeat";
+        return Err(Fault::Invalid(why.into()));
+    }
+    message.headers.retain(|of| of.0 != COUNTS);
+    if role.follower.is_some() && message.headers_size() + COUNTS_ROOM > HEADERS_MAX {
+        let why = format!("a follower's headers must leave {COUNTS_ROOM} bytes for its counts");
         return Err(Fault::Invalid(why.into()));
     }
     if role.follower.is_some() && message.delay_ms == 0 {
@@ -76,12 +81,20 @@ impl Gathered {
             other => return other,
         }
         if let Some(new) = role.follower {
-            let room =
-                || shard.state.room_for_groups(&shard.shared.registry.tenancy, queue, tenant);
-            match self.room.entry(tenant).or_insert_with(room).take(new.size) {
+            if role.member.is_none()
+                && shard.queues.get(&queue).is_some_and(|of| !of.meta.extra.groups)
+            {
+                return Verdict::Refuse(Fault::GroupsOff);
+            }
+            let tenancy = &shard.shared.registry.tenancy;
+            let room = |awaited| shard.state.room_for_groups(tenancy, queue, tenant, awaited);
+            let may_pass =
+                || state.awaited(&role).is_some_and(|of| room(Some(of)).take(new.size).is_ok());
+            match self.room.entry(tenant).or_insert_with(|| room(None)).take(new.size) {
                 Ok(()) => self.has_follower = true,
                 // The next append counts again.
                 Err(_) if self.has_follower => return Verdict::Claimed,
+                Err(_) if may_pass() => self.has_follower = true,
                 Err((limit, (there, max))) => {
                     let stop = Stop::Full { limit, there: there as u64, max: max as u64 };
                     return Verdict::Refuse(full_fault(shard, queue, stop));
@@ -94,10 +107,22 @@ impl Gathered {
 }
 
 pub(super) fn are_on(shard: &Shard<impl Sink>, queue: QueueId) -> bool {
-    shard.queues.get(&queue).is_some_and(|of| of.meta.extra.groups)
+    shard.queues.get(&queue).is_some_and(|of| of.has_groups)
 }
 
-/// Waiting followers and postponed parents can fill a queue, and only members let them leave. So each group may have one beyond the limit.
+/// Waiting followers and postponed parents can fill any limit on what is stored, and only more messages let them leave. If this is
+/// such a message, gives [`Awaited::margin`].
+#[cold]
+pub(super) fn margin(
+    shard: &Shard<impl Sink>,
+    queue: QueueId,
+    message: &NewMessage,
+) -> Option<u64> {
+    let state = shard.state.queue(queue).filter(|_| are_on(shard, queue))?;
+    Some(state.awaited(&Role::of(message, 0).ok()?)?.margin(message.size()))
+}
+
+/// Whether it may exceed its queue's limits. Those on ready messages hold, because consumers make room there.
 #[cold]
 pub(super) fn may_pass(
     shard: &Shard<impl Sink>,
@@ -105,17 +130,38 @@ pub(super) fn may_pass(
     capacity: &Capacity<'_>,
     message: &NewMessage,
 ) -> bool {
-    let is_clogged = are_on(shard, queue)
-        && capacity.settings.overflow != Overflow::DropOldest
-        && capacity.counts.delayed >= capacity.counts.ready;
-    if !is_clogged {
+    let (Some(margin), size) = (margin(shard, queue, message), message.size()) else {
         return false;
-    }
-    let settings = QueueSettings { max_messages: 0, max_delayed: 0, ..capacity.settings.clone() };
+    };
+    let max_bytes = match capacity.settings.max_bytes {
+        0 => 0,
+        max => max.saturating_add(margin + size),
+    };
+    let settings =
+        QueueSettings { max_messages: 0, max_delayed: 0, max_bytes, ..capacity.settings.clone() };
     let (fit, _) =
-        Capacity { settings: &settings, ..*capacity }.fits(message.band().turn(), [message.size()]);
-    let role = Role::of(message, 0).unwrap_or_default();
-    fit > 0 && shard.state.queue(queue).is_some_and(|of| of.is_awaited(&role))
+        Capacity { settings: &settings, ..*capacity }.fits(message.band().turn(), [size]);
+    fit > 0 && size <= capacity.largest() && !capacity.stuck
+}
+
+/// The most that may have passed the limits of a queue that drops its oldest. Only an ordinary publish drops messages for that:
+/// they would be the parents and members themselves.
+#[cold]
+pub(super) fn passed(
+    shard: &Shard<impl Sink>,
+    queue: QueueId,
+    capacity: &Capacity<'_>,
+    coming: Option<&Chunk>,
+) -> Option<Amount> {
+    let has_passed = |chunk: &Chunk| {
+        let mut all = chunk.parts.iter().flat_map(|part| part.placed(&chunk.job.messages));
+        chunk.amount().messages == 1
+            && !capacity.can_hold(chunk.amount())
+            && all.all(|of| of.2.headers.iter().any(is_role))
+    };
+    let open = shard.state.queue(queue)?.open_groups() as u64;
+    let bytes = capacity.settings.max_bytes.saturating_add(Awaited::Member.margin(0));
+    (open > 0 && coming.is_none_or(has_passed)).then_some(Amount { messages: 2 * open, bytes })
 }
 
 pub(super) fn joiner(

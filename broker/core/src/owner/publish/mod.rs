@@ -147,7 +147,7 @@ impl Publishes {
             let mut trims = runtime.is_some_and(|of| of.drops_ready() && !of.is_restoring());
             let mut has_groups = false;
             if runtime.is_some_and(Runtime::has_keys) {
-                has_groups = runtime.is_some_and(|of| of.meta.extra.groups);
+                has_groups = runtime.is_some_and(|of| of.has_groups);
                 // Where keys cannot be read, what there is goes out.
                 let known = self.knows_unique(shard, queue);
                 has_groups &= matches!(known, Ok(true));

@@ -10,7 +10,7 @@
 use super::capacity::Capacity;
 use super::job::{Chunk, Job};
 use super::publishing::Publishing;
-use super::{Done, Publishes, Sink};
+use super::{Done, Publishes, Sink, groups};
 use crate::api::{Band, Fault, QueueId, Turn};
 use crate::event::{DeadReason, DeliveredItem, Event};
 use crate::owner::deliver::Deliveries;
@@ -139,7 +139,7 @@ impl Publishes {
             }
             let (drops, drops_ready) = (runtime.drops(), runtime.drops_ready());
             let first = publishing.landed.front().filter(|_| !owes);
-            let has_coming = first.is_some();
+            let (has_coming, has_groups) = (first.is_some(), runtime.has_groups);
             self.replace_for_landed(shard, deliveries, queue);
             let coming = first.map_or(Amount::default(), Chunk::amount);
             let Some(capacity) = self.capacity(shard, queue) else { return true };
@@ -147,8 +147,11 @@ impl Publishes {
             // confirmed when something comes back or is finished.
             let stays = |chunk: &Chunk| !capacity.can_hold(chunk.stays()) && !chunk.is_left();
             let may_exceed = first.is_some_and(|chunk| chunk.job.may_exceed);
-            let stuck = drops && !may_exceed && first.is_some_and(stays);
-            let (over, ready) = (capacity.over(coming), capacity.counts.ready);
+            let mut stuck = drops && !may_exceed && first.is_some_and(stays);
+            let (mut over, ready) = (capacity.over(coming), capacity.counts.ready);
+            if has_groups && let Some(passed) = groups::passed(shard, queue, &capacity, first) {
+                (stuck, over) = (false, over.less(passed));
+            }
             let too_many = if drops_ready {
                 capacity.over_ready(Amount::default())
             } else {

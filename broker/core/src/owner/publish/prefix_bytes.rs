@@ -2,7 +2,7 @@
 
 use super::capacity::{MARGIN, Stop};
 use super::job::Job;
-use super::{Publishes, Sink};
+use super::{Publishes, Sink, groups};
 use crate::api::{NewMessage, QueueId};
 use crate::owner::shard::Shard;
 use crate::share::StoredBytes;
@@ -28,9 +28,21 @@ impl Publishes {
         (there >= max.saturating_add(margin)).then_some((there, max))
     }
 
-    pub(super) fn stop_by_prefix(&self, shard: &Shard<impl Sink>, job: &Job) -> Option<Stop> {
+    /// Leaves only the first pick if a group waits for that.
+    pub(super) fn stop_by_prefix(
+        &self,
+        shard: &Shard<impl Sink>,
+        job: &Job,
+        picks: &mut Vec<(usize, u64)>,
+    ) -> Option<Stop> {
         let margin = if job.may_exceed { MARGIN.bytes } else { 0 };
         let (there, max) = self.full_prefix(shard, job.queue, margin)?;
+        if groups::margin(shard, job.queue, &job.messages[picks[0].0])
+            .is_some_and(|of| there - max < of)
+        {
+            picks.truncate(1);
+            return None;
+        }
         (!job.messages.iter().all(is_moving)).then_some(Stop::Full {
             limit: StoredBytes::SETTING,
             there,

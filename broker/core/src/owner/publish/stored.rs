@@ -277,9 +277,9 @@ impl Publishes {
                 part.band,
                 part.placed(&job.messages),
                 at,
-                wall,
+                at.wall_ms,
             );
-            deliveries.schedule_published(shard, queue, part.placed(&job.messages), at, wall);
+            deliveries.schedule_published(shard, queue, part.placed(&job.messages), at, at.wall_ms);
             self.wake_keys(&job, part);
             job.has_joined |= self.stored_unique(shard, deliveries, (&job, part), at);
         }

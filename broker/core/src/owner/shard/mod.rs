@@ -241,7 +241,10 @@ impl<D: Sink> Shard<D> {
         self.state.add(meta.id, &meta.settings);
         self.dedup.configure(meta.id, &meta.settings);
         match self.queues.get_mut(&meta.id) {
-            Some(runtime) => runtime.meta = meta,
+            Some(runtime) => {
+                runtime.has_groups |= meta.extra.groups;
+                runtime.meta = meta;
+            }
             None => drop(self.queues.insert(meta.id, Runtime::new(meta))),
         }
     }

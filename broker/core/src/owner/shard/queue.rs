@@ -207,6 +207,8 @@ pub(crate) struct HeldBack {
 #[derive(Debug)]
 pub(crate) struct Runtime {
     pub(crate) meta: QueueEntry,
+    /// It takes groups, or may still have some.
+    pub(crate) has_groups: bool,
     /// Why nothing is done here: a later version has written what is not known.
     pub(crate) newer: Option<String>,
     pub(crate) lanes: BTreeMap<Band, Lane>,
@@ -229,6 +231,7 @@ pub(crate) struct Runtime {
 impl Runtime {
     pub(crate) fn new(meta: QueueEntry) -> Self {
         Self {
+            has_groups: meta.extra.groups,
             meta,
             newer: None,
             lanes: BTreeMap::new(),
@@ -262,7 +265,7 @@ impl Runtime {
 
     /// A start reads its messages, for their unique keys or their groups.
     pub(crate) fn has_keys(&self) -> bool {
-        !self.meta.settings.unique_key.is_empty() || self.meta.extra.groups
+        !self.meta.settings.unique_key.is_empty() || self.has_groups
     }
 
     pub(crate) fn is_ordered(&self) -> bool {

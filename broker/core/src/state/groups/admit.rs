@@ -20,6 +20,28 @@ pub(crate) enum Verdict {
     Ending,
 }
 
+/// A message without which a group or a parent gets no further. Each kind may exceed a limit by one step more than the kind before,
+/// so that it has room when those that wait for it have used up theirs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// A parent's only open follower.
+    Follower,
+    /// The same, and that parent is in a group.
+    NestedFollower,
+    /// A group's only unfinished member, which is a follower too.
+    MemberFollower,
+    /// The same, but it waits for nothing.
+    Member,
+}
+
+impl Awaited {
+    /// By how many bytes a limit may be exceeded before a message of this size.
+    pub(crate) const fn margin(self, size: u64) -> u64 {
+        let steps = (self as u64 + 1) << 20;
+        if matches!(self, Self::Member) { steps } else { steps.saturating_sub(size) }
+    }
+}
+
 /// Followers and members that are being stored.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
@@ -53,18 +75,17 @@ fn invalid(why: String) -> Verdict {
 }
 
 impl Groups {
-    /// The open groups that have the same parent.
+    /// The groups that have the same parent.
     fn siblings(&self, keep: Keep) -> impl Iterator<Item = &Group> {
         let all = matches!(keep, Keep::Parent(_)).then(|| self.all.values());
-        all.into_iter().flatten().filter(move |one| one.is_open && one.of.keep == keep)
+        all.into_iter().flatten().filter(move |one| one.of.keep == keep)
     }
 
-    /// A parent whose names change would store its first members again in each try.
+    /// A parent whose names change would store its members again in each try.
     fn has_begun(&self, new: &Definition) -> bool {
         new.check != 0
             && self.siblings(new.keep).any(|old| {
                 (old.of.tenant, old.of.size, old.of.check) == (new.tenant, new.size, new.check)
-                    && (1..new.size).contains(&old.count(Mark::Absent))
             })
     }
 
@@ -101,7 +122,7 @@ impl Queue {
         let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
         match (named, as_member) {
             (None, None) if role.follower.is_some_and(has_begun) => {
-                let why = "its parent has stored some of these members in a group of another name; each try must have the same name and last step";
+                let why = "its parent has a group of another name for these members; each try must have the same name and last step";
                 invalid(why.to_owned())
             }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
@@ -114,23 +135,29 @@ impl Queue {
         }
     }
 
-    /// Whether a group or a parent can get no further without this message.
-    pub(crate) fn is_awaited(&self, role: &Role) -> bool {
+    pub(crate) fn awaited(&self, role: &Role) -> Option<Awaited> {
         let groups = self.groups.as_ref();
         match (role.member, role.follower.map(|of| of.keep)) {
-            (Some((id, _)), _) => {
-                self.group(id).is_some_and(|of| of.count(Mark::Stored) == 0)
-                    && groups.is_some_and(|of| !of.claims.has_members_of(id))
+            (Some((id, _)), keep) => {
+                let is_only =
+                    self.group(id)?.count(Mark::Stored) == 0 && !groups?.claims.has_members_of(id);
+                is_only.then_some(keep.map_or(Awaited::Member, |_| Awaited::MemberFollower))
             }
             (None, Some(keep @ Keep::Parent(seq))) => {
-                self.find(seq).is_some()
-                    && !self.is_waiting_follower(seq)
-                    && groups.is_none_or(|of| {
-                        of.siblings(keep).next().is_none()
-                            && of.claims.followers.values().all(|one| one.keep != keep)
-                    })
+                let place = self.find(seq).filter(|_| !self.is_waiting_follower(seq))?;
+                let is_only = groups.is_none_or(|of| {
+                    of.siblings(keep).all(|one| !one.is_open)
+                        && of.claims.followers.values().all(|one| one.keep != keep)
+                });
+                let is_nested =
+                    self.is_follower(seq) || groups.is_some_and(|of| of.member_at(place).is_some());
+                is_only.then_some(if is_nested {
+                    Awaited::NestedFollower
+                } else {
+                    Awaited::Follower
+                })
             }
-            _ => false,
+            _ => None,
         }
     }
 

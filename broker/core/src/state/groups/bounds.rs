@@ -1,6 +1,6 @@
 //! How many groups a shard takes, and how much it remembers of those that have ended.
 
-use super::{Follower, Group, Groups};
+use super::{Awaited, Follower, Group, Groups};
 use crate::api::group::{DEADLINE_MS, Definition, Keep};
 use crate::api::{QueueId, Seq};
 use crate::share::{self, Sharer, Tenancy};
@@ -71,6 +71,11 @@ impl Groups {
 }
 
 impl Queue {
+    /// With those whose followers are being stored.
+    pub(crate) fn open_groups(&self) -> usize {
+        self.groups.as_ref().map_or(0, |of| of.sums.open[0] + of.claims.followers.len())
+    }
+
     /// Forgets the names that are no longer kept.
     pub(crate) fn forget_names(&mut self, wall_ms: u64) {
         self.with_groups(|groups, queue| {
@@ -93,13 +98,20 @@ impl Shard {
     }
 
     /// It may be too small while the shard is half empty, but then any one group fits.
-    pub(crate) fn room_for_groups(&self, tenancy: &Tenancy, queue: QueueId, tenant: u64) -> Room {
+    pub(crate) fn room_for_groups(
+        &self,
+        tenancy: &Tenancy,
+        queue: QueueId,
+        tenant: u64,
+        awaited: Option<Awaited>,
+    ) -> Room {
+        let bounds = BOUNDS.map(|(_, max)| max + max / 10 * awaited.map_or(0, |of| of as usize));
         let add = |sum: [usize; 2], of: &Definition| [sum[0] + 1, sum[1] + of.size];
         let all = self.groups().fold([0; 2], |sum, (_, of)| {
             of.claims.followers.values().fold([0, 1].map(|at| sum[at] + of.sums.open[at]), add)
         });
         if tenant == 0 && !tenancy.is_used() {
-            return Room([0, 1].map(|at| (all[at], BOUNDS[at].1)));
+            return Room([0, 1].map(|at| (all[at], bounds[at])));
         }
         let own = if all.iter().zip(BOUNDS).all(|(used, (_, max))| *used <= max / 2) {
             all
@@ -113,7 +125,7 @@ impl Shard {
             groups.filter(|of| of.tenant == tenant).fold([0; 2], add)
         };
         Room([0, 1].map(|at| {
-            let more = share::room(own[at] as u64, BOUNDS[at].1.saturating_sub(all[at]) as u64);
+            let more = share::room(own[at] as u64, bounds[at].saturating_sub(all[at]) as u64);
             (own[at], own[at] + usize::try_from(more).unwrap_or(0))
         }))
     }

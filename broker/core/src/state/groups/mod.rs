@@ -7,7 +7,7 @@ mod bounds;
 mod change;
 mod show;
 
-pub(crate) use admit::{Claims, Verdict};
+pub(crate) use admit::{Awaited, Claims, Verdict};
 pub(crate) use bounds::Room;
 pub(crate) use change::{Change, Joiner, KIND};
 
@@ -100,6 +100,8 @@ pub(super) struct Groups {
     /// Their followers may be due.
     complete: BTreeSet<Seq>,
     cancelled: BTreeSet<Seq>,
+    /// Followers that are to be cancelled, as their parents were.
+    orphans: Vec<Place>,
     /// No message has left without an event since all were last looked at.
     pub(super) is_checked: bool,
     /// Groups whose end a crash may undo, until so many events are durable.
@@ -230,6 +232,31 @@ impl Groups {
         }
     }
 
+    /// These messages are gone without an ack, so the members that they have not published count as failed. Gives their followers
+    /// that waited for such members, directly or through inner groups.
+    fn abandon(&mut self, queue: &Queue, parents: &BTreeSet<Seq>) -> BTreeSet<Place> {
+        let (mut roots, mut lacking) = (BTreeMap::new(), Vec::new());
+        // An outer group comes before its inner ones.
+        for (id, group) in &self.all {
+            let Follower::At(place, _) = group.follower else { continue };
+            let root = match group.of.keep {
+                Keep::Parent(seq) => parents.contains(&seq).then_some(place),
+                _ => self.member_at(place).and_then(|of| roots.get(&of.1.group).copied()),
+            };
+            if let Some(root) = root.filter(|_| queue.awaits_members(place)) {
+                roots.insert(*id, root);
+                lacking.extend(group.lacks_members().then_some((*id, root)));
+            }
+        }
+        for (id, _) in &lacking {
+            let marks = self.all[id].marks.clone().into_iter().enumerate();
+            marks
+                .filter(|of| of.1 == Mark::Absent)
+                .for_each(|of| self.set(*id, of.0, Mark::Failed));
+        }
+        lacking.into_iter().map(|of| of.1).collect()
+    }
+
     fn count(&mut self, queue: &Queue, event: &Event) {
         if let Event::Moved { items, .. } = event {
             self.keep_for_moved(items);
@@ -241,6 +268,7 @@ impl Groups {
             Event::Purged { .. } => return self.check_all(queue),
             _ => (Mark::Failed, Follower::Gone),
         };
+        let mut gone = BTreeSet::new();
         let one = |id: &DeliveryId| {
             let has_happened = match mark {
                 Mark::Acked => queue.is_finished(id.place),
@@ -249,6 +277,9 @@ impl Groups {
             if has_happened {
                 self.mark(id.place, mark);
                 self.check_follower(queue, id.seq, if_finished);
+                if mark == Mark::Failed && id.attempt > 0 && queue.is_finished(id.place) {
+                    gone.insert(id.seq);
+                }
             }
         };
         match event {
@@ -262,10 +293,20 @@ impl Groups {
             }
             _ => {}
         }
+        if !gone.is_empty() {
+            let orphans = self.abandon(queue, &gone);
+            if if_finished == Follower::Cancelled {
+                self.orphans.extend(orphans);
+            }
+        }
     }
 
-    /// Up to `max` members of a cancelled group that wait. A group that has none left is forgotten.
+    /// Up to `max` orphans, or members of a cancelled group, that wait. A group that has none left is forgotten.
     fn next_cancelled(&mut self, queue: &Queue, max: usize) -> Option<Vec<Place>> {
+        self.orphans.retain(|place| queue.leaving(Seq(0), *place, 0).is_some());
+        if !self.orphans.is_empty() {
+            return Some(self.orphans.iter().copied().take(max).collect());
+        }
         for id in self.cancelled.clone() {
             let group = self.all.get(&id)?;
             let runs = group.runs.iter().filter_map(|at| Some(self.runs.get(at)?.members(*at)));
@@ -310,6 +351,7 @@ impl Queue {
         self.with_groups(|groups, queue| {
             groups.end_where(queue, |of| matches!(of, Follower::At(place, _) if is_lost(place)));
             groups.fail_where(is_lost);
+            groups.orphans.retain(|place| !is_lost(*place));
             groups.all.values_mut().for_each(|of| of.runs.retain(|first| !is_lost(*first)));
             groups.runs.retain(|first, run| {
                 run.count = run.members(*first).filter(|of| !is_lost(of.1)).count();
@@ -318,14 +360,17 @@ impl Queue {
         });
     }
 
-    /// Up to `max` waiting members whose follower is cancelled.
+    /// Up to `max` waiting messages whose follower or parent is cancelled.
     pub(crate) fn members_to_cancel(&mut self, max: usize) -> Option<Vec<Place>> {
         self.with_groups(|groups, queue| groups.next_cancelled(queue, max))?
     }
 
     /// One of those cannot be read.
     pub(crate) fn give_up_member(&mut self, place: Place) {
-        self.with_groups(|groups, _| groups.mark(place, Mark::Failed));
+        self.with_groups(|groups, _| {
+            groups.orphans.retain(|of| *of != place);
+            groups.mark(place, Mark::Failed)
+        });
     }
 
     /// The follower is in the delay of its publish, or has not been read since.

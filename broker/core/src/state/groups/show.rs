@@ -1,10 +1,9 @@
 //! What consumers and operators are told of a group.
 
 use super::{Follower, Group, Mark};
-use crate::api::group::{COUNTS, Role, is_role, take_kept_counts};
+use crate::api::group::{COUNTS, Keep, is_role, unknown_counts};
 use crate::api::{Seq, StoredMessage, Waits};
-use crate::event::Place;
-use crate::state::Queue;
+use crate::state::{Phase, Queue};
 use serde_json::{Value, json};
 
 /// How many groups `explain` names.
@@ -24,32 +23,33 @@ fn counts_of(group: &Group) -> Value {
 }
 
 impl Queue {
-    /// What a dead follower takes along to a dead-letter queue.
+    /// What a dead follower takes along to another queue.
     pub(crate) fn final_counts(&self, id: Seq) -> Option<String> {
         self.group(id).map(|of| counts_of(of).to_string())
     }
 
     /// Gives a follower its counts. A delivery loses the other headers of groups, so that it can be published again as it is.
-    pub(crate) fn show_group(&self, message: &mut StoredMessage, place: Place, is_delivery: bool) {
+    pub(crate) fn show_group(&self, message: &mut StoredMessage, is_delivery: bool) {
         let counts = if let Some(group) = self.group(message.seq) {
             let mut counts = counts_of(group);
             if !is_delivery {
                 counts["next"] =
                     group.marks.iter().take_while(|of| **of != Mark::Absent).count().into();
             }
-            Some(counts)
+            Some(counts.to_string())
         } else {
-            // It has not joined, because a log of its queue cannot be read.
-            let follower = Role::of(&message.content, 0).unwrap_or_default().follower;
-            follower
-                .filter(|_| self.is_as_published(place))
-                .map(|of| json!({ "acked": 0, "failed": 0, "open": of.size }))
+            // It is forgotten, or has not joined because a log of its queue cannot be read.
+            unknown_counts(&message.content)
         };
-        let kept = take_kept_counts(&mut message.content);
-        let counts = counts.map(|of| of.to_string()).or(kept);
         let headers = &mut message.content.headers;
-        headers.retain(|of| of.0 != COUNTS && !(is_delivery && is_role(of)));
+        headers.retain(|of| {
+            if of.0 == COUNTS { counts.is_none() } else { !(is_delivery && is_role(of)) }
+        });
         headers.extend(counts.map(|of| (COUNTS.to_owned(), of)));
+    }
+
+    pub(crate) fn has_groups(&self) -> bool {
+        self.groups.as_ref().is_some_and(|of| !of.all.is_empty())
     }
 
     pub(crate) fn is_follower(&self, id: Seq) -> bool {
@@ -69,6 +69,12 @@ impl Queue {
         for (mark, what) in [(Mark::Failed, "failed"), (Mark::Absent, "not published yet")] {
             let count = group.count(mark);
             parts.extend((count > 0).then(|| format!("{} {what}", thousands(count))));
+        }
+        if let Keep::Parent(seq) = group.of.keep
+            && group.lacks_members()
+            && self.find(seq).is_some_and(|place| self.phase(place) == Phase::Over)
+        {
+            parts.push(format!("its parent {seq} is dead: redrive or cancel that"));
         }
         Some(Waits::new("group", parts.join("; ")))
     }

@@ -21,13 +21,23 @@ fn members(run: &mut Run, id: usize) {
 
 /// So many groups, of which the first `filled` get their members.
 pub(super) fn publish(run: &mut Run, count: usize, filled: usize) {
+    run.declare("parents", json!({ "groups": true }));
+    run.publish("parents", &[json!({ "payload": "parent" })]);
+    let parent = run.receive("parents", 1);
+    let group = json!({ "name": "half", "size": 1, "parent": "1" }).to_string();
+    run.publish("parents", &[json!({ "payload": "", "headers": { "plimsoll-group": group } })]);
+    run.settle("parents", "nack", &parent, json!({}));
     run.declare(QUEUE, json!({ "groups": true }));
     run.publish(QUEUE, &Vec::from_iter((0..count).map(|nth| follower(nth, SIZE))));
     (1..=filled).for_each(|id| members(run, id));
 }
 
-/// On the full disk: the first group is cancelled, and the other filled ones end.
+/// On the full disk: a parent and the first group are cancelled, and the other filled ones end.
 pub(super) fn drain(run: &mut Run, filled: usize) {
+    run.must("DELETE /queue/parents/messages/1", Value::Null);
+    until("its follower to go", || {
+        run.count("parents", "delayed") + run.count("parents", "ready") == 0
+    });
     run.must("DELETE /queue/groups/messages/1", Value::Null);
     let (mut members, mut followers) = (0, 0);
     while followers < filled - 1 {

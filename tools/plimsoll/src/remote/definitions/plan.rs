@@ -334,8 +334,9 @@ impl File {
                 return wrong(&format!("{WEBHOOK}: {why}"));
             }
             let mut differs = differences(&before, settings);
-            // Clients turn it on for good, which must not break a file that was right before.
-            differs.retain(|of| of.0 != "groups" || of.1 != true);
+            // Clients turn it on, which must not break a file that was right before.
+            differs
+                .retain(|of| of.0 != "groups" || self.whole["queues"][name]["groups"].is_boolean());
             let is_changed = |field: &str| differs.iter().any(|of| of.0 == field);
             // One that was deleted earlier keeps no queue from staying as it is.
             if let Some(letters) = settings[LETTERS].as_str()

@@ -36,6 +36,7 @@ fn a_group_goes_on_after_a_takeover_and_after_a_restore() {
             "{text}"
         );
     }
+    ask(&url, "PATCH /queue/jobs", r#"{"groups":false}"#).has(200);
     until("a backup", || run(&format!("backup save {{}} --url {url}"), &file).code == 0);
     nodes.kill(owner);
     nodes.owner("jobs");
@@ -65,4 +66,7 @@ fn definitions_apply_after_a_client_has_turned_groups_on() {
     ask(url, "PATCH /queue/jobs", r#"{"groups":true}"#).has(200);
     run(&format!("definitions apply {{}} --url {url}"), &file).exits(0);
     assert_eq!(ask(url, "GET /queue/jobs", "").json()["settings"]["groups"], true);
+    std::fs::write(&file, r#"{"queues":{"jobs":{"groups":false}}}"#).unwrap();
+    run(&format!("definitions apply {{}} --url {url}"), &file).exits(0);
+    assert_ne!(ask(url, "GET /queue/jobs", "").json()["settings"]["groups"], true);
 }

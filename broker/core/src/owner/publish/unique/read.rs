@@ -100,7 +100,7 @@ impl Publishes {
         if unread.is_some() && runtime.lanes.values().any(|lane| lane.flying > 0) {
             return None;
         }
-        let has_groups = runtime.meta.extra.groups && shard.mode == Mode::Running;
+        let has_groups = runtime.has_groups && shard.mode == Mode::Running;
         let unread = unread.or_else(|| {
             unique.known_relocated = None;
             has_groups.then(|| unique.groups.advance(shard, queue))?.map(Unread::Cancelled)
