@@ -157,6 +157,21 @@ class Embedded(Host):
         self.add()
         self.assertPrints(self.script(OPEN, text), "host", "True")
 
+    def test_a_hosts_handler_that_exits_lets_async_jobs_finish(self):
+        text = """
+            async def handle(message):
+                os.kill(os.getpid(), signal.SIGTERM)
+                await asyncio.to_thread(message.stopping.wait)
+                print("finished")
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+            try:
+                asyncio.run(AsyncClient().queue(queue.name).worker(handle).run())
+            except SystemExit:
+                print("exit")
+        """
+        self.add()
+        self.assertPrints(self.script(OPEN, text), "finished", "exit")
+
     def test_a_worker_whose_event_loop_was_closed_gives_its_messages_back(self):
         text = """
             async def handle(_message):

@@ -144,21 +144,31 @@ class Jobs(Case):
         cases |= {Charge | Refund: Refund(), Box[UUID]: Box([id]), Literal[Size.LARGE]: Size.LARGE, list[str | bytes]: ["abcd", b"a"]}
         cases |= {OrderedDict[str, date]: OrderedDict(a=now.date()), dict[bytes, bytes]: {b"a": "abcd"}, dict[tuple, int]: {(1, 2): 3}}
         sent = [self.typed(hint).enqueue(value) for hint, value in cases.items()]
-        from_node = self.jobs.publish_json({"value": "1970-01-01T00:00:00.000Z"}, headers={"job": str(datetime)})
+        listed = {"job": str(datetime), "plimsoll-typed": "other, value"}
+        from_node = self.jobs.publish_json({"value": "1970-01-01T00:00:00.000Z"}, headers=listed)
         self.work()
         self.assertEqual([one.result(0) for one in sent], list(map(repr, cases.values())))
         self.assertEqual(self.jobs.result(from_node.id), repr(datetime.fromtimestamp(0, timezone.utc)))
-        for hint, value in ((list[UUID], ["a"]), (set[str], "ab"), (object, id)):
+        for hint, value in ((list[UUID], [id, "a"]), (set[str], id), (object, id)):
             self.assertRaises(TypeError, self.typed(hint).enqueue, value)
 
-    def test_an_argument_that_would_change_is_refused_unless_it_is_plain_json(self):
+    def test_an_argument_that_would_change_is_refused(self):
         paid = Box([])
         paid.state = "paid"
         for hint, value in {Charge: Refund(), Box: paid, Box[dict]: Box([{1: Decimal(2)}]), float | timedelta: timedelta(1)}.items():
             self.assertRaisesRegex(TypeError, "would arrive", self.typed(hint).enqueue, value)
-        sent = self.typed(set[Decimal]).enqueue(["1.5"])
-        self.work()
-        self.assertEqual(sent.result(0), repr({Decimal("1.5")}))
+
+    def test_plain_json_arrives_as_it_was_sent_whatever_the_annotation(self):
+        unfit = {list[UUID]: ["a"], set[str]: "ab", datetime: 17, Size: 9, tuple[int, int]: [1], bytes: [1], Box: {"a": 1}}
+        fit = {UUID: str(UUID(int=1)), Decimal: 1.5, Path: "a", timedelta: 5, Part: {"price": "1", "parts": []}, dict[int, str]: {"1": "a"}}
+        cases = [(hint, value, value) for hint, value in (unfit | fit).items()]
+        cases += [(time, date.min, "0001-01-01"), (date | str, date.min, "0001-01-01"), (list[Path], ("a",), ["a"])]
+        for hint, value, arrived in cases:
+            with self.subTest(hint):
+                passed_on = self.typed(hint).options(headers={"plimsoll-typed": "value"})
+                sent = passed_on.enqueue(value), self.jobs.publish_json({"value": value}, headers={"job": str(hint)})
+                self.work()
+                self.assertEqual([self.jobs.result(one.id, 0) for one in sent], [repr(arrived)] * 2)
 
     def test_a_model_keeps_its_class_and_unset_fields_and_its_sets_have_one_order(self):
         from pydantic import AwareDatetime, Field, RootModel, create_model

@@ -200,6 +200,35 @@ class Python(Case):
         self.assertEqual(events, ["cleaned up", True])
         self.assertHas(self.ask("POST", "/receive", wait_ms=20_000)["messages"][0], attempts=1)
 
+    def test_a_lone_publish_keeps_its_place_and_is_sent_once_for_each_try(self):
+        async def main(queue):
+            await queue.status()
+            return await asyncio.gather(*map(queue.publish, "abc"))
+
+        for fault, tries in ((None, 1), (0.2, 1), ("lose", 2), ((503, {}, b""), 2), ((200, {}, b'{"results": []}'), 0)):
+            with self.subTest(fault):
+                proxy, queue = self.proxy(messages=[fault]), self.open()
+                queue.status()
+                if not tries:
+                    self.assertRaises(PlimsollError, queue.publish, "a")
+                    continue
+                first = int(queue.publish("a").id)
+                self.assertEqual(proxy.seen.count("messages"), tries)
+                proxy.faults["messages"] = [fault]
+                sent = asyncio.run(main(self.open_async()))
+                self.assertEqual([(int(one.id) - first, one.duplicate) for one in sent], [(1, fault == "lose"), (2, False), (3, False)])
+
+    def test_the_response_to_a_cancelled_lone_publish_reaches_no_other(self):
+        async def main(queue):
+            await queue.status()
+            lone = asyncio.create_task(queue.publish("a"))
+            await asyncio.sleep(0)
+            self.until_queue("depth", 1)
+            lone.cancel()
+            return await queue.publish("b"), await queue.publish("c")
+
+        self.assertEqual([one.id for one in asyncio.run(main(self.open_async()))], ["2", "3"])
+
     def test_a_cancelled_publish_is_not_tried_again(self):
         async def main():
             refused = asyncio.create_task(queue.publish("cancelled"))

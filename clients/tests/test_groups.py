@@ -74,21 +74,65 @@ class Groups(Application):
 
     @also_on_fake
     def test_a_job_that_is_retried_after_its_children_repeats_none(self):
-        groups = [["last", "a"], ["last", "a"]]
+        groups = [["last", "a"], ["last", "b"], ["other", "a"]]
         # Its low priority lets all that the first attempt has made end before the second.
-        parent = self.add_job("parent", 0, attempts=[[*groups, [None, "b", "b", "c"]], [*groups, [None, "d", "b", "b"]]])
-        worker = self.worker()
+        parent, worker = self.add_job("parent", 0, attempts=[groups, groups]), self.worker()
         self.assertHas(self.outcome(parent), how="acked", attempts=2)
-        self.assertCountEqual(self.texts(worker, 8), [*"aabbcd", "last", "last"])
-        self.assertHas(self.ask("GET")["totals"], published=9)
+        self.assertCountEqual(self.texts(worker, 6), [*"aab", "last", "last", "other"])
+        self.assertHas(self.ask("GET")["totals"], published=7)
+        until(lambda: worker.log().count("if this call is not its repeat") == 3)
 
     @also_on_fake
-    def test_a_retry_may_skip_and_reorder_its_calls(self):
-        x, y, z, b, c = ["x", "a"], ["y", "a"], ["z", "d"], [None, "b"], [None, "c"]
-        parent, worker = self.add_job("parent", 0, attempts=[[x, z, b, c], [z, y, c]]), self.worker()
+    def test_a_retry_may_skip_and_reorder_its_groups(self):
+        x, y, z = ["x", "a"], ["y", "b"], ["z", "c"]
+        parent, worker = self.add_job("parent", 0, attempts=[[x, z, ["v"]], [z, y, ["w"]]]), self.worker()
         self.assertHas(self.outcome(parent), how="acked", attempts=2)
-        self.assertCountEqual(self.texts(worker, 8), "aabcdxyz")
+        self.assertCountEqual(self.texts(worker, 8), "abcvwxyz")
         self.assertHas(self.ask("GET")["totals"], published=9)
+        until(lambda: worker.log().count("would double it") == 2)
+
+    @also_on_fake
+    def test_a_clock_time_in_the_last_step_doubles_no_group(self):
+        self.ask("PATCH", max_attempts=2)
+        parent, _ = self.add_job("parent", 0, attempts=[[["09:00", "a"]], [["09:01", "a"]]]), self.worker()
+        self.assertIn("last step", self.outcome(parent).get("error") or "")
+        self.assertHas(self.ask("GET")["totals"], published=3)
+
+    @also_on_fake
+    def test_two_equal_groups_of_a_job_need_names(self):
+        parent, _ = self.add_job("parent", attempts=[[["last", "a"]] * 2]), self.worker()
+        self.assertHas(outcome := self.outcome(parent), how="dead", attempts=1)
+        self.assertIn("give each a name", outcome["error"])
+
+    @also_on_fake
+    def test_without_a_group_a_retry_loses_no_call_that_is_like_a_finished_one(self):
+        parent, worker = self.add_job("parent", 0, attempts=[[[None, *"ab"]], [[None, *"ab"]], [[None, *"ac"]]]), self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=3)
+        self.assertHas(self.ask("GET")["totals"], published=7)
+        until(lambda: worker.log().count("may have enqueued these items before") == 2)
+
+    def test_without_a_group_a_retry_completes_an_unfinished_call(self):
+        self.ask("PATCH", max_attempts=2, retry_delay_ms=1)
+        self.proxy(messages=[None, (403, {}, b"")])
+        parent, _ = self.add_job("parent", 9, attempts=[[[None, *"a" * 1_001]]] * 2), self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=2)
+        self.assertHas(self.ask("GET")["totals"], published=1_002)
+
+    def test_a_lost_response_is_not_taken_for_an_earlier_attempt(self):
+        self.proxy(messages=["lose"])
+        parent, _ = self.add_job("parent", attempts=[[[None, "a"]]]), self.worker()
+        self.assertHas(self.outcome(parent), how="acked", attempts=1)
+        self.assertHas(self.ask("GET")["totals"], published=2)
+
+    @also_on_fake
+    def test_cancelling_a_job_cancels_its_group_that_lacks_members(self):
+        self.ask("PATCH", groups=True)
+        parent = self.add_job("parent")
+        [running] = self.ask("POST", "/receive", max=1, wait_ms=20_000)["messages"]
+        last = self.add(**{"plimsoll-group": json.dumps({"name": "g", "size": 2, "parent": parent})})
+        self.ask("POST", "/nack", receipt=running["receipt"], delay_ms=600_000)
+        self.ask("DELETE", f"/messages/{parent}")
+        self.assertHas(self.outcome(last), how="cancelled")
 
     def test_a_call_ends_many_groups_and_an_error_names_its_item(self):
         self.ask("PATCH", max_payload_bytes=32_768)
@@ -126,12 +170,17 @@ class Groups(Application):
         self.assertHas(self.outcome(parent), how="acked", attempts=1)
         self.assertHas(self.ask("GET")["totals"], published=9)
 
-    def test_a_retry_is_known_although_its_time_of_publishing_differs(self):
-        self.add_job("parent", attempts=[[["last", "a"], [None, "b"]]])
-        [parent] = self.ask("POST", "/receive", lease_ms=600_000)["messages"]
-        self.proxy(receive=[(200, {}, json.dumps({"messages": [{**parent, "published_ms": ms}]}).encode()) for ms in (1, 2)])
-        self.command().event()
-        self.assertHas(self.ask("GET")["totals"], published=4)
+    def test_a_job_of_a_queue_that_is_made_anew_is_another_job(self):
+        path = f"queue/{quote(self.queue + ' 2', safe='')}"
+        line = {"payload": json.dumps({"attempts": [[["last", "a"]]]}), "headers": {"job": "parent"}}
+        for published in (2, 4):
+            self.broker.ask("PUT", path, result_retention_ms=600_000)
+            self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
+            worker = self.worker()
+            self.assertHas(self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000"), how="acked")
+            self.assertHas(self.ask("GET")["totals"], published=published)
+            worker.close()
+            self.broker.ask("DELETE", path)
 
     def test_a_repeat_sends_only_what_is_missing(self):
         relay, tree = self.relay(), ["last", *"a" * 1_001]

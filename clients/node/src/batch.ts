@@ -135,7 +135,7 @@ export class Batcher {
     results.forEach((result, at) => {
       if (result instanceof PlimsollError) return judge(batch[at], result)
       this.#failingSinceMs = undefined
-      batch[at].finish(result)
+      batch[at].finish(this.#route.allowance && batch[at].retry?.outcomeUnknown ? { ...(result as object), resent: true } : result)
     })
     const last = results.at(-1)
     if (last instanceof PlimsollError && isTemporary(last)) {

@@ -135,9 +135,10 @@ export class Consumer {
     this.#linger.noteArrival(this.feed.unsettled)
     if (this.feed.poll.stopped.aborted) lease.stopping.abort()
     try {
-      const settlement = await this.#slots.run(
-        () => new Promise<Settlement | undefined>((resolve) => this.#begin(() => resolve(this.#call(lease)))),
-      )
+      const turn = this.#slots.take()
+      if (turn) await turn
+      const settlement = await new Promise<Settlement | undefined>((resolve) => this.#begin(() => resolve(this.#call(lease))))
+      this.#slots.release()
       if (!settlement?.running) return await this.#finish(lease, settlement)
       const overdue = this.#outlast(lease, settlement.running).then(() => this.#finish(lease, settlement))
       this.#overdue.add(overdue)

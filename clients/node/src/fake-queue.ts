@@ -118,6 +118,11 @@ export class FakeQueue {
       if (declared.size === last.group.size && declared.check === last.group.check) return { status: 200, id: last.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
     }
+    if (declared?.parent && declared.check) {
+      const isTwin = (other: Stored) => (['parent', 'size', 'check'] as const).every((name) => other.group?.[name] === declared[name])
+      const why = 'its parent has these members in a group of another name; each try must have the same name and last step'
+      if ([...this.#lastSteps.values()].some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
+    }
     const outer = this.isUnfinished(id) ? this.#open.get(id)?.group : undefined
     const ended = outer ? undefined : this.#all.get(id)?.group
     if (ended && ended.members.size < ended.size) {
@@ -316,6 +321,9 @@ export class FakeQueue {
     Object.assign(stored, { state, result, untilMs: this.#nowMs + this.settings.result_retention_ms })
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
+    for (const last of state === 'cancelled' ? this.#lastSteps.values() : []) {
+      if (last.group?.parent === stored.id && last.state === 'waiting' && last.group.members.size < last.group.size) this.cancel(last.id)
+    }
   }
 }
 

@@ -143,12 +143,12 @@ export class Feed {
       // The broker sends a line after each 10 idle seconds.
       const watch = () => new Deadline(stream.ending ? END_MS : TRY_MAX_MS, () => end('timed out'))
       let [silence, rest] = [watch(), '']
-      const watchAnew = (stream.hurry = () => {
+      stream.hurry = () => {
         silence.cancel()
         silence = watch()
-      })
+      }
       const onPiece = (piece: string) => {
-        watchAnew()
+        silence.renew()
         const lines = piece.split('\n')
         lines[0] = rest + lines[0]
         rest = lines.pop() ?? ''

@@ -1,12 +1,12 @@
 // Publishes a group: its last step first, and then the members that the broker does not have yet.
 
-import { createHash, randomUUID } from 'node:crypto'
+import { randomUUID } from 'node:crypto'
 import { ITEMS_MAX } from './batch.js'
 import { copied, PlimsollError, Postponed } from './errors.js'
 import { COUNTS_HEADER, type Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
-import { handled, namer } from './repeats.js'
+import { claimGroupName, content, digest, handled, isRetried } from './repeats.js'
 import { isTemporary } from './retry.js'
 
 const MEMBERS_MAX = 100_000
@@ -53,49 +53,55 @@ export class Call<Result = unknown> {
 
 /** Resolves to the last step. `job` is the one whose `enqueueAll` was called. */
 export async function fanOut(queue: Operations, job: string, call: Call, group?: string): Promise<Published> {
-  const [step, parent] = [stepOf(call), handled.getStore()?.message]
-  const { count, check } = survey(step, queue.name, group !== undefined)
-  const name = group ?? namer(queue.name)?.([job, content(step.line)]) ?? randomUUID()
+  const [step, attempt] = [stepOf(call), handled.getStore()]
+  const [parent, below] = [attempt?.message, survey(step, queue.name)]
+  const members = below.length > 0 ? digest([queue.name, call.name, below]) : undefined
+  const claimed = attempt && group === undefined ? claimGroupName(attempt, queue.name, [job, content(step.line)], members) : undefined
+  const name = group ?? claimed?.name ?? randomUUID()
+  const check = parseInt((claimed?.check ?? digest([name, content(step.line), members])).slice(0, 8), 16)
+  // Only the program can know these cases from a skipped or a changed call.
+  const warn = (doubt: string) => claimed && queue.transport.log(`job ${parent?.id} ${doubt}`)
+  const warnIfNew = ({ id, duplicate }: Published) =>
+    duplicate || warn(`runs more than once, and has begun group ${id}; other data in each run would double it`)
+  let last: Published | undefined
   // The name must outlast the group, as long as the job that makes it may be retried.
   const kept = parent && (parent.queue === queue.name ? { parent: parent.id } : { keep: true })
   try {
     await queue.requireGroups()
-    const last = await queue.publishEach([marked(step, { name, check, ...kept })])[0]
-    await sendMembers(queue, step, last)
+    last = await queue.publishEach([marked(step, { name, check, ...kept })])[0]
+    const hasStored = await sendMembers(queue, step, last)
+    if (!hasStored) warn(`has stored group ${last.id} before; if this call is not its repeat, give each a name (group)`)
+    if (parent && isRetried(parent)) warnIfNew(last)
     return last
   } catch (error) {
+    claimed?.release()
     if (!(error instanceof PlimsollError)) throw error
     if (parent && error.status === 429 && isTemporary(error)) {
-      throw new Postponed(pauseMs(Date.now() - parent.publishedMs, count, error.retryAfterMs))
+      if (last) warnIfNew(last)
+      throw new Postponed(pauseMs(Date.now() - parent.publishedMs, below.length, error.retryAfterMs))
     }
     const advice = error.details.group === 'other_size' ? '; each try must have the same last step, and the same items in the same order' : ''
     throw Object.assign(copied(error, error.message + advice), { key: name })
   }
 }
 
-/** Refuses what cannot be in a group, before anything is stored. `check` is a digest of the members. */
-function survey(last: Step, name: string, isNamed: boolean): { count: number; check: number } {
-  const [steps, hash] = [[last], createHash('sha256')]
-  for (const [at, { queue, line, members = [] }] of steps.entries()) {
+/** Refuses what cannot be in a group, before anything is stored. Describes each member. */
+function survey(last: Step, name: string): string[] {
+  const steps = [last]
+  for (const { queue, line, members = [] } of steps) {
     if (queue !== name) {
       throw new TypeError(`all jobs of a group must belong to one queue, not to ${JSON.stringify(name)} and ${JSON.stringify(queue)}`)
     }
     if (line.isUnique) throw new TypeError('a unique job cannot be in a group')
     for (const member of members) steps.push(member)
-    // A default name covers the last step. By the members alone, the broker sees a job whose last step changes between tries.
-    if (at > 0 || isNamed) hash.update(`${members.length} ${content(line)}\n`)
   }
-  return { count: steps.length, check: hash.digest().readUInt32BE() }
+  return steps.slice(1).map(({ line, members = [] }) => `${members.length} ${content(line)}`)
 }
 
-function content(line: Line): string {
-  const { headers, payload, payload_base64 } = JSON.parse(line.text)
-  return `${headers.job} ${payload ?? payload_base64}`
-}
-
-/** Depth first, one last step at a time: those that wait take the room that their members need. */
-async function sendMembers(queue: Operations, { members = [] }: Step, last: Published): Promise<void> {
+/** Depth first, one last step at a time: those that wait take the room that their members need. Says whether anything was new. */
+async function sendMembers(queue: Operations, { members = [] }: Step, last: Published): Promise<boolean> {
   const { id, duplicate } = last
+  let hasStored = !duplicate
   const isLong = members.length > ITEMS_MAX || members.some((one) => one.members)
   // This only saves sending duplicates, and a publisher's token may not read messages.
   let begin = duplicate && isLong ? await countStored(queue, id).catch(() => 0) : 0
@@ -108,10 +114,12 @@ async function sendMembers(queue: Operations, { members = [] }: Step, last: Publ
     const lines = batch.map((one, at) => marked(one, { name: `member ${id}:${begin + at}` }, `${id}:${begin + at}`))
     for (const [at, result] of (await Promise.allSettled(queue.publishEach(lines))).entries()) {
       if (result.status === 'rejected') throwUnlessStored(result.reason, last, begin + at)
-      else if (batch[at].members && result.value.id !== NO_ID) await sendMembers(queue, batch[at], result.value)
+      else if (batch[at].members && result.value.id !== NO_ID) hasStored = (await sendMembers(queue, batch[at], result.value)) || hasStored
+      else hasStored ||= !result.value.duplicate
     }
     begin += batch.length
   }
+  return hasStored
 }
 
 function throwUnlessStored(error: unknown, { id, duplicate }: Published, index: number): void {

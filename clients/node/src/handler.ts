@@ -92,23 +92,26 @@ export function timedOut(ms: number, { delivery }: Lease, log: Log): Settlement 
 
 /** Runs the hooks and the handler, and never rejects. */
 export async function call({ handler }: Route, message: Message, { aroundJob, transport }: Operations): Promise<Settlement> {
-  const work = async () => {
-    let value = await handled.run({ message }, handler, message)
-    // As from `items.map(async …)`.
-    if (Array.isArray(value) && value.some(types.isPromise)) value = await Promise.all(value)
-    if ((Array.isArray(value) ? value : [value]).some(isUndone)) {
-      throw new TypeError('the handler returned a generator or a function without running it')
-    }
-    return value
-  }
+  const work = () => handled.run({ message }, handler, message)
   try {
-    return succeeded(await (aroundJob.length > 0 ? around(aroundJob, message, work) : work()))
+    // Each promise is costly while a context is tracked, and most handlers return nothing.
+    const value = await (aroundJob.length > 0 ? around(aroundJob, message, async () => finished(await work())) : work())
+    return succeeded(value === undefined || aroundJob.length > 0 ? value : await finished(value))
   } catch (error) {
     if (message.cancelled) return CANCELLED
     const asked = safely(() => askedFor(error), undefined)
     if (!asked) transport.log(`the handler failed on message ${message.id}`, error)
     return asked ?? { verb: 'nack', fields: { error: describe(error), trace: traceOf(error) } }
   }
+}
+
+async function finished(value: unknown): Promise<unknown> {
+  // As from `items.map(async …)`.
+  if (Array.isArray(value) && value.some(types.isPromise)) value = await Promise.all(value)
+  if ((Array.isArray(value) ? value : [value]).some(isUndone)) {
+    throw new TypeError('the handler returned a generator or a function without running it')
+  }
+  return value
 }
 
 function askedFor(error: unknown): Settlement | undefined {

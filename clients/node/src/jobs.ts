@@ -19,7 +19,7 @@ import {
   writeJsonLine,
 } from './options.js'
 import { type MessageStatus, Queue } from './queue.js'
-import { namer, withKeys } from './repeats.js'
+import { publishBulk } from './repeats.js'
 import type { Throttle } from './throttle.js'
 import { type Fields, requestFields, toJson } from './values.js'
 import { importing, makePlan, type WorkerOptions } from './worker.js'
@@ -182,9 +182,8 @@ export class JobQueue extends Queue {
   async #enqueueAll(name: string, items: Iterable<unknown>, { then, group, ...options }: Partial<GroupOptions> = {}): Promise<unknown> {
     refuseSharedKey(options)
     if (then === undefined && group === undefined) {
-      const nameOf = namer(this.name)
-      const afterHooks = nameOf && withKeys(nameOf)
-      const published = await this.#operations.publishAll([...items].map((data) => ({ ...this.#write(name, data, options), afterHooks })))
+      const lines = [...items].map((data) => this.#write(name, data, options))
+      const published = await publishBulk(this.#operations, lines)
       return published.map((one) => this.#enqueued(name, one))
     }
     if (!(then instanceof Call)) throw new TypeError('a group needs what job.call() returns as then')
@@ -206,15 +205,16 @@ export class JobQueue extends Queue {
   #write(name: string, data: unknown, options: PublishOptions, unique = false): Line {
     if (typeof name !== 'string') throw new TypeError('the name of a job must be a string')
     // A job may pass its own headers on to the next one.
-    const given = Object.entries(requestFields({ headers: options.headers }).headers ?? {}).filter(([header]) => header !== UNIQUE_HEADER)
-    const headers: Record<string, string> = { ...Object.fromEntries(given), job: name }
+    const given = options.headers === undefined ? [] : Object.entries(requestFields({ headers: options.headers }).headers ?? {})
+    const headers: Record<string, string> = Object.fromEntries(given.filter(([header]) => header !== UNIQUE_HEADER))
+    headers.job = name
     const isUnique = unique || this.#unique.has(name)
     if (isUnique) {
       this.#askForUniqueKey()
       const text = canonical([name, JSON.parse(toJson(data ?? {}))])
       headers[UNIQUE_HEADER] = createHash('sha256').update(text).digest('hex').slice(0, 32)
     }
-    return { ...writeJsonLine(data ?? null, { ...options, headers }), isUnique }
+    return Object.assign(writeJsonLine(data ?? null, Object.assign({}, options, { headers })), { isUnique })
   }
 
   #enqueued<Result>(name: string, { id, duplicate }: Published): EnqueuedJob<Result> {
@@ -234,7 +234,7 @@ export class JobQueue extends Queue {
       throw new TypeError(`queue ${JSON.stringify(this.name)} has no jobs; import the module that defines them first`)
     const route = (message: Message) => {
       const found: Route = this.#routes.get(message.headers.job) ?? { handler: unknownJob, partialGroups: true }
-      return { ...found, timeoutMs: found.timeoutMs ?? options.timeoutMs }
+      return found.timeoutMs || options.timeoutMs === undefined ? found : { ...found, timeoutMs: options.timeoutMs }
     }
     const throttles = [...this.#throttles, ...(options.throttles ?? [])]
     return makePlan(

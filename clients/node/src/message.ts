@@ -47,7 +47,7 @@ export interface Message {
   cancelled?: boolean
   /** Null except for the last step of a group. */
   group?: GroupCounts | null
-  /** `id:queue`, for a job that has come back from a dead-letter queue. */
+  /** `id:queue:publishedMs`, for a job that has come back from a dead-letter queue. */
   firstId?: string | null
   /** Shows how far the handler is, and never blocks. What is not JSON of at most 256 bytes is logged and dropped. */
   progress?(value: unknown): void

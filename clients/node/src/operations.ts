@@ -67,6 +67,8 @@ export class Operations {
   readonly transport: Transport
   readonly #shared: Shared
   readonly #defaults?: Fields
+  /** The keys of its batchers, by kind. A text that is built anew is slow to look up. */
+  readonly #keys: Record<string, string> = {}
   #isCompared = false
 
   /** With `defaults`, a publish creates the queue if it is missing, with those and `settings`. */
@@ -204,7 +206,7 @@ export class Operations {
   }
 
   publish(line: Line): Promise<Published> {
-    return this.publishEach([line])[0]
+    return this.#shared.hooks.aroundEnqueue.length > 0 || line.afterHooks ? this.publishEach([line])[0] : this.#publish(line)
   }
 
   publishEach(lines: Line[]): Promise<Published>[] {
@@ -227,7 +229,7 @@ export class Operations {
     if (check) await check
     const size = Buffer.byteLength(line.text)
     // Delayed messages have a limit of their own, and must not hold up the others at it.
-    const kind = `${line.isDelayed} ${Boolean(this.#defaults)} ${line.finalCode}`
+    const kind = (line.isDelayed ? 'delayed' : 'ready') + (line.finalCode ?? '')
     const send: Route['send'] = (lines, retry) => this.#sendLines(lines, retry)
     const result =
       size > LINE_MAX
@@ -235,7 +237,8 @@ export class Operations {
         : await this.#batcher(kind, '/messages', send, this.#shared.allowance, line.finalCode).add(line.text, size)
     if (result instanceof Error) throw Object.assign(result, { key: line.key })
     if (!this.#isCompared) await this.compare()
-    const { id, duplicate } = result as Published
+    const { id, duplicate, resent } = result as Published & { resent?: true }
+    if (duplicate && !resent) line.onRepeat?.()
     return { id, duplicate }
   }
 
@@ -311,7 +314,8 @@ export class Operations {
   }
 
   #batcher(kind: string, below: string, send: Route['send'], allowance?: Allowance, finalCode?: string): Batcher {
-    const [{ batchers, transport, timeoutMs }, key] = [this.#shared, `${kind} ${this.path}`]
+    const { batchers, transport, timeoutMs } = this.#shared
+    const key = (this.#keys[kind] ??= `${kind} ${this.createsQueue} ${this.path}`)
     const batcher =
       batchers.get(key) ??
       new Batcher({ path: this.path + below, transport, timeoutMs, send, allowance, finalCode, onEnd: () => batchers.delete(key) })

@@ -87,7 +87,11 @@ export interface Line {
   finalCode?: string
   /** Makes the last changes. */
   afterHooks?: (line: Line) => Line
+  /** Called if another call has stored the message. */
+  onRepeat?: () => void
 }
+
+const PUBLISH_OPTIONS = new Set(['key', 'headers', 'contentType', 'correlationId', 'priority', 'ttlMs', 'delayMs', 'at', 'fairnessKey'])
 
 export const UNIQUE_HEADER = 'plimsoll-unique'
 
@@ -124,8 +128,8 @@ export function writeLine(payload: Payload, options: PublishOptions): Line {
   if (typeof payload !== 'string' && !(payload instanceof Uint8Array)) {
     throw new TypeError('the payload must be a string or a Uint8Array; use publishJson for other values')
   }
-  const { key, headers, contentType, correlationId, priority, ttlMs, delayMs, at, fairnessKey, ...unknown } = options
-  refuseUnknown(unknown)
+  const { key, headers, contentType, correlationId, priority, ttlMs, delayMs, at, fairnessKey } = options
+  for (const name of Object.keys(options)) if (!PUBLISH_OPTIONS.has(name)) refuseUnknown({ [name]: (options as Fields)[name] })
   const fields = requestFields({ headers, contentType, correlationId, priority, ttlMs, delayMs: delay(delayMs, at), fairnessKey })
   const idempotencyKey = (fields.idempotency_key = key ?? randomUUID())
   if (typeof payload === 'string') wellFormed(payload, 'the payload')

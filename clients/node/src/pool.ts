@@ -52,6 +52,8 @@ export class Pool {
     // A resumed session would outlast a change of certificates.
     const options = { keepAlive: true, timeout: IDLE_MS, maxCachedSessions: 0 }
     this.#agent = this.#tls ? new https.Agent(options) : new http.Agent(options)
+    // It has one target, whose name it would build several times for each request.
+    this.#agent.getName = () => 'broker'
     const { hostname, port } = urlToHttpOptions(url)
     this.#target = { hostname, port, agent: this.#agent }
     this.#base = url.pathname.replace(/\/+$/, '')
@@ -64,7 +66,9 @@ export class Pool {
   /** Any failure is a PlimsollError, which says whether the request was sent. */
   exchange({ method, path, headers, body, timeoutMs, poll, isStream, onBytes }: Exchange): Promise<[http.IncomingMessage, string]> {
     return new Promise((resolve, reject) => {
-      const options = { ...this.#target, method, path: this.#base + path, headers, secureContext: this.#tls?.() }
+      // V8 is slow to add fields after a spread, so the paths of each message avoid that.
+      const { hostname, port, agent } = this.#target
+      const options = { hostname, port, agent, method, path: this.#base + path, headers, secureContext: this.#tls?.() }
       const outgoing = (this.#tls ? https : http).request(options)
       const giveUp = () => outgoing.destroy(new Error('timed out'))
       let deadline = new Deadline(timeoutMs, giveUp)

@@ -23,6 +23,10 @@ export class Retry {
     this.#pauseMaxMs = pauseMaxMs
   }
 
+  get outcomeUnknown(): boolean {
+    return this.#outcomeUnknown
+  }
+
   /** Leaves out a wait inside the client, unless the broker might forget the key meanwhile. */
   postpone(waitedMs: number): void {
     if (!(this.#keyed && this.#outcomeUnknown)) this.#endMs += waitedMs

@@ -48,10 +48,20 @@ export function after(ms: number, action: () => void): NodeJS.Timeout {
 /** A timeout for the other side. After a blocked event loop, timers fire before sockets are read, so the lost time is made up. */
 export class Deadline {
   #timer: NodeJS.Timeout
+  #sinceMs = now()
 
   constructor(ms: number, expire: () => void) {
-    const dueMs = now() + ms
-    this.#timer = after(ms, () => (this.#timer = after(Math.min(now() - dueMs, ms), expire)))
+    const look = (wasDue: boolean) => {
+      const lateMs = now() - this.#sinceMs - ms
+      if (wasDue && lateMs >= 0) expire()
+      else this.#timer = after(Math.min(Math.abs(lateMs), ms), () => look(lateMs >= 0))
+    }
+    this.#timer = after(ms, () => look(false))
+  }
+
+  /** Begins again, without the cost of a new timer. */
+  renew(): void {
+    this.#sinceMs = now()
   }
 
   cancel(): void {

@@ -159,19 +159,19 @@ export class Transport {
 
   async #exchange<Result>(turn: number, pool: Pool, request: Request, token: string | undefined, retry: Retry, poll?: Poll) {
     const { path, body, method = 'POST', contentType = 'application/json', isStream } = request
-    const common = { headers: token ? { authorization: token } : {}, timeoutMs: retry.responseMs(now(), request.waitMs), poll }
+    const headers: Record<string, string> = token ? { authorization: token } : {}
+    const timeoutMs = retry.responseMs(now(), request.waitMs)
     if (isStream) {
       let bytes = ''
-      await pool.exchange({ ...common, method: 'GET', path: '/healthz', onBytes: (more) => (bytes += more) }).catch((error) => {
+      await pool.exchange({ method: 'GET', path: '/healthz', headers, timeoutMs, poll, onBytes: (more) => (bytes += more) }).catch((error) => {
         throw Object.assign(error, { outcomeUnknown: false })
       })
       if (!bytes.includes(DIRECT) || poll?.stopped.aborted) return { fields: {} as Result, headers: {} }
     }
-    const headers: Record<string, string> = token ? { authorization: token } : {}
     if (body !== undefined) headers['content-type'] = contentType
     // A proxy that decodes a name could lead to another queue. With this the broker notices that.
     if (path.includes('%')) headers['intended-path'] = path.split('?')[0]
-    const [response, content] = await pool.exchange({ ...common, method, path, headers, body, isStream })
+    const [response, content] = await pool.exchange({ method, path, headers, body, timeoutMs, poll, isStream })
     this.#silentSinceMs = undefined
     const [status, received] = [response.statusCode ?? 0, response.headers as Headers]
     if (isStream && status === 200) {

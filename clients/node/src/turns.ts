@@ -13,15 +13,24 @@ export class Turns {
 
   /** While the task waits, `check` says after how many milliseconds to call it again, or throws to give up. */
   async run<Result>(task: () => Promise<Result>, check?: () => number): Promise<Result> {
-    if (this.#free > 0) this.#free--
-    else await this.#wait(check)
+    const turn = this.take(check)
+    if (turn) await turn
     try {
       return await task()
     } finally {
-      let next = this.#waiting.shift()
-      while (next && !next()) next = this.#waiting.shift()
-      if (!next) this.#free++
+      this.release()
     }
+  }
+
+  /** Returns a promise only if there is a wait. */
+  take(check?: () => number): Promise<void> | undefined {
+    return this.#free > 0 ? void this.#free-- : this.#wait(check)
+  }
+
+  release(): void {
+    let next = this.#waiting.shift()
+    while (next && !next()) next = this.#waiting.shift()
+    if (!next) this.#free++
   }
 
   #wait(check?: () => number): Promise<void> {

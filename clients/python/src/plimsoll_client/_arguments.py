@@ -1,4 +1,7 @@
-"""Carries a job's arguments as plain JSON, and gives them the types of its annotations again. A payload never names a type."""
+"""Carries a job's arguments as plain JSON, and gives them the types of its annotations again. A payload never names a type.
+
+Only what the publisher has converted is converted back. A job that is sent text for a `UUID` may rely on getting text.
+"""
 
 import base64
 import inspect
@@ -15,9 +18,10 @@ from enum import Enum
 from functools import cached_property
 from pathlib import Path, PurePath
 from typing import Any, get_args, get_origin
+from urllib.parse import quote, unquote
 from uuid import UUID
 
-from ._plain import is_same, plain
+from ._plain import is_json, is_same, plain
 from ._values import to_json
 
 Reader = Callable[[Any], Any]
@@ -64,19 +68,31 @@ class Fields:
         readers = {name: _reader(hint) for name, hint in self._hints.items()}
         return readers if any(readers.values()) else {}
 
-    def write(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Raises TypeError for what the worker could not read, or would read as something else."""
-        if not self._readers:
-            return values
-        written = {name: plain(value) if self._reader_of(name) else value for name, value in values.items()}
-        for name, arrived in self.read(written).items():
-            if not is_same(values[name], arrived):
-                # What needs no annotation to travel may stand for the declared type, as text does for a UUID.
+    def write(self, values: dict[str, Any]) -> tuple[dict[str, Any], str]:
+        """Also lists those that it has converted. Raises TypeError for what cannot travel."""
+        written = {}
+        for name, value in values.items():
+            if not is_json(value) and self._reader_of(name):
                 try:
-                    to_json(values[name])
-                except TypeError:
-                    raise TypeError(f"{name!r} would arrive as another class or value; its annotation must describe it exactly") from None
+                    written[name] = self._write_exactly(name, value)
+                except TypeError as unfit:
+                    # Dates and tuples can also travel without their types.
+                    try:
+                        to_json(value)
+                    except TypeError:
+                        raise unfit from unfit.__cause__
+        return ({**values, **written}, ",".join(map(quote, written))) if written else (values, "")
+
+    def _write_exactly(self, name: str, value: object) -> object:
+        if not is_same(value, self.read({name: (written := plain(value))})[name]):
+            raise TypeError(f"{name!r} would arrive as another class or value; its annotation must describe it exactly")
         return written
+
+    def read_listed(self, values: dict[str, Any], listed: str | None) -> dict[str, Any]:
+        if not listed:
+            return values
+        names = (unquote(name.strip()) for name in listed.split(","))
+        return {**values, **self.read({name: values[name] for name in names if name in values})}
 
     def read(self, values: dict[str, Any]) -> dict[str, Any]:
         if not self._readers:

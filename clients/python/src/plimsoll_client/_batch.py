@@ -9,6 +9,7 @@ from typing import Any
 from ._allowance import Allowance, cost
 from ._errors import PlimsollError, copied
 from ._io import io_loop, resolve, spawn
+from ._lone import SentLine
 from ._process import now_ms
 from ._response import read_error, unexpected
 from ._retry import Retry, is_temporary
@@ -194,7 +195,8 @@ class Batcher:
         room, tokens = BYTES_MAX, self._allowance.tokens(now_ms())
         for item in self._waiting():
             room, tokens = room - len(item.data), tokens - cost(len(item.data))
-            if batch and (min(room, tokens) < 0 or len(batch) >= self._most):
+            has_left = isinstance(item.data, SentLine) and bool(item.data.sent)
+            if batch and (has_left or min(room, tokens) < 0 or len(batch) >= self._most):
                 break
             if (sent_ms := item.unanswered_ms) is not None:
                 error = PlimsollError("CONNECTION_FAILED", "the call that was sending this message was interrupted")
@@ -204,10 +206,14 @@ class Batcher:
                     self._resolve(item, error)
                     continue
             batch.append(item)
+            if has_left:
+                break
         return batch
 
     async def _round(self, batch: list[Item], has_waited: bool) -> None:
         sent_ms, tokens, headers = now_ms(), 0, None
+        for sent in batch[0].data.sent[:] if isinstance(batch[0].data, SentLine) else ():
+            sent_ms = sent.at_ms
         for item in batch:
             tokens += cost(len(item.data))
             item.unanswered_ms = sent_ms
@@ -233,6 +239,8 @@ class Batcher:
         for item, result in zip(batch, results, strict=True):
             if not isinstance(result, PlimsollError):
                 self._failing_since_ms = None
+                if self._is_keyed and item.retry and item.retry.outcome_unknown:
+                    result["resent"] = True
                 self._resolve(item, result)
             elif (pause_ms := self._judge(item, result, sent_ms)) is not None:
                 again.append((result, pause_ms))
@@ -247,7 +255,7 @@ class Batcher:
             # A refusal says nothing about later items, but silence does.
             failed_ms = max(sent_ms, now_ms() - BRIEF_MS) if last.status is None else sent_ms
             for item in self._waiting():
-                if again or item.submission.added_ms > failed_ms or item.unanswered_ms:
+                if again or item.submission.added_ms > failed_ms or item.unanswered_ms or isinstance(item.data, SentLine):
                     break
                 if (pause_ms := self._judge(item, error, sent_ms)) is not None:
                     again.append((error, pause_ms))

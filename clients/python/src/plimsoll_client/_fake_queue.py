@@ -108,6 +108,11 @@ class FakeQueue:
             if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
                 return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
             return {"status": 200, "id": last.id, "duplicate": True}
+        if "parent" in declared and declared.get("check"):
+            for other in self._last_steps.values():
+                if other.group and all(other.group.declared.get(name) == declared[name] for name in ("parent", "size", "check")):
+                    why = "its parent has these members in a group of another name; each try must have the same name and last step"
+                    return Refusal(400, "INVALID_REQUEST", why).fields
         outer = self._all[id].group if id in self._all and self._all[id].is_unfinished() else None
         if id and not outer:
             if id in self._all and (ended := self._all[id].group) and len(ended.members) < ended.declared["size"]:
@@ -302,3 +307,7 @@ class FakeQueue:
     def _finish(self, stored: Stored, how: str, result: object) -> None:
         stored.state, stored.result, stored.kept_until_ms = how, result, self._now_ms + self.settings["result_retention_ms"]
         del self._open[stored.id]
+        for last in self._last_steps.values() if how == "cancelled" else ():
+            if (group := last.group) and group.declared.get("parent") == stored.id and last.state == "waiting":
+                if len(group.members) < group.declared["size"]:
+                    self.cancel(last.id, running=False)

@@ -1,6 +1,5 @@
 """Publishes a group: its last step first, and then the members that the broker does not have yet."""
 
-import hashlib
 import json
 import os
 import time
@@ -13,9 +12,10 @@ from ._errors import PlimsollError, Postponed, Reject
 from ._message import COUNTS_HEADER, Message, handled
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import Names
+from ._repeats import GroupName, content, digest, is_retried
 from ._retry import is_temporary
 from ._values import encode_request, to_json
+from ._waits import warn
 
 MEMBERS_MAX = 100_000
 # The id of a member that was stored before.
@@ -42,7 +42,7 @@ class FanOut:
     """One call of `enqueue_all` with a last step. It is made where the caller runs."""
 
     def __init__(self, queue: Operations, job: str, last: Call, name: str | None, after_commit: bool) -> None:
-        calls, digest = [last], hashlib.sha256()
+        calls = [last]
         self._members: dict[int, range] = {}
         """By the place of each last step in `lines`: those of its members."""
         for at, call in enumerate(calls):
@@ -53,19 +53,25 @@ class FanOut:
             if call._members is not None:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
-            # A default name covers the last step. By the members alone, the broker sees a job whose last step changes between tries.
-            if at or name is not None:
-                digest.update(f"{len(call._members or ())} {_content(call._line)}\n".encode())
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._check = queue, handled.get(None), int(digest.hexdigest()[:8], 16)
-        self._name, self._content, self._after_commit = name, [job, _content(last._line)], after_commit
-        self._names = Names(self._parent, queue.name) if self._parent else None
+        self._queue, self._parent, self._after_commit = queue, handled.get(None), after_commit
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
+        step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]
+        members = digest([queue.name, last_job, *(f"{len(call._members or ())} {content(call._line)}" for call in calls[1:])])
+        self._name = self._key if name is None else name
+        check = digest([self._name, step, members])
+        self._default, self._has_stored = None, False
+        if self._parent and name is None:
+            self._default = GroupName(self._parent, queue.name, [job, step], members if last._members else None)
+            self._name, check = self._default.name, self._default.check
+        self._check = int(check[:8], 16)
 
     async def send(self, lines: Sequence[Line]) -> Published:
         """Takes `lines` as the hooks have left them, and returns the last step."""
-        name = self._name if self._name is not None else self._names.of(self._content) if self._names else self._key
+        name, last = self._name, None
+        if self._default:
+            self._default.claim()
         try:
             await self._queue.require_groups()
             group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
@@ -73,18 +79,34 @@ class FanOut:
             if isinstance(last, PlimsollError):
                 raise last
             await self._send_members(lines, last)
+            self._warn_of_doubt(last, is_put_off=False)
             return last
-        except PlimsollError as error:
+        except BaseException as error:
+            if self._default:
+                self._default.release()
+            if not isinstance(error, PlimsollError):
+                raise
             if self._parent and self._after_commit:
                 # Another attempt would repeat the transaction, or find it done and leave the group as it is.
                 raise Reject(f"its transaction is committed, but group {name!r} is not stored in full: {error}") from error
             if self._parent and error.status == 429 and is_temporary(error):
+                if isinstance(last, Published):
+                    self._warn_of_doubt(last, is_put_off=True)
                 age_ms = time.time() * 1_000 - self._parent.published_ms
                 raise Postponed(pause_ms(age_ms, len(lines), error.retry_after_ms or 0)) from error
             if error.details.get("group") == "other_size":
                 error.message += "; each try must have the same last step, and the same items in the same order"
             error.key = name
             raise
+
+    def _warn_of_doubt(self, last: Published, is_put_off: bool) -> None:
+        """Only the program can know these cases from a skipped or a changed call."""
+        if not (self._parent and self._default):
+            return
+        if not last.duplicate and (is_put_off or is_retried(self._parent)):
+            warn(f"job {self._parent.id} runs more than once, and has begun group {last.id}; other arguments in each run would double it")
+        elif not self._has_stored and not is_put_off:
+            warn(f"job {self._parent.id} has stored group {last.id} before; if this call is not its repeat, give each a name (group=)")
 
     async def _send_members(self, lines: Sequence[Line], last: Published) -> None:
         # Depth first, one last step at a time: those that wait take the room that their members need.
@@ -142,16 +164,12 @@ class FanOut:
             # This job cannot start again. Delayed messages have a limit of their own, at which it waits.
             for at, result in zip(refused, await self._queue.publish_each([_delayed(lines[at]) for at in refused]), strict=True):
                 results[at] = result
+        self._has_stored |= any(isinstance(one, Published) and not one.duplicate for one in results)
         return results
 
 
 def _delayed(line: Line) -> Line:
     return line if line.is_delayed else Line(encode_request({**json.loads(line.data), "delay_ms": 1}), line.key, True)
-
-
-def _content(line: Line) -> str:
-    fields = json.loads(line.data)
-    return f"{fields['headers']['job']} {fields.get('payload') or fields['payload_base64']}"
 
 
 def _kept_for(parent: Message | None, queue: str) -> dict[str, object]:

@@ -41,6 +41,18 @@ class Connection:
         self.is_reusable = False
         if not await self.socket.send(data):
             self._keeps_alive = False
+        return await self.head()
+
+    def peek_success(self) -> bytes | None:
+        """The body, if just one whole success has arrived whose headers need no attention. It stays unread."""
+        self.socket.is_quiet()
+        head, _, body = bytes(self.socket.received).partition(b"\r\n\r\n")
+        head = head.lower() + b"\r\n"
+        if b"ratelimit" in head or b"close" in head or b"transfer-encoding" in head:
+            return None
+        return body if head.startswith(b"http/1.1 20") and b"\ncontent-length: %d\r" % len(body) in head else None
+
+    async def head(self) -> Head:
         while True:
             text = (await self._until(b"\r\n\r\n")).decode("latin-1")
             if not (start := STATUS_LINE.match(text)):

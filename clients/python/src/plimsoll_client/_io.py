@@ -244,9 +244,16 @@ def caller_mailbox() -> Mailbox:
 
 async def wait(coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs the coroutine on the shared I/O thread. A cancellation is passed on."""
+    return await join(*hand_over(coroutine))
+
+
+def hand_over(coroutine: Coroutine[Any, Any, T]) -> "tuple[Call[T], asyncio.Future[None]]":
     mailbox = caller_mailbox()
     ended: asyncio.Future[None] = mailbox.loop.create_future()
-    call = Call(shared_loop(), coroutine, lambda: mailbox.post(resolve, ended, None))
+    return Call(shared_loop(), coroutine, lambda: mailbox.post(resolve, ended, None)), ended
+
+
+async def join(call: Call[T], ended: "asyncio.Future[None]") -> T:
     try:
         await ended
     except asyncio.CancelledError:

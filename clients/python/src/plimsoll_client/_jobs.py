@@ -17,12 +17,13 @@ from ._io import write_warning
 from ._message import Message, handled
 from ._operations import BaseClient, Operations
 from ._options import UNIQUE_PART, Line, PublishOptions, WorkerOptions, refuse_shared_key, write_json_line
-from ._repeats import Names
+from ._repeats import Bulk
 from ._throttle import Throttle
 from ._values import Duration, to_json
 from ._worker import handler_timeout, make_plan
 
 HEADER = "job"
+TYPED_HEADER = "plimsoll-typed"
 TELL_JOBS_APART = (UNIQUE_PART, {"header": HEADER}, {"header": "plimsoll-schedule"})
 DEFAULTS = {"retry_delay_ms": 10_000, "result_retention_ms": 3_600_000}
 # Checking a call is slow, so a job remembers so many ways to call it.
@@ -77,7 +78,9 @@ class Registry:
     def write(self, name: str, arguments: Mapping[str, Any] | None, options: PublishOptions, unique: bool = False) -> Line:
         arguments, headers = dict(arguments or {}), {**(options.get("headers") or {}), HEADER: name}
         if fields := self._fields.get(name):
-            arguments = fields.write(arguments)
+            arguments, headers[TYPED_HEADER] = fields.write(arguments)
+            if not headers[TYPED_HEADER]:
+                del headers[TYPED_HEADER]
         # A job may pass its own headers on to the next one.
         headers.pop(UNIQUE_PART["header"], None)
         if unique := unique or name in self._unique:
@@ -105,26 +108,26 @@ def plans(registries: Sequence[Registry], options: WorkerOptions) -> list[Plan]:
     return [registry.plan(options) for registry in registries]
 
 
-def _arguments(message: Message) -> dict[str, Any]:
+def _arguments(fields: Fields, message: Message) -> dict[str, Any]:
     try:
         arguments = message.json()
     except ValueError as error:
         raise Reject("the payload of a job must be JSON") from error
     if not isinstance(arguments, dict | None):
         raise Reject("the payload of a Python job must be a JSON object with its arguments")
-    return arguments or {}
+    return fields.read_listed(arguments or {}, message.headers.get(TYPED_HEADER))
 
 
 def _call(function: Callable[..., object], fields: Fields, message: Message) -> object:
     try:
-        return function(**fields.read(_arguments(message)))
+        return function(**_arguments(fields, message))
     except SystemExit as error:
         raise RuntimeError("the job called exit") from error
 
 
 async def _call_async(function: Callable[..., Any], fields: Fields, message: Message) -> object:
     try:
-        return await function(**fields.read(_arguments(message)))
+        return await function(**_arguments(fields, message))
     except SystemExit as error:
         raise RuntimeError("the job called exit") from error
 
@@ -178,5 +181,5 @@ class BaseJob:
             if isinstance(one, Call):
                 raise TypeError("only a group can have calls as items, and it needs a last step as then")
             lines.append(self._line((), one))
-        names = Names(parent, self._queue.name) if (parent := handled.get(None)) else None
-        return lambda changed: self._queue.send_all(names.with_keys(changed) if names else changed), lines
+        parent = handled.get(None)
+        return Bulk(self._queue, parent, lines).send if parent and lines else self._queue.send_all, lines

@@ -86,7 +86,7 @@ class Message:
     group: GroupCounts | None = None
     """Only for the last step of a group."""
     first_id: str | None = None
-    """`id:queue`, for a job that has come back from a dead-letter queue."""
+    """`id:queue:published_ms`, for a job that has come back from a dead-letter queue."""
 
     @property
     def cancelled(self) -> bool:

@@ -15,6 +15,7 @@ from ._credentials import File, authorization, tls_context
 from ._errors import PlimsollError
 from ._hooks import EnqueueHook, JobHook, Sending, check_hooks
 from ._io import io_loop, wait
+from ._lone import LONE_BYTES_MAX, Lone, SentLine
 from ._message import Event, Message, read_message
 from ._options import UNIQUE_PART, Line, write_settings
 from ._process import PerProcess, now_ms
@@ -65,11 +66,20 @@ class Shared:
         self.allowance = Allowance()
         self.batchers: dict[tuple[object, object], Batcher] = {}
         """By `_sharers`, and by what they send."""
+        self.calls: set[object] = set()
+        """The publishing calls in progress."""
+        self.lone: Lone | None = None
         self.result_polls = 0
         self.compared: dict[str, list[dict[str, Any]]] = {}
         """By queue: the program's settings that were compared with the broker's."""
         self.unique: set[str] = set()
         """Those that have the key for unique jobs."""
+
+    def end(self, call: object, lone: Lone | None) -> None:
+        if lone:
+            self.lone = None
+            lone.close()
+        self.calls.discard(call)
 
 
 class BaseClient:
@@ -108,6 +118,10 @@ class BaseClient:
 
     async def _close(self) -> None:
         shared = self._shared.get()
+        # It soon ends or is in a batcher, unless its caller is held up.
+        lone, end_ms = shared.lone, now_ms() + 1_000
+        while lone and lone.data.sent and now_ms() < end_ms:
+            await sleep(1)
         own = [(batcher, batcher.in_progress()) for (sharers, _), batcher in shared.batchers.copy().items() if sharers is _sharers()]
         for batcher, submissions in own:
             await batcher.drain(submissions)
@@ -277,13 +291,38 @@ class Operations:
         return count
 
     def publish(self, line: Line) -> Published:
-        return self.send_blocking(self._publish_one, [line])
+        shared, call, lone = self._client._shared.get(), object(), None
+        try:
+            shared.calls.add(call)
+            if not (lone := self._send_alone(shared, line)):
+                return self.send_blocking(self._publish_one, [line])
+            return Published(**result) if (result := lone.block()) else block(self._publish_one([line._replace(data=lone.data)]))
+        finally:
+            shared.end(call, lone)
 
     def publish_all(self, lines: Sequence[Line]) -> list[Published]:
         return self.send_blocking(self.send_all, lines)
 
-    def publish_async(self, line: Line) -> Awaitable[Published]:
-        return self.send_async(self._publish_one, [line])
+    async def publish_async(self, line: Line) -> Published:
+        shared, call, lone = self._client._shared.get(), object(), None
+        try:
+            shared.calls.add(call)
+            if not (lone := self._send_alone(shared, line)):
+                return await self.send_async(self._publish_one, [line])
+            result = await lone.wait(lambda data: self._publish_one([line._replace(data=data)]))
+            return result if isinstance(result, Published) else Published(**result)
+        finally:
+            shared.end(call, lone)
+
+    def _send_alone(self, shared: Shared, line: Line) -> Lone | None:
+        if len(shared.calls) > 1 or shared.batchers or shared.allowance.is_limited() or self._client.around_enqueue:
+            return None
+        if len(line.data) > LONE_BYTES_MAX or line.is_unique or self._is_uncompared():
+            return None
+        if not (sent := shared.transport.send_now(self._request([line.data]))):
+            return None
+        shared.lone = lone = Lone(shared.transport, line.data, sent)
+        return lone
 
     def publish_all_async(self, lines: Sequence[Line]) -> Awaitable[list[Published]]:
         return self.send_async(self.send_all, lines)
@@ -292,9 +331,15 @@ class Operations:
         hooks = self._client.around_enqueue
         return cast(T, Sending(self.name, lines, send).run(hooks)) if hooks and lines else block(send(lines))
 
-    def send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> Awaitable[T]:
-        hooks = self._client.around_enqueue
-        return Sending(self.name, lines, send).run_async(hooks) if hooks and lines else wait(send(lines))
+    async def send_async(self, send: Callable[[Sequence[Line]], Coroutine[Any, Any, T]], lines: Sequence[Line]) -> T:
+        hooks, shared, call = self._client.around_enqueue, self._client._shared.get(), object()
+        if lone := shared.lone:
+            lone.make_way()
+        try:
+            shared.calls.add(call)
+            return cast(T, await Sending(self.name, lines, send).run_async(hooks)) if hooks and lines else await wait(send(lines))
+        finally:
+            shared.calls.discard(call)
 
     async def _publish_one(self, lines: Sequence[Line]) -> Published:
         [result] = await self.publish_each(lines)
@@ -334,8 +379,12 @@ class Operations:
             await self.compare_once()
         return [_published(line, outcomes[index]) for index, line in enumerate(lines)]
 
+    def _request(self, lines: Sequence[bytes]) -> Request:
+        return Request(f"{self.path}/messages", b"\n".join(lines), "results", content_type="application/x-ndjson", lane="publish")
+
     async def _send_lines(self, lines: Sequence[bytes], retry: Retry) -> Reply:
-        request = Request(f"{self.path}/messages", b"\n".join(lines), "results", content_type="application/x-ndjson", lane="publish")
+        request = self._request(lines)
+        request.sent = lines[0].take() if isinstance(lines[0], SentLine) else None
         try:
             return await self.transport.attempt(request, retry)
         except PlimsollError as error:
@@ -408,6 +457,8 @@ def _published(line: Line, result: Any) -> Published | PlimsollError:
     if isinstance(result, PlimsollError):
         result.key = line.key
         return result
+    if line.on_repeat and result["duplicate"] and "resent" not in result:
+        line.on_repeat()
     return Published(result["id"], result["duplicate"])
 
 

@@ -3,7 +3,7 @@
 import base64
 import os
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Literal, NamedTuple, TypedDict
 
@@ -110,6 +110,8 @@ class Line(NamedTuple):
     is_delayed: bool
     is_unique: bool = False
     """A job that needs UNIQUE_PART in its queue's unique key."""
+    on_repeat: Callable[[], None] | None = None
+    """Called if another call has stored the message."""
 
 
 def refuse_unknown(options: Mapping[str, object], known: Iterable[str]) -> None:

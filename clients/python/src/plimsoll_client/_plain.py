@@ -15,6 +15,13 @@ from uuid import UUID
 from ._values import to_json
 
 
+def is_json(value: Any) -> bool:
+    """Whether JSON has the very types of the value and its parts."""
+    if type(value) is dict:
+        return all(type(key) is str and is_json(item) for key, item in value.items())
+    return all(map(is_json, value)) if type(value) is list else value is None or type(value) in (str, int, float, bool)
+
+
 def plain(value: Any) -> Any:
     if isinstance(value, Enum):
         return plain(value.value)

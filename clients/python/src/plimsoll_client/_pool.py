@@ -21,13 +21,19 @@ class Pool:
         self._tls = tls if url.scheme == "https" else None
         self._idle: list[tuple[Connection, float]] = []
 
-    async def take(self, end_ms: float) -> Connection:
-        with suppress(IndexError):
-            while True:
+    def take_idle(self) -> Connection | None:
+        while True:
+            try:
                 connection, since_ms = self._idle.pop()
-                if now_ms() - since_ms < IDLE_MS and connection.socket.is_quiet():
-                    return connection
-                connection.close()
+            except IndexError:
+                return None
+            if now_ms() - since_ms < IDLE_MS and connection.socket.is_quiet():
+                return connection
+            connection.close()
+
+    async def take(self, end_ms: float) -> Connection:
+        if connection := self.take_idle():
+            return connection
         port = self.url.port or (443 if self._tls else 80)
         return Connection(await Socket.open(self.url.hostname or "", port, self._tls.get() if self._tls else None, end_ms))
 

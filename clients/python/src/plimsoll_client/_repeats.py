@@ -1,43 +1,98 @@
 """Names what a job publishes alike in each of its attempts, so that the broker knows a repeat."""
 
+import functools
 import hashlib
 import itertools
 import json
 from collections.abc import Sequence
+from typing import Any
 
+from ._errors import Reject
 from ._message import Message
+from ._operations import Operations, Published
 from ._options import Line
 from ._values import encode_request, to_json
+from ._waits import warn
 
 TRACE_HEADERS = ("traceparent", "tracestate", "baggage")
 
 
-class Names:
-    """Names the things that one call publishes. A name follows from the content, so an attempt may skip or reorder its calls."""
+class Bulk:
+    """A job's `enqueue_all` without a last step. It completes an equal call that an earlier attempt has left unfinished.
 
-    def __init__(self, parent: Message, queue: str) -> None:
-        # A queue that is made anew gives out the same ids again. The time of publishing is no help: it can differ between deliveries.
-        self._source = parent.first_id or f"{parent.id}:{parent.queue}", hashlib.sha256(parent.payload).hexdigest(), queue
-        # Each step of counting is atomic, for a job with threads.
-        self._counts = vars(parent.lease_lost).setdefault("_calls", {})
-        self._given: dict[tuple[int, str], str] = {}
+    After a finished one it may as well be new work, so it stores its items again.
+    """
 
-    def of(self, content: object, at: int = 0) -> str:
-        """Equal things are numbered within the attempt. A hook that sends the call again gets the same names."""
-        digest = _digest([*self._source, content])
-        if (at, digest) not in self._given:
-            self._given[at, digest] = f"{digest}-{next(self._counts.setdefault(digest, itertools.count(1)))}"
-        return self._given[at, digest]
+    def __init__(self, queue: Operations, parent: Message, lines: Sequence[Line]) -> None:
+        self._queue, self._parent, self._was_sent = queue, parent, False
+        # Before 0.3.0 a broker's time of publishing can differ between deliveries.
+        name = digest([parent.id, parent.queue, hashlib.sha256(parent.payload).hexdigest(), queue.name, *map(content, lines)])
+        self._name = name, next(_calls(parent).setdefault(name, itertools.count()))
 
-    def with_keys(self, lines: Sequence[Line]) -> list[Line]:
-        keyed = []
-        for at, line in enumerate(lines):
-            fields = json.loads(line.data)
-            headers = {name: value for name, value in fields["headers"].items() if name not in TRACE_HEADERS}
-            key = self.of({**fields, "headers": headers, "idempotency_key": None}, at)
-            keyed.append(line._replace(data=encode_request({**fields, "idempotency_key": key}), key=key))
-        return keyed
+    async def send(self, lines: Sequence[Line]) -> list[Published]:
+        repeats: list[int] = []
+        # A hook may send the call twice.
+        was_sent, self._was_sent = self._was_sent, True
+        published = await self._queue.send_all([self._keyed(line, at, repeats) for at, line in enumerate(lines)])
+        may_double = is_retried(self._parent) and not repeats
+        if len(lines) - 1 in repeats and not was_sent:
+            # The others keep their keys, so that an error has a result for each item.
+            stale = set(repeats)
+            published = await self._queue.send_all([line if at in stale else self._keyed(line, at, []) for at, line in enumerate(lines)])
+            may_double = not published[-1].duplicate
+        if may_double:
+            warn(f"job {self._parent.id} runs again, and may have enqueued these items before; a group (then=) stores each once")
+        return published
+
+    def _keyed(self, line: Line, at: int, repeats: list[int]) -> Line:
+        fields = json.loads(line.data)
+        headers = {name: value for name, value in fields["headers"].items() if name not in TRACE_HEADERS}
+        key = digest([self._name, at, {**fields, "headers": headers, "idempotency_key": None}])
+        data = encode_request({**fields, "idempotency_key": key})
+        return line._replace(data=data, key=key, on_repeat=functools.partial(repeats.append, at))
 
 
-def _digest(value: object) -> str:
+class GroupName:
+    """The name follows from the last step, and the check from the members. The broker refuses a retry that changes one of them."""
+
+    def __init__(self, parent: Message, queue: str, last: object, members: str | None) -> None:
+        self._calls = _calls(parent)
+        # A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
+        source = parent.first_id or f"{parent.id}:{parent.queue}:{parent.published_ms if 'job' in parent.headers else 0}"
+        name = digest([source, hashlib.sha256(parent.payload).hexdigest(), queue, last])
+        self.name = f"{name}-{self._rank(name, members)}"
+        self.check = digest([members, self._rank(members, name)] if members else name)
+
+    def claim(self) -> None:
+        """If a retry skipped the first of two equal groups, the second would pass for its repeat."""
+        if self._calls.setdefault(self.name, self) is not self:
+            raise Reject("this job makes two equal groups, which a retry could not tell apart; give each a name (group=)")
+
+    def release(self) -> None:
+        self._calls.pop(self.name, None)
+
+    def _rank(self, shared: str, own: str | None) -> int:
+        """Numbers the groups of an attempt that have a part in common."""
+        seen: list[str | None] = self._calls.setdefault(shared, [])
+        seen.append(own)
+        return list(dict.fromkeys(seen)).index(own)
+
+
+def _calls(parent: Message) -> dict[str, Any]:
+    """What the attempt has published. Each change is atomic, for a job with threads."""
+    calls: dict[str, Any] = vars(parent.lease_lost).setdefault("_calls", {})
+    return calls
+
+
+def is_retried(parent: Message) -> bool:
+    return parent.attempts > 1 or bool(parent.first_id)
+
+
+def content(line: Line) -> str:
+    """A digest of the job's name and arguments."""
+    fields = json.loads(line.data)
+    return digest([fields["headers"]["job"], fields.get("payload") or fields["payload_base64"]])
+
+
+def digest(value: object) -> str:
     return hashlib.sha256(to_json(value).encode()).hexdigest()[:32]

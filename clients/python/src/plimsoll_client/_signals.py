@@ -19,6 +19,7 @@ LINGER_SECONDS = 0.25
 
 _stops: list[tuple[Callable[[], None], IoLoop]] = []
 _previous: dict[int, Any] = {}
+_exits: list[BaseException] = []
 _runs_in_main_thread = 0
 _first_signal: float | None = None
 _forking = threading.local()
@@ -47,7 +48,10 @@ def stopping_on_signals(stop: Callable[[], None], io: IoLoop) -> Iterator[None]:
             _stops.remove((stop, io))
             _runs_in_main_thread -= is_main
             if is_main and not _runs_in_main_thread:
+                exits = _exits.copy()
                 _restore()
+                if exits:
+                    raise exits[0]
 
 
 def ignore_signals() -> None:
@@ -74,10 +78,15 @@ def _handle(previous: Any, number: int, frame: object) -> None:
             signal.raise_signal(number)
     elif is_pythons or not callable(previous):
         _on_signal(number, frame)
-    else:
-        if _first_signal is None:
-            _on_signal(number, frame)
+    elif _first_signal is not None and now_ms() / 1_000 - _first_signal >= ECHO_SECONDS:
         previous(number, frame)
+    else:
+        _on_signal(number, frame)
+        try:
+            previous(number, frame)
+        except (SystemExit, KeyboardInterrupt) as exit:
+            # Now it would end an event loop in the middle of its jobs.
+            _exits.append(exit)
 
 
 def _is_installed(number: int) -> bool:
@@ -112,6 +121,7 @@ def _restore() -> None:
         if _is_installed(number):
             signal.signal(number, handler)
     _first_signal = None
+    _exits.clear()
 
 
 def _before_fork() -> None:

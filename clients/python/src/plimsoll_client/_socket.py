@@ -9,7 +9,8 @@ from typing import Any
 from ._process import now_ms, process
 from ._waits import look_up, ready
 
-READ_MAX = 256 << 10
+# For a larger buffer, malloc maps and unmaps memory at each read.
+READ_MAX = 96 << 10
 
 
 class Socket:
@@ -68,10 +69,7 @@ class Socket:
 
     async def send(self, data: bytes) -> bool:
         """False if the peer has answered or closed before all was sent."""
-        if self._tls:
-            self._tls.write(data)
-            data = self._outgoing.read()
-        rest = memoryview(data)
+        rest = self._sealed(data)
         try:
             while rest := self._write(rest):
                 await self._wait(or_writable=True)
@@ -80,6 +78,22 @@ class Socket:
         except ConnectionError:
             return False
         return True
+
+    def send_now(self, data: bytes) -> bool:
+        """Whether all of it has left without a wait."""
+        try:
+            return not self._write(self._sealed(data))
+        except OSError:
+            return False
+
+    def fileno(self) -> int:
+        return self._plain.fileno()
+
+    def _sealed(self, data: bytes) -> memoryview:
+        if self._tls:
+            self._tls.write(data)
+            data = self._outgoing.read()
+        return memoryview(data)
 
     async def receive(self) -> None:
         await self._wait()

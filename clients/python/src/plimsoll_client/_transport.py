@@ -31,6 +31,16 @@ DIRECT = "plimsoll-direct:   yes"
 CERTIFICATE_ALERT = re.compile("ALERT_(.*CERTIFICATE|UNKNOWN_CA|ACCESS_DENIED|DECRYPT_ERROR)")
 
 
+class Sent(NamedTuple):
+    """A try that has left, and whose response is unread."""
+
+    connection: Connection
+    turn: int
+    address: int
+    authorization: str
+    at_ms: float
+
+
 @dataclass
 class Request:
     path: str
@@ -43,6 +53,7 @@ class Request:
     wait_ms: float = 0
     """How long the broker is asked to wait."""
     is_stream: bool = False
+    sent: Sent | None = None
 
 
 class Stream(NamedTuple):
@@ -80,6 +91,25 @@ class Transport:
         for pool in self._pools:
             pool.close()
 
+    def send_now(self, request: Request) -> Sent | None:
+        """Begins a try if that needs no wait. `attempt` can go on with it."""
+        turn, index = self._addresses.pick(())
+        if Transport.fake or self._silent_since_ms:
+            return None
+        pool, authorization = self._pools[index], self._authorization.get()
+        if connection := pool.take_idle():
+            connection.is_reusable = False
+            if connection.socket.send_now(_encode(pool.url, request, authorization)):
+                return Sent(connection, turn, index, authorization, now_ms())
+            connection.close()
+        return None
+
+    def finish(self, sent: Sent) -> None:
+        """For a try whose success the caller has seen."""
+        sent.connection.socket.received.clear()
+        sent.connection.is_reusable = sent.connection.socket.is_open
+        self._pools[sent.address].release(sent.connection)
+
     async def send(self, request: Request | Callable[[], Request], retry: Retry, poll: Poll | None = None) -> Reply:
         """Raises the last error when `retry` gives up or `poll` is stopped. A function makes the request anew for each try."""
         while True:
@@ -95,7 +125,7 @@ class Transport:
 
     async def attempt(self, request: Request, retry: Retry, poll: Poll | None = None) -> Reply:
         """Sends the request once, when its lane has room."""
-        if not request.lane:
+        if not request.lane or request.sent:
             return await self._try_addresses(request, retry, poll)
         lane, place = self._lanes[request.lane], Place()
         try:
@@ -129,8 +159,11 @@ class Transport:
             return Reply(read_response(status, {}, encode_request(fields), request.result_field), {})
         tried: set[int] = set()
         while True:
-            turn, index = self._addresses.pick(tried)
-            authorization = self._authorization.get()
+            if request.sent:
+                _, turn, index, authorization, _ = request.sent
+            else:
+                turn, index = self._addresses.pick(tried)
+                authorization = self._authorization.get()
             try:
                 return await self._exchange(turn, self._pools[index], request, authorization, retry, poll)
             except PlimsollError as error:
@@ -155,9 +188,9 @@ class Transport:
     async def _exchange(self, turn: int, pool: Pool, request: Request, authorization: str, retry: Retry, poll: Poll | None) -> Reply:
         begun_ms, is_sent = now_ms(), False
         end_ms = begun_ms + retry.response_ms(begun_ms, request.wait_ms)
-        connection = None
+        connection, sent, request.sent = None, request.sent, None
         try:
-            connection = await pool.take(min(end_ms, begun_ms + CONNECT_MAX_MS))
+            connection = sent.connection if sent else await pool.take(min(end_ms, begun_ms + CONNECT_MAX_MS))
             connection.socket.set_deadline(end_ms)
             if request.is_stream:
                 head = await connection.request(_encode(pool.url, Request("/healthz", b"", "", "GET"), authorization))
@@ -167,7 +200,7 @@ class Transport:
             is_sent = True
             if poll:
                 poll.connection = connection
-            head = await connection.request(_encode(pool.url, request, authorization))
+            head = await (connection.head() if sent else connection.request(_encode(pool.url, request, authorization)))
             self._silent_since_ms = None
             if request.is_stream and head.status == 200:
                 stream, connection = Stream(connection, head, lambda error: self._note_failure(turn, pool, error)), None

@@ -118,7 +118,7 @@ async def ready(plain: socket.socket, ms: float, or_writable: bool) -> bool:
     if (descriptor := plain.fileno()) < 0:
         raise ConnectionError("the connection was closed")
     if caller():
-        return await _blocking(lambda seconds: _poll(descriptor, seconds, or_writable), ms)
+        return await _blocking(lambda seconds: poll_one(descriptor, seconds, or_writable), ms)
     loop = io_loop()
     future = loop.create_future()
     loop.add_reader(descriptor, resolve, future, True)
@@ -134,7 +134,7 @@ async def ready(plain: socket.socket, ms: float, or_writable: bool) -> bool:
                 loop.remove_writer(descriptor)
 
 
-def _poll(descriptor: int, seconds: float, or_writable: bool) -> bool:
+def poll_one(descriptor: int, seconds: float, or_writable: bool) -> bool:
     if not hasattr(select, "poll"):
         return any(select.select([descriptor], [descriptor] if or_writable else [], [descriptor], seconds))
     poll = select.poll()
