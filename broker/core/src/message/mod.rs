@@ -20,6 +20,7 @@ pub use properties::{Properties, put_attributes, put_tenant};
 pub use search::Excerpt;
 pub(crate) use search::Matcher;
 
+use crate::api::group::is_named_job;
 use crate::api::{
     Attributes, Band, DELAY_MAX, ENVELOPE_HEADER, ENVELOPE_MAX, Fault, HEADERS_MAX, KEY_MAX,
     LARGE_ENVELOPE_MAX, NewMessage, PAYLOAD_MAX, QueueId, Seq, StoredMessage, TENANT_MAX,
@@ -145,7 +146,7 @@ pub fn encode_headers(head: &MessageHead, content: &NewMessage, out: &mut Vec<u8
     }
 }
 
-/// Reads what [`encode_headers`] wrote; `millis` is the record's time, for a message without a stamp. The record of a large message has only the
+/// Reads what [`encode_headers`] wrote; `millis` is the record's time, which a named job's stamp overrides. The record of a large message has only the
 /// start of its payload.
 ///
 /// # Errors
@@ -183,9 +184,9 @@ pub fn decode(
             }
             Field::Unclassified => content.attributes = content.attributes.unclassified(),
             Field::Tenant(tenant) => content.tenant = Some(tenant.into()),
-            Field::Published(at) => millis = at.wall_ms,
-            // For those who look for a copy.
-            Field::MovedFrom(..) => {}
+            Field::Published(at) if is_named_job(&content) => millis = at.wall_ms,
+            // For those who measure time by it, or look for a copy.
+            Field::Published(_) | Field::MovedFrom(..) => {}
         }
     }
     Ok((head, StoredMessage { seq: head.seq, published_ms: millis, content }))

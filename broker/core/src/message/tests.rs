@@ -133,9 +133,8 @@ fn q5_a_life_is_measured_from_the_publish_and_never_longer_than_in_full() {
     assert_eq!(bytes, golden.concat());
     let life_of = |bytes: &[u8]| {
         let (_, message) = decode(bytes, Bytes::new(), 77).unwrap();
-        let life = Life::of(bytes, &message).unwrap();
-        assert_eq!(message.expires_ms(), life.map(|of| of.since.wall_ms + of.ttl_ms));
-        life
+        assert_eq!(message.expires_ms(), message.content.ttl_ms.map(|ttl| 77 + ttl));
+        Life::of(bytes, &message).unwrap()
     };
     let life = life_of(&bytes).unwrap();
     assert_eq!(life, Life { since, ttl_ms: 60_000 });
@@ -174,7 +173,7 @@ fn q5_a_delay_is_measured_as_a_life_is_and_the_life_begins_behind_it() {
     let (found, message) = decode(&bytes, Bytes::new(), 77).unwrap();
     assert_eq!((found, &message.content), (head, &content));
     assert_eq!(Life::of(&bytes, &message), Ok(Some(Life { since, ttl_ms: 0x1234 + 500 })));
-    assert_eq!(message.expires_ms(), Some(since.wall_ms + 0x1234 + 500));
+    assert_eq!(message.expires_ms(), Some(77 + 0x1234 + 500));
     // No delay has one form, and a key one place.
     let none = b"\x06\x08\0\0\0\0\0\0\0\0";
     assert_eq!(decode(&with(&[none]), Bytes::new(), 0), Err(BadMessage::Field(6)));
