@@ -299,8 +299,52 @@ async fn no_other_message_gives_way_to_a_replacement() {
     }
 }
 
+async fn is_full_for(scene: &Scene, message: NewMessage) -> bool {
+    let answers = scene.broker.publish(&scene.queue, vec![message]).await.unwrap();
+    matches!(answers[0], Err(plimsoll_broker::api::Fault::Full(_)))
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn nor_does_one_give_way_after_a_crash_during_a_replacement() {
+async fn a_full_queue_takes_replacements_also_many_at_once() {
+    let bytes = 3 * of("a1").size();
+    for (settings, delay_ms) in [
+        (json!({ "max_delayed": 3 }), 5_000),
+        (json!({ "max_messages": 3, "overflow": "drop_oldest" }), 5_000),
+        (json!({ "max_bytes": bytes, "overflow": "drop_oldest" }), 5_000),
+        (json!({ "max_messages": 3 }), 5_000),
+        (json!({ "max_bytes": bytes }), 0),
+        (json!({ "max_queue_depth": 3 }), 0),
+        (json!({ "max_ready": 3 }), 0),
+        (json!({ "max_ready_bytes": bytes }), 0),
+    ] {
+        let mut scene = unique(json!({ "when_duplicate": "debounce" })).await;
+        assert!(super::groups::change(&scene, settings.clone()).await);
+        let one = |text: &str| NewMessage { delay_ms, ..of(text) };
+        let some = |texts: &str| Vec::from_iter(texts.split(' ').map(one));
+        send(&scene, some("a1 b1 c1")).await;
+        tokio::join!(send(&scene, some("a2 b2 a3")), send(&scene, some("c2 b3")));
+        assert!(is_full_for(&scene, one("d1")).await, "{settings}");
+        assert_eq!(is_full_for(&scene, one("a44")).await, settings.to_string().contains("bytes"));
+        scene.crash().await;
+        send(&scene, some("a5 b5 c5")).await;
+        assert_eq!(scene.after(DAY).await, "a5 b5 c5", "{settings}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_needs_room_where_the_earlier_message_leaves_none() {
+    let scene =
+        unique(json!({ "when_duplicate": "debounce", "max_delayed": 1, "max_queue_depth": 1 }))
+            .await;
+    let late = |text| NewMessage { delay_ms: 5_000, ..of(text) };
+    send(&scene, vec![of("a1"), late("b1")]).await;
+    assert!(is_full_for(&scene, late("a2")).await && is_full_for(&scene, of("b2")).await);
+    assert_eq!(texts(&scene.take(9).await), "a1");
+    assert!(is_full_for(&scene, of("a3")).await, "one in flight stays");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_other_message_gives_way_after_a_crash_during_a_replacement() {
     use plimsoll_broker::{api::QueueId, logs, message};
     for limit in ["max_ready", "max_messages"] {
         let mut scene =

@@ -15,6 +15,13 @@ pub(crate) enum Stop {
     TooLarge { len: u64, max: u64 },
 }
 
+/// A waiting message that leaves when a newer one with its unique key is stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Replaced {
+    pub(super) is_delayed: bool,
+    pub(super) bytes: u64,
+}
+
 /// A queue as its limits see it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity<'a> {
@@ -49,18 +56,18 @@ impl Capacity<'_> {
         turn: Turn,
         sizes: impl IntoIterator<Item = u64>,
     ) -> (usize, Option<Stop>) {
-        self.fit(sizes.into_iter().map(|size| (turn, size)))
+        self.fit(sizes.into_iter().map(|size| (turn, size, None)))
     }
 
     /// The same of messages of several bands.
     pub(super) fn fit(
         &self,
-        messages: impl IntoIterator<Item = (Turn, u64)>,
+        messages: impl IntoIterator<Item = (Turn, u64, Option<Replaced>)>,
     ) -> (usize, Option<Stop>) {
         let (mut more, mut later) = (Amount::default(), Amount::default());
-        for (at, (turn, size)) in messages.into_iter().enumerate() {
+        for (at, (turn, size, old)) in messages.into_iter().enumerate() {
             let (delayed, one) = (turn == Turn::Due, Amount { messages: 1, bytes: size });
-            if let Some(stop) = self.stop(delayed, more, later, size) {
+            if let Some(stop) = self.stop(delayed, more, later, size, old) {
                 return (at, Some(stop));
             }
             more = more.plus(one);
@@ -69,8 +76,15 @@ impl Capacity<'_> {
         (usize::MAX, None)
     }
 
-    /// What stops a message that comes with `more`, of which those of `later` have a delay.
-    fn stop(&self, delayed: bool, more: Amount, later: Amount, size: u64) -> Option<Stop> {
+    /// What stops a message that comes with `more`, of which those of `later` have a delay. A limit counts only what it adds to `old`.
+    fn stop(
+        &self,
+        delayed: bool,
+        more: Amount,
+        later: Amount,
+        size: u64,
+        old: Option<Replaced>,
+    ) -> Option<Stop> {
         let QueueSettings {
             max_queue_depth, max_delayed, max_messages, max_bytes, overflow, ..
         } = *self.settings;
@@ -85,13 +99,23 @@ impl Capacity<'_> {
         let stuck = self.stuck && drops;
         let margin = if self.may_exceed { MARGIN } else { Amount::default() };
         let reaches = |count: u64, max: u64| count >= max.saturating_add(margin.messages);
-        if max_messages > 0 && (reaches(there.messages, max_messages) || stuck) {
+        let beyond = |old: Option<Replaced>| Amount {
+            messages: old.is_none().into(),
+            bytes: size.saturating_sub(old.map_or(0, |of| of.bytes)),
+        };
+        // Above a limit that was lowered, it would wait for room after the old one is gone.
+        let adds =
+            beyond(old.filter(|of| !drops || (of.is_delayed && self.can_hold(Amount::default()))));
+        let adds_to_state = beyond(old.filter(|of| of.is_delayed == delayed));
+        if max_messages > 0
+            && ((adds.messages > 0 && reaches(there.messages, max_messages)) || stuck)
+        {
             let (limit, there) = ("max_messages", there.messages);
             return Some(Stop::Full { limit, there, max: max_messages });
         }
-        if max_bytes > 0
-            && (there.bytes.saturating_add(size) > max_bytes.saturating_add(margin.bytes) || stuck)
-        {
+        let is_over =
+            || there.bytes.saturating_add(adds.bytes) > max_bytes.saturating_add(margin.bytes);
+        if max_bytes > 0 && ((!adds.is_nothing() && is_over()) || stuck) {
             return Some(Stop::Full { limit: "max_bytes", there: there.bytes, max: max_bytes });
         }
         if self.extra.limits_ready() {
@@ -99,12 +123,21 @@ impl Capacity<'_> {
             let coming = coming.plus(more.less(later));
             if max > 0 && size > max {
                 return Some(Stop::TooLarge { len: size, max });
-            } else if !drops && !delayed && coming.messages >= self.wanted {
-                let one = Amount { messages: 1, bytes: size };
-                if let Some(stop) = self.stop_ready(coming, one, margin) {
+            } else if !drops
+                && !delayed
+                && coming.messages >= self.wanted
+                && !adds_to_state.is_nothing()
+            {
+                let messages = if adds_to_state.messages == 0 { u64::MAX } else { margin.messages };
+                if let Some(stop) =
+                    self.stop_ready(coming, adds_to_state, Amount { messages, ..margin })
+                {
                     return Some(stop);
                 }
             }
+        }
+        if adds_to_state.messages == 0 {
+            return None;
         }
         if delayed {
             let there = self.counts.delayed + self.delaying.messages + later.messages;

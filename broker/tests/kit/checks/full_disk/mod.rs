@@ -8,6 +8,7 @@ mod coverage;
 pub mod groups;
 pub mod growth;
 pub mod large;
+mod replacing;
 mod routes;
 mod run;
 mod running;
@@ -79,6 +80,7 @@ fn play(run: &mut Run) {
     run.publish("forgotten", &vec![json!({ "payload": "x" }); 200]);
     large::publish(run);
     running::publish(run);
+    replacing::publish(run);
     groups::publish(run, 2, 2);
     let running = debounce(run);
     for work in Work::ALL {
@@ -104,6 +106,8 @@ fn play(run: &mut Run) {
     running::check_ended(run);
     run.phase = "full: debounce";
     end_debounce(run, &running);
+    run.phase = "full: replacements";
+    replacing::drain(run);
     run.phase = "full: groups";
     groups::drain(run, 2);
     run.phase = "full: each route";

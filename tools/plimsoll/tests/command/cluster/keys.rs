@@ -83,3 +83,41 @@ fn the_retention_frees_the_key_of_a_forgotten_message() {
     assert_eq!(outcome["error"], "unchanged for longer than broker.retention");
     publish().has(201);
 }
+
+#[test]
+fn a_replacement_in_a_full_queue_costs_no_other_message_before_or_after_a_takeover() {
+    let mut nodes = Nodes::three();
+    let queues =
+        [("drops", "drop_oldest", 0), ("rejects", "reject", 0), ("late", "drop_oldest", 3_600_000)];
+    let publish = |nodes: &Nodes, texts: &str| {
+        let node = nodes.alive().next().unwrap();
+        for (queue, _, delay_ms) in queues {
+            nodes.owner(queue);
+            for text in texts.split(' ') {
+                let headers =
+                    format!("Plimsoll-Fairness-Key: {}\nPlimsoll-Delay-Ms: {delay_ms}", &text[..1]);
+                let line = format!("POST /queue/{queue}/messages\n{headers}");
+                nodes.ask(node, &line, text).has(201);
+            }
+        }
+    };
+    for (queue, overflow, _) in queues {
+        let settings = json!({ "unique_key": ["fairness_key"], "when_duplicate": "replace", "max_messages": 3, "overflow": overflow });
+        nodes.ask(1, &format!("PUT /queue/{queue}"), &settings.to_string()).has(201);
+    }
+    publish(&nodes, "a1 b1 c1 c2");
+    for (queue, ..) in queues {
+        let owner = nodes.owner(queue);
+        nodes.kill(owner);
+        publish(&nodes, "b2");
+        nodes.start(owner);
+        nodes.whole();
+    }
+    for queue in ["drops", "rejects"] {
+        let mut left = nodes.drain(1, queue);
+        left.sort();
+        assert_eq!(left, ["a1", "b2", "c2"], "{queue}");
+    }
+    assert_eq!(nodes.ask(1, "GET /queue/late/messages/1", "").json()["payload"], "a1");
+    until("three wait", || nodes.ask(1, "GET /queue/late", "").json()["messages"]["delayed"] == 3);
+}

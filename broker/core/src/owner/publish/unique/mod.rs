@@ -10,9 +10,12 @@ mod read;
 pub(super) use keys::Key;
 pub(super) use read::Found;
 
+use super::capacity::Replaced;
 use super::job::{Chunk, Job, Part};
 use super::{Publishes, Sink, groups};
-use crate::api::{Band, Fault, NewMessage, Published, QueueId, Seq, TENANT_HEADER, WhenDuplicate};
+use crate::api::{
+    Band, Fault, MessageState, NewMessage, Published, QueueId, Seq, TENANT_HEADER, WhenDuplicate,
+};
 use crate::event::{Event, Stamp};
 use crate::message::{Life, check_within};
 use crate::owner::deliver::Deliveries;
@@ -112,6 +115,22 @@ impl Key {
 }
 
 impl Unique {
+    /// What makes room for a message whose verdict is to store it.
+    pub(super) fn replaced(
+        &mut self,
+        shard: &Shard<impl Sink>,
+        queue: QueueId,
+        message: &NewMessage,
+    ) -> Option<Replaced> {
+        let now = now_of(shard, queue)?;
+        let Look::Held(old) = self.keys.look(key_in(shard, queue, message)?, now) else {
+            return None;
+        };
+        let bytes = now.state.leaving(old.seq, old.place(), old.bytes)?.bytes.into();
+        let state = now.state.stands(old.seq, old.place(), &shard.frame())?.state;
+        Some(Replaced { is_delayed: matches!(state, MessageState::Delayed { .. }), bytes })
+    }
+
     pub(super) fn verdict(
         &mut self,
         shard: &Shard<impl Sink>,
