@@ -7,6 +7,7 @@ use super::request::Template;
 use super::vendors;
 use super::verdict::{self, Outcome, Verdict};
 use crate::remote::queue::printable;
+use http::header::RETRY_AFTER;
 use http::{HeaderMap, Response};
 use hyper::body::Bytes;
 use plimsoll_client::{
@@ -170,19 +171,24 @@ impl<'a> Caller<'a> {
         let (id, overall, now) = (job.delivery.id, self.overall, Instant::now());
         let lane = self.lane(self.values(&job.delivery), now);
         let mut pacer = lane.pacer.clone();
+        let for_all = without_own_pause(&headers).filter(|_| !is_done && !is_guess);
+        let may_be_own = for_all.is_some();
         if is_limited && lane.breaker.is_own(id, status) {
             // This pause is not for the others.
             pacer.observe(400, &HeaderMap::new());
             pacer = Pacer::new(1, Duration::ZERO);
-        } else if is_guess {
+        } else if is_guess || may_be_own {
             // The breaker decides who waits.
-            pacer.observe(400, &headers);
+            pacer.observe(400, for_all.as_ref().unwrap_or(&headers));
             pacer = Pacer::new(1, Duration::ZERO);
         }
-        let pause = observe(&pacer, outcome, &headers);
+        observe(&pacer, outcome, &headers);
+        let paced = (is_limited || may_be_own).then(|| pacer.try_ready().err()).flatten();
+        let pause = paced.map_or(MOMENT, |paced| paced.wait);
         lane.error = job.error.clone().or(lane.error.take());
         let (is_retried, error) = (job.delivery.attempts > 1, job.error.clone());
-        let call = Ended { id, is_retried, error, begun, status, outcome, pause, is_guess };
+        let call =
+            Ended { id, is_retried, error, begun, status, outcome, pause, is_guess, may_be_own };
         let step = lane.breaker.finish(call, overall, now);
         self.start(job, step);
         None
@@ -224,7 +230,9 @@ impl<'a> Caller<'a> {
     }
 
     fn postpone(&mut self, job: Job, time: Duration, was_called: bool) {
-        let time = time.max(self.for_keys()).max(self.next_return - Instant::now());
+        let now = Instant::now();
+        let time = time.max(self.for_keys()).max(self.next_return - now);
+        self.lane(self.values(&job.delivery), now).breaker.expect_back(job.delivery.id, time, now);
         let aside = Arc::clone(&self.aside);
         self.tasks.spawn(async move {
             let (report, took) = job.postpone(time, &aside).await;
@@ -274,8 +282,14 @@ fn names_time(headers: &HeaderMap) -> bool {
     pacer.try_ready().is_err() || vendors::is_github(headers)
 }
 
-/// Shows a response to a pacer. Returns the pause after a rate limit.
-fn observe(pacer: &Pacer, outcome: Outcome, headers: &HeaderMap) -> Duration {
+/// The headers but for `Retry-After`, if that alone asks for a pause. An empty budget is for all messages, and GitHub bans those who go on.
+fn without_own_pause(headers: &HeaderMap) -> Option<HeaderMap> {
+    let mut others = headers.contains_key(RETRY_AFTER).then(|| headers.clone())?;
+    others.remove(RETRY_AFTER);
+    (!names_time(&others)).then_some(others)
+}
+
+fn observe(pacer: &Pacer, outcome: Outcome, headers: &HeaderMap) {
     // The pacer goes by the status, which does not tell every limit.
     let status = match outcome {
         Outcome::Sure(Verdict::Done) => 200,
@@ -283,8 +297,6 @@ fn observe(pacer: &Pacer, outcome: Outcome, headers: &HeaderMap) -> Duration {
         _ => 400,
     };
     pacer.observe(status, headers);
-    let paced = (status == 429).then(|| pacer.try_ready().err()).flatten();
-    paced.map_or(MOMENT, |paced| paced.wait)
 }
 
 fn quote(response: &Response<Bytes>) -> String {

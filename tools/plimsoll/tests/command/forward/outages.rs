@@ -376,3 +376,34 @@ fn a_lone_message_waits_without_a_lease_or_a_hold_of_the_queue() {
         until(&format!("it is delayed after {status}"), || counts(&broker) == [0, 0, 1, 0]);
     }
 }
+
+#[test]
+fn a_long_pause_holds_only_its_message_unless_the_api_says_that_it_is_for_all() {
+    for (status, headers, options, is_for_all) in [
+        (429, "", "", false),
+        (503, "", "", false),
+        (503, "", " --message-error 503", false),
+        (301, "", "", false),
+        (429, "X-RateLimit-Remaining: 9\r\n", "", false),
+        (429, "X-RateLimit-Remaining: 0\r\n", "", true),
+        (403, "X-GitHub-Request-Id: 1\r\n", "", true),
+    ] {
+        let (dir, messages) = (Dir::new(), ["bad", "good"].map(|of| json!({ "payload": of })));
+        let broker = broker(&dir, r#"{"max_attempts":1}"#, &messages);
+        let api = verbatim(move |_, body| match body {
+            b"bad" => response(status, &format!("Retry-After: 3600\r\n{headers}"), ""),
+            _ => response(200, "", ""),
+        });
+        let options = format!("{api} --concurrency 1 --probe-interval 100ms{options}");
+        let mut forward = Forwarding::start(&broker, &options, &dir);
+        if is_for_all {
+            assert!(forward.next()["hold_ms"].as_u64() > Some(3_000_000));
+            let got = ask(broker.url(), "POST", "/api/v1/queue/jobs/receive", "{}").json();
+            assert!(got["reason"] == "throttled" && counts(&broker)[2] == 0, "{got}");
+        } else {
+            until(&format!("the other passes {status} {headers} {options}"), || {
+                counts(&broker).iter().sum::<u64>() == 1
+            });
+        }
+    }
+}

@@ -4,6 +4,9 @@
 //! call the message is postponed in the broker, where no lease can run out. If a whole *round* of messages fails, the key is held.
 //! Neither uses an attempt.
 
+#[cfg(test)]
+mod tests;
+
 use super::verdict::{Outcome, Verdict};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,12 +20,15 @@ const ROUND: u32 = 4;
 const OWN_MAX: u32 = 1_024;
 /// A target that comes back often fails again. So many such relapses do not count against a message.
 const RELAPSES: u32 = 3;
-/// Other workers may finish suspects, so they would pile up.
-const SUSPECTS_MAX: usize = 4_096;
+/// Other workers may finish suspects. Among more than these, those that are so long overdue are forgotten.
+const SUSPECTS_KEPT: usize = 4_096;
+const OVERDUE: Duration = Duration::from_mins(10);
 /// A pause that the API has not named doubles after so many refused messages.
 const PER_DOUBLING: u32 = 8;
-/// If more messages in a row are refused, the limit is taken to be for all.
-const REFUSED_MAX: u32 = 256;
+/// A shorter pause is ordinary, and worth neither a probe nor a change of order.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+/// Once a pause has helped, none up to this length is probed.
+const TRUSTED_PAUSE: Duration = Duration::from_mins(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +92,14 @@ pub(super) struct Ended {
     pub(super) pause: Duration,
     /// The API has not named that time.
     pub(super) is_guess: bool,
+    /// Only `Retry-After` has named it, which does not say who is to wait.
+    pub(super) may_be_own: bool,
+}
+
+impl Ended {
+    fn is_worth_probing(&self) -> bool {
+        self.may_be_own && self.pause >= LONG_PAUSE
+    }
 }
 
 /// A message whose last call has failed.
@@ -99,7 +113,11 @@ struct Suspect {
     place: u32,
     /// Before then it is called only after another's success.
     due: Instant,
+    /// If it is not back by then, another worker has it.
+    overdue: Instant,
     stage: Stage,
+    /// It has held its key, and has not come back since.
+    is_holding: bool,
     /// It has failed while a whole round did.
     saw_outage: bool,
     /// How often it has failed again after another's success.
@@ -135,20 +153,24 @@ struct Limit {
     refused: u32,
     /// The pauses since the last success.
     pauses: u32,
-    /// A pause has helped a refused message lately.
+    /// A pause has helped lately, after refused probes or for a refused message. So the limit is taken to be for all.
     has_lifted: bool,
     /// When the last successful call began, unless its message had been refused.
     passed: Option<Instant>,
+    /// The end of a long pause in which no probe has succeeded yet.
+    probed_until: Option<Instant>,
+    /// The message that is being tried in it, and since when.
+    probe: Option<(u64, Instant)>,
+    /// How often the wait for the next probe is doubled.
+    doublings: u32,
 }
 
 impl Limit {
-    const fn is_for_all(&self) -> bool {
-        self.has_lifted || self.refused > REFUSED_MAX
-    }
-
     fn succeed(&mut self, begun: Instant, was_refused: bool) {
         (self.refused, self.pauses) = (0, 0);
-        self.has_lifted |= was_refused;
+        self.has_lifted |= was_refused || self.doublings >= ROUND;
+        // A limit that lets single calls through is still there.
+        self.doublings /= 2;
         self.passed = (!was_refused).then_some(begun);
     }
 
@@ -181,6 +203,7 @@ pub(super) struct Breaker {
     held_until: Instant,
     idle_since: Instant,
     suspects: HashMap<u64, Suspect>,
+    suspects_kept: usize,
 }
 
 impl Breaker {
@@ -199,6 +222,7 @@ impl Breaker {
             held_until: now,
             idle_since: now,
             suspects: HashMap::new(),
+            suspects_kept: SUSPECTS_KEPT,
         }
     }
 
@@ -213,7 +237,17 @@ impl Breaker {
         if now < self.held_until {
             return Step::Wait(self.held_until - now);
         }
+        let probed_for = self.limit.probed_until.filter(|end| now < *end).map(|end| end - now);
+        if let Some((_, begun)) = probed_for.and(self.limit.probe)
+            && now < begun + self.timing.longest
+        {
+            return Step::Wait((now - begun).max(self.timing.wait(0) / 4));
+        }
         let wait = match self.suspects.get(&id) {
+            // The few probes are for messages that were not refused.
+            Some(suspect) if probed_for.is_some() && suspect.last.is_worth_probing() => {
+                probed_for.min(Some(self.time_to_pass()))
+            }
             Some(suspect) if suspect.is_limited() => self.after_limit(id, now),
             _ => self.after_failure(id, overall, now),
         };
@@ -225,7 +259,20 @@ impl Breaker {
             return self.hold(wait, now);
         }
         self.running += 1;
+        self.limit.probe = probed_for.map(|_| (id, now));
         Step::Call
+    }
+
+    /// The message is postponed for so long.
+    pub(super) fn expect_back(&mut self, id: u64, time: Duration, now: Instant) {
+        if let Some(suspect) = self.suspects.get_mut(&id) {
+            suspect.overdue = now + time * 4 + OVERDUE;
+        }
+    }
+
+    /// Enough for all refused messages to make way, which takes a delivery each.
+    fn time_to_pass(&self) -> Duration {
+        (self.timing.spacing.max(MOMENT * 5) * 2 * self.limit.refused).max(self.timing.longest)
     }
 
     /// Judges a suspect by the calls since its last. Returns how long others still go first.
@@ -261,10 +308,15 @@ impl Breaker {
         if suspect.stage != Stage::Yields {
             return None;
         }
+        if std::mem::take(&mut suspect.is_holding) {
+            // A slow broker may have used up the time to make way, and needs as long for each further step.
+            let late = (now - self.held_until).min(LONG_PAUSE);
+            self.repeat_at = self.repeat_at.max(now + late * 4);
+        }
         // New messages probe first, and then the one that has waited longest.
         let ahead = self.suspects.values().filter(|of| of.is_limited() && of.at < at).take(8);
         let until = ahead.fold(self.repeat_at, |until, _| until + turn / 2);
-        (now < until && !self.limit.is_for_all()).then(|| until - now)
+        (now < until && !self.limit.has_lifted).then(|| until - now)
     }
 
     /// That of the message's last call.
@@ -287,8 +339,10 @@ impl Breaker {
         let is_own = self.is_own(id, call.status);
         let old = self.suspects.remove(&id);
         let old = old.as_ref();
-        if self.suspects.len() >= SUSPECTS_MAX {
-            self.suspects.clear();
+        self.limit.probe.take_if(|(probe, _)| *probe == id);
+        if self.suspects.len() >= self.suspects_kept {
+            self.suspects.retain(|_, of| now < of.overdue);
+            self.suspects_kept = SUSPECTS_KEPT.max(self.suspects.len() * 2);
         }
         let waits = old.map_or(1, |of| of.waits.saturating_add(1));
         let own_wait = self.timing.wait(waits - 1);
@@ -301,7 +355,9 @@ impl Breaker {
             waits,
             place: old.map_or(0, |of| of.place),
             due: now + own_wait,
+            overdue: now + pause + OVERDUE,
             stage: Stage::Unproven,
+            is_holding: false,
             saw_outage: self.is_down || old.is_some_and(|of| of.saw_outage),
             relapses: old.map_or(0, |of| of.relapses.saturating_add(is_relapse.into())),
         };
@@ -309,7 +365,10 @@ impl Breaker {
             Outcome::Sure(verdict) => {
                 if verdict == Verdict::Done {
                     self.limit.succeed(begun, old.is_some_and(Suspect::is_limited));
+                    self.limit.probed_until.take_if(|_| begun >= self.held_until);
                     self.succeed(begun, now);
+                } else if suspect.last.may_be_own && !self.probe_pause(&suspect.last, false, now) {
+                    self.hold(pause, now);
                 }
                 return Step::Settle(verdict);
             }
@@ -326,7 +385,7 @@ impl Breaker {
                 suspect.stage = Stage::Alone;
                 Step::Postpone(pause.max(own_wait).max(spent))
             }
-            Outcome::Limited(_) => self.refuse(&mut suspect, own_wait),
+            Outcome::Limited(_) => self.refuse(&mut suspect, old, own_wait),
             Outcome::Failed(_) => {
                 if old.is_none_or(|of| is_relapse || of.is_limited()) {
                     let known = u32::try_from(self.suspects.len()).unwrap_or(u32::MAX);
@@ -359,29 +418,57 @@ impl Breaker {
         }
     }
 
+    /// Holds the key for only a part of a long pause, after which another message shows whom it is for. Says whether it does.
+    fn probe_pause(&mut self, call: &Ended, is_repeat: bool, now: Instant) -> bool {
+        let Self { limit, timing, .. } = self;
+        // The same message again says nothing new, nor does a call from before the hold.
+        let is_news = !is_repeat && now >= self.held_until;
+        let doublings = limit.doublings.saturating_sub((!is_news).into());
+        let wait = (timing.wait(0) * (1 << doublings)).min(timing.longest * 10);
+        let is_trusted = limit.has_lifted && call.pause <= TRUSTED_PAUSE;
+        if !call.is_worth_probing() || is_trusted || wait >= call.pause {
+            return false;
+        }
+        limit.doublings = (limit.doublings + u32::from(is_news)).min(16);
+        if !is_repeat {
+            limit.probed_until = limit.probed_until.max(Some(now + call.pause));
+        }
+        self.hold(if is_news { wait } else { self.timing.wait(0) }, now);
+        true
+    }
+
     /// A rate limit that may be for all. `own_wait` is the message's back-off.
-    fn refuse(&mut self, suspect: &mut Suspect, own_wait: Duration) -> Step {
+    fn refuse(&mut self, suspect: &mut Suspect, old: Option<&Suspect>, own_wait: Duration) -> Step {
         let (call, now, is_repeat) = (&suspect.last, suspect.at, suspect.waits > 1);
         let guess = self.timing.wait(self.limit.refused / PER_DOUBLING).max(own_wait);
         let pause = if call.is_guess { call.pause.max(guess) } else { call.pause };
         self.limit.refuse(!is_repeat, now >= self.held_until);
-        // One short pause is ordinary, and not worth a change of order.
-        if is_repeat || self.limit.pauses > 1 || pause >= Duration::from_secs(5) {
+        if is_repeat || self.limit.pauses > 1 || pause >= LONG_PAUSE {
             suspect.stage = Stage::Yields;
         }
-        let yields = suspect.stage == Stage::Yields && !self.limit.is_for_all();
+        if self.probe_pause(call, old.is_some_and(|of| of.last.is_worth_probing()), now) {
+            // They come back much later, perhaps into the next outage.
+            if self.limit.refused > 1 && !is_repeat {
+                suspect.saw_outage = true;
+                for other in self.suspects.values_mut() {
+                    other.saw_outage |= other.is_limited();
+                }
+            }
+            return Step::Postpone(pause);
+        }
+        let yields = suspect.stage == Stage::Yields && !self.limit.has_lifted;
         if is_repeat && call.is_guess && yields {
             self.repeat_at = self.repeat_at.max(now + pause);
             return Step::Postpone(pause);
         }
-        // Each refused message takes a delivery to make way.
-        let to_pass = (self.timing.first * (self.limit.refused / 2 + 1)).min(self.timing.longest);
+        let to_pass = (self.timing.first * (self.limit.refused / 2 + 1)).min(self.time_to_pass());
         self.repeat_at = self.repeat_at.max(now + pause + to_pass);
         if yields && now + pause < self.held_until + pause / 8 {
             // The broker has this hold already. Given back, the message would take a place in the next probe.
             self.held_until = self.held_until.max(now + pause);
             return Step::Postpone(pause + to_pass);
         }
+        suspect.is_holding = true;
         self.hold(pause, now)
     }
 
