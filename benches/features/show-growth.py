@@ -6,6 +6,9 @@
 Each idle queue has a message and a throttle, and each idle token has its own tenant and has published once. The two brokers take turns.
 What a broker uses while it is idle is measured by itself, and taken off. The last rows, named "keys", compare a throttle with 100 and
 100,000 full buckets, at each of which a message waits. TMPDIR picks the disk.
+
+The tables named "single" and "cluster" have one change beside 900 and 9,000 stored items of every kind: its processor time on all nodes,
+and the bytes that they pass to write calls, responses included.
 """
 
 import itertools
@@ -16,12 +19,12 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
-from testkit import Broker
+from testkit import Broker, start_cluster
 
 # A broker has at most 10,000 tokens, and some are needed for the work.
 SIZES, ROUNDS, CALLS = (100, 9_990), 5, 40
@@ -117,7 +120,78 @@ def compare(fill: Callable[[Filled, int], None], sizes: tuple[int, int], operati
             print(f"| {name} | {few:,.0f} | {many:,.0f} | {many / few:.2f} |", flush=True)
 
 
+Call = Callable[[str, object], Any]
+SCHEDULE = {"cron": "0 0 29 2 *", "message": {"payload": "x"}}
+WEBHOOK = {"sender": "github", "secret": "secret"}
+
+
+def binding(name: str) -> object:
+    return {"source": "amq.topic", "destination": {"queue": "s0"}, "key": name}
+
+
+CHANGES: dict[str, Callable[[Call, str], object]] = {
+    "keep a tenant's tier": lambda call, name: call("PATCH rates?keep=true", {"tenants": {name: "all"}}),
+    "the same, brief": lambda call, name: call("PATCH rates?keep=true&brief=true", {"tenants": {name: "all"}}),
+    "the same, not kept": lambda call, name: call("PATCH rates?brief=true", {"tenants": {name: "all"}}),
+    "an exchange": lambda call, name: call("POST amqp/routing/add", {"exchanges": {name: {"durable": True}}}),
+    "a binding": lambda call, name: call("POST amqp/routing/add", {"bindings": [binding(name)]}),
+    "a schedule": lambda call, name: call(f"PUT queue/s0/schedules/{name}", SCHEDULE),
+    "a token": lambda call, name: call("POST tokens", {"rights": ["publish"], "tenant": name}),
+    "a queue": lambda call, name: call(f"PUT queue/{name}", b""),
+    "a queue, and its deletion": lambda call, name: [call(f"{verb} queue/{name}", b"") for verb in ("PUT", "DELETE")],
+    "a queue with a webhook": lambda call, name: call(f"PUT queue/{name}", {"webhook": WEBHOOK}),
+    "a queue with the common throttle": lambda call, name: call(f"PUT queue/{name}", {"throttles": THROTTLES}),
+    "a queue with its own throttle": lambda call, name: call(f"PUT queue/{name}", {"throttles": [{**THROTTLES[0], "name": name}]}),
+}
+
+
+def store(node: Broker, numbers: range) -> None:
+    names = [f"s{nth}" for nth in numbers]
+    node.ask("PATCH", "rates?keep=true", tiers={"all": {"per_second": 1_000_000}}, tenants=dict.fromkeys(names, "all"))
+    for name in names:
+        # Ten queues have each further throttle, as there can be only 1,000.
+        node.ask("PUT", f"queue/{name}", webhook=WEBHOOK, throttles=[*THROTTLES, {**THROTTLES[0], "name": name[:-1]}])
+        node.ask("PUT", f"queue/{name}/schedules/s", **SCHEDULE)
+        node.ask("POST", "amqp/routing/add", exchanges={name: {"durable": True}}, bindings=[binding(name)])
+        node.create_token(rights=["publish"], tenant=name)
+
+
+def cost_of_change(nodes: list[Broker], change: Callable[[Call, str], object]) -> list[float]:
+    """The medians of microseconds and of bytes, so without compactions."""
+
+    def used() -> tuple[float, int]:
+        written = (int(Path(f"/proc/{node.program.process.pid}/io").read_text().split()[3]) for node in nodes)
+        return sum(node.program.processor_seconds() for node in nodes) * 1e6, sum(written)
+
+    with closing(nodes[0].connect()) as connection:
+        marks = [used()]
+        for _ in range(CALLS):
+            change(lambda line, body: connection.send(line.replace(" ", " /api/v1/", 1), body).expect_success(), os.urandom(8).hex())
+            marks.append(used())
+    return [statistics.median(after - before for before, after in itertools.pairwise(column)) for column in zip(*marks, strict=True)]
+
+
+def compare_changes(title: str) -> None:
+    if sys.argv[2:] and title not in sys.argv[2:]:
+        return
+    with ExitStack() as stack:
+        nodes = start_cluster(sys.argv[1], stack) if title == "cluster" else [stack.enter_context(closing(Broker()))]
+        nodes[0].token = nodes[0].create_token(rights=["admin"])["token"]
+        costs = []
+        for numbers in (range(900), range(900, 9_000)):
+            store(nodes[0], numbers)
+            costs.append([cost_of_change(nodes, change) for change in CHANGES.values()])
+            # Live changes would weigh on the next round.
+            live = [of["name"].split(".")[-1] for of in nodes[0].ask("GET", "settings")["settings"] if of["source"] == "live"]
+            nodes[0].ask("PATCH", "rates?keep=true", tenants=dict.fromkeys(live))
+    print(f"\n| {title} | µs beside 900 | beside 9,000 | bytes beside 900 | beside 9,000 |\n|---|---|---|---|---|")
+    for name, few, many in zip(CHANGES, *costs, strict=True):
+        print(f"| {name} | {few[0]:,.0f} | {many[0]:,.0f} | {few[1]:,.0f} | {many[1]:,.0f} |", flush=True)
+
+
 if __name__ == "__main__":
     os.environ["PLIMSOLL"] = sys.argv[1]
     compare(Filled.fill, SIZES, OPERATIONS)
     compare(Filled.fill_buckets, (100, 100_000), KEYED)
+    compare_changes("single")
+    compare_changes("cluster")

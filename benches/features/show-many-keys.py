@@ -10,37 +10,20 @@ timed: a publish, a receive and an ack together. It exits with 1 if that takes a
 
 import argparse
 import json
-import os
 import re
-import socket
-import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools/testkit/python"))
-from testkit import NDJSON, Broker, clear_environment, until
+from testkit import NDJSON, Broker, clear_environment, start_cluster, until
 
 QUEUES, BATCH, SECONDS = "abc", 128, 30
 THROTTLE = {"name": "api", "key": [{"header": "user"}], "limits": [{"count": 1, "per_ms": 86_400_000}]}
 # The key of each throttled delivery.
 DELIVERED: list[str] = []
-
-
-def start_cluster(program: str, stack: ExitStack) -> list[Broker]:
-    secret = stack.enter_context(tempfile.NamedTemporaryFile("w"))
-    print(os.urandom(32).hex(), file=secret, flush=True)
-    nodes, flags = [], ["--secret-file", secret.name, "--set", f"broker.receive_max={BATCH}"]
-    for _ in range(3):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
-        nodes.append(stack.enter_context(closing(Broker(program, flags=[*flags, "--cluster", address]))))
-        flags += ["--join", address]
-    subprocess.run([program, "cluster", "status", "--wait", "--timeout", "40s", "--url", nodes[0].url], check=True, capture_output=True)
-    return nodes
 
 
 def leaders(node: Broker) -> list[int]:
@@ -104,7 +87,7 @@ def main() -> None:
     options = parser.parse_args()
     clear_environment()
     with ThreadPoolExecutor(2 * len(QUEUES)) as pool, ExitStack() as stack:
-        nodes = start_cluster(options.program, stack)
+        nodes = start_cluster(options.program, stack, "--set", f"broker.receive_max={BATCH}")
         for queue in QUEUES:
             nodes[0].ask("PUT", f"queue/{queue}:calls", max_queue_depth=0, throttles=[THROTTLE])
             nodes[0].ask("PUT", f"queue/{queue}:plain")

@@ -6,7 +6,7 @@ mod wrong;
 
 pub use near::{hint, nearest};
 pub use patch::leaves;
-pub(crate) use patch::{extend, merge, subtract};
+pub(crate) use patch::{extend, has, merge, merge_fields, subtract};
 pub use wrong::plain;
 pub use wrong::told;
 

@@ -14,7 +14,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
@@ -253,6 +253,19 @@ class Broker:
         self.program.close()
         self._port.close()
         self._scratch.cleanup()
+
+
+def start_cluster(program: str, stack: ExitStack, *more: str) -> list[Broker]:
+    secret = stack.enter_context(tempfile.NamedTemporaryFile("w"))
+    print(os.urandom(32).hex(), file=secret, flush=True)
+    nodes, flags = [], ["--secret-file", secret.name, *more]
+    for _ in range(3):
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            address = f"127.0.0.1:{free.getsockname()[1]}"
+        nodes.append(stack.enter_context(closing(Broker(program, flags=[*flags, "--cluster", address]))))
+        flags += ["--join", address]
+    subprocess.run([program, "cluster", "status", "--wait", "--timeout", "40s", "--url", nodes[0].url], check=True, capture_output=True)
+    return nodes
 
 
 async def turns(rounds: int, turn: Callable[[bool], Awaitable[T]]) -> list[tuple[T, T]]:

@@ -56,6 +56,28 @@ impl Default for Rates {
 }
 
 impl Rates {
+    pub(crate) const TENANTS_MAX: usize = TENANTS_MAX;
+
+    /// A copy with only these tenants, or with all for `None`.
+    pub(crate) fn part(&self, tenants: Option<&[&str]>) -> Self {
+        let Some(names) = tenants else { return self.clone() };
+        let (default_tier, tiers) = (self.default_tier.clone(), self.tiers.clone());
+        let mut part = Self { default_tier, tiers, tenants: BTreeMap::new(), ..*self };
+        let found = names.iter().filter_map(|name| self.tenants.get_key_value(*name));
+        part.tenants.extend(found.map(|(name, tier)| (name.clone(), tier.clone())));
+        part
+    }
+
+    /// Puts a changed [part](Self::part) back.
+    pub(crate) fn set_part(&mut self, tenants: Option<&[&str]>, part: Self) {
+        let mut others = std::mem::replace(self, part).tenants;
+        if let Some(names) = tenants {
+            names.iter().for_each(|name| drop(others.remove(*name)));
+            let own = std::mem::replace(&mut self.tenants, others);
+            self.tenants.extend(own);
+        }
+    }
+
     /// One node's share of each tier, in a cluster of format 1, which has no tallies. Quotas are divided among all nodes, because one that is down may have used its part.
     pub(crate) fn share(&self, (alive, all): (u64, u64)) -> Self {
         // Zero would mean no limit.

@@ -4,7 +4,8 @@ use super::catalogue::{Unchanged, again};
 use super::{Broker, Section, detached, in_time};
 use crate::api::{Fault, NewMessage, Rates, Setting};
 use crate::audit::Action;
-use crate::catalogue::{AdminChange, Record};
+use crate::catalogue::{AdminChange, Record, tenants_of};
+use crate::json;
 use crate::name::QueueName;
 use crate::owner::Command;
 use crate::rates::Limiter;
@@ -12,6 +13,11 @@ use crate::task::{Boxed, boxed};
 use plimsoll::Limits;
 use serde_json::Value;
 use std::sync::Arc;
+
+/// The cluster's format from which all nodes read a patch of the kept rates.
+const PATCHES: u32 = 3;
+/// Kept rates with at most so many tenants are written whole, which earlier versions can read.
+const WHOLE_TENANTS: usize = 100;
 
 impl Broker {
     /// The limits in force, which all data directories share.
@@ -61,7 +67,7 @@ impl Broker {
     /// The rates in force.
     #[must_use]
     pub fn rates(&self) -> Rates {
-        self.inner.settings.limiter.rates()
+        Rates::clone(&self.limiter().rates())
     }
 
     /// Changes them by a JSON merge patch, on this node and until its next start. The audit log has the change.
@@ -69,9 +75,13 @@ impl Broker {
     /// # Errors
     /// [`Fault::Invalid`], which names the field.
     pub fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
-        let rates = self.inner.settings.change_rates(patch)?;
+        self.change_own_rates(patch).map(|()| self.rates())
+    }
+
+    pub(crate) fn change_own_rates(&self, patch: &Value) -> Result<(), Fault> {
+        self.inner.settings.change_rates(patch)?;
         self.inner.audit.note(Action::Rates, None, &patch.to_string());
-        Ok(rates)
+        Ok(())
     }
 
     /// The same for later starts too. Null forgets a kept value: the configured one counts again.
@@ -82,7 +92,7 @@ impl Broker {
         self.keep(Section::Rates, patch).await.map(|()| self.rates())
     }
 
-    fn keep(&self, section: Section, patch: Value) -> Boxed<'_, Result<(), Fault>> {
+    pub(crate) fn keep(&self, section: Section, patch: Value) -> Boxed<'_, Result<(), Fault>> {
         let broker = self.clone();
         let work = async move {
             again(|| broker.persist(section, &patch)).await?;
@@ -104,12 +114,25 @@ impl Broker {
                 settings.keep_limits(kept, live).await?;
             }
             Section::Rates => {
-                let (kept, rates) = settings.plan_rates(patch)?;
-                let change = AdminChange::Rates(kept.clone());
-                if !keeper.catalogue.admin().has(&change) {
+                let (planned, kept) =
+                    (settings.plan_rates(patch)?, &keeper.catalogue.admin().rates);
+                if let Some(patch) = patch.as_object().filter(|of| !json::has(kept, of)) {
+                    let all_read_patches = match self.cluster() {
+                        Some(cluster) => cluster.format().await >= PATCHES,
+                        None => true,
+                    };
+                    let change = if all_read_patches
+                        && tenants_of(kept).is_some_and(|of| of.len() > WHOLE_TENANTS)
+                    {
+                        AdminChange::RatesPatch(patch.clone())
+                    } else {
+                        let mut whole = kept.clone();
+                        json::merge_fields(&mut whole, patch);
+                        AdminChange::Rates(whole)
+                    };
                     store.write(&mut keeper, &Record::Admin(change)).await?;
                 }
-                settings.keep_rates(patch, kept, rates);
+                settings.keep_rates(patch, planned);
             }
         }
         self.inner.audit.note(section.action(), None, &format!("kept: {patch}"));

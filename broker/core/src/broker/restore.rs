@@ -337,15 +337,18 @@ impl Broker {
             let mut keeper = inner.catalogue.current().await?;
             let own = keeper.catalogue.admin().clone();
             // An earlier try may have stored some of them.
-            if !own.changes().all(|change| saved.has(&change)) || !is_alone {
+            let is_saved = |change| match change {
+                catalogue::AdminChange::Rates(rates) => crate::json::has(&saved.rates, &rates),
+                change => saved.has(&change),
+            };
+            if own == saved || !own.changes().all(is_saved) || !is_alone {
                 return Ok(own == saved);
             }
-            for change in saved.changes() {
-                let old = keeper.catalogue.admin().clone();
-                if !old.has(&change) {
-                    let record = catalogue::Record::Admin(change);
+            for change in Vec::from_iter(saved.changes().flat_map(catalogue::AdminChange::split)) {
+                if !keeper.catalogue.admin().has(&change) {
+                    let record = catalogue::Record::Admin(change.clone());
                     inner.catalogue.write(&mut keeper, &record).await?;
-                    inner.catalogue.follow_admin(&old, keeper.catalogue.admin());
+                    inner.catalogue.follow_change(&change);
                 }
             }
             Ok(true)

@@ -2,9 +2,25 @@
 
 use super::Misfit;
 use crate::access::{Digest, Token};
+use crate::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+
+/// So many tenants fit into one record of a log, whatever their names.
+const PART_TENANTS: usize = 4_000;
+/// So many tenants take about as much as a usual record.
+const RECORD_TENANTS: usize = 8;
+
+/// The tenants in a merge patch of rates.
+pub(crate) fn tenants_of(rates: &Map<String, Value>) -> Option<&Map<String, Value>> {
+    rates.get("tenants")?.as_object()
+}
+
+/// As how many records those tenants count towards a compaction.
+pub(super) fn weight(rates: &Map<String, Value>) -> u64 {
+    (tenants_of(rates).map_or(0, Map::len) / RECORD_TENANTS) as u64
+}
 
 /// A change of tokens, kept limits, kept rates or routing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +39,28 @@ pub enum AdminChange {
     Rates(Map<String, Value>),
     /// Exchanges, bindings or flags of a queue change. A single broker writes only durable ones.
     Routing(crate::routing::Change),
+    /// A merge patch of the kept rates.
+    #[doc(hidden)]
+    RatesPatch(Map<String, Value>),
+}
+
+impl AdminChange {
+    /// The same in changes that each fit into a record of a log.
+    pub(crate) fn split(mut self) -> Vec<Self> {
+        let mut rest = Vec::new();
+        if let Self::Rates(rates) = &mut self
+            && let Some(Value::Object(tenants)) = rates.get_mut("tenants")
+        {
+            let mut all = std::mem::take(tenants).into_iter();
+            tenants.extend(all.by_ref().take(PART_TENANTS));
+            while all.len() > 0 {
+                let part = all.by_ref().take(PART_TENANTS).collect();
+                rest.push(Self::RatesPatch(Map::from_iter([("tenants".to_owned(), part)])));
+            }
+        }
+        rest.insert(0, self);
+        rest
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +88,7 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens = true,
             AdminChange::Limits(limits) => self.limits.clone_from(limits),
             AdminChange::Rates(rates) => self.rates.clone_from(rates),
+            AdminChange::RatesPatch(patch) => json::merge_fields(&mut self.rates, patch),
             // The catalogue keeps these apart.
             AdminChange::Routing(_) => {}
         }
@@ -64,6 +103,7 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens,
             AdminChange::Limits(limits) => self.limits == *limits,
             AdminChange::Rates(rates) => self.rates == *rates,
+            AdminChange::RatesPatch(patch) => json::has(&self.rates, patch),
             AdminChange::Routing(_) => true,
         }
     }
@@ -109,6 +149,7 @@ mod tests {
             ),
             (AdminChange::Limits(serde_json::from_str(r#"{"pool":{"prepared":1}}"#).unwrap()), 1),
             (AdminChange::Rates(serde_json::from_str(r#"{"node":{"per_second":1}}"#).unwrap()), 1),
+            (AdminChange::RatesPatch(serde_json::from_str(r#"{"node":null}"#).unwrap()), 1),
             (AdminChange::Revoke(sha256), 0),
         ] {
             log.extend(load(0, &log).compaction());

@@ -60,9 +60,9 @@ impl Loader {
             return Err(BadCatalogue::Gap { expected, found: offset });
         }
         self.next = Some(offset.plus(1));
-        self.since += 1;
         let bad = |reason| BadCatalogue::Record { offset, reason };
         let record = Record::decode(record).map_err(bad)?;
+        self.since += record.weight();
         self.take(offset, record).map_err(|Misfit(reason)| bad(reason))
     }
 
@@ -194,7 +194,7 @@ impl Catalogue {
         }
         self.next_id = self.next_id.max(QueueId(id.0 + 1));
         self.names.insert(id, queue.name.clone());
-        self.by_name.insert(queue.name.clone(), queue);
+        self.put(queue);
         Ok(())
     }
 }

@@ -15,8 +15,8 @@ mod salvage;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use admin::Admin;
 pub use admin::AdminChange;
+pub(crate) use admin::{Admin, tenants_of};
 pub use load::{BadCatalogue, Loader};
 pub(crate) use record::QueueEntry;
 pub use record::{Format, Id, Newer, QueueMeta, Record, VERSION};
@@ -26,7 +26,7 @@ use crate::logs;
 use crate::name::QueueName;
 use crate::routing::Topology;
 use plimsoll::Offset;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 /// The most queues of a broker. Each is kept in memory.
@@ -52,6 +52,10 @@ pub struct Catalogue {
     format: Format,
     by_name: BTreeMap<QueueName, QueueEntry>,
     names: BTreeMap<QueueId, QueueName>,
+    /// How many queues each shard has, if any.
+    by_shard: BTreeMap<u8, usize>,
+    /// Each name of a dead-letter queue, with the queues that have it.
+    senders: BTreeSet<(String, QueueId)>,
     /// Of the queues that a later version gave settings which are not known here: these, as they were written.
     newer: BTreeMap<QueueId, Newer>,
     next_id: QueueId,
@@ -78,8 +82,18 @@ impl Catalogue {
             return Err(Misfit(format!("directory {} comes twice", twice.1)));
         }
         let (by_name, names, newer) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (admin, topology) = Default::default();
-        Ok(Self { format, by_name, names, newer, next_id: QueueId(1), admin, topology })
+        let (admin, topology, by_shard, senders) = Default::default();
+        Ok(Self {
+            format,
+            by_name,
+            names,
+            by_shard,
+            senders,
+            newer,
+            next_id: QueueId(1),
+            admin,
+            topology,
+        })
     }
 
     /// Reads a catalogue's log from its first record on.
@@ -147,6 +161,25 @@ impl Catalogue {
         self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, queue)| &queue.meta)
     }
 
+    pub(crate) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a QueueMeta> {
+        let rest = self.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        rest.map(|(_, queue)| &queue.meta)
+            .take_while(move |of| of.name.as_str().starts_with(prefix))
+    }
+
+    /// The oldest queue that names this dead-letter queue.
+    pub(crate) fn sender_to(&self, name: &QueueName) -> Option<&QueueMeta> {
+        let (to, id) = self.senders.range((name.as_str().to_owned(), QueueId(0))..).next()?;
+        self.get_id(*id).filter(|_| to == name.as_str())
+    }
+
+    pub(crate) fn len_of_shard(&self, shard: u8) -> usize {
+        self.by_shard.get(&shard).copied().unwrap_or(0)
+    }
+
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -197,7 +230,7 @@ impl Catalogue {
                 self.newer.remove(id);
                 let name = self.names.remove(id);
                 name.iter().for_each(|name| drop(self.topology.delete_queue(name, false)));
-                let gone = name.and_then(|name| self.by_name.remove(&name));
+                let gone = name.and_then(|name| self.take(&name));
                 gone.map(|_| ()).ok_or_else(|| Misfit(format!("there is no queue {id} to delete")))
             }
             Record::Admin(AdminChange::Routing(change)) => {
@@ -238,8 +271,29 @@ impl Catalogue {
             None => self.insert_new(id, name)?,
         }
         self.newer.remove(&id);
-        self.by_name.insert(queue.name.clone(), queue);
+        self.put(queue);
         Ok(())
+    }
+
+    /// Returns the queue that had its name.
+    fn put(&mut self, queue: QueueEntry) -> Option<QueueEntry> {
+        let (old, shard) = (self.take(&queue.name), self.shard(queue.id));
+        *self.by_shard.entry(shard).or_default() += 1;
+        self.senders.extend(queue.settings.dead_letter_queue.clone().map(|to| (to, queue.id)));
+        self.by_name.insert(queue.name.clone(), queue);
+        old
+    }
+
+    fn take(&mut self, name: &QueueName) -> Option<QueueEntry> {
+        let queue = self.by_name.remove(name)?;
+        let shard = self.shard(queue.id);
+        if let Some(count @ 2..) = self.by_shard.remove(&shard) {
+            self.by_shard.insert(shard, count - 1);
+        }
+        if let Some(to) = queue.settings.dead_letter_queue.clone() {
+            self.senders.remove(&(to, queue.id));
+        }
+        Some(queue)
     }
 
     fn check_settings(&self, queue: &QueueMeta) -> Result<(), Misfit> {
@@ -285,7 +339,8 @@ impl Catalogue {
     #[must_use]
     pub fn wants_compaction(&self, records_since: u64) -> bool {
         // Four times what it writes: the log stays in proportion, and so does the work.
-        records_since >= COMPACT_AFTER && records_since / 4 >= self.records() as u64
+        records_since >= COMPACT_AFTER
+            && records_since / 4 >= self.records() as u64 + admin::weight(&self.admin.rates)
     }
 
     /// How many queues, tokens, exchanges and bindings it has.

@@ -365,6 +365,16 @@ impl Record {
         })
     }
 
+    /// As how many records it counts towards a compaction.
+    pub(crate) fn weight(&self) -> u64 {
+        match self {
+            Self::Admin(AdminChange::Rates(rates) | AdminChange::RatesPatch(rates)) => {
+                1 + super::admin::weight(rates)
+            }
+            _ => 1,
+        }
+    }
+
     /// The reverse of [`Record::with`].
     pub(crate) fn parts(&self) -> (&Self, Option<&Newer>) {
         match self {

@@ -47,7 +47,7 @@ impl Catalogue {
 
     fn force(&mut self, queue: QueueEntry) {
         let (id, name) = (queue.id, queue.name.clone());
-        if let Some(replaced) = self.by_name.insert(name.clone(), queue) {
+        if let Some(replaced) = self.put(queue) {
             self.names.remove(&replaced.id);
         }
         self.names.insert(id, name);

@@ -12,7 +12,12 @@ pub(crate) fn merge(into: &mut Value, patch: &Value) {
     if !into.is_object() {
         *into = Value::Object(Map::new());
     }
-    let Value::Object(fields) = into else { return };
+    if let Value::Object(fields) = into {
+        merge_fields(fields, patch);
+    }
+}
+
+pub(crate) fn merge_fields(fields: &mut Map<String, Value>, patch: &Map<String, Value>) {
     for (name, value) in patch {
         if value.is_null() {
             fields.remove(name);
@@ -20,6 +25,15 @@ pub(crate) fn merge(into: &mut Value, patch: &Value) {
             merge(fields.entry(name).or_insert(Value::Null), value);
         }
     }
+}
+
+/// Whether a merge patch would change nothing.
+pub(crate) fn has(fields: &Map<String, Value>, patch: &Map<String, Value>) -> bool {
+    patch.iter().all(|(name, new)| match (fields.get(name), new) {
+        (Some(Value::Object(old)), Value::Object(new)) => has(old, new),
+        (old, Value::Null) => old.is_none(),
+        (old, new) => old == Some(new),
+    })
 }
 
 /// Extends a patch so that it also makes `new` of `old`. What `named` names is set even if it is the same in both.

@@ -263,11 +263,15 @@ impl Ledger {
     }
 
     pub(super) fn change(&mut self, rates: Rates) {
-        if rates.demote_after.is_zero() {
+        self.change_part(None, rates);
+    }
+
+    pub(super) fn change_part(&mut self, tenants: Option<&[&str]>, rates: Rates) {
+        if rates.demote_after.is_zero() && !self.rates.demote_after.is_zero() {
             self.accounts.values_mut().for_each(|account| account.bucket.slow_until = 0);
         }
         self.unknown_tiers.clear();
-        self.rates = rates;
+        self.rates.set_part(tenants, rates);
     }
 
     /// Forgets the accounts that are the same as new ones, and have been quiet for some minutes. Called once a minute.

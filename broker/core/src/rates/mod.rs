@@ -46,7 +46,7 @@ pub(crate) struct Limiter {
     changed: Mutex<(u64, Vec<AttentionItem>)>,
     ledger: Mutex<Ledger>,
     /// The rates as they were set, and the nodes that are alive and that there are. Without tallies the ledger has this node's share.
-    whole: Mutex<(Rates, (u64, u64))>,
+    whole: Mutex<(Arc<Rates>, (u64, u64))>,
     /// The ledger's version after the last change that other nodes should hear of at once.
     urgent: watch::Sender<u64>,
     time: Time,
@@ -62,7 +62,7 @@ impl Limiter {
         // The wall clock may have been set back since the quotas were stored.
         let now = stored.restore(&mut ledger).max(time.wall_ms().saturating_mul(1_000));
         let start = (now, time.boot_us());
-        let whole = Mutex::new((Rates::default(), (1, 1)));
+        let whole = Mutex::new((Arc::default(), (1, 1)));
         let (is_on, urgent) = Default::default();
         Arc::new(Self {
             is_on,
@@ -86,17 +86,18 @@ impl Limiter {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn rates(&self) -> Rates {
-        lock(&self.whole).0.clone()
+    /// A change copies them only while somebody holds this.
+    pub(crate) fn rates(&self) -> Arc<Rates> {
+        Arc::clone(&lock(&self.whole).0)
     }
 
-    /// The rates must be checked.
-    pub(crate) fn set(&self, rates: Rates) {
+    /// Sets a [part](Rates::part) of the rates. It must be checked.
+    pub(crate) fn set(&self, tenants: Option<&[&str]>, rates: Rates) {
         let mut whole = lock(&self.whole);
-        let (mut ledger, _) = self.ledger();
+        let (share, differs) = (rates.share(whole.1), whole.0.part(tenants) != rates);
+        self.ledger().0.change_part(tenants, share);
         self.is_on.store(!rates.tiers.is_empty() || rates.node.per_second > 0, Ordering::Relaxed);
-        ledger.change(rates.share(whole.1));
-        if whole.0 != rates {
+        if differs {
             let mut changed = lock(&self.changed);
             let contradictions = rates.contradictions();
             contradictions.iter().for_each(|sentence| tracing::warn!("{sentence}"));
@@ -104,7 +105,7 @@ impl Limiter {
             let items = items.map(|of| AttentionItem::of_settings(self.time.wall_ms(), of));
             *changed = (changed.0 + 1, items.collect());
         }
-        whole.0 = rates;
+        Arc::make_mut(&mut whole.0).set_part(tenants, rates);
     }
 
     /// Rises with each change of the rates.
@@ -126,7 +127,7 @@ impl Limiter {
         let mut whole = lock(&self.whole);
         let (mut ledger, _) = self.ledger();
         whole.1 = (1, 1);
-        ledger.change(whole.0.clone());
+        ledger.change(Rates::clone(&whole.0));
         ledger.begin_tallies(self.time.wall_ms().max(1));
     }
 

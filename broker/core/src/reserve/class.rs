@@ -81,9 +81,10 @@ impl Class {
             | AdminChange::Routing(DeleteExchange(_) | DeleteQueue(..) | Unbind(_)) => {
                 Self::FreesSpace
             }
-            AdminChange::NeedsTokens | AdminChange::Limits(_) | AdminChange::Rates(_) => {
-                Self::Bookkeeping
-            }
+            AdminChange::NeedsTokens
+            | AdminChange::Limits(_)
+            | AdminChange::Rates(_)
+            | AdminChange::RatesPatch(_) => Self::Bookkeeping,
             AdminChange::Token(_) | AdminChange::Routing(Exchange(..) | Queue(..) | Bind(_)) => {
                 Self::NewWork
             }

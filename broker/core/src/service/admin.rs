@@ -9,6 +9,7 @@ use crate::task::spawn_blocking;
 use plimsoll::{Limits, Node, Pressure};
 use serde_json::Value;
 use siphasher::sip::SipHasher13;
+use std::sync::Arc;
 
 /// How a node is.
 #[derive(Debug)]
@@ -114,16 +115,31 @@ impl Caller {
 
     /// Changes the rates by a JSON merge patch. With `persist` that outlasts restarts.
     pub async fn change_rates(&self, patch: Value, persist: bool) -> Result<Rates, Error> {
+        self.patch_rates(patch, persist, false).await.map(Arc::unwrap_or_clone)
+    }
+
+    /// The same without a copy. If it `is_brief`, the result has only the tenants that the patch names.
+    #[doc(hidden)]
+    pub async fn patch_rates(
+        &self,
+        patch: Value,
+        persist: bool,
+        is_brief: bool,
+    ) -> Result<Arc<Rates>, Error> {
         self.check_serving(Operation::Administer).await?;
         let (broker, actor) = (self.broker(), self.actor());
-        let rates = if persist {
-            actor.does(broker.keep_rates(patch)).await?
+        if persist {
+            actor.does(broker.keep(Section::Rates, patch.clone())).await?;
         } else if broker.shares_live_changes().await {
-            actor.does(broker.change_on_all_nodes(Section::Rates, patch)).await?;
-            broker.rates()
+            actor.does(broker.change_on_all_nodes(Section::Rates, patch.clone())).await?;
         } else {
-            actor.does_blocking(|| broker.change_rates(&patch))?
-        };
+            actor.does_blocking(|| broker.change_own_rates(&patch))?;
+        }
+        let mut rates = broker.limiter().rates();
+        if is_brief {
+            let named = patch["tenants"].as_object().into_iter().flatten();
+            rates = rates.part(Some(&Vec::from_iter(named.map(|(name, _)| name.as_str())))).into();
+        }
         self.let_peers_catch_up().await;
         Ok(rates)
     }

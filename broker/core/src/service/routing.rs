@@ -133,9 +133,10 @@ impl Caller {
     /// As [`Caller::change_routing`]. What came before stays.
     pub async fn add_routing(&self, routing: Routing) -> Result<(), Error> {
         routing.check()?;
+        let has_queues = !routing.queues.is_empty();
         let added = self.change_all(Vec::from_iter(routing.additions())).await;
         // A queue must not expire while it is restored.
-        if let Some(amqp) = self.service.amqp()
+        if let Some(amqp) = self.service.amqp().filter(|_| has_queues)
             && self.broker().unrestored().await?.is_empty()
         {
             amqp.adopt_queues();

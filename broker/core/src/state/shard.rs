@@ -34,6 +34,8 @@ pub struct Shard {
     /// What its deliveries have drawn from throttles.
     pub(crate) history: History,
     pub(super) timetables: BTreeMap<QueueId, crate::timetable::Timetable>,
+    /// Of all timetables.
+    pub(crate) schedule_bytes: usize,
 }
 
 /// What is kept over all queues.
@@ -133,7 +135,7 @@ impl Shard {
         let queue = self.queues.remove(&id)?;
         self.newer.remove(&id);
         self.with_parts.remove(&id);
-        self.timetables.remove(&id);
+        self.remove_timetable(id);
         self.sums.change(id, Share::of(&queue), Share::default());
         self.finished.retain(|(other, _)| *other != id);
         self.buried.remove_queue(id);

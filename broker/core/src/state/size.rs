@@ -72,10 +72,10 @@ impl Queue {
 impl Shard {
     /// Bytes of its smallest snapshot now, and what its backlog can add to that.
     pub(crate) fn snapshot_size(&self) -> (u64, u64) {
-        let schedules: usize = self.timetables.values().map(|of| of.bytes).sum();
         let bucket = if self.history.is_merged { 0 } else { BUCKET };
-        let own =
-            schedules as u64 + bucket * self.history.len() as u64 + MORE * self.buried.len() as u64;
+        let own = self.schedule_bytes as u64
+            + bucket * self.history.len() as u64
+            + MORE * self.buried.len() as u64;
         self.queues
             .values()
             .map(|queue| queue.snapshot_size(bucket))

@@ -22,10 +22,16 @@ impl Shard {
     /// One of a queue that is not there changes nothing.
     pub(crate) fn change_timetable(&mut self, id: QueueId, change: Change) {
         let timetable = self.timetables.entry(id).or_default();
+        self.schedule_bytes -= timetable.bytes;
         timetable.apply(change);
+        self.schedule_bytes += timetable.bytes;
         if timetable.is_empty() || !self.queues.contains_key(&id) {
-            self.timetables.remove(&id);
+            self.remove_timetable(id);
         }
+    }
+
+    pub(super) fn remove_timetable(&mut self, id: QueueId) {
+        self.schedule_bytes -= self.timetables.remove(&id).map_or(0, |of| of.bytes);
     }
 
     /// From here on a lane's records may have to be searched for the messages of schedules.

@@ -28,6 +28,9 @@ pub(crate) struct Request {
     pub(super) version: Version,
     /// Left out once the lender has that version.
     pub(super) declarations: Option<Declarations>,
+    /// In their place: only the queues that have changed since this version, and those that declare nothing any more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) changes: Option<(Version, Declarations, Vec<QueueId>)>,
     pub(super) asks: Vec<Ask>,
     /// Leases, each with the age of its handoff, or none if it was not used.
     pub(super) reports: Vec<(u64, Option<u64>)>,
@@ -42,7 +45,12 @@ pub(crate) struct Request {
 impl Request {
     /// The lender must then show that it still leads, before it takes the request.
     pub(crate) const fn declares(&self) -> bool {
+        self.declarations.is_some() || self.changes.is_some()
+    }
+
+    pub(super) fn declares_for(&self, queue: QueueId) -> bool {
         self.declarations.is_some()
+            || self.changes.as_ref().is_some_and(|of| of.1.contains_key(&queue))
     }
 }
 
@@ -58,6 +66,9 @@ pub(crate) struct Response {
     pub(super) news: Vec<(QueueId, News)>,
     /// Throttles as all shards together have them, if they may have changed.
     pub(super) merged: Vec<Throttle>,
+    /// An earlier version needs all declarations each time.
+    #[serde(default)]
+    pub(super) takes_changes: bool,
 }
 
 /// A part of what a shard has delivered and held under one throttle.

@@ -265,7 +265,10 @@ impl Ledger {
         if old.iter().chain(&ids).any(|id| self.is_shared(*id)) {
             self.numbers += 1;
             let version = self.numbers;
-            self.lessee(queue).into_iter().for_each(|lessee| lessee.set_version(version));
+            if let Some(lessee) = self.lessee(queue) {
+                lessee.changed.insert(queue);
+                lessee.set_version(version);
+            }
         }
         for id in old.into_iter().chain(ids) {
             if self.accounts.get_mut(&id).is_some_and(|of| of.merge_members(self.is_in_cluster)) {

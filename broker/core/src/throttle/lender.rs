@@ -97,17 +97,22 @@ impl Lender {
     /// Takes a request's declarations, unless it has later ones. Gives the names in them.
     pub(crate) fn declare(&mut self, request: &Request) -> BTreeSet<String> {
         let (version, old) = self.shards.entry(request.shard).or_default();
-        let Some(new) = request.declarations.as_ref().filter(|_| request.version >= *version)
-        else {
-            return BTreeSet::new();
+        let (new, ended) = match (&request.declarations, &request.changes) {
+            (Some(new), _) if request.version >= *version => {
+                (new, Vec::from_iter(old.keys().copied().filter(|of| !new.contains_key(of))))
+            }
+            (_, Some((since, new, ended))) if *since == *version => (new, ended.clone()),
+            _ => return BTreeSet::new(),
         };
-        for (queue, (name, _)) in old.iter().filter(|(queue, _)| !new.contains_key(queue)) {
-            self.ledger.declare(*queue, name, Vec::new());
+        for (queue, (name, _)) in ended.iter().filter_map(|queue| old.remove_entry(queue)) {
+            self.ledger.declare(queue, &name, Vec::new());
         }
-        for (queue, (name, all)) in new.iter().filter(|(queue, of)| old.get(queue) != Some(of)) {
-            self.ledger.declare(*queue, name, all.clone());
+        for (queue, of) in new {
+            if old.insert(*queue, of.clone()).as_ref() != Some(of) {
+                self.ledger.declare(*queue, &of.0, of.1.clone());
+            }
         }
-        (*version, *old) = (request.version, new.clone());
+        *version = request.version;
         let all = new.values().flat_map(|(_, all)| all);
         let names: BTreeSet<_> = all.map(|of| of.throttle.name.clone()).collect_tree();
         self.checked.retain(|name, _| !names.contains(name));
@@ -172,13 +177,13 @@ impl Lender {
 
     /// What the request's shard has not heard yet.
     fn news(&mut self, request: &Request) -> Response {
-        let mut response = Response { term: self.term, ..Response::default() };
+        let mut response = Response { term: self.term, takes_changes: true, ..Response::default() };
         let (mut gathering, mut merged) = (BTreeSet::new(), BTreeMap::new());
         for queue in self.shards.get(&request.shard).into_iter().flat_map(|(_, all)| all.keys()) {
             let ids = self.ledger.queues.get(queue).into_iter().flat_map(|of| &of.throttles);
             gathering.extend(ids.filter(|id| !self.gathered.contains(id)));
             let news = self.ledger.news(*queue, true, 0);
-            if news.changed || request.declares() {
+            if news.changed || request.declares_for(*queue) {
                 let all = self.ledger.of_queue(*queue).into_iter();
                 merged.extend(all.map(|of| (of.throttle.name.clone(), of.throttle)));
             }

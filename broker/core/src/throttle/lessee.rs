@@ -8,7 +8,7 @@ use super::{ByHash, Denied, HANDOFF_US, News, Refusal, Wanted};
 use crate::api::QueueId;
 use crate::event::BucketId;
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -66,6 +66,9 @@ pub(super) struct Lessee {
     pub(super) version: Version,
     /// What the lender has accepted.
     accepted: Option<Version>,
+    lender_takes_changes: bool,
+    /// The queues whose declarations have changed since the last request.
+    pub(super) changed: BTreeSet<QueueId>,
     /// It ignores lenders of earlier terms.
     lender_term: u64,
     gathering: Vec<u64>,
@@ -94,6 +97,12 @@ fn line(buckets: &[BucketId]) -> Option<BucketId> {
 impl Lessee {
     pub(super) fn new(shard: u8, version: Version) -> Self {
         Self { shard, version, ..Self::default() }
+    }
+
+    /// The version that the lender has and the changes since, if those are all that it needs.
+    pub(super) fn take_changes(&mut self) -> Option<(Version, BTreeSet<QueueId>)> {
+        let changed = std::mem::take(&mut self.changed);
+        Some((self.accepted.filter(|_| self.lender_takes_changes)?, changed))
     }
 
     /// Its declarations have changed.
@@ -308,6 +317,7 @@ impl Lessee {
             shard: self.shard,
             version: self.version,
             declarations: None,
+            changes: None,
             asks: std::mem::take(&mut self.asks),
             reports: reports.collect(),
             renewals: renewals.collect(),
@@ -331,6 +341,7 @@ impl Lessee {
             return (Vec::new(), self.failed(request, now));
         };
         (self.accepted, self.failing_since) = (Some(request.version), None);
+        self.lender_takes_changes = response.takes_changes;
         let has_changed = was_cut_off || self.gathering != response.gathering;
         self.gathering.clone_from(&response.gathering);
         let deadline =

@@ -24,6 +24,11 @@ impl Ledger {
         self.shared.insert(id, now);
         self.numbers += 1;
         self.lessees.values_mut().for_each(|lessee| lessee.set_version(self.numbers));
+        for queue in self.accounts.get(&id).iter().flat_map(|of| of.members.keys()) {
+            self.lessees
+                .entry(shard(*queue, SHARDS))
+                .and_modify(|of| _ = of.changed.insert(*queue));
+        }
         self.tell(id, |news| news.changed = true);
     }
 
@@ -167,9 +172,9 @@ impl Ledger {
         all.filter(|(_, of)| of.throttles.iter().any(|id| self.is_shared(*id))).map(|(id, _)| *id)
     }
 
-    fn declarations(&self, shard: u8) -> Declarations {
+    fn declarations(&self, queues: impl Iterator<Item = QueueId>) -> Declarations {
         let mut all = Declarations::new();
-        for queue in self.shared_queues(shard) {
+        for queue in queues.filter(|of| self.queues.contains_key(of)) {
             let ids = self.queues[&queue].throttles.iter().filter(|id| self.is_shared(**id));
             for member in ids.filter_map(|id| self.accounts.get(id)?.members.get(&queue)) {
                 let (_, declared) =
@@ -184,8 +189,18 @@ impl Ledger {
     pub(crate) fn lease_request(&mut self, shard: u8, now: u64) -> Result<Request, Option<u64>> {
         let declares = self.shared_queues(shard).next().is_some();
         let lessee = self.lessees.get_mut(&shard).filter(|_| !self.shared.is_empty());
-        let (request, is_new) = lessee.ok_or(None)?.request(declares, now)?;
-        Ok(Request { declarations: is_new.then(|| self.declarations(shard)), ..request })
+        let lessee = lessee.ok_or(None)?;
+        let (mut request, is_new) = lessee.request(declares, now)?;
+        match lessee.take_changes() {
+            _ if !is_new => {}
+            Some((since, queues)) => {
+                let changed = self.declarations(queues.iter().copied());
+                let ended = queues.into_iter().filter(|of| !changed.contains_key(of)).collect();
+                request.changes = Some((since, changed, ended));
+            }
+            None => request.declarations = Some(self.declarations(self.shared_queues(shard))),
+        }
+        Ok(request)
     }
 
     /// Takes the response to it, or the lack of one. Gives the queues that have news.

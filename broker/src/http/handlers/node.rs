@@ -63,10 +63,10 @@ pub(super) fn audit(call: &Call<'_>, fields: &[(&str, String)]) -> Given {
 }
 
 /// Whether a change is to outlast restarts.
-pub(super) fn keep(fields: &[(&str, String)]) -> Result<bool, Problem> {
-    field(fields, "keep").map_or(Ok(false), |text| {
+pub(super) fn flag(fields: &[(&str, String)], name: &str) -> Result<bool, Problem> {
+    field(fields, name).map_or(Ok(false), |text| {
         text.parse()
-            .map_err(|_| Problem::invalid(format!("keep is {text:?}; expected true or false")))
+            .map_err(|_| Problem::invalid(format!("{name} is {text:?}; expected true or false")))
     })
 }
 
@@ -79,6 +79,6 @@ pub(super) fn limits(call: &Call<'_>) -> Given {
 }
 
 pub(super) async fn set_limits(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (keep, wanted) = (keep(fields)?, if_match(&call.parts.headers)?);
+    let (keep, wanted) = (flag(fields, "keep")?, if_match(&call.parts.headers)?);
     Ok(tagged(&call.caller.change_limits(call.json().await?, keep, wanted).await?))
 }

@@ -45,6 +45,7 @@ pub(super) async fn show(call: &Call<'_>) -> Given {
 }
 
 pub(super) async fn change(mut call: Call<'_>, fields: &[(&str, String)]) -> Given {
-    let (keep, patch) = (node::keep(fields)?, call.json().await?);
-    Ok(Answer::json(200, &call.caller.change_rates(patch, keep).await?))
+    let (keep, is_brief) = (node::flag(fields, "keep")?, node::flag(fields, "brief")?);
+    let patch = call.json().await?;
+    Ok(Answer::json(200, &*call.caller.patch_rates(patch, keep, is_brief).await?))
 }

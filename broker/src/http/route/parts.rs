@@ -93,6 +93,10 @@ pub(super) const PAUSED: &[Success] =
 pub(super) const RATES: &[Success] = &[ok("All rates.", json(schema!(crate::api::Rates)))];
 pub(super) const KEEP: &[Field] =
     &[field("keep", "With `true` the change is persisted, and null removes a persisted value.")];
+pub(super) const SET_RATES: &[Field] = &[
+    KEEP[0],
+    field("brief", "With `true` the response has only the tenants that the patch names."),
+];
 
 pub(super) const SESSION: &[Success] =
     &[ok("What the caller may do.", json(schema!(wire::SessionResponse)))];

@@ -466,7 +466,7 @@ pub(in crate::http) static ROUTES: &[Route] = &[
          restarted.",
         RATES,
     )
-    .query(KEEP)
+    .query(SET_RATES)
     .body(&[json(schema!(object))])
     .errors(&[Code::Fault(FaultKind::Unavailable), Code::Fault(FaultKind::Unknown)]),
     super::budgets::BUDGET,

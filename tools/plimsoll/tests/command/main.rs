@@ -16,6 +16,7 @@ mod definitions;
 mod disk;
 mod earlier;
 mod forward;
+mod growth;
 mod inspect;
 mod kill;
 mod limited;

@@ -114,7 +114,7 @@ impl Store {
             let prefix = name.as_str().get(..len).unwrap_or_default();
             let own = || {
                 let is_own = self.registry.tenancy.under(prefix);
-                catalogue.iter().filter(|of| is_own(of.name.as_str())).count()
+                catalogue.with_prefix(prefix).filter(|of| is_own(of.name.as_str())).count()
             };
             if !share::fits(1, (catalogue.len(), self.queues_max), own) {
                 return Err(Fault::Invalid(share::spent("broker.queues_max").into()).into());

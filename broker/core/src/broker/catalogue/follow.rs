@@ -42,13 +42,13 @@ impl Store {
             )
         };
         // A queue's owner must know that a throttle is shared before it hears of the queue.
-        let note_shared = || async {
+        let note_shared = |only| async move {
             if let Some(cluster) = self.cluster() {
-                cluster.note_shared(&self.grantor).await;
+                cluster.note_shared(&self.grantor, only).await;
             }
         };
         if new.first > next {
-            note_shared().await;
+            note_shared(None).await;
             let old = std::mem::replace(catalogue, load(&new).map_err(unreadable)?);
             self.topology_mut().clone_from(catalogue.topology());
             let deleted = old.iter().filter(|queue| catalogue.get_id(queue.id).is_none());
@@ -61,11 +61,12 @@ impl Store {
         }
         for record in &new.records {
             let record = Record::decode(record).map_err(unreadable)?;
-            if matches!(record.parts().0, Record::Declare { settings, .. } if !settings.throttles.is_empty())
-            {
-                note_shared().await;
+            if let Record::Declare { settings, .. } = record.parts().0 {
+                let names = Vec::from_iter(settings.throttles.iter().map(|of| of.name.clone()));
+                note_shared(Some(names)).await;
             }
-            *since = if matches!(record, Record::End { .. }) { 0 } else { *since + 1 };
+            *since =
+                if matches!(record, Record::End { .. }) { 0 } else { *since + record.weight() };
             self.follow_record(catalogue, &record).map_err(unreadable)?;
             agreed.next += 1;
         }
@@ -90,23 +91,9 @@ impl Store {
                 }
                 apply(catalogue)?;
             }
-            Record::Admin(AdminChange::Routing(change)) => {
+            Record::Admin(change) => {
                 apply(catalogue)?;
-                self.topology_mut().apply(change.clone());
-            }
-            Record::Admin(AdminChange::Token(token)) => {
-                apply(catalogue)?;
-                self.keyring.add(token.clone());
-            }
-            Record::Admin(AdminChange::Revoke(digest)) => {
-                apply(catalogue)?;
-                self.keyring.revoke(&digest.id());
-                self.keyring.remove(digest);
-            }
-            Record::Admin(_) => {
-                let old = catalogue.admin().clone();
-                apply(catalogue)?;
-                self.follow_admin(&old, catalogue.admin());
+                self.follow_change(change);
             }
             // A compaction says what is known already.
             _ => {}
@@ -114,17 +101,33 @@ impl Store {
         Ok(())
     }
 
-    pub(in crate::broker) fn follow_admin(&self, old: &Admin, new: &Admin) {
-        for (digest, _) in old.tokens.iter().filter(|(digest, _)| !new.tokens.contains_key(digest))
-        {
-            self.keyring.revoke(&digest.id());
-            self.keyring.remove(digest);
+    /// Puts in force what the catalogue has just got.
+    pub(in crate::broker) fn follow_change(&self, change: &AdminChange) {
+        match change {
+            AdminChange::Routing(change) => drop(self.topology_mut().apply(change.clone())),
+            AdminChange::Token(token) => self.keyring.add(token.clone()),
+            AdminChange::Revoke(digest) => {
+                self.keyring.revoke(&digest.id());
+                self.keyring.remove(digest);
+            }
+            AdminChange::NeedsTokens => self.keyring.require_tokens(),
+            AdminChange::Limits(limits) => self.settings.follow_limits(limits),
+            AdminChange::Rates(rates) => self.settings.follow_rates(rates),
+            AdminChange::RatesPatch(patch) => {
+                self.settings.follow_rates_patch(&patch.clone().into())
+            }
         }
+    }
+
+    fn follow_admin(&self, old: &Admin, new: &Admin) {
+        let revoked = old.tokens.keys().filter(|digest| !new.tokens.contains_key(digest));
+        revoked.for_each(|digest| self.follow_change(&AdminChange::Revoke(*digest)));
         let added = new.tokens.values().filter(|token| !old.tokens.contains_key(&token.sha256));
         added.for_each(|token| self.keyring.add(token.clone()));
         if new.needs_tokens {
             self.keyring.require_tokens();
         }
-        self.settings.follow(old, new);
+        self.settings.follow_limits(&new.limits);
+        self.settings.follow_rates(&new.rates);
     }
 }

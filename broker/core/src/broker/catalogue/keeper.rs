@@ -81,7 +81,7 @@ impl Keeper {
             }
             let applied = self.catalogue.apply(record);
             applied.map_err(|error| Fault::Unavailable(error.to_string().into()))?;
-            self.since += 1;
+            self.since += record.weight();
             if self.catalogue.wants_compaction(self.since) {
                 self.compact().await;
             }
@@ -132,7 +132,16 @@ impl Keeper {
     async fn compact(&mut self) {
         self.since = 0;
         step!("catalogue_compact", return);
-        let mut records: Vec<_> = self.catalogue.compaction().iter().map(Record::encode).collect();
+        let mut records = Vec::new();
+        for record in self.catalogue.compaction() {
+            match record {
+                Record::Carried(change) if self.agreed.is_none() => {
+                    records
+                        .extend(change.split().into_iter().map(|of| Record::Carried(of).encode()));
+                }
+                record => records.push(record.encode()),
+            }
+        }
         if self.admit(Class::Bookkeeping, records.iter().map(Vec::len).sum()).is_err() {
             return;
         }

@@ -33,8 +33,8 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 pub(super) trait Replication: std::fmt::Debug + Send + Sync {
     /// Returns when this node has all that was agreed before the call.
     fn barrier(&self) -> Boxed<'_, Result<(), Fault>>;
-    /// Tells the ledger which throttles are shared.
-    fn note_shared<'a>(&'a self, grantor: &'a Grantor) -> Boxed<'a, ()>;
+    /// Tells the ledger which throttles are shared: of these, or of all.
+    fn note_shared<'a>(&'a self, grantor: &'a Grantor, only: Option<Vec<String>>) -> Boxed<'a, ()>;
     fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8;
     /// Refuses unless this node leads a shard.
     fn check_owned(&self, shard: u8) -> Boxed<'_, Result<(), Fault>>;

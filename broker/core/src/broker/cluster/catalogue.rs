@@ -104,7 +104,7 @@ pub(super) async fn taken_over(store: &Store, shard: u8) -> Result<MutexGuard<'_
             (&keeper.catalogue, keeper.agreed.as_ref().map(|agreed| agreed.next));
         // Any other record does as well.
         let has_grown = *first_end.get_or_insert(end) < end || planted!("deletion_not_fenced");
-        if has_grown || catalogue.iter().all(|queue| catalogue.shard(queue.id) != shard) {
+        if has_grown || catalogue.len_of_shard(shard) == 0 {
             return Ok(keeper);
         }
         let same = Record::Admin(AdminChange::Limits(catalogue.admin().limits.clone()));
@@ -122,8 +122,15 @@ impl Replication for Cluster {
         Self::barrier(self)
     }
 
-    fn note_shared<'a>(&'a self, grantor: &'a Grantor) -> Boxed<'a, ()> {
-        boxed(Self::note_shared(self, grantor))
+    fn note_shared<'a>(&'a self, grantor: &'a Grantor, only: Option<Vec<String>>) -> Boxed<'a, ()> {
+        boxed(async move {
+            let Some(names) = only else { return Self::note_shared(self, grantor).await };
+            for name in names {
+                if self.is_shared(&name).await {
+                    grantor.share(&name);
+                }
+            }
+        })
     }
 
     fn shard_for(&self, catalogue: &Catalogue, name: &QueueName, settings: &QueueSettings) -> u8 {

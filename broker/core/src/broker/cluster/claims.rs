@@ -25,6 +25,10 @@ const CLAIMS_MAX: usize = 10_000;
 const DROP_TRIES: usize = 8;
 /// Beyond so many, this node forgets which claims it has seen.
 const KNOWN_MAX: usize = 100_000;
+/// With more queues a claim lasts for good, so that a further queue does not rewrite the list of all.
+const LISTED_MAX: usize = 256;
+/// Numbers from here on stand for all queues of their shards. To every version they are queues that are yet to be declared.
+const WHOLE_SHARDS: u64 = (1 << 56) * SHARDS as u64;
 const PREFIX: &str = "throttle/";
 /// The cluster's format from which shards share throttles, and queues have them as a setting.
 const SHARING: u32 = 2;
@@ -61,6 +65,10 @@ fn lives(catalogue: &Catalogue, queue: QueueId) -> bool {
     queue >= catalogue.next_id() || catalogue.get_id(queue).is_some()
 }
 
+fn whole_shard(shard: u8) -> QueueId {
+    QueueId(WHOLE_SHARDS + u64::from(shard))
+}
+
 /// The queues of a claim that `queue` joins. If it `keeps_shards`, a deleted queue stays as the last of its shard: that still has counts.
 fn joined(
     old: &[QueueId],
@@ -71,7 +79,11 @@ fn joined(
     let mut all: Vec<_> = old.iter().copied().filter(|of| lives(*of)).chain([queue]).collect();
     let mut has = shards(all.iter().copied());
     all.extend(old.iter().filter(|of| keeps_shards && has.insert(shard(**of, SHARDS))));
-    all
+    if keeps_shards && all.len() > LISTED_MAX {
+        has.into_iter().map(whole_shard).collect()
+    } else {
+        all
+    }
 }
 
 pub(super) fn needs_upgrade(what: &str) -> Fault {
@@ -135,7 +147,7 @@ impl Cluster {
         // Before the catalogue, so that no queue that the value names is missing because it is new.
         let (value, count) = self.claim_of(throttle).await;
         let mut all = Vec::from_iter(value.iter().flat_map(queues));
-        if !all.contains(&queue) {
+        if !all.contains(&queue) && !all.contains(&whole_shard(shard(queue, SHARDS))) {
             let keeper =
                 if catalogue.is_none() { Some(inner.catalogue.current().await?) } else { None };
             let catalogue = catalogue.or(keeper.as_ref().map(|keeper| &keeper.catalogue));
@@ -282,5 +294,13 @@ mod tests {
         };
         assert_eq!(join(&[1, 9, 2, 10, 12], true), [2, 20, 1]);
         assert_eq!(join(&[1, 9], false), [20]);
+    }
+
+    #[test]
+    fn a_long_claim_lists_only_its_shards() {
+        let old = Vec::from_iter((0..LISTED_MAX as u64).map(|nth| QueueId(1 + 8 * nth)));
+        let all = joined(&old, QueueId(20), |_| true, true);
+        assert_eq!(all, [1, 4].map(whole_shard));
+        assert_eq!(shards(all), [1, 4].into());
     }
 }

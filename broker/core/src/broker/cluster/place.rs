@@ -18,22 +18,14 @@ pub(in crate::broker) fn shard_for(
     choices: &[(u8, u8)],
 ) -> u8 {
     let family = name.as_str().split_inclusive(':').next().filter(|family| family.ends_with(':'));
-    let sibling = || {
-        catalogue
-            .iter()
-            .find(|of| family.is_some_and(|family| of.name.as_str().starts_with(family)))
-    };
-    let sender = || {
-        catalogue.iter().find(|of| of.settings.dead_letter_queue.as_deref() == Some(name.as_str()))
-    };
+    let sibling = || catalogue.with_prefix(family?).next();
+    let sender = || catalogue.sender_to(name);
     let beside =
         catalogue.get(name).or_else(sibling).or_else(|| letters_go_to(catalogue, settings));
     if let Some(queue) = beside.or_else(sender) {
         return catalogue.shard(queue.id);
     }
-    let mut counts = [0_usize; 256];
-    catalogue.iter().for_each(|queue| counts[usize::from(catalogue.shard(queue.id))] += 1);
-    let best = choices.iter().min_by_key(|(shard, rank)| (*rank, counts[usize::from(*shard)]));
+    let best = choices.iter().min_by_key(|(shard, rank)| (*rank, catalogue.len_of_shard(*shard)));
     best.map_or(0, |(shard, _)| *shard)
 }
 

@@ -221,8 +221,9 @@ impl Broker {
                         inner.settings.limits.with_live(limits).map(drop)
                     }
                     Section::Rates => {
-                        add_live(&inner.settings.rates, rates, &patch)?;
-                        inner.settings.rates.with_live(rates).map(drop)
+                        let layers = inner.settings.rates_for(&[&json!(rates), &patch]);
+                        add_live(&layers, rates, &patch)?;
+                        layers.with_live(rates).map(drop)
                     }
                 }
             };

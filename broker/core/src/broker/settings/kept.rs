@@ -24,8 +24,8 @@ impl Settings {
     pub(super) fn set_limits(self: &Arc<Self>) -> Blocking<()> {
         let settings = Arc::clone(self);
         spawn_blocking(move || {
-            let (_alone, kept) = (lock(&settings.applying), settings.limits.kept());
-            let (mut limits, _) = settings.limits.merged(&kept, settings.started_ms);
+            let _alone = lock(&settings.applying);
+            let (mut limits, _) = settings.limits.merged(settings.started_ms);
             for node in &settings.nodes {
                 limits.memory.limit = node.limits().memory.limit;
                 if let Err(error) = node.set_limits(limits.clone()) {

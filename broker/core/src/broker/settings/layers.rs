@@ -45,10 +45,10 @@ impl<T: Clone> Layers<T> {
         std::mem::replace(&mut *lock(&self.live), live.clone()) != *live
     }
 
-    /// The settings with each patch that fits. The caller passes the kept one, as it may hold its lock.
-    pub(super) fn merged(&self, kept: &Value, since_ms: u64) -> (T, Misfits) {
+    /// The settings with each patch that fits.
+    pub(super) fn merged(&self, since_ms: u64) -> (T, Misfits) {
         let (name, mut all, live) = (self.name, self.configured.clone(), json!(*lock(&self.live)));
-        let misfits = [("kept", kept), ("live", &live)].map(|(layer, patch)| {
+        let misfits = [("kept", &self.kept()), ("live", &live)].map(|(layer, patch)| {
             let why = (self.patched)(&all, patch).map(|new| all = new).err()?;
             let detail =
                 format!("the {layer} {name} do not fit the settings, and are not used: {why}");

@@ -43,20 +43,23 @@ impl Settings {
         let rates = Layers::new("rates", patched_rates, rates.clone(), json!(admin.rates));
         let ((applying, rates_misfits), started_ms) = (Default::default(), time.wall_ms());
         let new = Self { limits, applying, rates, rates_misfits, limiter, nodes, time, started_ms };
-        new.set_rates(&new.rates.kept());
+        new.set_rates(&new.rates.kept(), None);
         new
     }
 
     /// Another node or a restore has changed what is persisted. That replaces the live changes that only this node has.
-    pub(super) fn follow(self: &Arc<Self>, old: &Admin, new: &Admin) {
-        if old.limits != new.limits {
-            *lock(&self.limits.kept) = json!(new.limits);
+    pub(super) fn follow_limits(self: &Arc<Self>, new: &Map<String, Value>) {
+        let old = std::mem::replace(&mut *lock(&self.limits.kept), json!(new));
+        if old.as_object() != Some(new) {
             drop(self.set_limits());
         }
-        if old.rates != new.rates {
-            let mut kept = lock(&self.rates.kept);
-            *kept = json!(new.rates);
-            self.set_rates(&kept);
+    }
+
+    pub(super) fn follow_rates(&self, new: &Map<String, Value>) {
+        let mut kept = lock(&self.rates.kept);
+        if kept.as_object() != Some(new) {
+            *kept = json!(new);
+            self.set_rates(&kept, None);
         }
     }
 
@@ -68,8 +71,9 @@ impl Settings {
     ) {
         {
             let kept = lock(&self.rates.kept);
+            let (old, new) = (json!(*lock(&self.rates.live)), json!(rates));
             if self.rates.set_live(&rates) {
-                self.set_rates(&kept);
+                self.set_rates(&kept, self.touched(&kept, &[&old, &new]).as_deref());
             }
         }
         if self.limits.set_live(&limits) {
@@ -78,7 +82,7 @@ impl Settings {
     }
 
     pub(super) fn attention(&self) -> impl Iterator<Item = AttentionItem> {
-        let (_, limits) = self.limits.merged(&self.limits.kept(), self.started_ms);
+        let (_, limits) = self.limits.merged(self.started_ms);
         let rates = lock(&self.rates_misfits).clone();
         limits.into_iter().chain(rates).flatten().chain(self.limiter.attention())
     }

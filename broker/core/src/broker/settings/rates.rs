@@ -1,7 +1,10 @@
 //! The rates of tenants, read and changed while the broker runs.
+//!
+//! There may be thousands of tenants. So a change is worked out on a [part](Rates::part) of each layer, with only those that it names.
 
 use super::Settings;
 use super::kept::without_nulls;
+use super::layers::Layers;
 use super::limits::array_in;
 use crate::api::{Fault, Rates, Setting};
 use crate::json;
@@ -33,56 +36,129 @@ pub(in crate::broker) fn patched(now: &Rates, patches: &[&Value]) -> Result<Rate
     Ok(rates)
 }
 
+/// A merge patch with only these tenants, or with all for `None`.
+fn part(patch: &Map<String, Value>, tenants: Option<&[&str]>) -> Map<String, Value> {
+    let field = |(name, value): (&String, &Value)| match (value, tenants) {
+        (Value::Object(all), Some(names)) if name == "tenants" => {
+            let found = names.iter().filter_map(|of| Some((*of, all.get(*of)?.clone())));
+            (name.clone(), found.collect())
+        }
+        _ => (name.clone(), value.clone()),
+    };
+    patch.iter().map(field).collect()
+}
+
+/// The tenants that a patch names. None if it may concern others, as when it removes a tier.
+fn named(patch: &Value) -> Option<Vec<&str>> {
+    if let Some(tiers) = patch.get("tiers")
+        && tiers.as_object()?.values().any(Value::is_null)
+    {
+        return None;
+    }
+    let Some(tenants) = patch.get("tenants") else { return Some(Vec::new()) };
+    Some(tenants.as_object()?.keys().map(String::as_str).collect())
+}
+
+/// A part of the rates as it is to be, and its tenants.
+type Planned<'a> = (Option<Vec<&'a str>>, Rates);
+
 impl Settings {
-    /// Puts all layers in force.
-    pub(super) fn set_rates(&self, kept: &Value) {
-        let (rates, misfits) = self.rates.merged(kept, self.time.wall_ms());
+    /// The tenants to look at for these patches. None for all: also while a layer is not used, or if there could be too many.
+    pub(super) fn touched<'a>(&self, kept: &Value, patches: &[&'a Value]) -> Option<Vec<&'a str>> {
+        let names = patches.iter().map(|of| named(of)).collect::<Option<Vec<_>>>()?.concat();
+        let (now, configured, kept) =
+            (self.limiter.rates(), &self.rates.configured.tenants, &kept["tenants"]);
+        let lasting = configured.len() + kept.as_object().map_or(0, Map::len);
+        let is_new = |name: &str| {
+            !now.tenants.contains_key(name)
+                || !configured.contains_key(name) && kept.get(name).is_none()
+        };
+        let most = lasting.max(now.tenants.len()) + names.iter().filter(|of| is_new(of)).count();
+        let all_fit = lock(&self.rates_misfits).iter().all(Option::is_none);
+        (all_fit && most <= Rates::TENANTS_MAX).then_some(names)
+    }
+
+    /// The caller passes the kept patch, as it holds its lock.
+    fn layers(&self, kept: &Value, tenants: Option<&[&str]>) -> Layers<Rates> {
+        let kept = kept.as_object().map(|of| part(of, tenants)).unwrap_or_default();
+        let layers = Layers::new(
+            "rates",
+            self.rates.patched,
+            self.rates.configured.part(tenants),
+            kept.into(),
+        );
+        *lock(&layers.live) = part(&lock(&self.rates.live), tenants);
+        layers
+    }
+
+    /// As much of the layers as it takes to check these patches.
+    pub(in crate::broker) fn rates_for(&self, patches: &[&Value]) -> Layers<Rates> {
+        let kept = lock(&self.rates.kept);
+        self.layers(&kept, self.touched(&kept, patches).as_deref())
+    }
+
+    /// Puts all layers in force. Of the tenants, only these have changed.
+    pub(super) fn set_rates(&self, kept: &Value, tenants: Option<&[&str]>) {
+        let (rates, misfits) = self.layers(kept, tenants).merged(self.time.wall_ms());
+        let loses_tier = self.limiter.rates().tiers.keys().any(|of| !rates.tiers.contains_key(of));
+        if tenants.is_some() && (loses_tier || misfits.iter().any(Option::is_some)) {
+            return self.set_rates(kept, None);
+        }
         *lock(&self.rates_misfits) = misfits;
-        self.limiter.set(rates);
+        self.limiter.set(tenants, rates);
     }
 
-    pub(in crate::broker) fn change_rates(&self, patch: &Value) -> Result<Rates, Fault> {
-        let _one_at_a_time = lock(&self.rates.kept);
-        patched(&self.limiter.rates(), &[patch]).inspect(|rates| self.limiter.set(rates.clone()))
+    pub(in crate::broker) fn change_rates(&self, patch: &Value) -> Result<(), Fault> {
+        let kept = lock(&self.rates.kept);
+        let tenants = self.touched(&kept, &[patch]);
+        let rates = patched(&self.limiter.rates().part(tenants.as_deref()), &[patch])?;
+        self.limiter.set(tenants.as_deref(), rates);
+        Ok(())
     }
 
-    /// What is to be persisted after a patch, and the rates from then on. Both must be valid.
-    pub(in crate::broker) fn plan_rates(
-        &self,
-        patch: &Value,
-    ) -> Result<(Map<String, Value>, Rates), Fault> {
-        let (now, configured) = (self.limiter.rates(), &self.rates.configured);
-        let mut kept = self.rates.kept();
+    /// The rates after a patch is persisted. They must be valid with the live changes and without.
+    pub(in crate::broker) fn plan_rates<'a>(&self, patch: &'a Value) -> Result<Planned<'a>, Fault> {
+        self.plan(&lock(&self.rates.kept), patch)
+    }
+
+    fn plan<'a>(&self, kept: &Value, patch: &'a Value) -> Result<Planned<'a>, Fault> {
+        let tenants = self.touched(kept, &[patch]);
+        let layers = self.layers(kept, tenants.as_deref());
+        let (now, mut kept) = (self.limiter.rates().part(tenants.as_deref()), layers.kept());
         json::merge(&mut kept, patch);
-        let lasting = patched(configured, &[&kept])?;
+        let lasting = patched(&layers.configured, &[&kept])?;
         let were_unused = lock(&self.rates_misfits)[0].is_some();
         let rates = match were_unused {
             true => lasting,
-            false => patched(&now, &[patch, &without_nulls(patch, &json!(configured))])?,
+            false => patched(&now, &[patch, &without_nulls(patch, &json!(layers.configured))])?,
         };
-        Ok((kept.as_object().cloned().unwrap_or_default(), rates))
+        Ok((tenants, rates))
     }
 
-    pub(in crate::broker) fn keep_rates(
-        &self,
-        patch: &Value,
-        kept: Map<String, Value>,
-        planned: Rates,
-    ) {
+    pub(in crate::broker) fn keep_rates<'a>(&self, patch: &'a Value, planned: Planned<'a>) {
+        let mut kept = lock(&self.rates.kept);
         // A live change may have come during the write.
-        let rates = self.plan_rates(patch).map_or(planned, |(_, later)| later);
-        let mut copy = lock(&self.rates.kept);
-        (*copy, lock(&self.rates_misfits)[0]) = (kept.into(), None);
+        let (tenants, rates) = self.plan(&kept, patch).unwrap_or(planned);
+        json::merge(&mut kept, patch);
+        lock(&self.rates_misfits)[0] = None;
         if lock(&self.rates.live).is_empty() {
-            self.limiter.set(rates);
+            self.limiter.set(tenants.as_deref(), rates);
         } else {
-            self.set_rates(&copy);
+            self.set_rates(&kept, tenants.as_deref());
         }
+    }
+
+    /// Another node or a restore has persisted it.
+    pub(in crate::broker) fn follow_rates_patch(&self, patch: &Value) {
+        let mut kept = lock(&self.rates.kept);
+        let tenants = self.touched(&kept, &[patch]);
+        json::merge(&mut kept, patch);
+        self.set_rates(&kept, tenants.as_deref());
     }
 
     /// The rates that are kept, or were changed since the start. One that was removed is null.
     pub(super) fn changed_rates(&self) -> Vec<Setting> {
-        let (configured, now) = (json!(self.rates.configured), json!(self.limiter.rates()));
+        let (configured, now) = (json!(self.rates.configured), json!(*self.limiter.rates()));
         let lasting = json!(self.rates.lasting());
         let [configured, lasting, mut now] = [&configured, &lasting, &now]
             .map(|of| json::leaves("rates", of).into_iter().collect_tree::<BTreeMap<_, _>>());

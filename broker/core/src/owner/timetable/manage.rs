@@ -30,7 +30,7 @@ fn check_room(
     let old = shard.state.schedule(queue, name).map(|of| size(name, &of.definition));
     let count = shard.state.timetable(queue).map_or(0, |of| of.schedules.len());
     let more = size(name, definition).saturating_sub(old.unwrap_or(0));
-    let bytes: usize = shard.state.timetables().map(|(_, of)| of.bytes).sum();
+    let bytes = shard.state.schedule_bytes;
     let own_count = || {
         tenant
             .as_ref()

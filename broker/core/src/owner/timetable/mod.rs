@@ -30,7 +30,7 @@ type Asked = (QueueName, Option<Box<Who>>, ReplyTo<Option<Seq>>);
 #[derive(Default)]
 pub(super) struct Timetables {
     /// The next due time of each schedule that waits for it, and the same by time.
-    next: BTreeMap<(QueueId, QueueName), u64>,
+    next: BTreeMap<QueueId, BTreeMap<QueueName, u64>>,
     by_time: BTreeSet<(u64, QueueId, QueueName)>,
     busy: BTreeMap<QueueId, Busy>,
     /// No schedule that waits has got further.
@@ -107,7 +107,7 @@ impl Timetables {
     pub(super) fn declare(&mut self, shard: &mut Shard<impl Sink>, queue: QueueId) {
         let Some(timetable) = shard.state.timetable(queue) else { return };
         for name in timetable.schedules.keys() {
-            if !self.next.contains_key(&(queue, name.clone())) {
+            if self.next.get(&queue).is_none_or(|of| !of.contains_key(name)) {
                 self.place(shard, queue, name);
             }
         }
@@ -116,8 +116,9 @@ impl Timetables {
     }
 
     pub(super) fn remove_queue(&mut self, shard: &Shard<impl Sink>, queue: QueueId) {
-        self.next.retain(|(of, _), _| *of != queue);
-        self.by_time.retain(|(_, of, _)| *of != queue);
+        for (name, at) in self.next.remove(&queue).unwrap_or_default() {
+            self.by_time.remove(&(at, queue, name));
+        }
         let Some(Busy { asked, ran, .. }) = self.busy.remove(&queue) else { return };
         asked.into_iter().for_each(|(.., answer)| drop(answer.send(Err(shard.no_queue(queue)))));
         ran.into_iter().for_each(|(seq, answer)| drop(answer.send(Ok(Some(seq)))));
@@ -125,14 +126,14 @@ impl Timetables {
 
     /// Lets a schedule wait for its next due time, if it has one.
     fn place(&mut self, shard: &Shard<impl Sink>, queue: QueueId, name: &QueueName) {
-        if let Some(old) = self.next.remove(&(queue, name.clone())) {
+        if let Some(old) = self.next.get_mut(&queue).and_then(|of| of.remove(name)) {
             self.by_time.remove(&(old, queue, name.clone()));
         }
         if let Some(schedule) = shard.state.schedule(queue, name)
             && let Some(at) = next_time(schedule)
         {
             self.furthest_ms = self.furthest_ms.max(schedule.progress.done_ms);
-            self.next.insert((queue, name.clone()), at);
+            self.next.entry(queue).or_default().insert(name.clone(), at);
             self.by_time.insert((at, queue, name.clone()));
         }
     }
@@ -143,7 +144,7 @@ impl Timetables {
         while self.by_time.first().is_some_and(|(at, ..)| *at <= now_ms)
             && let Some((_, queue, name)) = self.by_time.pop_first()
         {
-            self.next.remove(&(queue, name.clone()));
+            self.next.entry(queue).or_default().remove(&name);
             self.busy.entry(queue).or_default().due.insert(name);
         }
         for queue in Vec::from_iter(self.busy.keys().copied()) {
