@@ -180,7 +180,6 @@ fn holds(seed: u64) -> bool {
         && windows.all(|all| all[all.len() - 1] - all[0] > LIMIT.window_us())
 }
 
-/// One test, because a mistake is switched on for the whole process.
 #[test]
 fn a_lender_that_has_the_rest_is_sent_only_the_queues_that_changed() {
     let (mut ledger, mut now) = (Node::new(1).ledger, 0);
@@ -205,6 +204,7 @@ fn a_lender_that_has_the_rest_is_sent_only_the_queues_that_changed() {
     assert_eq!(change(&mut next, 41, 1, true), (5, 5));
 }
 
+/// One test, because a mistake is switched on for the whole process.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "the environment may ask for more runs")]
 fn shared_throttles_keep_their_limit_unless_a_rule_is_left_out() {
