@@ -119,6 +119,9 @@ impl Publishes {
         let now = shard.time.elapsed();
         self.sharing.overlaps.count(self.sharing.in_flight > publishing.in_flight(), now);
         self.sharing.in_flight += 1;
+        if chunk.job.written.is_empty() {
+            shard.shared.large.note_small(chunk.at.boot_ms);
+        }
         // Such a queue is likely to get more of them.
         if !chunk.is_shared && chunk.amount().bytes > MESSAGE_MAX {
             publishing.bulk_until = now + WINDOW;

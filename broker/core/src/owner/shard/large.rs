@@ -7,12 +7,16 @@ use crate::message::long_envelope;
 use crate::share::{Pool, Taken, Tenant};
 use plimsoll::Node;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// No message of up to this size is large.
 pub(crate) const NEVER_LARGE: usize = 4 << 10;
 
 /// A message may take one of so many shares of a disk. Its copy then fits between the levels hard and reserve.
 const DISK_SHARES: u64 = 8;
+
+/// For so long after a publish of small messages, more of them are expected.
+const SMALL_EXPECTED_MS: u64 = 250;
 
 /// The same for all data directories.
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub(crate) struct LargeMessages {
     pub(crate) for_deliveries: Memory,
     /// For showing and moving them.
     pub(crate) for_others: Memory,
+    /// Until when small messages are expected, in milliseconds since boot.
+    small_until: AtomicU64,
 }
 
 /// Memory for payloads that were read. One always fits.
@@ -53,7 +59,16 @@ impl LargeMessages {
             volume,
             for_deliveries: Memory::new(memory / 8),
             for_others: Memory::new(memory / 16),
+            small_until: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn note_small(&self, boot_ms: u64) {
+        self.small_until.store(boot_ms + SMALL_EXPECTED_MS, Ordering::Relaxed);
+    }
+
+    pub(super) fn expects_small(&self, boot_ms: u64) -> bool {
+        boot_ms < self.small_until.load(Ordering::Relaxed)
     }
 
     pub(crate) const fn inline_max(&self) -> usize {

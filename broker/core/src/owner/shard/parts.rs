@@ -1,7 +1,7 @@
 //! A band's log of parts. A large message is there once its record is in the band's own log, and that follows its last durable part.
 
 use super::logs::append_fault;
-use super::{Shard, Sink, Volume};
+use super::{LargeMessages, Shard, Sink, Volume};
 use crate::api::{Band, Fault, NewMessage, QueueId};
 use crate::boot::Time;
 use crate::event::Entry;
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 const PART: usize = (28 << 10) - 40;
 /// The parts of one append. They fill an entry of a Raft log.
 const PARTS_AT_ONCE: usize = 19;
-/// Appends under way. In a cluster, a small message waits for no more than these.
+/// Appends under way while no small messages are expected.
 const UNDER_WAY: usize = 3;
 /// A message that was admitted outlasts so many refusals of an append, each after a pause.
 const REFUSALS_MAX: u32 = 80;
@@ -128,6 +128,7 @@ pub(crate) struct PartsWriter {
     parts: Arc<PartsLog>,
     store: Store,
     account: Arc<Account>,
+    large: Arc<LargeMessages>,
     /// The band's own log.
     own: Log,
     volume: u32,
@@ -169,8 +170,8 @@ impl<D: Sink> Shard<D> {
             self.journal.push(&Entry::Newer { kind: HAS_PARTS, queue, rest: Vec::new() }, None);
         }
         let (store, time) = (self.store.clone(), self.time.clone());
-        let account = Arc::clone(&self.shared.account);
-        Some(PartsWriter { parts, store, account, own, volume, name, time, _keeps: keeps })
+        let (account, large) = (Arc::clone(&self.shared.account), Arc::clone(&self.shared.large));
+        Some(PartsWriter { parts, store, account, large, own, volume, name, time, _keeps: keeps })
     }
 }
 
@@ -224,7 +225,12 @@ impl PartsWriter {
         let parts = Vec::from_iter(parts.map(|payload| NewRecord { headers, payload }));
         let (mut next, mut tickets) = (first, VecDeque::<Ticket>::new());
         for some in parts.chunks(PARTS_AT_ONCE) {
-            if tickets.len() == UNDER_WAY
+            if !tickets.is_empty() && self.large.expects_small(self.time.boot_ms()) {
+                // Small messages wait for one append at most, and then have the disk and the links for as long.
+                let begun = self.time.elapsed();
+                all_durable(&mut tickets).await?;
+                sleep(self.time.elapsed().saturating_sub(begun).min(PAUSE)).await;
+            } else if tickets.len() == UNDER_WAY
                 && let Some(oldest) = tickets.pop_front()
             {
                 oldest.await.map_err(|why| not_stored(why.reason))?;
@@ -237,12 +243,17 @@ impl PartsWriter {
             tickets.push_back(append(log, next, some, class).await?);
             next = next.plus(some.len() as u64);
         }
-        for ticket in tickets {
-            ticket.await.map_err(|why| not_stored(why.reason))?;
-        }
+        all_durable(&mut tickets).await?;
         let (envelope_len, payload_len) = (envelope.len(), message.payload.len());
         Ok(Reference { first: volume.place(first), id, content_hash, envelope_len, payload_len })
     }
+}
+
+async fn all_durable(tickets: &mut VecDeque<Ticket>) -> Result<(), Fault> {
+    while let Some(ticket) = tickets.pop_front() {
+        ticket.await.map_err(|why| not_stored(why.reason))?;
+    }
+    Ok(())
 }
 
 /// Each append is admitted by itself, so a large message takes no more of a disk that is filling than small ones would.
