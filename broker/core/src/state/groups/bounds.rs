@@ -60,7 +60,8 @@ fn sharer(tenancy: &Tenancy, queue: QueueId, tenant: u64) -> Sharer<u64> {
 impl Groups {
     pub(in crate::state) fn snapshot_bytes(&self) -> u64 {
         let Sums { open: [groups, members], ended_bytes } = self.sums;
-        (groups * GROUP_BYTES + members / 4 + ended_bytes + self.runs.len() * RUN_BYTES) as u64
+        let items = self.runs.len() + self.orphans.len();
+        (groups * GROUP_BYTES + members / 4 + ended_bytes + items * RUN_BYTES) as u64
     }
 
     fn forget(&mut self, id: Seq) {

@@ -25,6 +25,8 @@ pub(crate) enum Change {
     Members(Vec<(Place, Run)>),
     /// From this index on, four in a byte.
     Marks(Seq, usize, Vec<u8>),
+    /// Its parent was cancelled, and its follower has yet to go.
+    Orphan(Seq),
 }
 
 /// A stored follower or member.
@@ -60,7 +62,7 @@ fn read_follower(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
 }
 
 fn read(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
-    match at_most(from, 2)? {
+    match at_most(from, 3)? {
         0 => read_follower(from),
         1 => {
             let (mut runs, mut offset, mut group) = (Vec::new(), 0, 0);
@@ -76,11 +78,12 @@ fn read(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
             }
             Ok(Change::Members(runs))
         }
-        _ => Ok(Change::Marks(
+        2 => Ok(Change::Marks(
             Seq(from.number()?),
             at_most(from, SIZE_MAX)?,
             from.take(from.left())?.to_vec(),
         )),
+        _ => Ok(Change::Orphan(Seq(from.number()?))),
     }
 }
 
@@ -130,6 +133,10 @@ impl Change {
                 put_number(&mut out, id.0);
                 put_count(&mut out, *from);
                 out.extend(packed);
+            }
+            Self::Orphan(id) => {
+                out.push(3);
+                put_number(&mut out, id.0);
             }
         }
         out
@@ -211,6 +218,7 @@ impl Groups {
                     .zip(codes)
                     .for_each(|(index, code)| self.set(id, index, all[usize::from(code)]));
             }
+            Change::Orphan(id) => _ = self.orphans.insert(id),
         }
     }
 
@@ -222,6 +230,11 @@ impl Groups {
         followers
             .chain(members(&runs))
             .chain(self.all.iter().flat_map(|(id, of)| marks(*id, of, Mark::Stored)))
+            .chain(self.saved_orphans())
+    }
+
+    fn saved_orphans(&self) -> impl Iterator<Item = Change> {
+        self.orphans.iter().copied().map(Change::Orphan)
     }
 }
 
@@ -297,6 +310,7 @@ impl Queue {
             let first = Change::Follower(*id, Definition { keep, ..group.of }, follower);
             std::iter::once(first).chain(marks(*id, group, Mark::Failed))
         });
+        let all = all.chain(self.groups.iter().flat_map(|of| of.saved_orphans()));
         all.map(|change| STANDARD.encode(change.encode())).collect()
     }
 }

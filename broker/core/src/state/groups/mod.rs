@@ -68,6 +68,10 @@ struct Group {
 }
 
 impl Group {
+    const fn place(&self) -> Option<Place> {
+        if let Follower::At(place, _) = self.follower { Some(place) } else { None }
+    }
+
     const fn count(&self, mark: Mark) -> usize {
         self.counts[mark as usize]
     }
@@ -101,7 +105,7 @@ pub(super) struct Groups {
     complete: BTreeSet<Seq>,
     cancelled: BTreeSet<Seq>,
     /// Followers that are to be cancelled, as their parents were.
-    orphans: Vec<Place>,
+    orphans: BTreeSet<Seq>,
     /// No message has left without an event since all were last looked at.
     pub(super) is_checked: bool,
     /// Groups whose end a crash may undo, until so many events are durable.
@@ -234,13 +238,13 @@ impl Groups {
 
     /// These messages are gone without an ack, so the members that they have not published count as failed. Gives their followers
     /// that waited for such members, directly or through inner groups.
-    fn abandon(&mut self, queue: &Queue, parents: &BTreeSet<Seq>) -> BTreeSet<Place> {
+    fn abandon(&mut self, queue: &Queue, parents: &BTreeSet<Seq>) -> BTreeSet<Seq> {
         let (mut roots, mut lacking) = (BTreeMap::new(), Vec::new());
         // An outer group comes before its inner ones.
         for (id, group) in &self.all {
             let Follower::At(place, _) = group.follower else { continue };
             let root = match group.of.keep {
-                Keep::Parent(seq) => parents.contains(&seq).then_some(place),
+                Keep::Parent(seq) => parents.contains(&seq).then_some(*id),
                 _ => self.member_at(place).and_then(|of| roots.get(&of.1.group).copied()),
             };
             if let Some(root) = root.filter(|_| queue.awaits_members(place)) {
@@ -303,9 +307,13 @@ impl Groups {
 
     /// Up to `max` orphans, or members of a cancelled group, that wait. A group that has none left is forgotten.
     fn next_cancelled(&mut self, queue: &Queue, max: usize) -> Option<Vec<Place>> {
-        self.orphans.retain(|place| queue.leaving(Seq(0), *place, 0).is_some());
+        let waits_at = |id: &Seq| {
+            let place = self.all.get(id)?.place()?;
+            queue.leaving(*id, place, 0).map(|_| place)
+        };
+        self.orphans.retain(|id| waits_at(id).is_some());
         if !self.orphans.is_empty() {
-            return Some(self.orphans.iter().copied().take(max).collect());
+            return Some(self.orphans.iter().filter_map(waits_at).take(max).collect());
         }
         for id in self.cancelled.clone() {
             let group = self.all.get(&id)?;
@@ -351,7 +359,6 @@ impl Queue {
         self.with_groups(|groups, queue| {
             groups.end_where(queue, |of| matches!(of, Follower::At(place, _) if is_lost(place)));
             groups.fail_where(is_lost);
-            groups.orphans.retain(|place| !is_lost(*place));
             groups.all.values_mut().for_each(|of| of.runs.retain(|first| !is_lost(*first)));
             groups.runs.retain(|first, run| {
                 run.count = run.members(*first).filter(|of| !is_lost(of.1)).count();
@@ -368,7 +375,7 @@ impl Queue {
     /// One of those cannot be read.
     pub(crate) fn give_up_member(&mut self, place: Place) {
         self.with_groups(|groups, _| {
-            groups.orphans.retain(|of| *of != place);
+            groups.orphans.retain(|id| groups.all.get(id).and_then(Group::place) != Some(place));
             groups.mark(place, Mark::Failed)
         });
     }

@@ -5,6 +5,7 @@ mod buried;
 mod commands;
 mod cost;
 mod expiry;
+mod groups;
 mod leases;
 mod model;
 mod odd;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// What [`some`] is.
 const GOLDEN: &str = "0101000000000000000107004602040490030304021c6401d0d23d02030402146401d0d23d04d0d23d030402146401d0d23d00904ee807000407080100";
 
-fn pieces(shard: &Shard) -> Vec<Entry> {
+pub(super) fn pieces(shard: &Shard) -> Vec<Entry> {
     let parts = shard.snapshot();
     let count = u32::try_from(parts.len()).unwrap();
     let mut pieces = vec![Entry::SnapshotBegin { parts: count }];
