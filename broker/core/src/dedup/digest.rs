@@ -9,9 +9,10 @@ const KEY: &[u8; 8] = b"idemkey1";
 const CONTENT: &[u8; 8] = b"content1";
 const TENANT: &[u8; 8] = b"tenants1";
 
-/// The headers of W3C Trace Context and Baggage differ in each request and attempt. A restore may add the last one.
+/// The headers of W3C Trace Context and Baggage differ in each request and attempt. A newer client adds the fourth, and a restore
+/// the last.
 fn is_trace(name: &str) -> bool {
-    ["traceparent", "tracestate", "baggage", crate::api::group::FIRST_ID]
+    ["traceparent", "tracestate", "baggage", "plimsoll-typed", crate::api::group::FIRST_ID]
         .iter()
         .any(|of| name.eq_ignore_ascii_case(of))
 }

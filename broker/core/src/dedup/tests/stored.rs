@@ -217,3 +217,11 @@ fn a_hash_that_covers_a_trace_header_still_matches_its_retry() {
     index.stored(Q, "k", DedupEntry { content: earlier, ..at(1) }, 0);
     assert_eq!(index.look_for(Q, "k", (&message, content), false, 0), (stored(1), content));
 }
+
+#[test]
+fn a_newer_client_repeats_the_job_of_an_older_one() {
+    let older = crate::api::NewMessage::default();
+    let headers = vec![("plimsoll-typed".into(), "point".into())];
+    let newer = crate::api::NewMessage { headers, ..older.clone() };
+    assert_eq!(Digests::new(KEY).content(&newer), Digests::new(KEY).content(&older));
+}
