@@ -1,14 +1,13 @@
-//! JSON as people write it: merge patches, and what is wrong with a text in words that its writer can use.
+//! JSON as people write it: what is wrong with a text in words that its writer can use.
 
 mod near;
-mod patch;
 mod wrong;
 
 pub use near::{hint, nearest};
-pub use patch::leaves;
-pub(crate) use patch::{extend, has, merge, merge_fields, subtract};
 pub use wrong::plain;
 pub use wrong::told;
+
+use serde_json::Value;
 
 /// Appends a value as JSON.
 pub fn put(out: &mut Vec<u8>, value: &impl serde::Serialize) {
@@ -22,4 +21,11 @@ pub fn put(out: &mut Vec<u8>, value: &impl serde::Serialize) {
 pub fn put_line(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     put(out, value);
     out.push(b'\n');
+}
+
+/// The values in nested objects, each with its path below `path`, such as `limits.disk.clear`.
+#[must_use]
+pub fn leaves<'a>(path: &str, value: &'a Value) -> Vec<(String, &'a Value)> {
+    let Value::Object(fields) = value else { return vec![(path.to_owned(), value)] };
+    fields.iter().flat_map(|(name, value)| leaves(&format!("{path}.{name}"), value)).collect()
 }

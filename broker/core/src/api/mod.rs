@@ -13,6 +13,7 @@ mod fault;
 mod find;
 pub(crate) mod group;
 mod label;
+pub(crate) mod merge_patch;
 mod message;
 mod queue;
 mod rates;

@@ -2,10 +2,9 @@
 
 use super::catalogue::{Unchanged, again};
 use super::{Broker, Section, detached, in_time};
-use crate::api::{Fault, NewMessage, Rates, Setting};
+use crate::api::{Fault, NewMessage, Rates, Setting, merge_patch};
 use crate::audit::Action;
 use crate::catalogue::{AdminChange, Record, tenants_of};
-use crate::json;
 use crate::name::QueueName;
 use crate::owner::Command;
 use crate::rates::Limiter;
@@ -116,7 +115,7 @@ impl Broker {
             Section::Rates => {
                 let (planned, kept) =
                     (settings.plan_rates(patch)?, &keeper.catalogue.admin().rates);
-                if let Some(patch) = patch.as_object().filter(|of| !json::has(kept, of)) {
+                if let Some(patch) = patch.as_object().filter(|of| !merge_patch::has(kept, of)) {
                     let all_read_patches = match self.cluster() {
                         Some(cluster) => cluster.format().await >= PATCHES,
                         None => true,
@@ -127,7 +126,7 @@ impl Broker {
                         AdminChange::RatesPatch(patch.clone())
                     } else {
                         let mut whole = kept.clone();
-                        json::merge_fields(&mut whole, patch);
+                        merge_patch::merge_fields(&mut whole, patch);
                         AdminChange::Rates(whole)
                     };
                     store.write(&mut keeper, &Record::Admin(change)).await?;

@@ -2,7 +2,7 @@
 
 use super::catalogue::{Declarer, Unchanged, again};
 use super::{Broker, detached, in_time};
-use crate::api::{Fault, LARGE_PAYLOAD_MAX, QueueConfig, Restoring};
+use crate::api::{Fault, LARGE_PAYLOAD_MAX, QueueConfig, Restoring, merge_patch};
 use crate::audit::{Action, counted};
 use crate::backup::{self, Record};
 use crate::catalogue::{self, Admin, QueueMeta};
@@ -338,7 +338,7 @@ impl Broker {
             let own = keeper.catalogue.admin().clone();
             // An earlier try may have stored some of them.
             let is_saved = |change| match change {
-                catalogue::AdminChange::Rates(rates) => crate::json::has(&saved.rates, &rates),
+                catalogue::AdminChange::Rates(rates) => merge_patch::has(&saved.rates, &rates),
                 change => saved.has(&change),
             };
             if own == saved || !own.changes().all(is_saved) || !is_alone {

@@ -2,7 +2,7 @@
 
 use super::Misfit;
 use crate::access::{Digest, Token};
-use crate::json;
+use crate::api::merge_patch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens = true,
             AdminChange::Limits(limits) => self.limits.clone_from(limits),
             AdminChange::Rates(rates) => self.rates.clone_from(rates),
-            AdminChange::RatesPatch(patch) => json::merge_fields(&mut self.rates, patch),
+            AdminChange::RatesPatch(patch) => merge_patch::merge_fields(&mut self.rates, patch),
             // The catalogue keeps these apart.
             AdminChange::Routing(_) => {}
         }
@@ -103,7 +103,7 @@ impl Admin {
             AdminChange::NeedsTokens => self.needs_tokens,
             AdminChange::Limits(limits) => self.limits == *limits,
             AdminChange::Rates(rates) => self.rates == *rates,
-            AdminChange::RatesPatch(patch) => json::has(&self.rates, patch),
+            AdminChange::RatesPatch(patch) => merge_patch::has(&self.rates, patch),
             AdminChange::Routing(_) => true,
         }
     }

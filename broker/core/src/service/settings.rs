@@ -1,7 +1,7 @@
 //! Changes and comparisons of a queue's settings, apart from the broker.
 
 use super::Error;
-use crate::api::QueueConfig;
+use crate::api::{QueueConfig, merge_patch};
 use crate::json;
 use serde_json::{Map, Value, json};
 
@@ -43,7 +43,7 @@ fn check(name: &str, value: &Value, now: &Map<String, Value>) -> Result<(), Erro
     }
     // The merge drops each null, also one that removes an entry of an object.
     let mut alone = json!({ name: now[name] });
-    json::merge(&mut alone, &json!({ name: value }));
+    merge_patch::merge(&mut alone, &json!({ name: value }));
     let read = serde_json::from_value::<QueueConfig>(alone);
     read.map(drop)
         .map_err(|error| Error::invalid(format!("{name}: {}", json::plain(&error.to_string()))))
@@ -61,7 +61,7 @@ pub(super) fn patched(now: &QueueConfig, patch: &Value) -> Result<QueueConfig, E
     named.iter().try_for_each(|(name, value)| check(name, value, &all))?;
     // Merged as a whole: a setting that is an object one day is merged, too.
     let mut merged = Value::Object(std::mem::take(&mut all));
-    json::merge(&mut merged, patch);
+    merge_patch::merge(&mut merged, patch);
     let settings: QueueConfig =
         serde_json::from_value(merged).map_err(|error| Error::invalid(error.to_string()))?;
     settings.check().map_err(|error| Error::invalid(error.to_string()))?;

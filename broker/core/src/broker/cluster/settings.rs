@@ -4,7 +4,7 @@ mod value;
 
 use super::{Cluster, lock};
 use crate::api::bounds::Bounds;
-use crate::api::{AttentionItem, Fault};
+use crate::api::{AttentionItem, Fault, merge_patch};
 use crate::audit::Action;
 use crate::broker::catalogue::{Unchanged, again};
 use crate::broker::settings::layers::Layers;
@@ -217,7 +217,7 @@ impl Broker {
                 match section {
                     Section::Limits => {
                         add_live(&inner.settings.limits, limits, &patch)?;
-                        json::subtract(limits, &json!({ "memory": { "limit": null } }));
+                        merge_patch::subtract(limits, &json!({ "memory": { "limit": null } }));
                         inner.settings.limits.with_live(limits).map(drop)
                     }
                     Section::Rates => {
@@ -245,8 +245,8 @@ impl Broker {
         };
         let change = |settings: &mut Settings, _| {
             match section {
-                Section::Limits => json::subtract(&mut settings.limits, patch),
-                Section::Rates => json::subtract(&mut settings.rates, patch),
+                Section::Limits => merge_patch::subtract(&mut settings.limits, patch),
+                Section::Rates => merge_patch::subtract(&mut settings.rates, patch),
             }
             Ok(())
         };

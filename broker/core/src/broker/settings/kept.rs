@@ -2,7 +2,7 @@
 
 use super::Settings;
 use super::limits::patched;
-use crate::api::{Fault, Setting};
+use crate::api::{Fault, Setting, merge_patch};
 use crate::json;
 use crate::task::{Blocking, lock, spawn_blocking};
 use serde_json::{Map, Value, json};
@@ -45,10 +45,10 @@ impl Settings {
         }
         let mut kept = self.limits.kept();
         let were_unused = patched(&self.limits.configured, &kept).is_err();
-        json::merge(&mut kept, patch);
+        merge_patch::merge(&mut kept, patch);
         patched(&self.limits.configured, &kept)?;
         let mut live = if were_unused { kept.clone() } else { json!({}) };
-        json::merge(&mut live, &without_nulls(patch, &json!(self.limits.configured)));
+        merge_patch::merge(&mut live, &without_nulls(patch, &json!(self.limits.configured)));
         patched(&self.limits(), &live)?;
         let mut kept = kept.as_object().cloned().unwrap_or_default();
         kept.retain(|name, section| !json::leaves(name, section).is_empty());

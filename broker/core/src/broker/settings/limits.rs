@@ -2,6 +2,7 @@
 
 use super::Settings;
 use crate::api::Fault;
+use crate::api::merge_patch;
 use crate::json;
 use plimsoll::{Limits, Node};
 use serde_json::Value;
@@ -45,7 +46,7 @@ pub(in crate::broker) fn patched(now: &Limits, patch: &Value) -> Result<Limits, 
     }
     let mut value = serde_json::to_value(now)
         .map_err(|error| invalid(format!("the limits cannot be shown: {error}")))?;
-    json::merge(&mut value, patch);
+    merge_patch::merge(&mut value, patch);
     let mut new: Limits = serde_json::from_value(value).map_err(|error| {
         let said = error.to_string();
         // They begin with the name of the field.

@@ -6,7 +6,7 @@ use super::Settings;
 use super::kept::without_nulls;
 use super::layers::Layers;
 use super::limits::array_in;
-use crate::api::{Fault, Rates, Setting};
+use crate::api::{Fault, Rates, Setting, merge_patch};
 use crate::json;
 use crate::task::lock;
 use crate::tree::CollectTree;
@@ -26,7 +26,7 @@ pub(in crate::broker) fn patched(now: &Rates, patches: &[&Value]) -> Result<Rate
                 field.escape_debug()
             )));
         }
-        json::merge(&mut value, patch);
+        merge_patch::merge(&mut value, patch);
     }
     let rates: Rates = serde_path_to_error::deserialize(value).map_err(|error| {
         let (path, why) = (error.path().to_string(), error.inner().to_string());
@@ -125,7 +125,7 @@ impl Settings {
         let tenants = self.touched(kept, &[patch]);
         let layers = self.layers(kept, tenants.as_deref());
         let (now, mut kept) = (self.limiter.rates().part(tenants.as_deref()), layers.kept());
-        json::merge(&mut kept, patch);
+        merge_patch::merge(&mut kept, patch);
         let lasting = patched(&layers.configured, &[&kept])?;
         let were_unused = lock(&self.rates_misfits)[0].is_some();
         let rates = match were_unused {
@@ -139,7 +139,7 @@ impl Settings {
         let mut kept = lock(&self.rates.kept);
         // A live change may have come during the write.
         let (tenants, rates) = self.plan(&kept, patch).unwrap_or(planned);
-        json::merge(&mut kept, patch);
+        merge_patch::merge(&mut kept, patch);
         lock(&self.rates_misfits)[0] = None;
         if lock(&self.rates.live).is_empty() {
             self.limiter.set(tenants.as_deref(), rates);
@@ -152,7 +152,7 @@ impl Settings {
     pub(in crate::broker) fn follow_rates_patch(&self, patch: &Value) {
         let mut kept = lock(&self.rates.kept);
         let tenants = self.touched(&kept, &[patch]);
-        json::merge(&mut kept, patch);
+        merge_patch::merge(&mut kept, patch);
         self.set_rates(&kept, tenants.as_deref());
     }
 

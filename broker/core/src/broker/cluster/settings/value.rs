@@ -1,6 +1,6 @@
 //! What the meta group holds about settings: the live changes, and what each node was started with. Pure.
 
-use crate::json;
+use crate::api::merge_patch;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ impl Settings {
 /// Adds the patch `named`, which has made `new` of `old`, to the live changes of a section.
 pub(super) fn add(live: &mut Map<String, Value>, old: &Value, new: &Value, named: &Value) {
     let mut all = Value::Object(std::mem::take(live));
-    json::extend(&mut all, old, new, named);
+    merge_patch::extend(&mut all, old, new, named);
     if let Value::Object(fields) = all {
         *live = fields;
     }
@@ -97,11 +97,11 @@ mod tests {
         for named in [json!({ "tiers": { "x": null, "y": { "n": 2, "m": 2 } } }), json!({ "a": 1 })]
         {
             let old = now.clone();
-            json::merge(&mut now, &named);
+            merge_patch::merge(&mut now, &named);
             add(&mut live, &old, &now, &named);
         }
         assert_eq!(json!(live), json!({ "a": 1, "tiers": { "x": null, "y": { "n": 2, "m": 2 } } }));
-        json::subtract(
+        merge_patch::subtract(
             &mut live,
             &json!({ "a": null, "tiers": { "x": { "n": 3 }, "y": { "n": 3 } } }),
         );

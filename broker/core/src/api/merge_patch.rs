@@ -61,10 +61,3 @@ pub(crate) fn subtract(patch: &mut Map<String, Value>, later: &Value) {
         (_, later) => later.is_none(),
     });
 }
-
-/// The values in nested objects, each with its path below `path`, such as `limits.disk.clear`.
-#[must_use]
-pub fn leaves<'a>(path: &str, value: &'a Value) -> Vec<(String, &'a Value)> {
-    let Value::Object(fields) = value else { return vec![(path.to_owned(), value)] };
-    fields.iter().flat_map(|(name, value)| leaves(&format!("{path}.{name}"), value)).collect()
-}
