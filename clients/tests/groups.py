@@ -39,6 +39,8 @@ async def run_step(text):
 def call(tree):
     if tree == "shared":
         return shared
+    if tree == "changing":
+        return step.call(text=os.urandom(8).hex())
     return call(tree[0]).after(map(call, tree[1:])) if isinstance(tree, list) else special.get(tree, step).call(text=tree)
 
 

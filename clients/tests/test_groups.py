@@ -169,6 +169,12 @@ class Groups(Application):
         self.assertEqual(self.texts(worker, 8), [*"abcdef", "inner", "last"])
         self.assertHas(self.outcome(parent), how="acked", attempts=1)
         self.assertHas(self.ask("GET")["totals"], published=9)
+        self.assertNotIn("would double it", worker.log())
+
+    def test_a_job_that_begins_another_group_each_time_it_is_put_off_is_reported(self):
+        self.ask("PATCH", max_queue_depth=5, max_attempts=1)
+        _, worker = self.add_job("parent", attempts=[[["changing", *"abcdef", ["changing"]]]]), self.worker()
+        until(lambda: "would double it" in worker.log())
 
     def test_a_job_of_a_queue_that_is_made_anew_is_another_job(self):
         path = f"queue/{quote(self.queue + ' 2', safe='')}"

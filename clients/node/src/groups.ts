@@ -6,7 +6,7 @@ import { copied, PlimsollError, Postponed } from './errors.js'
 import { COUNTS_HEADER, type Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
-import { claimGroupName, content, digest, handled, isRetried } from './repeats.js'
+import { beginsAgain, claimGroupName, content, digest, handled, isRetried } from './repeats.js'
 import { isTemporary } from './retry.js'
 
 const MEMBERS_MAX = 100_000
@@ -77,7 +77,7 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     claimed?.release()
     if (!(error instanceof PlimsollError)) throw error
     if (parent && error.status === 429 && isTemporary(error)) {
-      if (last) warnIfNew(last)
+      if (attempt && last && !last.duplicate && (isRetried(parent) || beginsAgain(attempt))) warnIfNew(last)
       throw new Postponed(pauseMs(Date.now() - parent.publishedMs, below.length, error.retryAfterMs))
     }
     const advice = error.details.group === 'other_size' ? '; each try must have the same last step, and the same items in the same order' : ''

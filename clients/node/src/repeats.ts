@@ -78,6 +78,17 @@ function rank(attempt: Attempt, shared: string, own: unknown): number {
   return seen.includes(own) ? seen.indexOf(own) : seen.push(own) - 1
 }
 
+const putOff = new Set<string>()
+
+/** The job is put off at a new group. That uses no attempt, so only this process can know if it has happened at this call before. */
+export function beginsAgain({ message, calls = {} }: Attempt): boolean {
+  const call = `${message.id} ${Object.keys(calls).length} ${message.queue}`
+  if (putOff.has(call)) return true
+  if (putOff.size >= 1_000) putOff.clear()
+  putOff.add(call)
+  return false
+}
+
 export function isRetried({ attempts, firstId }: Message): boolean {
   return attempts > 1 || Boolean(firstId)
 }

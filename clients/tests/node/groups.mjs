@@ -19,6 +19,7 @@ async function runStep({ text }, message) {
 
 function call(tree) {
   if (tree === 'shared') return shared
+  if (tree === 'changing') return step.call({ text: String(Math.random()) })
   if (Array.isArray(tree)) return call(tree[0]).after(tree.slice(1).map(call))
   return (special[tree] ?? step).call({ text: tree })
 }

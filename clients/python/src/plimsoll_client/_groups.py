@@ -12,7 +12,7 @@ from ._errors import PlimsollError, Postponed, Reject
 from ._message import COUNTS_HEADER, Message, handled
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import GroupName, content, digest, is_retried
+from ._repeats import GroupName, begins_again, content, digest, is_retried
 from ._retry import is_temporary
 from ._values import encode_request, to_json
 from ._waits import warn
@@ -103,7 +103,7 @@ class FanOut:
         """Only the program can know these cases from a skipped or a changed call."""
         if not (self._parent and self._default):
             return
-        if not last.duplicate and (is_put_off or is_retried(self._parent)):
+        if not last.duplicate and (is_retried(self._parent) or (is_put_off and begins_again(self._parent))):
             warn(f"job {self._parent.id} runs more than once, and has begun group {last.id}; other arguments in each run would double it")
         elif not self._has_stored and not is_put_off:
             warn(f"job {self._parent.id} has stored group {last.id} before; if this call is not its repeat, give each a name (group=)")

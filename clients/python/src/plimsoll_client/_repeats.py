@@ -4,7 +4,7 @@ import functools
 import hashlib
 import itertools
 import json
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ._errors import Reject
@@ -82,6 +82,16 @@ def _calls(parent: Message) -> dict[str, Any]:
     """What the attempt has published. Each change is atomic, for a job with threads."""
     calls: dict[str, Any] = vars(parent.lease_lost).setdefault("_calls", {})
     return calls
+
+
+def begins_again(parent: Message) -> bool:
+    """The job is put off at a new group. That uses no attempt, so only this process can know if it has happened at this call before."""
+    return next(_times_put_off(parent.queue, parent.id, len(_calls(parent)))) > 0
+
+
+@functools.lru_cache(maxsize=1_000)
+def _times_put_off(*_call: object) -> Iterator[int]:
+    return itertools.count()
 
 
 def is_retried(parent: Message) -> bool:
