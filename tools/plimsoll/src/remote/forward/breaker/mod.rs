@@ -204,6 +204,8 @@ pub(super) struct Breaker {
     idle_since: Instant,
     suspects: HashMap<u64, Suspect>,
     suspects_kept: usize,
+    /// When a message last succeeded that had got this status, which would have rejected it.
+    recovered: HashMap<Option<u16>, Instant>,
 }
 
 impl Breaker {
@@ -223,6 +225,7 @@ impl Breaker {
             idle_since: now,
             suspects: HashMap::new(),
             suspects_kept: SUSPECTS_KEPT,
+            recovered: HashMap::new(),
         }
     }
 
@@ -326,14 +329,43 @@ impl Breaker {
 
     /// Whether such a failure is the message's own.
     pub(super) fn is_own(&self, id: u64, status: Option<u16>) -> bool {
+        // What crashes a server shows in many ways.
+        let kind = |status: Option<u16>| status.filter(|of| *of < 500);
         self.suspects.get(&id).is_some_and(|of| {
             of.is_proven()
-                && of.last.status == status
+                && kind(of.last.status) == kind(status)
                 && (!of.is_limited() || self.limit.passed.is_some())
         })
     }
 
-    pub(super) fn finish(&mut self, call: Ended, overall: Overall, now: Instant) -> Step {
+    /// A status is not about the content if the same content succeeds later. For an hour it then counts as any other failure.
+    fn note_recovery(&mut self, call: &mut Ended, now: Instant) {
+        let (rejected, failed) =
+            (Outcome::Failed(Verdict::Rejected), Outcome::Failed(Verdict::Failed));
+        if call.outcome == rejected
+            && self.recovered.get(&call.status).is_some_and(|at| now < *at + HOUR)
+        {
+            call.outcome = failed;
+        } else if call.outcome == Outcome::Sure(Verdict::Done)
+            && let Some(&Suspect { last: Ended { status, outcome, .. }, .. }) =
+                self.suspects.get(&call.id)
+        {
+            self.recovered.entry(status).and_modify(|at| *at = now);
+            if outcome == rejected {
+                self.recovered.insert(status, now);
+                for other in self
+                    .suspects
+                    .values_mut()
+                    .filter(|of| (of.last.status, of.last.outcome) == (status, rejected))
+                {
+                    (other.last.outcome, other.saw_outage) = (failed, true);
+                }
+            }
+        }
+    }
+
+    pub(super) fn finish(&mut self, mut call: Ended, overall: Overall, now: Instant) -> Step {
+        self.note_recovery(&mut call, now);
         (self.running, self.idle_since) = (self.running - 1, now);
         let Ended { id, begun, outcome, pause, .. } = call;
         let is_own = self.is_own(id, call.status);

@@ -129,6 +129,41 @@ fn a_message_that_returns_into_the_next_outage_uses_no_attempt() {
     assert_eq!((seen.done.len(), seen.attempts_used), (100, 0));
 }
 
+/// Each call has a message and its status.
+fn last_step(calls: &[(u64, u16)]) -> Step {
+    let (mut now, mut overall, mut step) = (Instant::now(), Overall::default(), Step::Call);
+    let mut breaker = Breaker::new(Timing::new(Duration::ZERO, None), now);
+    for &(id, status) in calls {
+        now += Duration::from_secs(5);
+        let outcome = match status {
+            200 => DONE.0,
+            400 => Outcome::Failed(Verdict::Rejected),
+            _ => Outcome::Failed(Verdict::Failed),
+        };
+        assert_eq!(breaker.arrive(id, overall, now, || Ok(())), Step::Call);
+        overall.succeeded = overall.succeeded.max((status == 200).then_some(now));
+        step = breaker.finish(
+            Ended { status: Some(status), ..ended(id, now, (outcome, 0)) },
+            overall,
+            now,
+        );
+    }
+    step
+}
+
+#[test]
+fn a_status_from_which_a_message_has_recovered_rejects_no_other() {
+    assert_eq!(last_step(&[(1, 400), (2, 200), (1, 400)]), Step::Settle(Verdict::Rejected));
+    assert!(matches!(last_step(&[(1, 400), (2, 400), (2, 200), (1, 400)]), Step::Postpone(_)));
+    let later = [(2, 400), (2, 200), (1, 400), (3, 200), (1, 400)];
+    assert_eq!(last_step(&later), Step::Settle(Verdict::Failed));
+}
+
+#[test]
+fn a_message_whose_server_errors_vary_uses_its_attempts() {
+    assert_eq!(last_step(&[(1, 500), (2, 200), (1, 502)]), Step::Settle(Verdict::Failed));
+}
+
 fn pass_row(length: u64, answer: Answer, seconds: u64) {
     let seen = play(length + 1, seconds, |id, _| if id < length { answer } else { DONE });
     assert_eq!(seen.done.len(), 1, "{length} of {answer:?}");
