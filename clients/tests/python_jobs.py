@@ -63,6 +63,31 @@ class Jobs(Case):
         self.work()
         self.assertEqual([one.result(0) for one in sent], ["run"] * 3)
 
+    def test_a_task_group_may_make_groups_that_are_larger_than_the_queue(self):
+        if not hasattr(asyncio, "TaskGroup"):
+            self.skipTest("task groups need Python 3.11")
+
+        async def main():
+            async with AsyncClient(self.broker.url) as client:
+                jobs = client.job_queue(self.queue, max_attempts=1, max_queue_depth=5)
+
+                @jobs.job
+                async def note(text):
+                    seen.append(text)
+
+                @jobs.job
+                async def parent():
+                    async with asyncio.TaskGroup() as tasks:
+                        for last, *members in ("abcd", "efgh"):
+                            tasks.create_task(note.enqueue_all(map(note.call, members), then=note.call(last)))
+
+                await parent.enqueue()
+                await client.worker(jobs).run(until_empty=True)
+
+        seen = []
+        asyncio.run(main())
+        self.assertCountEqual(seen, "abcdefgh")
+
     def test_hooks_add_headers_and_see_results(self):
         def stamp(message, next):
             message.headers["tenant"] = f"{message.count} of {message.queue}"

@@ -10,6 +10,7 @@ from case import DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own_process
 from testkit import NDJSON, until
 
 SOURCE = Path(__file__).parent / ("node/groups.mjs" if LANGUAGE == "node" else "groups.py")
+CHANGING = ["changing", *"abcdef", ["changing"]]
 UNKNOWN_FIELD = 400, {}, b'{"code": "INVALID_REQUEST", "message": "unknown field"}'
 
 
@@ -28,8 +29,8 @@ class Application(Case):
     def worker(self):
         return self.program(self.module, "[]")
 
-    def command(self):
-        flags = "--processes=1", f"--queue={self.queue}"
+    def command(self, *more):
+        flags = "--processes=1", f"--queue={self.queue}", *more
         if LANGUAGE == "node":
             return self.program(DRIVER.parent / "node_modules/.bin/plimsoll-worker", self.module, *flags)
         return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, *flags)
@@ -171,9 +172,27 @@ class Groups(Application):
         self.assertHas(self.ask("GET")["totals"], published=9)
         self.assertNotIn("would double it", worker.log())
 
-    def test_a_job_that_begins_another_group_each_time_it_is_put_off_is_reported(self):
+    def test_a_job_that_would_begin_another_group_each_time_it_is_put_off_fails(self):
         self.ask("PATCH", max_queue_depth=5, max_attempts=1)
-        _, worker = self.add_job("parent", attempts=[[["changing", *"abcdef", ["changing"]]]]), self.worker()
+        parent, _ = self.add_job("parent", attempts=[[CHANGING]]), self.worker()
+        self.assertIn("must first complete", self.outcome(parent).get("error") or "")
+
+    def test_a_worker_until_empty_waits_for_a_job_that_is_put_off(self):
+        self.ask("PATCH", max_queue_depth=3)
+        self.add_job("parent", attempts=[[["last", *"abcdef"]]])
+        self.assertEqual(self.texts(self.command("--until-empty"), 7), [*"abcdef", "last"])
+
+    @also_on_fake
+    def test_the_order_of_keys_makes_no_other_group(self):
+        _, again = self.enqueue(["last", {"a": 1, "b": 2}], ["last", {"b": 2, "a": 1}], group="g")
+        self.assertHas(again["value"], duplicate=True)
+
+    def test_a_job_of_another_queue_that_begins_another_group_each_time_is_reported(self):
+        self.ask("PATCH", max_queue_depth=5)
+        self.broker.ask("PUT", path := f"queue/{quote(self.queue + ' 2', safe='')}", max_attempts=1)
+        line = {"payload": json.dumps({"attempts": [[CHANGING]]}), "headers": {"job": "parent"}}
+        self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
+        worker = self.worker()
         until(lambda: "would double it" in worker.log())
 
     def test_a_job_of_a_queue_that_is_made_anew_is_another_job(self):

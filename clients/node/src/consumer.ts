@@ -168,7 +168,9 @@ export class Consumer {
     } finally {
       this.#leases.remove(lease)
       this.#unsettled.delete(lease)
-      this.settledMs = now()
+      // A job that is put off is still in progress. The broker may bring it back a little late.
+      const awayMs = settlement?.fields?.alone ? Number(settlement.fields.hold_ms) + 1_000 : 0
+      this.settledMs = Math.max(this.settledMs, now() + awayMs)
     }
   }
 

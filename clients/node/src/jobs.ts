@@ -19,9 +19,9 @@ import {
   writeJsonLine,
 } from './options.js'
 import { type MessageStatus, Queue } from './queue.js'
-import { publishBulk } from './repeats.js'
+import { canonical, publishBulk } from './repeats.js'
 import type { Throttle } from './throttle.js'
-import { type Fields, requestFields, toJson } from './values.js'
+import { requestFields, toJson } from './values.js'
 import { importing, makePlan, type WorkerOptions } from './worker.js'
 
 const DEFAULTS = { retry_delay_ms: 10_000, result_retention_ms: 3_600_000 }
@@ -244,14 +244,6 @@ export class JobQueue extends Queue {
       Number(this.#operations.settings.retry_delay_ms ?? DEFAULTS.retry_delay_ms),
     )
   }
-}
-
-/** JSON with sorted keys, as the client for Python writes it. */
-function canonical(value: unknown): string {
-  if (Array.isArray(value)) return `[${value.map(canonical).join()}]`
-  if (typeof value !== 'object' || value === null) return JSON.stringify(value)
-  const names = Object.keys(value).sort()
-  return `{${names.map((name) => `${JSON.stringify(name)}:${canonical((value as Fields)[name])}`).join()}}`
 }
 
 function readData(message: Message): unknown {

@@ -14,6 +14,8 @@ interface Attempt {
   message: Message
   /** What it has published, by the part that calls have in common. */
   calls?: Record<string, unknown[]>
+  /** The groups that it has begun, and not stored in full. */
+  unfinished?: Set<string>
 }
 
 /** The attempt that the caller is a part of. */
@@ -96,10 +98,18 @@ export function isRetried({ attempts, firstId }: Message): boolean {
 /** A digest of the job's name and data. */
 export function content(line: Line): string {
   const { headers, payload, payload_base64 } = JSON.parse(line.text)
-  return digest([headers.job, payload ?? payload_base64])
+  return digest([headers.job, canonical(JSON.parse(payload ?? Buffer.from(payload_base64, 'base64').toString()))])
 }
 
 export function digest(value: unknown): string {
   const data = ArrayBuffer.isView(value) ? (value as Uint8Array) : JSON.stringify(value)
   return createHash('sha256').update(data).digest('hex').slice(0, 32)
+}
+
+/** JSON with sorted keys, as the client for Python writes it. */
+export function canonical(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(canonical).join()}]`
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value)
+  const names = Object.keys(value).sort()
+  return `{${names.map((name) => `${JSON.stringify(name)}:${canonical((value as Record<string, unknown>)[name])}`).join()}}`
 }

@@ -154,11 +154,14 @@ class Consumer:
                 await self._set_aside(lease, running)
             if settlement:
                 await self._settle(lease, settlement)
+                if settlement.fields.get("alone"):
+                    # A job that is put off is still in progress. The broker may bring it back a little late.
+                    self.settled_ms = max(self.settled_ms, now_ms() + settlement.fields["hold_ms"] + 1_000)
         except Exception as error:
             self._on_failure(error)
         finally:
             self._leases.remove(lease)
-            self.settled_ms = now_ms()
+            self.settled_ms = max(self.settled_ms, now_ms())
             if has_place:
                 self.feed.settled()
 

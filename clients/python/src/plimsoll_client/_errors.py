@@ -1,7 +1,9 @@
 """The exceptions of this package."""
 
+import builtins
 import copy
 import math
+import sys
 from typing import Any, Literal
 
 from ._values import Duration, milliseconds
@@ -71,3 +73,12 @@ class Hold(Exception):
 
 class Postponed(Hold):
     """A job's group has no room yet. Only that job waits."""
+
+
+def unwrapped(error: BaseException) -> BaseException:
+    """A task group wraps what its tasks raise. If they were all put off, so is the job."""
+    if sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
+        inner = [unwrapped(one) for one in error.exceptions]
+        if all(isinstance(one, Postponed) for one in inner):
+            return inner[0]
+    return error

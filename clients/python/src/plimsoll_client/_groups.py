@@ -12,7 +12,7 @@ from ._errors import PlimsollError, Postponed, Reject
 from ._message import COUNTS_HEADER, Message, handled
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import GroupName, begins_again, content, digest, is_retried
+from ._repeats import GroupName, begins_again, content, digest, is_retried, unfinished_groups
 from ._retry import is_temporary
 from ._values import encode_request, to_json
 from ._waits import warn
@@ -72,13 +72,19 @@ class FanOut:
         name, last = self._name, None
         if self._default:
             self._default.claim()
+        (unfinished := unfinished_groups(self._parent)).add(self)
         try:
             await self._queue.require_groups()
             group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
-            [last] = await self._publish([self._marked(lines[0], group, None)])
+            is_alone = len(unfinished) == 1
+            [last] = await self._publish([self._marked(lines[0], {**group, "alone": is_alone}, None)])
+            if isinstance(last, PlimsollError) and last.status == 400 and is_alone and len(unfinished) > 1:
+                # Another call has begun meanwhile.
+                [last] = await self._publish([self._marked(lines[0], group, None)])
             if isinstance(last, PlimsollError):
                 raise last
             await self._send_members(lines, last)
+            unfinished.discard(self)
             self._warn_of_doubt(last, is_put_off=False)
             return last
         except BaseException as error:

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ._errors import Hold, Postponed, Reject, RetryLater
+from ._errors import Hold, Postponed, Reject, RetryLater, unwrapped
 from ._failure import describe, text_of, trace_of
 from ._io import caller_mailbox, log, resolve, shared_loop
 from ._message import Message, handled
@@ -191,6 +191,7 @@ def succeeded(value: object) -> Settlement:
 def failed(error: BaseException, message: Message) -> Settlement:
     if message.cancelled and isinstance(error, Exception):
         return CANCELLED
+    error = unwrapped(error)
     # A subclass may lack the fields, and a logging filter may raise.
     with suppress(Exception):
         if isinstance(error, Postponed):

@@ -1,5 +1,6 @@
 """Names what a job publishes alike in each of its attempts, so that the broker knows a repeat."""
 
+import base64
 import functools
 import hashlib
 import itertools
@@ -84,6 +85,11 @@ def _calls(parent: Message) -> dict[str, Any]:
     return calls
 
 
+def unfinished_groups(parent: Message | None) -> set[object]:
+    """The calls that the attempt has begun, and that have not succeeded."""
+    return _calls(parent).setdefault("unfinished", set()) if parent else set()
+
+
 def begins_again(parent: Message) -> bool:
     """The job is put off at a new group. That uses no attempt, so only this process can know if it has happened at this call before."""
     return next(_times_put_off(parent.queue, parent.id, len(_calls(parent)))) > 0
@@ -101,7 +107,8 @@ def is_retried(parent: Message) -> bool:
 def content(line: Line) -> str:
     """A digest of the job's name and arguments."""
     fields = json.loads(line.data)
-    return digest([fields["headers"]["job"], fields.get("payload") or fields["payload_base64"]])
+    arguments = json.loads(fields.get("payload") or base64.b64decode(fields["payload_base64"]))
+    return digest([fields["headers"]["job"], json.dumps(arguments, sort_keys=True)])
 
 
 def digest(value: object) -> str:

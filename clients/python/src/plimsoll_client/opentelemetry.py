@@ -7,7 +7,7 @@ from typing import Any
 
 from ._async_client import AsyncClient
 from ._client import Client
-from ._errors import Hold
+from ._errors import Hold, unwrapped
 from ._failure import text_of
 from ._hooks import Next, Outgoing
 from ._jobs import HEADER
@@ -73,7 +73,7 @@ def _span(tracer: Any, operation: str, message: Message | Outgoing, more: dict[s
         try:
             yield
         except BaseException as error:
-            if not isinstance(error, Hold):
+            if not isinstance(unwrapped(error), Hold):
                 span.set_attribute("error.type", type(error).__qualname__)
                 span.set_status(_trace.Status(_trace.StatusCode.ERROR, text_of(error)))
                 span.record_exception(error)
