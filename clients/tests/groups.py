@@ -49,12 +49,12 @@ def enqueue(tree, **options):
     return step.enqueue_all(items, then=call(tree[0]) if tree[0] else None, **options)
 
 
-async def run_parent(attempts):
+async def run_parent(attempts, **options):
     """Has a list of trees for each attempt."""
     for tree in attempts[current_message().attempts - 1]:
         if tree == "reject":
             raise Reject
-        await done(enqueue(tree))
+        await done(enqueue(tree, **options))
     if current_message().attempts < len(attempts):
         raise RetryLater(0)
 

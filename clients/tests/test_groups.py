@@ -177,6 +177,14 @@ class Groups(Application):
         parent, _ = self.add_job("parent", attempts=[[CHANGING]]), self.worker()
         self.assertIn("must first complete", self.outcome(parent).get("error") or "")
 
+    def test_after_a_part_of_a_group_only_a_named_one_may_be_new(self):
+        self.ask("PATCH", groups=True, max_attempts=1)
+        parents = [self.add_job("parent", attempts=[[["last", "a"]]], **options) for options in ({}, {"group": "g"})]
+        for parent in parents:
+            self.add(**{"plimsoll-group": json.dumps({"name": parent, "size": 1, "parent": parent})})
+        self.worker()
+        self.assertEqual([self.outcome(parent)["how"] for parent in parents], ["dead", "acked"])
+
     def test_a_worker_until_empty_waits_for_a_job_that_is_put_off(self):
         self.ask("PATCH", max_queue_depth=3)
         self.add_job("parent", attempts=[[["last", *"abcdef"]]])

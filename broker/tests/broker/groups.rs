@@ -457,20 +457,22 @@ async fn a_parent_cannot_leave_one_group_after_another_unfinished() {
     let mut scene = with_groups(json!({})).await;
     scene.publish("parent").await;
     work(&scene, Verb::NackAfter(DAY), 1).await;
-    let alone = |name: &str, size: usize| {
-        let group = json!({ "name": name, "size": size, "parent": "1", "alone": true });
+    let beside = |concurrent: usize, name: &str, size: usize| {
+        let group = json!({ "name": name, "size": size, "parent": "1", "concurrent": concurrent });
         [with(message(name), "plimsoll-group", group)]
     };
-    assert_eq!(send(&scene, alone("a", 1)).await, "new");
+    assert_eq!(send(&scene, beside(0, "a", 1)).await, "new");
     scene.crash().await;
     for (name, size, said) in
         [("b", 1, "Invalid"), ("b", 2, "new"), ("c", 3, "Invalid"), ("a", 1, "=2")]
     {
-        assert_eq!(send(&scene, alone(name, size)).await, said);
+        assert_eq!(send(&scene, beside(0, name, size)).await, said);
     }
     send(&scene, [member(2, 0)]).await;
-    assert_eq!(send(&scene, alone("c", 1)).await, "new");
-    assert_eq!(send(&scene, [child(1, "beside", 1)]).await, "new");
+    assert_eq!(send(&scene, beside(0, "c", 1)).await, "new");
+    assert_eq!(send(&scene, beside(1, "d", 1)).await, "new");
+    assert_eq!(send(&scene, beside(1, "e", 1)).await, "Invalid");
+    assert_eq!(send(&scene, [child(1, "e", 1)]).await, "new");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,15 +67,15 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
   // The name must outlast the group, as long as the job that makes it may be retried.
   const kept = parent && (parent.queue === queue.name ? { parent: parent.id } : { keep: true })
   const unfinished = (attempt ? (attempt.unfinished ??= new Set()) : new Set()).add(name)
-  const sendLast = (alone: boolean): Promise<Published> =>
-    queue.publishEach([marked(step, { name, check, alone, ...kept })])[0].catch((error) => {
-      // Another call has begun meanwhile.
-      if (error?.status === 400 && alone && unfinished.size > 1) return sendLast(false)
+  const sendLast = (known = new Set(unfinished)): Promise<Published> =>
+    queue.publishEach([marked(step, { name, check, concurrent: claimed && known.size - 1, ...kept })])[0].catch((error) => {
+      // A call that has begun meanwhile may have looked abandoned.
+      if (error?.status === 400 && [...unfinished].some((other) => !known.has(other))) return sendLast()
       throw error
     })
   try {
     await queue.requireGroups()
-    last = await sendLast(unfinished.size === 1)
+    last = await sendLast()
     const hasStored = await sendMembers(queue, step, last)
     unfinished.delete(name)
     if (!hasStored) warn(`has stored group ${last.id} before; if this call is not its repeat, give each a name (group)`)

@@ -33,8 +33,8 @@ const step = jobs.job('step', runStep)
 const shared = step.call({ text: 'shared' })
 const special = { partial: jobs.job('partial', runStep, { partialGroups: true }), elsewhere: others.job('step', runStep) }
 for (const queue of [jobs, others]) {
-  queue.job('parent', async ({ attempts }, message) => {
-    for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree))
+  queue.job('parent', async ({ attempts, group }, message) => {
+    for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree, { group }))
     if (message.attempts < attempts.length) throw new RetryLater(0)
   })
 }

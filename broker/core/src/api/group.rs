@@ -55,8 +55,8 @@ pub(crate) struct Role {
     pub(crate) follower: Option<Definition>,
     /// Its group, and its index there.
     pub(crate) member: Option<(Seq, usize)>,
-    /// The follower's parent is not publishing another group meanwhile.
-    pub(crate) is_alone: bool,
+    /// How many other groups the follower's parent is publishing meanwhile.
+    pub(crate) concurrent: Option<usize>,
 }
 
 #[derive(Deserialize)]
@@ -67,7 +67,7 @@ struct Written {
     check: Option<u32>,
     parent: Option<String>,
     keep: Option<bool>,
-    alone: Option<bool>,
+    concurrent: Option<usize>,
 }
 
 fn header<'a>(message: &'a NewMessage, name: &str) -> Option<&'a str> {
@@ -132,9 +132,9 @@ pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName) {
 }
 
 impl Definition {
-    /// With [`Role::is_alone`].
-    fn parse(text: &str, tenant: u64, deadline_ms: u64) -> Result<(Self, bool), String> {
-        let Written { name, size, check, parent, keep, alone } =
+    /// With [`Role::concurrent`].
+    fn parse(text: &str, tenant: u64, deadline_ms: u64) -> Result<(Self, Option<usize>), String> {
+        let Written { name, size, check, parent, keep, concurrent } =
             serde_json::from_str(text).map_err(|why| why.to_string())?;
         if !(1..=KEY_MAX).contains(&name.len()) || size > SIZE_MAX {
             return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
@@ -146,7 +146,7 @@ impl Definition {
             (None, _) => Keep::No,
         };
         let name = hash(&[&tenant.to_le_bytes(), name.as_bytes()].concat());
-        Ok((Self { name, tenant, size, check: check.unwrap_or(0), keep }, alone == Some(true)))
+        Ok((Self { name, tenant, size, check: check.unwrap_or(0), keep }, concurrent))
     }
 }
 
@@ -163,8 +163,8 @@ impl Role {
                 .and_then(|(id, index)| id.parse().ok().zip(index.parse().ok()))
                 .ok_or_else(|| invalid(MEMBER, "expected a group's id and an index, as in 17:0"))
         });
-        let (follower, is_alone) = follower.transpose()?.unzip();
-        Ok(Self { follower, member: member.transpose()?, is_alone: is_alone == Some(true) })
+        let (follower, concurrent) = follower.transpose()?.unzip();
+        Ok(Self { follower, member: member.transpose()?, concurrent: concurrent.flatten() })
     }
 
     pub(crate) const fn is_none(&self) -> bool {

@@ -76,13 +76,7 @@ class FanOut:
         try:
             await self._queue.require_groups()
             group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
-            is_alone = len(unfinished) == 1
-            [last] = await self._publish([self._marked(lines[0], {**group, "alone": is_alone}, None)])
-            if isinstance(last, PlimsollError) and last.status == 400 and is_alone and len(unfinished) > 1:
-                # Another call has begun meanwhile.
-                [last] = await self._publish([self._marked(lines[0], group, None)])
-            if isinstance(last, PlimsollError):
-                raise last
+            last = await self._send_last(lines[0], group, unfinished)
             await self._send_members(lines, last)
             unfinished.discard(self)
             self._warn_of_doubt(last, is_put_off=False)
@@ -104,6 +98,16 @@ class FanOut:
                 error.message += "; each try must have the same last step, and the same items in the same order"
             error.key = name
             raise
+
+    async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
+        while True:
+            known = unfinished.copy()
+            [last] = await self._publish([self._marked(line, {**group, "concurrent": len(known) - 1} if self._default else group, None)])
+            if not isinstance(last, PlimsollError):
+                return last
+            # A call that has begun meanwhile may have looked abandoned.
+            if last.status != 400 or unfinished <= known:
+                raise last
 
     def _warn_of_doubt(self, last: Published, is_put_off: bool) -> None:
         """Only the program can know these cases from a skipped or a changed call."""

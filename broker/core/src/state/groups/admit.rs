@@ -91,11 +91,12 @@ impl Groups {
 
     /// A parent whose members change too would begin another group in each try, and complete none. One group of another size may
     /// just come later in this try.
-    fn leaves_unfinished(&self, new: &Definition) -> bool {
+    fn leaves_unfinished(&self, new: &Definition, concurrent: usize) -> bool {
         let is_unfinished =
             |old: &&Group| old.is_open && old.of.tenant == new.tenant && old.lacks_members();
-        let mut unfinished = self.siblings(new.keep).filter(is_unfinished);
-        unfinished.next().is_some_and(|old| old.of.size == new.size) || unfinished.next().is_some()
+        let unfinished = || self.siblings(new.keep).filter(is_unfinished);
+        unfinished().filter(|old| old.of.size == new.size).count() > concurrent
+            || unfinished().skip(1).count() > concurrent
     }
 
     fn is_ending(&self, role: &Role) -> bool {
@@ -129,14 +130,16 @@ impl Queue {
             Some((id, (old.size, old.check) == (new.size, new.check)))
         });
         let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
-        let leaves = |new| self.groups.as_ref().is_some_and(|of| of.leaves_unfinished(&new));
+        let leaves = |(new, concurrent)| {
+            self.groups.as_ref().is_some_and(|of| of.leaves_unfinished(&new, concurrent))
+        };
         match (named, as_member) {
             (None, None) if role.follower.is_some_and(has_begun) => {
                 let why = "its parent has a group of another name for these members; each try must have the same name and last step";
                 invalid(why.to_owned())
             }
-            (None, None) if role.is_alone && role.follower.is_some_and(leaves) => {
-                let why = "its parent must first complete the group of an earlier try; each try must have the same name, last step and members";
+            (None, None) if role.follower.zip(role.concurrent).is_some_and(leaves) => {
+                let why = "its parent must first complete the group of an earlier try; make the same groups in the same order in each try, or give them names";
                 invalid(why.to_owned())
             }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
