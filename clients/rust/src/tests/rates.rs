@@ -3,10 +3,12 @@
 use super::scripted::{Answer, Asked, Server};
 use crate::error::Advice;
 use crate::message::Message;
+use crate::pacer::TokenBucket;
+use crate::transport::Allowance;
 use serde_json::{Value, json};
 use std::sync::Mutex;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -110,4 +112,30 @@ async fn a_limit_that_is_no_whole_number_spoils_no_refusal() {
     let server = Server::new(move |_| Answer::Said(429, body.clone()));
     let error = server.client().queue("jobs").publish("a").await.unwrap_err();
     assert_eq!((error.advice(), error.refusal().unwrap().limit), (Advice::Wait, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_publishers_stay_within_the_brokers_bucket() {
+    let (allowance, begun) = (Allowance::default(), Instant::now());
+    let (step, way) = (Duration::from_millis(20), Duration::from_millis(3));
+    let full_at = std::cell::Cell::new(begun);
+    let take = |count: usize| {
+        full_at.set(full_at.get().max(Instant::now()) + step * count.try_into().unwrap());
+        let used = (full_at.get() - Instant::now()).as_millis().div_ceil(step.as_millis());
+        assert!(used <= 50, "refused after {:?}", begun.elapsed());
+        Some(TokenBucket { left: (50 - used).try_into().unwrap(), burst: 50, seconds: 1 })
+    };
+    allowance.hear(take(1));
+    let publish = async |mut left: usize| {
+        while left > 0 {
+            let turn = allowance.turn(vec![1; left], begun + Duration::from_secs(30)).await;
+            sleep(way).await;
+            let bucket = take(turn.count);
+            sleep(way).await;
+            allowance.hear(bucket);
+            left -= turn.count;
+        }
+    };
+    tokio::join!(publish(50), publish(50), publish(50));
+    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
 }

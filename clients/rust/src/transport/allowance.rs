@@ -83,7 +83,7 @@ impl Allowance {
     }
 
     /// Takes the headers of a response on a queue's own route.
-    pub(super) fn hear(&self, bucket: Option<TokenBucket>) {
+    pub(crate) fn hear(&self, bucket: Option<TokenBucket>) {
         if bucket.is_some() || self.is_limited() {
             lock(&self.estimate).hear(bucket, Instant::now());
             self.is_limited.store(bucket.is_some(), Ordering::Relaxed);

@@ -18,12 +18,14 @@ async fn publishes_wait_for_the_rate_instead_of_being_refused() {
         let jobs = Client::new(broker.url()).unwrap().queue("jobs");
         jobs.declare(&QueueSettings::default()).await.unwrap();
         jobs.publish("first").await.unwrap();
-        let half = || jobs.publish_all(vec![Message::new("x"); 50]);
-        let (one, other) = tokio::join!(half(), half());
-        assert!(one.iter().chain(&other).all(Result::is_ok));
+        let publish = |count| jobs.publish_all(vec![Message::new("x"); count]);
+        assert!(publish(100).await.iter().all(Result::is_ok));
         let tenants = ask(broker.url(), "GET", "/api/v1/tenants", "").json();
-        // Without a burst, a busy machine causes refusals: it hands the broker two requests at once.
+        // Without a burst, the client learns the exact rate from refusals.
         assert!(burst == 1 || tenants["tenants"][0]["refused"].as_u64().unwrap() <= 1, "{tenants}");
+        // A busy machine hands the broker two requests at once. So the client's own tests count these refusals, on a paused clock.
+        let (one, other) = tokio::join!(publish(10), publish(10));
+        assert!(one.iter().chain(&other).all(Result::is_ok));
     }
 }
 
