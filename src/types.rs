@@ -81,7 +81,7 @@ impl fmt::Debug for LogId {
     }
 }
 
-/// The size class of a segment file. A log's first file is tiny, then small, then main.
+/// The size class of a segment file. A log's first files are tiny, then small, then main.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SizeClass {
     /// 1/256 of main, at least 64 KiB: what an idle log costs.

@@ -30,6 +30,17 @@ impl Ladder {
         }
         class
     }
+
+    /// The class to take for a missing file, in a log that has had so many `files`.
+    ///
+    /// A small file is up to 32 tiny ones, and is written in full when it is made. So a log first fills half that much in tiny ones.
+    pub(crate) fn to_take(self, missing: Missing, files: u64) -> SizeClass {
+        let is_short = files < self.sizes.small / self.sizes.tiny / 2;
+        // Large records would leave much of each file unused, and a large batch would wait for many files.
+        let suits = missing.at == 0 && missing.room * 4 <= self.sizes.room(SizeClass::Tiny);
+        let stays = missing.class == SizeClass::Small && !self.small && is_short && suits;
+        if stays { SizeClass::Tiny } else { missing.class }
+    }
 }
 
 /// A file that a batch lacks.
@@ -134,6 +145,17 @@ mod tests {
         assert_eq!(files_needed(&LADDER, None, [8200]), [SizeClass::Small]);
         assert_eq!(files_needed(&LADDER, None, [57352]), [SizeClass::Main]);
         assert_eq!(files_needed(&LADDER, Some((SizeClass::Tiny, 8)), [8]), []);
+    }
+
+    #[test]
+    fn large_records_and_batches_and_small_logs_take_no_second_tiny_file() {
+        let ladder = Ladder { sizes: ClassSizes::from_main(64 << 20), small: false };
+        let next = Missing::early(SizeClass::Small);
+        assert_eq!(ladder.to_take(next, 15), SizeClass::Tiny);
+        assert_eq!(ladder.to_take(next, 16), SizeClass::Small);
+        assert_eq!(ladder.to_take(Missing { room: 64 << 10, ..next }, 1), SizeClass::Small);
+        assert_eq!(ladder.to_take(Missing { at: 1, ..next }, 1), SizeClass::Small);
+        assert_eq!(Ladder { small: true, ..ladder }.to_take(next, 1), SizeClass::Small);
     }
 
     #[test]

@@ -46,8 +46,8 @@ impl Shared {
         if self.lock().taken != taken {
             return Ok(());
         }
-        let want =
-            Want { class: missing.class, room: missing.room, purpose, dir: self.dir.as_path() };
+        let class = self.ladder().to_take(missing, taken.max(self.lock().segments.len() as u64));
+        let want = Want { class, room: missing.room, purpose, dir: self.dir.as_path() };
         let mut taken = self.source.take(&want);
         if let Err(TakeError::Disk(error)) = &taken
             && error.raw_os_error() == Some(libc::EMFILE)

@@ -1,10 +1,10 @@
-//! What one of several who lack the same file does when another has it already.
+//! Which files a log takes, and how many.
 
 use super::place::Missing;
 use super::reserve::Lack;
 use crate::fs::sim::SimFileSystem;
 use crate::types::{LogName, SizeClass, WriteClass};
-use crate::{LogOptions, Node, NodeOptions};
+use crate::{LogOptions, NewRecord, Node, NodeOptions};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,4 +31,20 @@ fn many_writers_who_lack_one_file_take_one() {
     let lack = Lack::new(missing, WriteClass::Publish, &shared.lock());
     shared.reserve(&lack).unwrap();
     assert_eq!(shared.lock().reserved.len(), 1);
+}
+
+#[test]
+fn a_short_log_takes_little_more_space_than_its_records() {
+    let fs = SimFileSystem::new(1);
+    fs.prepare_dir(Path::new("/data")).unwrap();
+    let node = Node::builder("/data").file_system(Arc::new(fs)).without_threads().open().unwrap();
+    let log = node.open_log(&LogName::new("a").unwrap(), LogOptions::default()).unwrap();
+    let sizes = log.shared().sizes;
+    assert_eq!(sizes.small / sizes.tiny, 32);
+    for count in 1..=sizes.small >> 13 {
+        log.publish(WriteClass::Publish, &[NewRecord::new(&[0; 1 << 13])]).unwrap();
+        let taken: u64 = log.segments().iter().map(|file| file.capacity).sum();
+        assert!(taken <= sizes.tiny + 4 * (count << 13), "{taken} bytes for {count} records");
+    }
+    assert_eq!(log.segments().len(), 17);
 }
