@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 from driver import IS_ASYNC, blocking, done, drive, emit, outcome
 from plimsoll_client import AsyncClient, Client, Reject, RetryLater, current_message
@@ -49,12 +50,17 @@ def enqueue(tree, **options):
     return step.enqueue_all(items, then=call(tree[0]) if tree[0] else None, **options)
 
 
-async def run_parent(attempts, **options):
+async def run_parent(attempts, group=None, in_thread=False):
     """Has a list of trees for each attempt."""
     for tree in attempts[current_message().attempts - 1]:
         if tree == "reject":
             raise Reject
-        await done(enqueue(tree, **options))
+        options = {"group": os.urandom(8).hex() if group == "changing" else group}
+        if in_thread:
+            with ThreadPoolExecutor() as pool:
+                pool.submit(enqueue, tree, **options).result()
+        else:
+            await done(enqueue(tree, **options))
     if current_message().attempts < len(attempts):
         raise RetryLater(0)
 

@@ -3,10 +3,11 @@
 import json
 import os
 import sys
+import unittest
 from pathlib import Path
 from urllib.parse import quote
 
-from case import DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own_process
+from case import CLIENT, DRIVER, LANGUAGE, SUFFIX, Case, also_on_fake, needs_own_process
 from testkit import NDJSON, until
 
 SOURCE = Path(__file__).parent / ("node/groups.mjs" if LANGUAGE == "node" else "groups.py")
@@ -29,8 +30,8 @@ class Application(Case):
     def worker(self):
         return self.program(self.module, "[]")
 
-    def command(self, *more):
-        flags = "--processes=1", f"--queue={self.queue}", *more
+    def command(self, *more, where="--processes=1"):
+        flags = where, f"--queue={self.queue}", *more
         if LANGUAGE == "node":
             return self.program(DRIVER.parent / "node_modules/.bin/plimsoll-worker", self.module, *flags)
         return self.program(Path(sys.executable).with_name("plimsoll-worker"), self.module.stem, *flags)
@@ -195,13 +196,34 @@ class Groups(Application):
         _, again = self.enqueue(["last", {"a": 1, "b": 2}], ["last", {"b": 2, "a": 1}], group="g")
         self.assertHas(again["value"], duplicate=True)
 
-    def test_a_job_of_another_queue_that_begins_another_group_each_time_is_reported(self):
+    def test_a_job_of_another_queue_that_would_begin_another_group_each_time_fails(self):
         self.ask("PATCH", max_queue_depth=5)
-        self.broker.ask("PUT", path := f"queue/{quote(self.queue + ' 2', safe='')}", max_attempts=1)
+        self.broker.ask("PUT", path := f"queue/{quote(self.queue + ' 2', safe='')}", max_attempts=1, result_retention_ms=600_000)
         line = {"payload": json.dumps({"attempts": [[CHANGING]]}), "headers": {"job": "parent"}}
         self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
-        worker = self.worker()
-        until(lambda: "would double it" in worker.log())
+        self.worker()
+        self.assertIn("must first complete", self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000").get("error") or "")
+
+    def test_a_job_whose_group_has_a_random_name_is_not_put_off_for_ever(self):
+        self.ask("PATCH", max_queue_depth=1, max_attempts=1)
+        parent, _ = self.add_job("parent", attempts=[[["last", "a"]]], group="changing"), self.worker()
+        self.assertIn("names that do not change", self.outcome(parent).get("error") or "")
+
+    @unittest.skipUnless(CLIENT == "threads", "only Python's threads lose a job's context")
+    def test_a_retry_never_silently_doubles_the_group_of_a_jobs_thread(self):
+        def run(worker):
+            return self.outcome(self.add_job("parent", 0, attempts=[[["last", "a"]]] * 2, in_thread=True)), worker
+
+        self.ask("PATCH", max_attempts=2, retry_delay_ms=1)
+        outcome, worker = run(self.command())
+        self.assertHas(outcome, how="acked", attempts=2)
+        self.assertHas(self.ask("GET")["totals"], published=3)
+        worker.close()
+        outcome, worker = run(self.command(where="--concurrency=2"))
+        self.assertIn("copy_context", outcome["error"])
+        self.assertHas(self.ask("GET")["totals"], published=4)
+        worker.close()
+        self.assertEqual(run(self.worker())[1].log().count("copy_context"), 1)
 
     def test_a_job_of_a_queue_that_is_made_anew_is_another_job(self):
         path = f"queue/{quote(self.queue + ' 2', safe='')}"

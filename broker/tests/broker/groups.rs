@@ -476,6 +476,22 @@ async fn a_parent_cannot_leave_one_group_after_another_unfinished() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_of_another_queue_is_known_by_its_origin() {
+    let mut scene = with_groups(json!({})).await;
+    let from = |origin: &str, name: &str, check: u32| {
+        let group = json!({ "name": name, "size": 1, "check": check, "keep": true, "origin": origin, "concurrent": 0 });
+        [with(message(name), "plimsoll-group", group)]
+    };
+    assert_eq!(send(&scene, from("x", "a", 1)).await, "new");
+    scene.crash().await;
+    assert_eq!(send(&scene, from("x", "b", 2)).await, "Invalid");
+    assert_eq!(send(&scene, from("y", "c", 1)).await, "new");
+    send(&scene, [member(1, 0)]).await;
+    assert_eq!(send(&scene, from("x", "b", 1)).await, "Invalid");
+    assert_eq!(send(&scene, from("x", "b", 2)).await, "new");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_an_expired_parent_has_not_stored_counts_as_failed() {
     let mut scene = with_groups(json!({})).await;
     send(&scene, [NewMessage { ttl_ms: Some(1_000), ..message("parent") }]).await;

@@ -59,6 +59,7 @@ interface Group {
   size: number
   check?: number
   parent?: string
+  origin?: string
   keep?: boolean
   deadlineMs: number
   members: Map<string, Stored>
@@ -118,8 +119,8 @@ export class FakeQueue {
       if (declared.size === last.group.size && declared.check === last.group.check) return { status: 200, id: last.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
     }
-    if (declared?.parent && declared.check) {
-      const isTwin = (other: Stored) => (['parent', 'size', 'check'] as const).every((name) => other.group?.[name] === declared[name])
+    if (declared?.origin && declared.check) {
+      const isTwin = (other: Stored) => (['origin', 'size', 'check'] as const).every((name) => other.group?.[name] === declared[name])
       const why = 'its parent has these members in a group of another name; each try must have the same name and last step'
       if ([...this.#lastSteps.values()].some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
     }

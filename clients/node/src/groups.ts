@@ -6,12 +6,14 @@ import { copied, PlimsollError, Postponed } from './errors.js'
 import { COUNTS_HEADER, type Delivery } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
-import { beginsAgain, claimGroupName, content, digest, handled, isRetried } from './repeats.js'
+import { claimGroupName, content, digest, handled, isRetried, origin } from './repeats.js'
 import { isTemporary } from './retry.js'
 
 const MEMBERS_MAX = 100_000
 // The id of a member that was stored before.
 const NO_ID = '0'
+// Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
+const NAMED_UNFINISHED_MAX = 10
 
 interface Step {
   queue: string
@@ -67,8 +69,9 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
   // The name must outlast the group, as long as the job that makes it may be retried.
   const kept = parent && (parent.queue === queue.name ? { parent: parent.id } : { keep: true })
   const unfinished = (attempt ? (attempt.unfinished ??= new Set()) : new Set()).add(name)
+  const beside = (others: number) => parent && { origin: origin(parent), concurrent: others + (claimed ? 0 : NAMED_UNFINISHED_MAX) }
   const sendLast = (known = new Set(unfinished)): Promise<Published> =>
-    queue.publishEach([marked(step, { name, check, concurrent: claimed && known.size - 1, ...kept })])[0].catch((error) => {
+    queue.publishEach([marked(step, { name, check, ...kept, ...beside(known.size - 1) })])[0].catch((error) => {
       // A call that has begun meanwhile may have looked abandoned.
       if (error?.status === 400 && [...unfinished].some((other) => !known.has(other))) return sendLast()
       throw error
@@ -85,7 +88,7 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     claimed?.release()
     if (!(error instanceof PlimsollError)) throw error
     if (parent && error.status === 429 && isTemporary(error)) {
-      if (attempt && last && !last.duplicate && (isRetried(parent) || beginsAgain(attempt))) warnIfNew(last)
+      if (last && isRetried(parent)) warnIfNew(last)
       throw new Postponed(pauseMs(Date.now() - parent.publishedMs, below.length, error.retryAfterMs))
     }
     const advice = error.details.group === 'other_size' ? '; each try must have the same last step, and the same items in the same order' : ''

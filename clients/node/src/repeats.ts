@@ -63,9 +63,7 @@ function withKey(line: Line, place: unknown): Line {
 
 /** The name follows from the last step, and the check from the members. The broker refuses a retry that changes one of them. */
 export function claimGroupName(attempt: Attempt, target: string, last: unknown, members?: string) {
-  const { id, queue, payload, publishedMs, firstId, headers } = attempt.message
-  // A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
-  const stem = digest([firstId ?? `${id}:${queue}:${'job' in headers ? publishedMs : 0}`, digest(payload), target, last])
+  const stem = digest([origin(attempt.message), target, last])
   const name = `${stem}-${rank(attempt, stem, members)}`
   // If a retry skipped the first of two equal groups, the second would pass for its repeat.
   if (rank(attempt, name, Symbol()) > 0) {
@@ -80,15 +78,10 @@ function rank(attempt: Attempt, shared: string, own: unknown): number {
   return seen.includes(own) ? seen.indexOf(own) : seen.push(own) - 1
 }
 
-const putOff = new Set<string>()
-
-/** The job is put off at a new group. That uses no attempt, so only this process can know if it has happened at this call before. */
-export function beginsAgain({ message, calls = {} }: Attempt): boolean {
-  const call = `${message.id} ${Object.keys(calls).length} ${message.queue}`
-  if (putOff.has(call)) return true
-  if (putOff.size >= 1_000) putOff.clear()
-  putOff.add(call)
-  return false
+/** The same in each run of a job, also after a dead-letter queue. */
+export function origin({ id, queue, payload, publishedMs, firstId, headers }: Message): string {
+  // A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
+  return digest([firstId ?? `${id}:${queue}:${'job' in headers ? publishedMs : 0}`, digest(payload)])
 }
 
 export function isRetried({ attempts, firstId }: Message): boolean {

@@ -34,6 +34,7 @@ const shared = step.call({ text: 'shared' })
 const special = { partial: jobs.job('partial', runStep, { partialGroups: true }), elsewhere: others.job('step', runStep) }
 for (const queue of [jobs, others]) {
   queue.job('parent', async ({ attempts, group }, message) => {
+    if (group === 'changing') group = String(Math.random())
     for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree, { group }))
     if (message.attempts < attempts.length) throw new RetryLater(0)
   })

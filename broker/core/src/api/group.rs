@@ -44,6 +44,8 @@ pub(crate) struct Definition {
     pub(crate) name: Name,
     /// A hash; 0 for none.
     pub(crate) tenant: u64,
+    /// A hash of the tenant, and of the job that publishes it; 0 for none.
+    pub(crate) origin: u64,
     pub(crate) size: usize,
     pub(crate) check: u32,
     pub(crate) keep: Keep,
@@ -55,7 +57,7 @@ pub(crate) struct Role {
     pub(crate) follower: Option<Definition>,
     /// Its group, and its index there.
     pub(crate) member: Option<(Seq, usize)>,
-    /// How many other groups the follower's parent is publishing meanwhile.
+    /// How many other groups of the follower's origin may lack members.
     pub(crate) concurrent: Option<usize>,
 }
 
@@ -67,6 +69,7 @@ struct Written {
     check: Option<u32>,
     parent: Option<String>,
     keep: Option<bool>,
+    origin: Option<String>,
     concurrent: Option<usize>,
 }
 
@@ -134,19 +137,21 @@ pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName) {
 impl Definition {
     /// With [`Role::concurrent`].
     fn parse(text: &str, tenant: u64, deadline_ms: u64) -> Result<(Self, Option<usize>), String> {
-        let Written { name, size, check, parent, keep, concurrent } =
+        let Written { name, size, check, parent, keep, origin, concurrent } =
             serde_json::from_str(text).map_err(|why| why.to_string())?;
         if !(1..=KEY_MAX).contains(&name.len()) || size > SIZE_MAX {
             return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
         }
+        let own = |text: &String| hash(&[&tenant.to_le_bytes(), text.as_bytes()].concat());
+        let origin = origin.as_ref().or(parent.as_ref()).map_or(0, |of| own(of)[0].max(1));
         let keep = match (parent, keep) {
             // A publisher that is still at it must learn that the deadline has passed.
             (_, Some(true)) => Keep::Until(deadline_ms.saturating_add(DEADLINE_MS)),
             (Some(id), _) => Keep::Parent(id.parse().map_err(|_| "parent is no message's id")?),
             (None, _) => Keep::No,
         };
-        let name = hash(&[&tenant.to_le_bytes(), name.as_bytes()].concat());
-        Ok((Self { name, tenant, size, check: check.unwrap_or(0), keep }, concurrent))
+        let (name, check) = (own(&name), check.unwrap_or(0));
+        Ok((Self { name, tenant, origin, size, check, keep }, concurrent))
     }
 }
 

@@ -20,6 +20,7 @@ from ._command import load
 from ._consumer import Plan
 from ._handler import ACK, Awaiting, Settlement, awaited, call_in_thread, failed, succeeded
 from ._message import Event, Message
+from ._running import running
 from ._signals import ignore_signals
 
 PROGRESS_SECONDS = 0.1
@@ -97,8 +98,9 @@ def _serve(channel: int, plans: dict[str, Plan], stopping: Event) -> None:
             reports.end(done)
             if not (length := int.from_bytes(reader.read(LENGTH_BYTES), "big")):
                 return
-            message = Message(**marshal.loads(reader.read(length)), lease_lost=reports.begin(Event(stopping)))
+            running.only = message = Message(**marshal.loads(reader.read(length)), lease_lost=reports.begin(Event(stopping)))
             done = contextvars.copy_context().run(_run, plans[message.queue], message, loop)
+            running.only = None
             # A later job may get this process killed.
             with suppress(Exception):
                 sys.stdout.flush()

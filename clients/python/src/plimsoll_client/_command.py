@@ -14,6 +14,7 @@ from importlib import import_module
 from ._children import EXIT_MS, CannotStart, Children, Command
 from ._errors import PlimsollError
 from ._jobs import Registry, plans
+from ._running import running
 from ._signals import NUMBERS
 from ._worker import AsyncWorker, BaseWorker, Worker
 
@@ -90,6 +91,7 @@ def main() -> None:
     print(f"{name} works on {', '.join(map(repr, queues))} with {where}", file=sys.stderr)
     for number, handler in before.items():
         signal.signal(number, handler)
+    running.is_command = bool(flags.concurrency)
     try:
         if not flags.concurrency:
             # The children repeat the imports, and so must begin as this process did.

@@ -108,9 +108,9 @@ class FakeQueue:
             if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
                 return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
             return {"status": 200, "id": last.id, "duplicate": True}
-        if "parent" in declared and declared.get("check"):
+        if "origin" in declared and declared.get("check"):
             for other in self._last_steps.values():
-                if other.group and all(other.group.declared.get(name) == declared[name] for name in ("parent", "size", "check")):
+                if other.group and all(other.group.declared.get(name) == declared[name] for name in ("origin", "size", "check")):
                     why = "its parent has these members in a group of another name; each try must have the same name and last step"
                     return Refusal(400, "INVALID_REQUEST", why).fields
         outer = self._all[id].group if id in self._all and self._all[id].is_unfinished() else None

@@ -9,17 +9,20 @@ from typing import Any
 
 from ._batch import ITEMS_MAX
 from ._errors import PlimsollError, Postponed, Reject
-from ._message import COUNTS_HEADER, Message, handled
+from ._message import COUNTS_HEADER, Message
 from ._operations import Operations, Published
 from ._options import Line
-from ._repeats import GroupName, begins_again, content, digest, is_retried, unfinished_groups
+from ._repeats import GroupName, content, digest, is_retried, origin, unfinished_groups
 from ._retry import is_temporary
+from ._running import running
 from ._values import encode_request, to_json
 from ._waits import warn
 
 MEMBERS_MAX = 100_000
 # The id of a member that was stored before.
 NO_ID = "0"
+# Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
+NAMED_UNFINISHED_MAX = 10
 
 
 class Call:
@@ -54,7 +57,7 @@ class FanOut:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._after_commit = queue, handled.get(None), after_commit
+        self._queue, self._parent, self._after_commit = queue, running.parent(name is not None), after_commit
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
         step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]
@@ -102,7 +105,10 @@ class FanOut:
     async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
         while True:
             known = unfinished.copy()
-            [last] = await self._publish([self._marked(line, {**group, "concurrent": len(known) - 1} if self._default else group, None)])
+            if self._parent:
+                others = len(known) - 1 + (0 if self._default else NAMED_UNFINISHED_MAX)
+                group = {**group, "origin": origin(self._parent), "concurrent": others}
+            [last] = await self._publish([self._marked(line, group, None)])
             if not isinstance(last, PlimsollError):
                 return last
             # A call that has begun meanwhile may have looked abandoned.
@@ -113,7 +119,7 @@ class FanOut:
         """Only the program can know these cases from a skipped or a changed call."""
         if not (self._parent and self._default):
             return
-        if not last.duplicate and (is_retried(self._parent) or (is_put_off and begins_again(self._parent))):
+        if not last.duplicate and is_retried(self._parent):
             warn(f"job {self._parent.id} runs more than once, and has begun group {last.id}; other arguments in each run would double it")
         elif not self._has_stored and not is_put_off:
             warn(f"job {self._parent.id} has stored group {last.id} before; if this call is not its repeat, give each a name (group=)")

@@ -18,6 +18,7 @@ from ._errors import Hold, Postponed, Reject, RetryLater, unwrapped
 from ._failure import describe, text_of, trace_of
 from ._io import caller_mailbox, log, resolve, shared_loop
 from ._message import Message, handled
+from ._running import running
 from ._values import to_json
 
 RESULT_MAX = 64 << 10
@@ -104,11 +105,14 @@ async def awaited(value: object) -> object:
 def call_in_thread(route: Route, message: Message, has_loop: bool) -> Settlement | Awaiting:
     """The caller supplies a fresh context."""
     handled.set(message)
+    running.all.add(id(message))
     try:
         value = finished(route.call(message))
         return Awaiting(value) if has_loop and any(map(inspect.isawaitable, _parts(value))) else succeeded(value)
     except BaseException as error:
         return failed(error, message)
+    finally:
+        running.all.discard(id(message))
 
 
 class Loop:
@@ -153,6 +157,7 @@ class Loop:
         if not begin():
             return None
         handled.set(message)
+        running.all.add(id(message))
         try:
             return succeeded(await awaited(call()))
         except BaseException as error:
@@ -160,6 +165,8 @@ class Loop:
             if isinstance(error, asyncio.CancelledError) and (self._is_cancelled or message.lease_lost.is_set()):
                 return GIVE_BACK
             return failed(error, message)
+        finally:
+            running.all.discard(id(message))
 
 
 async def _awaited(value: object) -> object:

@@ -5,7 +5,7 @@ import functools
 import hashlib
 import itertools
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 from ._errors import Reject
@@ -58,9 +58,7 @@ class GroupName:
 
     def __init__(self, parent: Message, queue: str, last: object, members: str | None) -> None:
         self._calls = _calls(parent)
-        # A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
-        source = parent.first_id or f"{parent.id}:{parent.queue}:{parent.published_ms if 'job' in parent.headers else 0}"
-        name = digest([source, hashlib.sha256(parent.payload).hexdigest(), queue, last])
+        name = digest([origin(parent), queue, last])
         self.name = f"{name}-{self._rank(name, members)}"
         self.check = digest([members, self._rank(members, name)] if members else name)
 
@@ -90,14 +88,11 @@ def unfinished_groups(parent: Message | None) -> set[object]:
     return _calls(parent).setdefault("unfinished", set()) if parent else set()
 
 
-def begins_again(parent: Message) -> bool:
-    """The job is put off at a new group. That uses no attempt, so only this process can know if it has happened at this call before."""
-    return next(_times_put_off(parent.queue, parent.id, len(_calls(parent)))) > 0
-
-
-@functools.lru_cache(maxsize=1_000)
-def _times_put_off(*_call: object) -> Iterator[int]:
-    return itertools.count()
+def origin(parent: Message) -> str:
+    """The same in each run of a job, also after a dead-letter queue."""
+    # A queue that is made anew repeats its ids. Only a named job has the same time in each delivery.
+    source = parent.first_id or f"{parent.id}:{parent.queue}:{parent.published_ms if 'job' in parent.headers else 0}"
+    return digest([source, hashlib.sha256(parent.payload).hexdigest()])
 
 
 def is_retried(parent: Message) -> bool:

@@ -56,12 +56,13 @@ pub(super) async fn start(mut chance: Rng) -> impl Future<Output = ()> {
     }
 }
 
-/// Gives the id; none if the group has ended.
+/// Gives the id; none if the group has ended, or has another name.
 async fn publish(client: &mut Client, payload: Value, headers: Value) -> Option<u64> {
     let message = Publish { payload: payload.to_string().into(), ..Publish::default() };
     loop {
         match client.publish_with(QUEUE, &message, Some(&headers.to_string())).await {
             Answer::Wrong(409, _) => return None,
+            Answer::Wrong(400, why) if why.contains("group of another name") => return None,
             answer => match done(answer) {
                 Ok(stored) => return Some(stored.id),
                 Err(_) => wait::millis(250).await,
@@ -72,18 +73,23 @@ async fn publish(client: &mut Client, payload: Value, headers: Value) -> Option<
 
 impl Groups {
     async fn fan_out(self: Rc<Self>, mut chance: Rng) {
-        let mut client = client(BALANCER);
+        let (mut client, origin) = (client(BALANCER), chance.u64(..).to_string());
         while !self.is_ending.get() {
             let (nth, size) =
                 (self.all.borrow().len(), if chance.u8(..8) == 0 { 16 } else { chance.usize(..4) });
             self.all.borrow_mut().push(Group { size, ..Group::default() });
-            let group = json!({ "name": nth.to_string(), "size": size, "keep": true }).to_string();
+            let follower = |name: String| {
+                let group = json!({ "name": name, "size": size, "check": nth + 1, "keep": true, "origin": origin, "concurrent": 0 });
+                json!({ "plimsoll-group": group.to_string() })
+            };
             let mut first = None;
             for _ in 0..chance.u8(1..=2) {
-                let id =
-                    publish(&mut client, json!([nth, null]), json!({ "plimsoll-group": group }))
-                        .await;
+                let id = publish(&mut client, json!([nth, null]), follower(nth.to_string())).await;
                 let id = id.expect("a repeated follower has the same size");
+                if first.is_some() {
+                    let other = publish(&mut client, json!([nth, null]), follower("other".into()));
+                    assert_eq!(other.await, None, "group {nth} has two names");
+                }
                 assert_eq!(*first.get_or_insert(id), id, "group {nth} is stored twice");
                 for index in 0..size {
                     let headers = json!({ "plimsoll-member": format!("{id}:{index}") });

@@ -75,26 +75,25 @@ fn invalid(why: String) -> Verdict {
 }
 
 impl Groups {
-    /// The groups that have the same parent.
-    fn siblings(&self, keep: Keep) -> impl Iterator<Item = &Group> {
-        let all = matches!(keep, Keep::Parent(_)).then(|| self.all.values());
-        all.into_iter().flatten().filter(move |one| one.of.keep == keep)
+    /// The groups that the same job has published.
+    fn siblings(&self, origin: u64) -> impl Iterator<Item = &Group> {
+        let all = (origin != 0).then(|| self.all.values());
+        all.into_iter().flatten().filter(move |one| one.of.origin == origin)
     }
 
     /// A parent whose names change would store its members again in each try.
     fn has_begun(&self, new: &Definition) -> bool {
-        new.check != 0
-            && self.siblings(new.keep).any(|old| {
-                (old.of.tenant, old.of.size, old.of.check) == (new.tenant, new.size, new.check)
-            })
+        let is_renamed = |old: &Group| {
+            old.of.name != new.name && (old.of.size, old.of.check) == (new.size, new.check)
+        };
+        new.check != 0 && self.siblings(new.origin).any(is_renamed)
     }
 
     /// A parent whose members change too would begin another group in each try, and complete none. One group of another size may
     /// just come later in this try.
     fn leaves_unfinished(&self, new: &Definition, concurrent: usize) -> bool {
-        let is_unfinished =
-            |old: &&Group| old.is_open && old.of.tenant == new.tenant && old.lacks_members();
-        let unfinished = || self.siblings(new.keep).filter(is_unfinished);
+        let is_unfinished = |old: &&Group| old.is_open && old.lacks_members();
+        let unfinished = || self.siblings(new.origin).filter(is_unfinished);
         unfinished().filter(|old| old.of.size == new.size).count() > concurrent
             || unfinished().skip(1).count() > concurrent
     }
@@ -139,7 +138,7 @@ impl Queue {
                 invalid(why.to_owned())
             }
             (None, None) if role.follower.zip(role.concurrent).is_some_and(leaves) => {
-                let why = "its parent must first complete the group of an earlier try; make the same groups in the same order in each try, or give them names";
+                let why = "its parent must first complete the group of an earlier try; make the same groups in the same order in each try, or give them names that do not change";
                 invalid(why.to_owned())
             }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
@@ -163,7 +162,7 @@ impl Queue {
             (None, Some(keep @ Keep::Parent(seq))) => {
                 let place = self.find(seq).filter(|_| !self.is_waiting_follower(seq))?;
                 let is_only = groups.is_none_or(|of| {
-                    of.siblings(keep).all(|one| !one.is_open)
+                    of.all.values().all(|one| !one.is_open || one.of.keep != keep)
                         && of.claims.followers.values().all(|one| one.keep != keep)
                 });
                 let is_nested =

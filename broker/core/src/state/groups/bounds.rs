@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Open groups, and their members.
 const BOUNDS: [(&str, usize); 2] = [("groups", 10_000), ("group_members", 1_000_000)];
 /// About what a snapshot has for a group beside its marks, and for a run.
-const GROUP_BYTES: usize = 64;
+const GROUP_BYTES: usize = 72;
 const RUN_BYTES: usize = 8;
 /// For kept names, and the counts of dead followers.
 const ENDED_BYTES: usize = 10_000 * GROUP_BYTES;

@@ -57,8 +57,9 @@ fn read_follower(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
         2 => Follower::Cancelled,
         _ => Follower::Gone,
     };
-    from.end()
-        .map(|()| Change::Follower(id, Definition { name, tenant, size, check, keep }, follower))
+    let origin = if from.left() > 0 { from.fixed()? } else { 0 };
+    let of = Definition { name, tenant, origin, size, check, keep };
+    from.end().map(|()| Change::Follower(id, of, follower))
 }
 
 fn read(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
@@ -115,6 +116,9 @@ impl Change {
                 };
                 let numbers = [of.tenant, of.size as u64, of.check.into()].into_iter();
                 numbers.chain(keep).chain(follower).for_each(|number| put_number(&mut out, number));
+                if of.origin != 0 {
+                    put_fixed(&mut out, of.origin);
+                }
             }
             Self::Members(runs) => {
                 out.push(1);

@@ -11,7 +11,7 @@ fn the_follower_of_a_cancelled_parent_is_still_cancelled_after_a_snapshot_or_a_r
     let mut bench = Bench::with(2);
     let (parent, follower) = (bench.take(1)[0], id(LOW, 1, 0));
     let keep = Keep::Parent(parent.seq);
-    let group = Definition { name: [1, 2], tenant: 0, size: 3, check: 0, keep };
+    let group = Definition { name: [1, 2], tenant: 0, origin: 0, size: 3, check: 0, keep };
     let joined = Change::Follower(follower.seq, group, Follower::At(follower.place, SIZE));
     bench.shard.change_groups(QUEUE, &joined);
     bench.give_back(parent, 1_000);

@@ -9,7 +9,8 @@ const QUEUE: &str = "groups";
 const SIZE: usize = 100;
 
 fn follower(nth: usize, size: usize) -> Value {
-    let group = json!({ "name": nth.to_string(), "size": size, "keep": true }).to_string();
+    let name = nth.to_string();
+    let group = json!({ "name": name, "size": size, "keep": true, "origin": name }).to_string();
     json!({ "payload": "follower", "headers": { "plimsoll-group": group } })
 }
 
