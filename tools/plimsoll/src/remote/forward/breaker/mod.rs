@@ -312,9 +312,12 @@ impl Breaker {
             return None;
         }
         if std::mem::take(&mut suspect.is_holding) {
-            // A slow broker may have used up the time to make way, and needs as long for each further step.
+            // A slow broker may have used up the time to make way, and needs as long for each further step. Failing messages
+            // go ahead of new ones, and take two steps each.
             let late = (now - self.held_until).min(LONG_PAUSE);
-            self.repeat_at = self.repeat_at.max(now + late * 4);
+            let failing = self.suspects.values().filter(|of| !of.is_limited()).take(8);
+            let passed = failing.fold(now + late * 4, |at, _| at + late * 2);
+            self.repeat_at = self.repeat_at.max(passed);
         }
         // New messages probe first, and then the one that has waited longest.
         let ahead = self.suspects.values().filter(|of| of.is_limited() && of.at < at).take(8);
@@ -417,7 +420,10 @@ impl Breaker {
                 suspect.stage = Stage::Alone;
                 Step::Postpone(pause.max(own_wait).max(spent))
             }
-            Outcome::Limited(_) => self.refuse(&mut suspect, old, own_wait),
+            Outcome::Limited(_) => {
+                self.repeat_at = self.repeat_at.max(now + spent.min(LONG_PAUSE));
+                self.refuse(&mut suspect, old, own_wait)
+            }
             Outcome::Failed(_) => {
                 if old.is_none_or(|of| is_relapse || of.is_limited()) {
                     let known = u32::try_from(self.suspects.len()).unwrap_or(u32::MAX);

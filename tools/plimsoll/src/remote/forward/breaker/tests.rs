@@ -193,3 +193,18 @@ fn a_refused_message_makes_way_although_the_broker_is_slow() {
     let step = breaker.arrive(1, overall, start + lag * 2, || Ok(()));
     assert!(matches!(step, Step::Postpone(time) if time > lag), "{step:?}");
 }
+
+#[test]
+fn a_refused_message_makes_way_for_longer_than_the_failing_ones_take() {
+    let (start, overall, lag) = (Instant::now(), Overall::default(), Duration::from_secs(1));
+    let mut breaker = Breaker::new(Timing::new(Duration::ZERO, None), start);
+    let failed = (Outcome::Failed(Verdict::Rejected), 0);
+    let calls = (2..8).map(|id| (id, start, failed));
+    for (id, now, answer) in calls.chain([start, start + lag].map(|at| (1, at, (LIMITS[0], 1)))) {
+        assert_eq!(breaker.arrive(id, overall, now, || Ok(())), Step::Call);
+        breaker.finish(ended(id, now, answer), overall, now);
+    }
+    // Each of the six comes back meanwhile, and goes ahead of new messages.
+    let step = breaker.arrive(1, overall, start + lag * 3, || Ok(()));
+    assert!(matches!(step, Step::Postpone(time) if time > lag * 7), "{step:?}");
+}
