@@ -178,13 +178,15 @@ class Groups(Application):
         parent, _ = self.add_job("parent", attempts=[[CHANGING]]), self.worker()
         self.assertIn("must first complete", self.outcome(parent).get("error") or "")
 
-    def test_after_a_part_of_a_group_only_a_named_one_may_be_new(self):
-        self.ask("PATCH", groups=True, max_attempts=1)
-        parents = [self.add_job("parent", attempts=[[["last", "a"]]], **options) for options in ({}, {"group": "g"})]
-        for parent in parents:
-            self.add(**{"plimsoll-group": json.dumps({"name": parent, "size": 1, "parent": parent})})
+    def test_after_a_part_of_a_group_only_named_ones_may_be_new_and_not_for_ever(self):
+        self.ask("PATCH", max_attempts=1)
+        full = 429, {}, b'{"code": "QUEUE_FULL", "message": "full", "retry_after_ms": 1}'
+        self.proxy(messages=[None, full, None, *[None, full] * 11])
         self.worker()
-        self.assertEqual([self.outcome(parent)["how"] for parent in parents], ["dead", "acked"])
+        for options, published in (({}, 2), ({"group": "changing"}, 14)):
+            parent = self.add_job("parent", attempts=[[CHANGING]], **options)
+            self.assertIn("must first complete", self.outcome(parent).get("error") or "")
+            self.assertHas(self.ask("GET")["totals"], published=published)
 
     def test_a_worker_until_empty_waits_for_a_job_that_is_put_off(self):
         self.ask("PATCH", max_queue_depth=3)
@@ -203,11 +205,6 @@ class Groups(Application):
         self.broker.send(f"POST /api/v1/{path}/messages", line, NDJSON)
         self.worker()
         self.assertIn("must first complete", self.broker.ask("GET", f"{path}/messages/1/result?wait_ms=25000").get("error") or "")
-
-    def test_a_job_whose_group_has_a_random_name_is_not_put_off_for_ever(self):
-        self.ask("PATCH", max_queue_depth=1, max_attempts=1)
-        parent, _ = self.add_job("parent", attempts=[[["last", "a"]]], group="changing"), self.worker()
-        self.assertIn("names that do not change", self.outcome(parent).get("error") or "")
 
     @unittest.skipUnless(CLIENT == "threads", "only Python's threads lose a job's context")
     def test_a_retry_never_silently_doubles_the_group_of_a_jobs_thread(self):
