@@ -115,8 +115,9 @@ async fn levels_attention_and_audit_are_told_and_a_prefix_sees_only_its_queues()
     served.declare("b.jobs").await;
     let admin = served.admin().await;
     let (watcher, id) = served.token(&admin, json!({ "rights": ["watch"], "prefix": "a." })).await;
-    let mut own =
-        Socket::open(&served, "kinds=published,queue_full,level,attention", &watcher).await;
+    let mut own = Socket::open(&served, "kinds=published,queue_full,level", &watcher).await;
+    // The queue is full before it refuses a message, so its item may come first.
+    let mut items = Socket::open(&served, "kinds=attention", &watcher).await;
     let mut levels = Socket::open(&served, "kinds=level", &admin).await;
     let mut audit = Socket::open(&served, "kinds=audit&queue=b.", &admin).await;
     for queue in ["b.jobs", "a.jobs", "a.jobs"] {
@@ -126,7 +127,7 @@ async fn levels_attention_and_audit_are_told_and_a_prefix_sees_only_its_queues()
     let full =
         json!({ "event": "queue_full", "queue": "a.jobs", "limit": "max_queue_depth", "max": 1 });
     assert_eq!(own.said().await, full);
-    let item = own.said().await;
+    let item = items.said().await;
     assert_eq!(
         json!([item["event"], item["open"], item["detail"]]),
         json!(["attention", true, null])
@@ -138,7 +139,7 @@ async fn levels_attention_and_audit_are_told_and_a_prefix_sees_only_its_queues()
     assert_eq!(json!([level["level"], level["reason"]]), json!(["hard", "disk"]));
     served.ask_as(&admin, "POST /queue/a.jobs/purge", "").await;
     // On a slow machine the message has waited long enough for an item of its own.
-    while own.said().await["open"] != false {}
+    while items.said().await["open"] != false {}
     served.ask_as(&admin, "POST /queue/b.jobs/pause", "").await;
     while audit.said().await["action"] != "pause" {}
     served.ask_as(&admin, &format!("DELETE /tokens/{id}"), "").await;
