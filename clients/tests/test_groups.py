@@ -209,7 +209,7 @@ class Groups(Application):
     @unittest.skipUnless(CLIENT == "threads", "only Python's threads lose a job's context")
     def test_a_retry_never_silently_doubles_the_group_of_a_jobs_thread(self):
         def run(worker):
-            return self.outcome(self.add_job("parent", 0, attempts=[[["last", "a"]]] * 2, in_thread=True)), worker
+            return self.outcome(self.add_job("parent", 0, attempts=[[["last", "a"]]] * 2, group="g", in_thread=True)), worker
 
         self.ask("PATCH", max_attempts=2, retry_delay_ms=1)
         outcome, worker = run(self.command())
@@ -221,6 +221,15 @@ class Groups(Application):
         self.assertHas(self.ask("GET")["totals"], published=4)
         worker.close()
         self.assertEqual(run(self.worker())[1].log().count("copy_context"), 1)
+
+    @also_on_fake
+    def test_the_name_of_a_finished_group_is_free_for_another_job(self):
+        self.worker()
+        for published in (3, 6):
+            parent = self.add_job("parent", attempts=[[["last", "a"], "reject"]], group="g")
+            self.assertHas(self.outcome(parent), how="dead")
+            self.assertHas(self.ask("GET")["totals"], published=published)
+            self.assertHas(self.outcome(int(parent) + 1), how="acked")
 
     def test_a_job_of_a_queue_that_is_made_anew_is_another_job(self):
         path = f"queue/{quote(self.queue + ' 2', safe='')}"

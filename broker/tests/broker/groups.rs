@@ -489,6 +489,12 @@ async fn a_job_of_another_queue_is_known_by_its_origin() {
     send(&scene, [member(1, 0)]).await;
     assert_eq!(send(&scene, from("x", "b", 1)).await, "Invalid");
     assert_eq!(send(&scene, from("x", "b", 2)).await, "new");
+    assert_eq!(send(&scene, from("z", "a", 1)).await, "=1");
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "a");
+    assert_eq!(send(&scene, from("z", "a", 1)).await, "new");
+    scene.crash().await;
+    assert_eq!(send(&scene, from("x", "a", 1)).await, "=1");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -85,7 +85,7 @@ export class FakeQueue {
   #heldUntilMs = 0
   readonly #all = new Map<string, Stored>()
   readonly #open = new Map<string, Stored>()
-  readonly #lastSteps = new Map<string | undefined, Stored>()
+  readonly #lastSteps: Stored[] = []
   readonly #keys = new Map<string | undefined, Stored>()
   readonly #totals = { published: 0, delivered: 0, acked: 0, nacked: 0, expired: 0, dead: 0 }
 
@@ -106,7 +106,7 @@ export class FakeQueue {
       this.#totals.expired++
       this.#requeue(stored, 0)
     }
-    for (const last of this.#lastSteps.values()) {
+    for (const last of this.#lastSteps) {
       if (last.group && last.state === 'waiting' && !last.receipt && counts(last.group).open === 0) last.untilMs = nowMs
     }
   }
@@ -114,15 +114,15 @@ export class FakeQueue {
   publish(line: Body): object {
     const { 'plimsoll-group': group = 'null', 'plimsoll-member': member = '', ...headers } = line.headers ?? {}
     const [declared, [id, index]] = [JSON.parse(String(group)) as Group | null, String(member).split(':')]
-    const last = this.#lastSteps.get(declared?.name)
-    if (declared && last?.group && this.#keepsName(last, last.group)) {
+    const last = declared && this.#lastSteps.find(({ id, group }) => group?.name === declared.name && this.#keepsName(id, group, declared))
+    if (declared && last?.group) {
       if (declared.size === last.group.size && declared.check === last.group.check) return { status: 200, id: last.id, duplicate: true }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
     }
     if (declared?.origin && declared.check) {
       const isTwin = (other: Stored) => (['origin', 'size', 'check'] as const).every((name) => other.group?.[name] === declared[name])
       const why = 'its parent has these members in a group of another name; each try must have the same name and last step'
-      if ([...this.#lastSteps.values()].some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
+      if (this.#lastSteps.some(isTwin)) return new Refusal(400, 'INVALID_REQUEST', why).fields
     }
     const outer = this.isUnfinished(id) ? this.#open.get(id)?.group : undefined
     const ended = outer ? undefined : this.#all.get(id)?.group
@@ -135,12 +135,13 @@ export class FakeQueue {
       outer?.members.set(index, stored)
       if (!declared) return
       stored.group = { ...declared, deadlineMs: stored.untilMs, members: new Map() }
-      this.#lastSteps.set(declared.name, stored)
+      this.#lastSteps.push(stored)
     })
   }
 
-  #keepsName({ id }: Stored, { keep, deadlineMs, parent = '' }: Group): boolean {
-    return (keep && this.#nowMs < deadlineMs + DEADLINE_MS) || this.isUnfinished(id) || this.#open.has(parent)
+  #keepsName(id: string, { keep, deadlineMs, origin, parent = '' }: Group, asked: Group): boolean {
+    const isKept = (keep && this.#nowMs < deadlineMs + DEADLINE_MS) || this.#open.has(parent)
+    return this.isUnfinished(id) || (isKept && (!origin || origin === asked.origin))
   }
 
   #store(line: Body, onStored: (stored: Stored) => void): object {
@@ -322,7 +323,7 @@ export class FakeQueue {
     Object.assign(stored, { state, result, untilMs: this.#nowMs + this.settings.result_retention_ms })
     this.#open.delete(stored.id)
     if (state === 'acked') this.#totals.acked++
-    for (const last of state === 'cancelled' ? this.#lastSteps.values() : []) {
+    for (const last of state === 'cancelled' ? this.#lastSteps : []) {
       if (last.group?.parent === stored.id && last.state === 'waiting' && last.group.members.size < last.group.size) this.cancel(last.id)
     }
   }

@@ -143,7 +143,7 @@ impl Definition {
             return Err(format!("a name has 1 to {KEY_MAX} bytes, and a size is 0 to {SIZE_MAX}"));
         }
         let own = |text: &String| hash(&[&tenant.to_le_bytes(), text.as_bytes()].concat());
-        let origin = origin.as_ref().or(parent.as_ref()).map_or(0, |of| own(of)[0].max(1));
+        let origin = origin.as_ref().map_or(0, |of| own(of)[0].max(1));
         let keep = match (parent, keep) {
             // A publisher that is still at it must learn that the deadline has passed.
             (_, Some(true)) => Keep::Until(deadline_ms.saturating_add(DEADLINE_MS)),

@@ -86,7 +86,7 @@ class FakeQueue:
         self._now_ms = self._held_until_ms = 0.0
         self._all: dict[str, Stored] = {}
         self._open: dict[str, Stored] = {}
-        self._last_steps: dict[str, Stored] = {}
+        self._last_steps: list[Stored] = []
         self._keys: dict[str, tuple[Stored, Fields, float]] = {}
         self._totals = Counter(dict.fromkeys(("published", "delivered", "acked", "nacked", "expired", "dead"), 0))
 
@@ -96,7 +96,7 @@ class FakeQueue:
             if stored.until_ms <= now_ms:
                 self._totals["expired"] += 1
                 self._requeue(stored, 0)
-        for last in self._last_steps.values():
+        for last in self._last_steps:
             if last.group and last.state == "waiting" and not last.receipt and not last.group.counts()["open"]:
                 last.until_ms = self._after(0)
 
@@ -104,12 +104,13 @@ class FakeQueue:
         headers = dict(line.get("headers", {}))
         declared = json.loads(headers.pop("plimsoll-group", "{}"))
         id, _, index = headers.pop("plimsoll-member", "").partition(":")
-        if (last := self._last_steps.get(declared.get("name"))) and last.group and self._keeps_name(last, last.group):
+        named = (one for one in self._last_steps if one.group and self._keeps_name(one, one.group, declared))
+        if declared and (last := next(named, None)) and last.group:
             if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
                 return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
             return {"status": 200, "id": last.id, "duplicate": True}
         if "origin" in declared and declared.get("check"):
-            for other in self._last_steps.values():
+            for other in self._last_steps:
                 if other.group and all(other.group.declared.get(name) == declared[name] for name in ("origin", "size", "check")):
                     why = "its parent has these members in a group of another name; each try must have the same name and last step"
                     return Refusal(400, "INVALID_REQUEST", why).fields
@@ -126,12 +127,16 @@ class FakeQueue:
             if outer:
                 outer.members[index] = stored
             if declared:
-                stored.group, self._last_steps[declared["name"]] = Group(declared, stored.until_ms), stored
+                stored.group = Group(declared, stored.until_ms)
+                self._last_steps.append(stored)
         return result
 
-    def _keeps_name(self, last: Stored, group: Group) -> bool:
+    def _keeps_name(self, last: Stored, group: Group, new: Fields) -> bool:
+        if group.declared["name"] != new["name"]:
+            return False
+        is_own = group.declared.get("origin") in (None, new.get("origin"))
         is_kept = "keep" in group.declared and self._now_ms < group.deadline_ms + DEADLINE_MS
-        return is_kept or last.is_unfinished() or group.declared.get("parent") in self._open
+        return last.is_unfinished() or (is_own and (is_kept or group.declared.get("parent") in self._open))
 
     def _store(self, line: Fields) -> Fields:
         fields, key = read_line(line, self.settings), line.get("idempotency_key")
@@ -307,7 +312,7 @@ class FakeQueue:
     def _finish(self, stored: Stored, how: str, result: object) -> None:
         stored.state, stored.result, stored.kept_until_ms = how, result, self._now_ms + self.settings["result_retention_ms"]
         del self._open[stored.id]
-        for last in self._last_steps.values() if how == "cancelled" else ():
+        for last in self._last_steps if how == "cancelled" else ():
             if (group := last.group) and group.declared.get("parent") == stored.id and last.state == "waiting":
                 if len(group.members) < group.declared["size"]:
                     self.cancel(last.id, running=False)

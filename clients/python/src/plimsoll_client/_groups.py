@@ -57,7 +57,7 @@ class FanOut:
                 self._members[at] = range(len(calls), len(calls) + len(call._members))
                 calls.extend(call._members)
         self.lines = [call._line for call in calls]
-        self._queue, self._parent, self._after_commit = queue, running.parent(name is not None), after_commit
+        self._queue, self._parent, self._after_commit = queue, running.parent(), after_commit
         # The same call may be the last step of many groups, so its own key will not do.
         self._key = os.urandom(16).hex()
         step, last_job = content(last._line), json.loads(last._line.data)["headers"]["job"]

@@ -19,11 +19,11 @@ class Running:
         self.is_command = False
         """The process serves no requests, so its threads work for jobs."""
 
-    def parent(self, is_named: bool) -> Message | None:
+    def parent(self) -> Message | None:
         if message := handled.get(None) or self.only:
             return message
-        if self.is_command and not is_named:
-            raise RuntimeError(f"{NO_CONTEXT}, and elsewhere a name (group=)")
+        if self.is_command:
+            raise RuntimeError(NO_CONTEXT)
         if self.all and threading.current_thread() is not threading.main_thread():
             _warn_once()
         return None

@@ -76,9 +76,17 @@ fn invalid(why: String) -> Verdict {
 
 impl Groups {
     /// The groups that the same job has published.
-    fn siblings(&self, origin: u64) -> impl Iterator<Item = &Group> {
-        let all = (origin != 0).then(|| self.all.values());
-        all.into_iter().flatten().filter(move |one| one.of.origin == origin)
+    fn siblings(&self, new: &Definition) -> impl Iterator<Item = (&Seq, &Group)> {
+        let job = |of: &Definition| (of.tenant, of.origin, (of.origin == 0).then_some(of.keep));
+        let all = (new.origin != 0 || matches!(new.keep, Keep::Parent(_))).then_some(&self.all);
+        all.into_iter().flatten().filter(move |(_, old)| job(&old.of) == job(new))
+    }
+
+    /// The groups that may have taken its name. One that has ended keeps it only from its own origin: another job brings new work.
+    fn same_name(&self, new: &Definition) -> impl Iterator<Item = (&Seq, &Group)> {
+        let own = self.siblings(new).filter(|(_, old)| old.of.name == new.name);
+        let latest = self.names.get(&new.name).and_then(|id| self.all.get_key_value(id));
+        own.chain(latest.filter(|(_, old)| old.is_open || old.of.origin == 0))
     }
 
     /// A parent whose names change would store its members again in each try.
@@ -86,14 +94,14 @@ impl Groups {
         let is_renamed = |old: &Group| {
             old.of.name != new.name && (old.of.size, old.of.check) == (new.size, new.check)
         };
-        new.check != 0 && self.siblings(new.origin).any(is_renamed)
+        new.check != 0 && self.siblings(new).map(|of| of.1).any(is_renamed)
     }
 
     /// A parent whose members change too would begin another group in each try, and complete none. One group of another size may
     /// just come later in this try.
     fn leaves_unfinished(&self, new: &Definition, concurrent: usize) -> bool {
         let is_unfinished = |old: &&Group| old.is_open && old.lacks_members();
-        let unfinished = || self.siblings(new.origin).filter(is_unfinished);
+        let unfinished = || self.siblings(new).map(|of| of.1).filter(is_unfinished);
         unfinished().filter(|old| old.of.size == new.size).count() > concurrent
             || unfinished().skip(1).count() > concurrent
     }
@@ -124,9 +132,9 @@ impl Queue {
         }
         let as_member = role.member.map(|(id, index)| self.member_verdict(id, index, tenant));
         let named = role.follower.and_then(|new| {
-            let id = *self.groups.as_ref()?.names.get(&new.name)?;
-            let old = self.group(id).filter(|of| of.keeps_name(self, wall_ms))?.of;
-            Some((id, (old.size, old.check) == (new.size, new.check)))
+            let mut all = self.groups.as_ref()?.same_name(&new);
+            let (id, old) = all.find(|of| of.1.keeps_name(self, wall_ms))?;
+            Some((*id, (old.of.size, old.of.check) == (new.size, new.check)))
         });
         let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
         let leaves = |(new, concurrent)| {
@@ -138,7 +146,7 @@ impl Queue {
                 invalid(why.to_owned())
             }
             (None, None) if role.follower.zip(role.concurrent).is_some_and(leaves) => {
-                let why = "its parent must first complete the group of an earlier try; make the same groups in the same order in each try, or give them names that do not change";
+                let why = "its parent must first complete the group of an earlier try; make the same groups in each try, with the same names and in the same order";
                 invalid(why.to_owned())
             }
             (None, verdict) => verdict.unwrap_or(Verdict::Store),
