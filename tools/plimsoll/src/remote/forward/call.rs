@@ -232,7 +232,8 @@ impl<'a> Caller<'a> {
     fn postpone(&mut self, job: Job, time: Duration, was_called: bool) {
         let now = Instant::now();
         let time = time.max(self.for_keys()).max(self.next_return - now);
-        self.lane(self.values(&job.delivery), now).breaker.expect_back(job.delivery.id, time, now);
+        let lane = self.lane(self.values(&job.delivery), now);
+        let time = lane.breaker.expect_back(job.delivery.id, time, now);
         let aside = Arc::clone(&self.aside);
         self.tasks.spawn(async move {
             let (report, took) = job.postpone(time, &aside).await;

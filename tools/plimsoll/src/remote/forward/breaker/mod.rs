@@ -113,6 +113,8 @@ struct Suspect {
     place: u32,
     /// Before then it is called only after another's success.
     due: Instant,
+    /// The end of its postponement.
+    expected: Option<Instant>,
     /// If it is not back by then, another worker has it.
     overdue: Instant,
     stage: Stage,
@@ -202,6 +204,8 @@ pub(super) struct Breaker {
     is_down: bool,
     held_until: Instant,
     idle_since: Instant,
+    /// How late the last postponed message came back.
+    late: Duration,
     suspects: HashMap<u64, Suspect>,
     suspects_kept: usize,
     /// When a message last succeeded that had got this status, which would have rejected it.
@@ -223,6 +227,7 @@ impl Breaker {
             is_down: false,
             held_until: now,
             idle_since: now,
+            late: Duration::ZERO,
             suspects: HashMap::new(),
             suspects_kept: SUSPECTS_KEPT,
             recovered: HashMap::new(),
@@ -239,6 +244,9 @@ impl Breaker {
     ) -> Step {
         if now < self.held_until {
             return Step::Wait(self.held_until - now);
+        }
+        if let Some(expected) = self.suspects.get_mut(&id).and_then(|of| of.expected.take()) {
+            self.late = now - expected.max(self.held_until);
         }
         let probed_for = self.limit.probed_until.filter(|end| now < *end).map(|end| end - now);
         if let Some((_, begun)) = probed_for.and(self.limit.probe)
@@ -266,11 +274,17 @@ impl Breaker {
         Step::Call
     }
 
-    /// The message is postponed for so long.
-    pub(super) fn expect_back(&mut self, id: u64, time: Duration, now: Instant) {
-        if let Some(suspect) = self.suspects.get_mut(&id) {
-            suspect.overdue = now + time * 4 + OVERDUE;
+    /// The message is postponed for at least `time`. Returns for how long.
+    pub(super) fn expect_back(&mut self, id: u64, mut time: Duration, now: Instant) -> Duration {
+        // With deliveries this slow a suspect would always be ready, and go ahead of new messages.
+        if self.late * 2 >= self.timing.longest {
+            let turns: Duration = self.suspects.keys().take(8).map(|_| self.late * 2).sum();
+            time = time.max(turns.min(LONG_PAUSE));
         }
+        if let Some(suspect) = self.suspects.get_mut(&id) {
+            (suspect.expected, suspect.overdue) = (Some(now + time), now + time * 4 + OVERDUE);
+        }
+        time
     }
 
     /// Enough for all refused messages to make way, which takes a delivery each.
@@ -390,6 +404,7 @@ impl Breaker {
             waits,
             place: old.map_or(0, |of| of.place),
             due: now + own_wait,
+            expected: None,
             overdue: now + pause + OVERDUE,
             stage: Stage::Unproven,
             is_holding: false,

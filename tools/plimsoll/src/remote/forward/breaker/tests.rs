@@ -71,8 +71,7 @@ fn play(messages: u64, seconds: u64, mut api: impl FnMut(u64, u64) -> Answer) ->
                 ready.insert(id);
             }
             Step::Postpone(time) => {
-                breaker.expect_back(id, time, now);
-                delayed.insert((now + time, id));
+                delayed.insert((now + breaker.expect_back(id, time, now), id));
             }
         }
     }
@@ -207,4 +206,23 @@ fn a_refused_message_makes_way_for_longer_than_the_failing_ones_take() {
     // Each of the six comes back meanwhile, and goes ahead of new messages.
     let step = breaker.arrive(1, overall, start + lag * 3, || Ok(()));
     assert!(matches!(step, Step::Postpone(time) if time > lag * 7), "{step:?}");
+}
+
+#[test]
+fn failing_messages_leave_a_gap_although_deliveries_take_longer_than_the_probe_interval() {
+    let (mut now, overall) = (Instant::now(), Overall::default());
+    let mut breaker = Breaker::new(Timing::new(Duration::ZERO, Some(MOMENT * 100)), now);
+    let mut back = BTreeSet::from([1, 2, 3].map(|id| (now, id)));
+    for _ in 0..12 {
+        let Some((_, id)) = back.pop_first().filter(|of| of.0 <= now) else { return };
+        now += MOMENT * 300;
+        let mut step = breaker.arrive(id, overall, now, || Ok(()));
+        if step == Step::Call {
+            step =
+                breaker.finish(ended(id, now, (Outcome::Failed(Verdict::Failed), 0)), overall, now);
+        }
+        let Step::Postpone(time) = step else { panic!("{step:?}") };
+        back.insert((now + breaker.expect_back(id, time, now), id));
+    }
+    panic!("one of them is always ready");
 }
