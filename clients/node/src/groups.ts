@@ -14,6 +14,7 @@ const MEMBERS_MAX = 100_000
 const NO_ID = '0'
 // Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
 const NAMED_UNFINISHED_MAX = 10
+const OTHER_GROUP = '; unless another caller uses that name, give each try the same last step, and the same items in the same order'
 
 interface Step {
   queue: string
@@ -91,7 +92,7 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
       if (last && isRetried(parent)) warnIfNew(last)
       throw new Postponed(pauseMs(Date.now() - parent.publishedMs, below.length, error.retryAfterMs))
     }
-    const advice = error.details.group === 'other_size' ? '; each try must have the same last step, and the same items in the same order' : ''
+    const advice = error.details.group === 'other_size' ? OTHER_GROUP : ''
     throw Object.assign(copied(error, error.message + advice), { key: name })
   }
 }

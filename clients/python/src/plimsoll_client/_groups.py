@@ -23,6 +23,7 @@ MEMBERS_MAX = 100_000
 NO_ID = "0"
 # Named groups may come in another order in each run. But a job whose names are random must not begin new ones for ever.
 NAMED_UNFINISHED_MAX = 10
+OTHER_GROUP = "; unless another caller uses that name, give each try the same last step, and the same items in the same order"
 
 
 class Call:
@@ -98,7 +99,7 @@ class FanOut:
                 age_ms = time.time() * 1_000 - self._parent.published_ms
                 raise Postponed(pause_ms(age_ms, len(lines), error.retry_after_ms or 0)) from error
             if error.details.get("group") == "other_size":
-                error.message += "; each try must have the same last step, and the same items in the same order"
+                error.message += OTHER_GROUP
             error.key = name
             raise
 

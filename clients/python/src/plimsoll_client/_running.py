@@ -3,8 +3,8 @@
 import functools
 import threading
 
+from ._io import write_warning
 from ._message import Message, handled
-from ._waits import write_warning
 
 NO_CONTEXT = "a thread without a job's context makes a group, which a retry would double; in a job, use contextvars.copy_context().run"
 
