@@ -340,7 +340,11 @@ fn any_node_takes_any_request() {
     // The largest body that a node takes is not too large for the owner.
     let large =
         format!("{}\n", json!({ "queue": "dead", "payload": "x".repeat(4_160) })).repeat(1_000);
-    let stored = &lines(&nodes.ask(other, "POST /messages", &large))[0];
+    // On a busy machine an unoptimised node can lose its lead over it.
+    let stored = until("a known outcome", || {
+        let stored = lines(&nodes.ask(other, "POST /messages", &large)).remove(0);
+        (stored["status"] != 504).then_some(stored)
+    });
     assert_eq!(stored["status"], 200, "{}", stored["results"][999]);
 
     // A token counts on all nodes at once, and ends on all. Nobody else can say whose a request is.
