@@ -35,7 +35,7 @@ pub(crate) const ALL: &[(&str, &str, Finder)] = &[
     ("not_found_writes", "stale-names", Seed(1)),
     ("schedule_mark_ignored", "due-times", Seed(2)),
     ("unique_keys_not_read", "storm --features unique --faults crash", Seed(1)),
-    ("members_not_read", "storm --features groups --faults crash", Seed(1)),
+    ("members_not_read", "storm --features groups --faults crash", Seed(2)),
     ("complete_groups_not_released", "storm --features groups --faults crash", Seed(1)),
     ("parts_freed_on_delivery", "storm --features large --faults crash", Seed(1)),
     ("cancel_not_stored", "storm --features cancelling --faults crash", Seed(1)),
