@@ -64,7 +64,8 @@ pub(super) fn drain(run: &mut Run, filled: usize) {
 pub fn at_their_bounds(scale: Scale) -> Result<(), String> {
     check_with(0, scale, |run| {
         let filled = scale.messages / SIZE;
-        publish(run, 10_000, filled);
+        // The parent has one too.
+        publish(run, 9_999, filled);
         run.fill_disk();
         drain(run, filled);
         run.must("POST /queue/groups/purge", json!({}));
