@@ -5,9 +5,10 @@ It enqueues trees. A leaf is a text that says what its job does, and a group is 
 
 import asyncio
 import json
+import multiprocessing
 import os
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 from driver import IS_ASYNC, blocking, done, drive, emit, outcome
 from plimsoll_client import AsyncClient, Client, Reject, RetryLater, current_message
@@ -50,7 +51,16 @@ def enqueue(tree, **options):
     return step.enqueue_all(items, then=call(tree[0]) if tree[0] else None, **options)
 
 
-async def run_parent(attempts, group=None, in_thread=False):
+def enqueue_in_pool(tree):
+    (asyncio.run if IS_ASYNC else drive)(done(enqueue(tree)))
+
+
+async def run_plain(message):
+    emit(duplicate=(await done(enqueue(["last", "a"], group=message.payload.decode() or None))).duplicate)
+    raise Reject
+
+
+async def run_parent(attempts, group=None, in_thread=False, in_pool=None, pause_ms=0):
     """Has a list of trees for each attempt."""
     for tree in attempts[current_message().attempts - 1]:
         if tree == "reject":
@@ -59,10 +69,13 @@ async def run_parent(attempts, group=None, in_thread=False):
         if in_thread:
             with ThreadPoolExecutor() as pool:
                 pool.submit(enqueue, tree, **options).result()
+        elif in_pool:
+            with ProcessPoolExecutor(1, multiprocessing.get_context(in_pool)) as pool:
+                pool.submit(enqueue_in_pool, tree).result()
         else:
             await done(enqueue(tree, **options))
     if current_message().attempts < len(attempts):
-        raise RetryLater(0)
+        raise RetryLater(pause_ms)
 
 
 step = define(jobs, "step", run_step)
@@ -75,6 +88,9 @@ define(jobs, "parent", run_parent), define(others, "parent", run_parent)
 
 
 async def main(steps):
+    if isinstance(steps, str):
+        await done(client.queue(steps).worker(run_plain if IS_ASYNC else lambda message: drive(run_plain(message))).run())
+        return
     for tree, options in steps:
         emit(**await outcome(enqueue, tree, **options))
     if not steps:

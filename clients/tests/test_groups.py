@@ -222,6 +222,40 @@ class Groups(Application):
         worker.close()
         self.assertEqual(run(self.worker())[1].log().count("copy_context"), 1)
 
+    def test_a_retry_never_silently_doubles_the_group_of_a_jobs_pool(self):
+        self.ask("PATCH", max_attempts=1)
+        worker = self.command()
+        for kind in ("spawn", "fork"):
+            self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool=kind)), how="dead")
+        self.assertHas(self.ask("GET")["totals"], published=2)
+        self.assertIn("enqueue them there", worker.log())
+        worker.close()
+        worker = self.worker()
+        self.assertHas(self.outcome(self.add_job("parent", attempts=[[["last", "a"]]], in_pool="spawn")), how="acked")
+        self.assertIn("enqueue them there", worker.log())
+
+    @also_on_fake
+    def test_a_retry_does_not_double_a_group_that_another_caller_began(self):
+        self.enqueue(["last", "a"], group="g")
+        parent = self.add_job("parent", 9, attempts=[[["last", "a"]]] * 2, group="g", pause_ms=1_000)
+        self.command(where="--concurrency=1")
+        self.assertHas(self.outcome(parent), how="acked", attempts=2)
+        self.assertHas(self.ask("GET")["totals"], published=3)
+
+    def test_a_plain_message_that_comes_back_from_a_dead_letter_queue_repeats_no_group(self):
+        plain, letters = (f"{name}-{os.urandom(4).hex()}" for name in ("plain", "letters"))
+        self.broker.send(f"PUT /api/v1/queue/{letters}", {})
+        self.broker.ask("PUT", f"queue/{plain}", dead_letter_queue=letters)
+        for name in ("g", ""):
+            self.broker.send(f"POST /api/v1/queue/{plain}/messages", {"payload": name}, NDJSON)
+        self.worker()
+        handler = self.program(self.module, json.dumps(plain))
+        self.until_queue("totals.acked", 4)
+        until(lambda: self.broker.send(f"GET /api/v1/queue/{letters}").json()["messages"]["ready"] == 2)
+        until(lambda: self.broker.send(f"GET /api/v1/queue/{plain}").json()["messages"]["dead"] == 0)
+        self.broker.ask("POST", f"queue/{letters}/redrive", all=True)
+        self.assertEqual([handler.event()["duplicate"] for _ in range(4)], [False, False, True, True])
+
     @also_on_fake
     def test_the_name_of_a_finished_group_is_free_for_another_job(self):
         self.worker()

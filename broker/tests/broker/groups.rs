@@ -72,6 +72,11 @@ fn counts(got: &[Delivered]) -> [u64; 3] {
     ["acked", "failed", "open"].map(|of| counts.parse::<Value>().unwrap()[of].as_u64().unwrap())
 }
 
+/// The header of a plain message that has moved.
+fn first_id(id: u64) -> (String, String) {
+    ("plimsoll-first-id".to_owned(), format!("{id}:jobs:0"))
+}
+
 async fn work(scene: &Scene, verb: Verb, max: usize) -> Vec<Delivered> {
     let got = scene.take(max).await;
     scene.settle(verb, &got).await;
@@ -118,7 +123,10 @@ async fn every_other_end_counts_as_failed_and_a_dead_letter_is_no_member() {
     assert_eq!(counts(&scene.take(9).await), [0, 5, 0]);
     let letters = async || scene.broker.peek(&name("dead"), 9).await.unwrap();
     scene.until(Duration::from_millis(100), async || letters().await.len() >= 3).await;
-    assert!(letters().await.iter().all(|of| of.content.headers.is_empty()));
+    for NewMessage { headers, dead_letter, .. } in letters().await.into_iter().map(|of| of.content)
+    {
+        assert_eq!(headers, [first_id(dead_letter.unwrap().seq.0)]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -492,9 +500,35 @@ async fn a_job_of_another_queue_is_known_by_its_origin() {
     assert_eq!(send(&scene, from("z", "a", 1)).await, "=1");
     assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "m0");
     assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "a");
-    assert_eq!(send(&scene, from("z", "a", 1)).await, "new");
+    assert_eq!(send(&scene, from("w", "a", 1)).await, "new");
     scene.crash().await;
     assert_eq!(send(&scene, from("x", "a", 1)).await, "=1");
+    assert_eq!(send(&scene, from("z", "a", 1)).await, "=1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_was_given_anothers_group_gets_it_again_after_its_end() {
+    let mut scene = with_groups(json!({ "dead_letter_queue": "dead" })).await;
+    let dead = scene.beside("dead", json!({})).await;
+    let group = json!({ "name": "f", "size": 0, "parent": "1", "origin": "x" });
+    let again = [with(message("f"), "plimsoll-group", group)];
+    send(&scene, [message("parent")]).await;
+    let parent = scene.take(1).await;
+    send(&scene, [follower("f", 0)]).await;
+    assert_eq!(send(&scene, again.clone()).await, "=2");
+    assert_eq!(texts(&work(&scene, Verb::Ack, 9).await), "f");
+    let restored = Scene::with(json!({}), |_| ()).await;
+    restored.broker.delete(&scene.queue, None).await.unwrap();
+    let ((_source, from), (_target, to)) = (serve(&scene.broker), serve(&restored.broker));
+    restore(&to, &save(&from).await).await.unwrap();
+    assert_eq!(send(&restored, again.clone()).await, "=2");
+    scene.settle(Verb::Reject, &parent).await;
+    assert_eq!(next(&dead).await[0].message.content.headers, [first_id(1)]);
+    drop(dead);
+    for _ in 0..2 {
+        scene.crash().await;
+        assert_eq!(send(&scene, again.clone()).await, "=2");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -515,17 +549,22 @@ async fn a_follower_has_its_counts_wherever_it_is_redriven() {
     let scene = with_groups(json!({})).await;
     let other = scene.beside("other", json!({ "dead_letter_queue": "dead" })).await;
     let dead = scene.beside("dead", json!({})).await;
+    let moved = |mut got: Vec<Delivered>| {
+        let headers = &mut got[0].message.content.headers;
+        assert_eq!(headers.extract_if(.., |of| *of == first_id(1)).count(), 1);
+        got
+    };
     send(&scene, [follower("f", 1)]).await;
     send(&scene, [member(1, 0)]).await;
     work(&scene, Verb::Reject, 1).await;
     work(&scene, Verb::Reject, 1).await;
     scene.broker.redrive_to(&scene.queue, Some(vec![Seq(1)]), Some(name("other"))).await.unwrap();
-    assert_eq!(counts(&work(&other, Verb::Reject, 1).await), [0, 1, 0]);
-    let letter = next(&dead).await;
+    assert_eq!(counts(&moved(work(&other, Verb::Reject, 1).await)), [0, 1, 0]);
+    let letter = moved(next(&dead).await);
     assert_eq!(letter[0].message.content.headers[0].0, "plimsoll-ended-counts");
     dead.settle(Verb::Nack, &letter).await;
     scene.broker.redrive_to(&dead.queue, None, Some(name("jobs"))).await.unwrap();
-    assert_eq!(counts(&scene.take(1).await), [0, 1, 0]);
+    assert_eq!(counts(&moved(scene.take(1).await)), [0, 1, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ import { Linger } from './linger.js'
 import { type Delivery, type Message, readMessage } from './message.js'
 import { type Operations, RESULT_ERROR } from './operations.js'
 import { isTemporary, Retry } from './retry.js'
+import { markProcess } from './running.js'
 import { type Arrivals, nextTurn, now, pause } from './time.js'
 import { Turns } from './turns.js'
 import type { Fields } from './values.js'
@@ -69,6 +70,7 @@ export class Consumer {
 
   /** Resolves after a stop or a failure, when the messages in progress are settled. */
   async run(onFailure: (error: unknown) => void, onEmpty?: () => void): Promise<void> {
+    markProcess('embedded')
     const done = new AbortController()
     const session = this.#keepSession(done.signal)
     const noteEmpty = (sentMs: number) => {

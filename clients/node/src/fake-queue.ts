@@ -63,6 +63,7 @@ interface Group {
   keep?: boolean
   deadlineMs: number
   members: Map<string, Stored>
+  repeats: Group[]
 }
 
 /** The message as a receiver sees it. */
@@ -116,7 +117,10 @@ export class FakeQueue {
     const [declared, [id, index]] = [JSON.parse(String(group)) as Group | null, String(member).split(':')]
     const last = declared && this.#lastSteps.find(({ id, group }) => group?.name === declared.name && this.#keepsName(id, group, declared))
     if (declared && last?.group) {
-      if (declared.size === last.group.size && declared.check === last.group.check) return { status: 200, id: last.id, duplicate: true }
+      if (declared.size === last.group.size && declared.check === last.group.check) {
+        if (declared.origin) last.group.repeats.push(declared)
+        return { status: 200, id: last.id, duplicate: true }
+      }
       return new Refusal(409, 'IDEMPOTENCY_KEY_REUSED', 'the group of this name has other members', { group: 'other_size' }).fields
     }
     if (declared?.origin && declared.check) {
@@ -134,14 +138,14 @@ export class FakeQueue {
     return this.#store({ delay_ms: declared ? DEADLINE_MS : 0, ...line, headers }, (stored) => {
       outer?.members.set(index, stored)
       if (!declared) return
-      stored.group = { ...declared, deadlineMs: stored.untilMs, members: new Map() }
+      stored.group = { ...declared, deadlineMs: stored.untilMs, members: new Map(), repeats: [] }
       this.#lastSteps.push(stored)
     })
   }
 
-  #keepsName(id: string, { keep, deadlineMs, origin, parent = '' }: Group, asked: Group): boolean {
-    const isKept = (keep && this.#nowMs < deadlineMs + DEADLINE_MS) || this.#open.has(parent)
-    return this.isUnfinished(id) || (isKept && (!origin || origin === asked.origin))
+  #keepsName(id: string, group: Group, asked: Group): boolean {
+    const isKept = ({ keep, parent = '' }: Group) => (keep && this.#nowMs < group.deadlineMs + DEADLINE_MS) || this.#open.has(parent)
+    return this.isUnfinished(id) || [group, ...group.repeats].some((one) => isKept(one) && (!one.origin || one.origin === asked.origin))
   }
 
   #store(line: Body, onStored: (stored: Stored) => void): object {

@@ -3,11 +3,12 @@
 import { randomUUID } from 'node:crypto'
 import { ITEMS_MAX } from './batch.js'
 import { copied, PlimsollError, Postponed } from './errors.js'
-import { COUNTS_HEADER, type Delivery } from './message.js'
+import { COUNTS_HEADER, type Delivery, type Message } from './message.js'
 import type { Operations } from './operations.js'
 import type { Line, Published } from './options.js'
 import { claimGroupName, content, digest, handled, isRetried, origin } from './repeats.js'
 import { isTemporary } from './retry.js'
+import { checkOutsideJob } from './running.js'
 
 const MEMBERS_MAX = 100_000
 // The id of a member that was stored before.
@@ -58,6 +59,7 @@ export class Call<Result = unknown> {
 export async function fanOut(queue: Operations, job: string, call: Call, group?: string): Promise<Published> {
   const [step, attempt] = [stepOf(call), handled.getStore()]
   const [parent, below] = [attempt?.message, survey(step, queue.name)]
+  if (!attempt) checkOutsideJob(queue.transport.log)
   const members = below.length > 0 ? digest([queue.name, call.name, below]) : undefined
   const claimed = attempt && group === undefined ? claimGroupName(attempt, queue.name, [job, content(step.line)], members) : undefined
   const name = group ?? claimed?.name ?? randomUUID()
@@ -79,6 +81,7 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     })
   try {
     await queue.requireGroups()
+    if (parent?.queue && parent.queue !== queue.name) await keepFirstId(queue.other(parent.queue), parent)
     last = await sendLast()
     const hasStored = await sendMembers(queue, step, last)
     unfinished.delete(name)
@@ -94,6 +97,19 @@ export async function fanOut(queue: Operations, job: string, call: Call, group?:
     }
     const advice = error.details.group === 'other_size' ? OTHER_GROUP : ''
     throw Object.assign(copied(error, error.message + advice), { key: name })
+  }
+}
+
+/** In a dead-letter queue, a plain message keeps its first id only if its queue has groups. */
+async function keepFirstId(own: Operations, { id, firstId, headers }: Message): Promise<void> {
+  if (firstId || 'job' in headers) return
+  try {
+    const { settings } = await own.ask<{ settings: Record<string, unknown> }>('GET', '', undefined, 'settings')
+    if (settings.dead_letter_queue && !settings.groups) await own.ask('PATCH', '', { groups: true }, 'result')
+  } catch (error) {
+    if (!(error instanceof PlimsollError) || isTemporary(error)) throw error
+    const name = JSON.stringify(own.name)
+    own.transport.log(`a redrive would double the group of message ${id}, unless queue ${name} has the setting groups: ${error.message}`)
   }
 }
 

@@ -1,6 +1,8 @@
 // The application of test_groups.py, also for the worker command. ../groups.py is its twin, and describes the trees.
 
+import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { Worker } from 'node:worker_threads'
 import { Client, Reject, RetryLater } from 'plimsoll-client'
 
 const client = new Client()
@@ -29,18 +31,32 @@ function enqueue([last, ...members], options) {
   return step.enqueueAll(items, { then: last ? call(last) : undefined, ...options })
 }
 
+async function enqueueInPool(kind, tree) {
+  const [own, argv] = [new URL(import.meta.url), ['pool', JSON.stringify(tree)]]
+  const [code] = await once(kind === 'fork' ? fork(own, argv) : new Worker(own, { argv }), 'exit')
+  if (code) throw new Error('the process failed')
+}
+
+async function runPlain({ payload }) {
+  emit({ duplicate: (await enqueue(['last', 'a'], { group: String(payload) || undefined })).duplicate })
+  throw new Reject()
+}
+
 const step = jobs.job('step', runStep)
 const shared = step.call({ text: 'shared' })
 const special = { partial: jobs.job('partial', runStep, { partialGroups: true }), elsewhere: others.job('step', runStep) }
 for (const queue of [jobs, others]) {
-  queue.job('parent', async ({ attempts, group }, message) => {
+  queue.job('parent', async ({ attempts, group, in_pool, pause_ms = 0 }, message) => {
+    if (in_pool) return enqueueInPool(in_pool, attempts[0][0])
     if (group === 'changing') group = String(Math.random())
     for (const tree of attempts[message.attempts - 1]) await (tree === 'reject' ? Promise.reject(new Reject()) : enqueue(tree, { group }))
-    if (message.attempts < attempts.length) throw new RetryLater(0)
+    if (message.attempts < attempts.length) throw new RetryLater(pause_ms)
   })
 }
 
 if (process.argv[2] === '[]') await client.worker([jobs, others]).run()
+else if (process.argv[2] === 'pool') await enqueue(JSON.parse(process.argv[3]))
+else if (process.argv[2].startsWith('"')) await client.queue(JSON.parse(process.argv[2])).worker(runPlain).run()
 else if (process.argv[2].startsWith('[')) {
   const failure = (error) => (error instanceof TypeError ? { mistake: error.message } : { ...error, message: error.message })
   for (const one of JSON.parse(process.argv[2])) emit(await enqueue(...one).then((value) => ({ value }), failure))

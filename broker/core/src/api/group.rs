@@ -13,7 +13,7 @@ pub(crate) const COUNTS: &str = "plimsoll-group-counts";
 const FINAL_COUNTS: &str = "plimsoll-ended-counts";
 /// The most that the counts are longer than the header that they replace.
 pub(crate) const COUNTS_ROOM: usize = 32;
-/// The id, the queue and the time with which a named job was first published.
+/// The id, the queue and the time with which a job was first published.
 pub(crate) const FIRST_ID: &str = "plimsoll-first-id";
 
 pub(crate) const SIZE_MAX: usize = 100_000;
@@ -24,7 +24,7 @@ pub(crate) const DEADLINE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 pub(crate) type Name = [u64; 2];
 
 /// How long a name stays taken after its group has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keep {
     No,
     /// While this message is in the queue.
@@ -112,24 +112,31 @@ pub(crate) fn unknown_counts(message: &NewMessage) -> Option<String> {
 }
 
 /// Gives a message that moves to another queue what it takes along.
-pub(crate) fn prepare_move(message: &mut StoredMessage, from: &QueueName, counts: Option<String>) {
+pub(crate) fn prepare_move(
+    message: &mut StoredMessage,
+    from: &QueueName,
+    has_groups: bool,
+    counts: Option<String>,
+) {
     let copy = &mut message.content;
     let kept = copy.headers.extract_if(.., |of| of.0 == COUNTS || of.0 == FINAL_COUNTS).last();
     if let Some(counts) = counts.or_else(|| unknown_counts(copy)).or(kept.map(|of| of.1)) {
         copy.headers.retain(|of| !is_role(of));
         add_once(copy, if copy.dead_letter.is_some() { FINAL_COUNTS } else { COUNTS }, counts);
     }
-    keep_first_id(message, from);
+    keep_first_id(message, from, has_groups);
 }
 
 pub(crate) fn is_named_job(message: &NewMessage) -> bool {
     header(message, "job").is_some()
 }
 
-/// The clients name what a job publishes after this. The time tells apart the jobs of a queue that was made anew.
-pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName) {
+/// The clients name what a job publishes after this. The time tells apart the jobs of a queue that was made anew, but only
+/// a named job has the same in each delivery.
+pub(crate) fn keep_first_id(message: &mut StoredMessage, queue: &QueueName, has_groups: bool) {
     let StoredMessage { seq, published_ms, content } = message;
-    if is_named_job(content) && header(content, super::ENVELOPE_HEADER).is_none() {
+    if has_groups || is_named_job(content) && header(content, super::ENVELOPE_HEADER).is_none() {
+        let published_ms = if is_named_job(content) { *published_ms } else { 0 };
         add_once(content, FIRST_ID, format!("{seq}:{}:{published_ms}", queue.as_str()));
     }
 }

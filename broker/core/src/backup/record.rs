@@ -350,7 +350,7 @@ impl Message {
         }
         let mut stored = StoredMessage { seq: Seq(id), published_ms: self.published_ms, content };
         if shift_ms > 0 {
-            crate::api::group::keep_first_id(&mut stored, &self.queue);
+            crate::api::group::keep_first_id(&mut stored, &self.queue, false);
             stored.published_ms = stored.published_ms.saturating_add(shift_ms);
         }
         Ok((stored, state))

@@ -82,6 +82,7 @@ def main() -> None:
 
     # Process 1 of a container would ignore a stop during the imports.
     before = {number: signal.signal(number, leave) for number in NUMBERS}
+    running.mark_process("command")
     registries = load(flags.modules, flags.queue)
     processors = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     count = flags.concurrency or flags.processes or min(processors, PROCESSES_MAX)

@@ -52,6 +52,7 @@ class Group:
     declared: Fields
     deadline_ms: float
     members: dict[str, Stored] = field(default_factory=dict)
+    repeats: list[Fields] = field(default_factory=list)
 
     def counts(self) -> dict[str, int]:
         ended = Counter(one.state == "acked" for one in self.members.values() if not one.is_unfinished())
@@ -108,6 +109,8 @@ class FakeQueue:
         if declared and (last := next(named, None)) and last.group:
             if any(declared.get(name) != last.group.declared.get(name) for name in ("size", "check")):
                 return Refusal(409, "IDEMPOTENCY_KEY_REUSED", "the group of this name has other members", group="other_size").fields
+            if "origin" in declared:
+                last.group.repeats.append(declared)
             return {"status": 200, "id": last.id, "duplicate": True}
         if "origin" in declared and declared.get("check"):
             for other in self._last_steps:
@@ -134,9 +137,9 @@ class FakeQueue:
     def _keeps_name(self, last: Stored, group: Group, new: Fields) -> bool:
         if group.declared["name"] != new["name"]:
             return False
-        is_own = group.declared.get("origin") in (None, new.get("origin"))
-        is_kept = "keep" in group.declared and self._now_ms < group.deadline_ms + DEADLINE_MS
-        return last.is_unfinished() or (is_own and (is_kept or group.declared.get("parent") in self._open))
+        own = (one for one in (group.declared, *group.repeats) if one.get("origin") in (None, new.get("origin")))
+        is_recent = self._now_ms < group.deadline_ms + DEADLINE_MS
+        return last.is_unfinished() or any(("keep" in one and is_recent) or one.get("parent") in self._open for one in own)
 
     def _store(self, line: Fields) -> Fields:
         fields, key = read_line(line, self.settings), line.get("idempotency_key")

@@ -79,6 +79,7 @@ class FanOut:
         (unfinished := unfinished_groups(self._parent)).add(self)
         try:
             await self._queue.require_groups()
+            await self._keep_first_id()
             group = {"name": name, "size": len(self._members[0]), "check": self._check, **_kept_for(self._parent, self._queue.name)}
             last = await self._send_last(lines[0], group, unfinished)
             await self._send_members(lines, last)
@@ -102,6 +103,21 @@ class FanOut:
                 error.message += OTHER_GROUP
             error.key = name
             raise
+
+    async def _keep_first_id(self) -> None:
+        """In a dead-letter queue, a plain message keeps its first id only if its queue has groups."""
+        parent = self._parent
+        if not parent or parent.first_id or "job" in parent.headers or parent.queue == self._queue.name:
+            return
+        own = Operations(self._queue._client, parent.queue)
+        try:
+            settings = (await own.status())["settings"]
+            if settings.get("dead_letter_queue") and not settings.get("groups"):
+                await own.update({"groups": True})
+        except PlimsollError as error:
+            if is_temporary(error):
+                raise
+            warn(f"a redrive would double the group of message {parent.id}, unless queue {parent.queue!r} has the setting groups: {error}")
 
     async def _send_last(self, line: Line, group: dict[str, Any], unfinished: set[object]) -> Published:
         while True:

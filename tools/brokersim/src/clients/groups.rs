@@ -78,10 +78,13 @@ impl Groups {
             let (nth, size) =
                 (self.all.borrow().len(), if chance.u8(..8) == 0 { 16 } else { chance.usize(..4) });
             self.all.borrow_mut().push(Group { size, ..Group::default() });
-            let follower = |name: String| {
+            let from = |origin: &str, name: String| {
                 let group = json!({ "name": name, "size": size, "check": nth + 1, "keep": true, "origin": origin, "concurrent": 0 });
                 json!({ "plimsoll-group": group.to_string() })
             };
+            let follower = |name| from(&origin, name);
+            // Without its members, the group is still open when another job first publishes it.
+            let is_shared = size > 0 && nth % 2 == 1;
             let mut first = None;
             for _ in 0..chance.u8(1..=2) {
                 let id = publish(&mut client, json!([nth, null]), follower(nth.to_string())).await;
@@ -91,6 +94,11 @@ impl Groups {
                     assert_eq!(other.await, None, "group {nth} has two names");
                 }
                 assert_eq!(*first.get_or_insert(id), id, "group {nth} is stored twice");
+                if is_shared {
+                    let same =
+                        publish(&mut client, json!([nth, null]), from("other", nth.to_string()));
+                    assert_eq!(same.await, Some(id), "another job doubles group {nth}");
+                }
                 for index in 0..size {
                     let headers = json!({ "plimsoll-member": format!("{id}:{index}") });
                     let stored = publish(&mut client, json!([nth, index]), headers).await;

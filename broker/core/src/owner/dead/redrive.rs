@@ -200,8 +200,7 @@ fn read(
             return Ok((found, at));
         }
         let Some(loaded) = completer.complete(sources, loaded)? else { continue };
-        if let Some(movable) =
-            movable((sources.queue, name), loaded, one.counts.clone(), departure, now)
+        if let Some(movable) = movable((sources, name), loaded, one.counts.clone(), departure, now)
         {
             bytes += size;
             found.push(movable);
@@ -212,7 +211,7 @@ fn read(
 
 /// A message as it moves; `None` of one that has not died anywhere, or whose time to live is over.
 fn movable(
-    (queue, name): (QueueId, &QueueName),
+    (sources, name): (&Sources, &QueueName),
     mut loaded: Loaded,
     counts: Option<String>,
     departure: Departure,
@@ -223,12 +222,12 @@ fn movable(
     }
     let item = loaded.item();
     let letter = loaded.message.content.dead_letter.take();
-    crate::api::group::prepare_move(&mut loaded.message, name, counts);
+    crate::api::group::prepare_move(&mut loaded.message, name, sources.has_groups, counts);
     let (seq, mut copy) = (loaded.message.seq, loaded.message.content);
     let died_in = if departure.is_dead { None } else { Some(letter?.name) };
     // It starts anew: its key was for its first publisher, and its times are over.
     (copy.key, copy.ttl_ms, copy.delay_ms) = (None, None, 0);
-    copy.moved_from = Some((queue, seq));
+    copy.moved_from = Some((sources.queue, seq));
     copy.tenant = copy.attributes.take_tenant().map(Into::into).or(copy.tenant);
     Some(Movable { item, copy, died_in, in_flight: departure.is_in_flight })
 }

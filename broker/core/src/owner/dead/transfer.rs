@@ -250,7 +250,7 @@ fn copies(
         // It has waited for its time.
         copy.delay_ms = 0;
         copy.dead_letter = Some(Box::new(letter));
-        crate::api::group::prepare_move(&mut loaded.message, &from, counts);
+        crate::api::group::prepare_move(&mut loaded.message, &from, sources.has_groups, counts);
         taken.push((id, loaded.message.content));
     }
     Ok((taken, lost))

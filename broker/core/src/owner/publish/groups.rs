@@ -66,18 +66,24 @@ pub(super) struct Gathered {
 impl Gathered {
     pub(super) fn verdict(
         &mut self,
-        shard: &Shard<impl Sink>,
+        shard: &mut Shard<impl Sink>,
         queue: QueueId,
         message: &NewMessage,
     ) -> Verdict {
-        let role = Role::of(message, 0).unwrap_or_default();
+        let wall_ms = shard.time.wall_ms();
+        let role = Role::of(message, wall_ms).unwrap_or_default();
         let Some(state) = shard.state.queue(queue).filter(|_| !role.is_none()) else {
             return Verdict::Store;
         };
         let tenant = tenant_of(message);
-        match state.group_verdict(&role, tenant, shard.time.wall_ms()) {
+        match state.group_verdict(&role, tenant, wall_ms) {
             _ if self.claims.has(&role) => return Verdict::Claimed,
             Verdict::Store => {}
+            Verdict::Repeat(_) if let Some(change) = state.plan_sharing(&role, wall_ms) => {
+                shard.state.trim_groups(&shard.shared.registry.tenancy, wall_ms);
+                shard.change_groups(queue, &change);
+                return Verdict::Ending;
+            }
             other => return other,
         }
         if let Some(new) = role.follower {

@@ -67,13 +67,15 @@ impl Wanted {
 #[derive(Debug)]
 pub(crate) struct Sources {
     pub(crate) queue: QueueId,
+    pub(crate) has_groups: bool,
     bands: Vec<(Band, LaneLog)>,
     side: Log,
 }
 
 impl Sources {
     pub(crate) fn new(runtime: &Runtime, side: &Log) -> Self {
-        Self { queue: runtime.meta.id, bands: runtime.open_logs(), side: side.clone() }
+        let (queue, has_groups) = (runtime.meta.id, runtime.has_groups);
+        Self { queue, has_groups, bands: runtime.open_logs(), side: side.clone() }
     }
 
     /// The log of a band, if it is open.

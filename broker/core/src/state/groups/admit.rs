@@ -1,13 +1,13 @@
 //! Whether a follower or a member is new.
 
-use super::{Group, Groups, Mark};
+use super::{Change, Group, Groups, Mark, is_kept, shared_name};
 use crate::api::group::{Definition, Keep, Name, Role};
 use crate::api::{Fault, Seq};
 use crate::state::Queue;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The id in the answer to a repeat whose first message is not known any more.
-const UNKNOWN: Seq = Seq(0);
+pub(super) const UNKNOWN: Seq = Seq(0);
 
 #[derive(Debug)]
 pub(crate) enum Verdict {
@@ -16,7 +16,7 @@ pub(crate) enum Verdict {
     Refuse(Fault),
     /// The same is being stored.
     Claimed,
-    /// Its group has ended, by an event that is not durable yet.
+    /// Its group has ended or was shared, by an event that is not durable yet.
     Ending,
 }
 
@@ -108,7 +108,17 @@ impl Groups {
 
     fn is_ending(&self, role: &Role) -> bool {
         let (id, name) = (role.member.map(|of| of.0), role.follower.map(|of| of.name));
-        self.ending.iter().any(|of| Some(of.0) == id || Some(of.1) == name)
+        let names = [name, role.follower.as_ref().map(shared_name)];
+        self.ending.iter().any(|of| Some(of.0) == id || names.contains(&Some(of.1)))
+    }
+
+    /// The group that a follower repeats or conflicts with, and the definition that keeps its name.
+    fn holder(&self, new: &Definition, queue: &Queue, wall_ms: u64) -> Option<(Seq, Definition)> {
+        let shared = self.shared.get(&shared_name(new)).filter(|of| is_kept(&of.1, queue, wall_ms));
+        shared.copied().or_else(|| {
+            let (id, old) = self.same_name(new).find(|of| of.1.keeps_name(queue, wall_ms))?;
+            Some((*id, old.of))
+        })
     }
 }
 
@@ -132,9 +142,8 @@ impl Queue {
         }
         let as_member = role.member.map(|(id, index)| self.member_verdict(id, index, tenant));
         let named = role.follower.and_then(|new| {
-            let mut all = self.groups.as_ref()?.same_name(&new);
-            let (id, old) = all.find(|of| of.1.keeps_name(self, wall_ms))?;
-            Some((*id, (old.of.size, old.of.check) == (new.size, new.check)))
+            let (id, old) = self.groups.as_ref()?.holder(&new, self, wall_ms)?;
+            Some((id, (old.size, old.check) == (new.size, new.check)))
         });
         let has_begun = |new| self.groups.as_ref().is_some_and(|of| of.has_begun(&new));
         let leaves = |(new, concurrent)| {
@@ -157,6 +166,13 @@ impl Queue {
             }
             (Some((id, _)), _) => Verdict::Repeat(id),
         }
+    }
+
+    /// What must be durable before this repeat is confirmed, if the group is another job's.
+    pub(crate) fn plan_sharing(&self, role: &Role, wall_ms: u64) -> Option<Change> {
+        let new = role.follower.filter(|of| of.origin != 0 && is_kept(of, self, wall_ms))?;
+        let (id, old) = self.groups.as_ref()?.holder(&new, self, wall_ms)?;
+        (old.origin != new.origin).then_some(Change::Shared(id, new))
     }
 
     pub(crate) fn awaited(&self, role: &Role) -> Option<Awaited> {

@@ -1,6 +1,6 @@
 //! How many groups a shard takes, and how much it remembers of those that have ended.
 
-use super::{Awaited, Follower, Group, Groups};
+use super::{Awaited, Follower, Group, Groups, is_kept};
 use crate::api::group::{DEADLINE_MS, Definition, Keep};
 use crate::api::{QueueId, Seq};
 use crate::share::{self, Sharer, Tenancy};
@@ -59,9 +59,13 @@ fn sharer(tenancy: &Tenancy, queue: QueueId, tenant: u64) -> Sharer<u64> {
 
 impl Groups {
     pub(in crate::state) fn snapshot_bytes(&self) -> u64 {
-        let Sums { open: [groups, members], ended_bytes } = self.sums;
+        let [groups, members] = self.sums.open;
         let items = self.runs.len() + self.orphans.len();
-        (groups * GROUP_BYTES + members / 4 + ended_bytes + items * RUN_BYTES) as u64
+        (groups * GROUP_BYTES + members / 4 + self.ended_bytes() + items * RUN_BYTES) as u64
+    }
+
+    fn ended_bytes(&self) -> usize {
+        self.sums.ended_bytes + self.shared.len() * GROUP_BYTES
     }
 
     fn forget(&mut self, id: Seq) {
@@ -80,9 +84,10 @@ impl Queue {
     /// Forgets the names that are no longer kept.
     pub(crate) fn forget_names(&mut self, wall_ms: u64) {
         self.with_groups(|groups, queue| {
-            for group in groups.all.values_mut().filter(|one| one.of.keep == Keep::MOVED) {
-                group.of.keep = Keep::Until(wall_ms.saturating_add(DEADLINE_MS));
+            for keep in groups.keeps().filter(|of| **of == Keep::MOVED) {
+                *keep = Keep::Until(wall_ms.saturating_add(DEADLINE_MS));
             }
+            groups.shared.retain(|_, of| is_kept(&of.1, queue, wall_ms));
             let is_over =
                 |of: &Group| of.follower == Follower::Gone && !of.keeps_name(queue, wall_ms);
             let over = groups.all.iter().filter(|of| is_over(of.1)).map(|of| *of.0);
@@ -133,7 +138,7 @@ impl Shard {
 
     /// Forgets ended groups if there are too many. The tenants that have the most lose their oldest.
     pub(crate) fn trim_groups(&mut self, tenancy: &Tenancy, wall_ms: u64) {
-        if self.groups().map(|(_, of)| of.sums.ended_bytes).sum::<usize>() <= ENDED_BYTES {
+        if self.groups().map(|(_, of)| of.ended_bytes()).sum::<usize>() <= ENDED_BYTES {
             return;
         }
         self.queues.values_mut().for_each(|of| of.forget_names(wall_ms));
@@ -143,25 +148,34 @@ impl Shard {
                 .all
                 .iter()
                 .filter(|(_, of)| !of.is_open && of.follower != Follower::Cancelled);
-            for (newer, (id, group)) in ended.rev().enumerate() {
-                let (used, all) =
-                    shares.entry(sharer(tenancy, queue, group.of.tenant)).or_default();
-                let has_parent =
-                    matches!(group.of.keep, Keep::Parent(_)) && group.follower == Follower::Gone;
-                *used += bytes(group);
-                all.push((!has_parent, newer, queue, *id, bytes(group)));
+            let mut add = |newer, of: &Definition, is_gone, (id, shared), bytes| {
+                let (used, all) = shares.entry(sharer(tenancy, queue, of.tenant)).or_default();
+                let has_parent = matches!(of.keep, Keep::Parent(_)) && is_gone;
+                *used += bytes;
+                all.push((!has_parent, newer, queue, id, shared, bytes));
+            };
+            for (newer, (id, one)) in ended.rev().enumerate() {
+                add(newer, &one.of, one.follower == Follower::Gone, (*id, None), bytes(one));
+            }
+            let mut shared = Vec::from_iter(&groups.shared);
+            shared.sort_by_key(|(_, (id, of))| (*id, of.keep));
+            for (newer, (name, (id, of))) in shared.into_iter().rev().enumerate() {
+                add(newer, of, true, (*id, Some(*name)), GROUP_BYTES);
             }
         }
         let level = share::level(shares.values().map(|of| of.0), ENDED_BYTES / 10 * 9);
         for (mut used, mut all) in shares.into_values() {
             all.sort_unstable();
             while used > level
-                && let Some((.., queue, id, bytes)) = all.pop()
+                && let Some((.., queue, id, shared, bytes)) = all.pop()
             {
                 used -= bytes;
                 if let Some(groups) = self.queues.get_mut(&queue).and_then(|of| of.groups.as_mut())
                 {
-                    groups.forget(id);
+                    match shared {
+                        Some(name) => _ = groups.shared.remove(&name),
+                        None => groups.forget(id),
+                    }
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! What event logs, snapshots and backups store of groups. `docs/internals/groups.md` has the bytes.
 
-use super::{Follower, Group, Groups, Mark, Run};
+use super::admit::UNKNOWN;
+use super::{Follower, Group, Groups, Mark, Run, shared_name};
 use crate::api::group::{DEADLINE_MS, Definition, Keep, Role, SIZE_MAX};
 use crate::api::{QueueId, Seq};
 use crate::event::wire::{Reader, put_count, put_fixed, put_number, put_step};
@@ -27,6 +28,8 @@ pub(crate) enum Change {
     Marks(Seq, usize, Vec<u8>),
     /// Its parent was cancelled, and its follower has yet to go.
     Orphan(Seq),
+    /// Another job has published its follower too, with this definition.
+    Shared(Seq, Definition),
 }
 
 /// A stored follower or member.
@@ -40,7 +43,7 @@ fn at_most(from: &mut Reader<'_>, max: usize) -> Result<usize, BadEvent> {
     Some(from.small()? as usize).filter(|of| *of <= max).ok_or_else(|| from.bad("it is too large"))
 }
 
-fn read_follower(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
+fn read_follower(from: &mut Reader<'_>) -> Result<(Seq, Definition, Follower), BadEvent> {
     let (id, name, tenant) = (Seq(from.number()?), [from.fixed()?, from.fixed()?], from.number()?);
     let (size, check) = (at_most(from, SIZE_MAX)?, from.small()?);
     let keep = match (at_most(from, 2)?, from.number()?) {
@@ -59,12 +62,12 @@ fn read_follower(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
     };
     let origin = if from.left() > 0 { from.fixed()? } else { 0 };
     let of = Definition { name, tenant, origin, size, check, keep };
-    from.end().map(|()| Change::Follower(id, of, follower))
+    from.end().map(|()| (id, of, follower))
 }
 
 fn read(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
-    match at_most(from, 3)? {
-        0 => read_follower(from),
+    match at_most(from, 4)? {
+        0 => read_follower(from).map(|(id, of, follower)| Change::Follower(id, of, follower)),
         1 => {
             let (mut runs, mut offset, mut group) = (Vec::new(), 0, 0);
             while from.left() > 0 {
@@ -84,7 +87,8 @@ fn read(from: &mut Reader<'_>) -> Result<Change, BadEvent> {
             at_most(from, SIZE_MAX)?,
             from.take(from.left())?.to_vec(),
         )),
-        _ => Ok(Change::Orphan(Seq(from.number()?))),
+        3 => Ok(Change::Orphan(Seq(from.number()?))),
+        _ => read_follower(from).map(|(id, of, _)| Change::Shared(id, of)),
     }
 }
 
@@ -142,6 +146,10 @@ impl Change {
                 out.push(3);
                 put_number(&mut out, id.0);
             }
+            Self::Shared(id, of) => {
+                out = Self::Follower(*id, *of, Follower::Gone).encode();
+                out[0] = 4;
+            }
         }
         out
     }
@@ -152,7 +160,8 @@ impl Change {
         match &mut change {
             Self::Members(_) | Self::Follower(.., Follower::At(..)) => return None,
             Self::Marks(.., packed) if packed.len() > ITEM_MARKS / 4 => return None,
-            Self::Follower(_, Definition { keep: Keep::Until(end_ms), .. }, _) => {
+            Self::Follower(_, Definition { keep: Keep::Until(end_ms), .. }, _)
+            | Self::Shared(_, Definition { keep: Keep::Until(end_ms), .. }) => {
                 *end_ms = end_ms.saturating_add(shift_ms);
             }
             _ => {}
@@ -223,6 +232,10 @@ impl Groups {
                     .for_each(|(index, code)| self.set(id, index, all[usize::from(code)]));
             }
             Change::Orphan(id) => _ = self.orphans.insert(id),
+            Change::Shared(id, of) => {
+                self.shared.insert(shared_name(&of), (id, of));
+                self.ending.push((UNKNOWN, shared_name(&of), None));
+            }
         }
     }
 
@@ -234,11 +247,15 @@ impl Groups {
         followers
             .chain(members(&runs))
             .chain(self.all.iter().flat_map(|(id, of)| marks(*id, of, Mark::Stored)))
-            .chain(self.saved_orphans())
+            .chain(self.orphans_and_shared(|of| of))
     }
 
-    fn saved_orphans(&self) -> impl Iterator<Item = Change> {
-        self.orphans.iter().copied().map(Change::Orphan)
+    fn orphans_and_shared(
+        &self,
+        saved: impl Fn(Definition) -> Definition,
+    ) -> impl Iterator<Item = Change> {
+        let shared = self.shared.values().map(move |(id, of)| Change::Shared(*id, saved(*of)));
+        self.orphans.iter().copied().map(Change::Orphan).chain(shared)
     }
 }
 
@@ -300,21 +317,23 @@ impl Queue {
 
     /// Its groups for a backup, where places mean nothing. An unfinished member counts as failed until the restore has found it.
     pub(crate) fn saved_groups(&self, wall_ms: u64) -> Vec<String> {
+        let saved = |of: Definition| match of.keep {
+            // A restored parent has no entry by which it could be found.
+            Keep::Parent(seq) if self.find(seq).is_some() => {
+                Definition { keep: Keep::Until(wall_ms + DEADLINE_MS), ..of }
+            }
+            _ => of,
+        };
         let all = self.groups.iter().flat_map(|of| &of.all).flat_map(|(id, group)| {
-            let keep = match group.of.keep {
-                // A restored parent has no entry by which it could be found.
-                Keep::Parent(seq) if self.find(seq).is_some() => Keep::Until(wall_ms + DEADLINE_MS),
-                other => other,
-            };
             let follower = if let Follower::At(..) = group.follower {
                 Follower::Unplaced
             } else {
                 group.follower
             };
-            let first = Change::Follower(*id, Definition { keep, ..group.of }, follower);
+            let first = Change::Follower(*id, saved(group.of), follower);
             std::iter::once(first).chain(marks(*id, group, Mark::Failed))
         });
-        let all = all.chain(self.groups.iter().flat_map(|of| of.saved_orphans()));
+        let all = all.chain(self.groups.iter().flat_map(|of| of.orphans_and_shared(saved)));
         all.map(|change| STANDARD.encode(change.encode())).collect()
     }
 }

@@ -86,13 +86,21 @@ impl Group {
     }
 
     fn keeps_name(&self, queue: &Queue, wall_ms: u64) -> bool {
-        match self.of.keep {
-            _ if self.is_open => true,
-            Keep::No => false,
-            Keep::Parent(seq) => queue.find(seq).is_some(),
-            Keep::Until(end_ms) => wall_ms < end_ms,
-        }
+        self.is_open || is_kept(&self.of, queue, wall_ms)
     }
+}
+
+fn is_kept(of: &Definition, queue: &Queue, wall_ms: u64) -> bool {
+    match of.keep {
+        Keep::No => false,
+        Keep::Parent(seq) => queue.find(seq).is_some(),
+        Keep::Until(end_ms) => wall_ms < end_ms,
+    }
+}
+
+/// The key of a name as one job uses it.
+const fn shared_name(of: &Definition) -> Name {
+    [of.name[0], of.name[1] ^ of.origin]
 }
 
 /// Those of one queue, each by the id of its follower.
@@ -100,6 +108,8 @@ impl Group {
 pub(super) struct Groups {
     all: BTreeMap<Seq, Group>,
     names: BTreeMap<Name, Seq>,
+    /// By [`shared_name`]: another's group that a job was given as a duplicate. Its retry gets the same, even after that has ended.
+    shared: BTreeMap<Name, (Seq, Definition)>,
     runs: BTreeMap<Place, Run>,
     /// Their followers may be due.
     complete: BTreeSet<Seq>,
@@ -108,7 +118,7 @@ pub(super) struct Groups {
     orphans: BTreeSet<Seq>,
     /// No message has left without an event since all were last looked at.
     pub(super) is_checked: bool,
-    /// Groups whose end a crash may undo, until so many events are durable.
+    /// Ends of groups and shared names that a crash may undo, until so many events are durable.
     ending: Vec<(Seq, Name, Option<u64>)>,
     claims: Claims,
     sums: bounds::Sums,
@@ -227,11 +237,16 @@ impl Groups {
         self.fail_where(|place| queue.phase(place) == Phase::Over);
     }
 
+    fn keeps(&mut self) -> impl Iterator<Item = &mut Keep> {
+        let own = self.all.values_mut().map(|one| &mut one.of.keep);
+        own.chain(self.shared.values_mut().map(|one| &mut one.1.keep))
+    }
+
     fn keep_for_moved(&mut self, items: &[DeliveryId]) {
         let moved = BTreeSet::from_iter(items.iter().map(|of| of.seq));
-        for group in self.all.values_mut() {
-            if matches!(group.of.keep, Keep::Parent(seq) if moved.contains(&seq)) {
-                group.of.keep = Keep::MOVED;
+        for keep in self.keeps() {
+            if matches!(keep, Keep::Parent(seq) if moved.contains(seq)) {
+                *keep = Keep::MOVED;
             }
         }
     }

@@ -49,7 +49,7 @@ impl Queue {
     }
 
     pub(crate) fn has_groups(&self) -> bool {
-        self.groups.as_ref().is_some_and(|of| !of.all.is_empty())
+        self.groups.as_ref().is_some_and(|of| !of.all.is_empty() || !of.shared.is_empty())
     }
 
     pub(crate) fn is_follower(&self, id: Seq) -> bool {

@@ -8,9 +8,9 @@ use testkit::until;
 const QUEUE: &str = "groups";
 const SIZE: usize = 100;
 
-fn follower(nth: usize, size: usize) -> Value {
-    let name = nth.to_string();
-    let group = json!({ "name": name, "size": size, "keep": true, "origin": name }).to_string();
+fn follower(nth: usize, origin: usize) -> Value {
+    let [name, origin] = [nth, origin].map(|of| of.to_string());
+    let group = json!({ "name": name, "size": SIZE, "keep": true, "origin": origin }).to_string();
     json!({ "payload": "follower", "headers": { "plimsoll-group": group } })
 }
 
@@ -29,7 +29,9 @@ pub(super) fn publish(run: &mut Run, count: usize, filled: usize) {
     run.publish("parents", &[json!({ "payload": "", "headers": { "plimsoll-group": group } })]);
     run.settle("parents", "nack", &parent, json!({}));
     run.declare(QUEUE, json!({ "groups": true }));
-    run.publish(QUEUE, &Vec::from_iter((0..count).map(|nth| follower(nth, SIZE))));
+    run.publish(QUEUE, &Vec::from_iter((0..count).map(|nth| follower(nth, nth))));
+    // Other jobs get the first one as a duplicate. At the bounds, more do than a shard remembers.
+    run.publish(QUEUE, &Vec::from_iter((0..count + 100).map(|origin| follower(0, origin))));
     (1..=filled).for_each(|id| members(run, id));
 }
 
