@@ -19,6 +19,8 @@ const QUICK: Duration = Duration::from_millis(1);
 const SMALL: usize = 32 << 10;
 /// After commits that came together, so many lone ones are left to the committers too: they are part of the same load.
 const CALM: u32 = 8;
+/// Before those, so many go to the committers at once. The disk then works while the ready tasks run.
+const AT_ONCE: u32 = 16;
 /// So many ready tasks run before offered commits begin. With tokio's 61, a request for many queues is split over several syncs.
 const TASKS_A_TURN: u32 = 400;
 /// How often the standby looks while there are commits. It takes over when it sees the same one twice.
@@ -46,6 +48,8 @@ struct Turns {
     offered: Vec<Commit>,
     /// How many commits the runner has begun.
     commits: u64,
+    /// What is left of [`AT_ONCE`].
+    at_once: u32,
     is_running: bool,
     is_committing: bool,
     standby_sleeps: bool,
@@ -116,7 +120,9 @@ impl Shared {
     /// Keeps a commit for the runner, or leaves it to the committers.
     fn take(&self, commit: Commit) {
         let mut turns = self.lock();
-        if turns.is_running && !turns.is_committing && commit.usual_time() < QUICK {
+        if turns.at_once > 0 {
+            turns.at_once -= 1;
+        } else if turns.is_running && !turns.is_committing && commit.usual_time() < QUICK {
             turns.offered.push(commit);
             self.offered.notify_one();
         }
@@ -135,7 +141,10 @@ impl Shared {
             lone = match &turns.offered[..] {
                 [] => continue,
                 [one] if one.tickets() <= 1 && one.bytes() < SMALL => lone.saturating_add(1),
-                _ => 0,
+                _ => {
+                    turns.at_once = AT_ONCE;
+                    0
+                }
             };
             if lone <= CALM {
                 turns.offered.clear();
